@@ -4,7 +4,7 @@ use std::{io, os::fd::OwnedFd};
 
 use fencepost::{
     Efficiency, Error, Fence, Lease, LockName,
-    claim::LossReason,
+    claim::{LossReason, Release},
     clock::Moment,
     lock::{Hold, Several},
     store::BoxFuture,
@@ -26,7 +26,8 @@ pub(crate) trait Held {
     /// The descriptors that hold the locks for as long as any process has them open, on stores where locks are files.
     fn descriptors(&self) -> io::Result<Vec<OwnedFd>>;
 
-    fn release(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>>;
+    /// Of several, [`Release::HeldByOther`] if that is so for one.
+    fn release(self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>>;
 }
 
 impl<H: Hold> Held for Lease<Efficiency, H> {
@@ -46,8 +47,8 @@ impl<H: Hold> Held for Lease<Efficiency, H> {
         self.descriptor().into_iter().collect()
     }
 
-    fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<(), Error>> {
-        Box::pin(async move { Lease::release(&mut self).await.map(drop) })
+    fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>> {
+        Box::pin(async move { Lease::release(&mut self).await })
     }
 }
 
@@ -68,8 +69,12 @@ impl Held for Several<Efficiency> {
         self.leases().iter().filter_map(Lease::descriptor).collect()
     }
 
-    fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<(), Error>> {
-        Box::pin(async move { Several::release(&mut self).await.map(drop) })
+    fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>> {
+        Box::pin(async move {
+            let released = Several::release(&mut self).await?;
+            let is_taken = released.iter().any(|(_, release)| *release == Release::HeldByOther);
+            Ok(if is_taken { Release::HeldByOther } else { Release::Released })
+        })
     }
 }
 

@@ -19,7 +19,7 @@ use std::{
 
 use fencepost::{
     Efficiency, Error, LockName, Locks, Ttl,
-    claim::LossReason,
+    claim::{LossReason, Release},
     clock::{self, BootClock, Clock, Moment},
 };
 use rustix::{
@@ -158,14 +158,17 @@ impl Supervisor<'_> {
     /// Releases what was held since `began`, and adds to the ending what there is to say of it.
     pub(crate) async fn released(
         &self,
-        release: impl Future<Output = Result<(), Error>>,
+        release: impl Future<Output = Result<Release, Error>>,
         fences: Vec<u64>,
         began: Moment,
         ending: Ending,
     ) -> Ending {
         let lasted = BootClock.now().since(began);
         let ending = match release.await {
-            Ok(()) => ending,
+            // On stores that tell of no loss, the release is the first to know.
+            Ok(Release::HeldByOther) if ending.exit_code != exit::LOST => ending
+                .adding("another client took the lock before this command ended, so both have worked at the same time"),
+            Ok(_) => ending,
             Err(error) => ending.adding(error.to_string()),
         };
         Ending { held_ms: Some(exit::millis(lasted)), ..ending.with_fences(self.job.names, &fences) }

@@ -36,8 +36,9 @@ pub const PLACE_LASTS: Duration = Duration::from_secs(30);
 /// The most holders and waiters of one lock. All of them are in one row, which each change writes anew.
 pub const MAX_CLAIMS: usize = 5_000;
 
-/// The server's clock, in microseconds since 1970. A client may know it only between two bounds. A lease has ended if that is so
-/// by the earliest time, and is written to end by the latest. So an error makes leases last longer, never shorter (T1).
+/// The server's time, in microseconds since 1970. A client may know it only between two bounds. A lease is over when the earliest
+/// time has come to its end, and the end of a new lease is the latest time and its TTL. So an error makes leases last longer,
+/// never shorter (T1).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
     earliest: u64,
@@ -51,7 +52,7 @@ impl Now {
         Self { earliest: unix_us, likely: unix_us, latest: unix_us }
     }
 
-    /// The time lies between two bounds. `guess` counts where an error harms nobody, as far as it lies between them.
+    /// The time lies between two bounds. `guess`, brought between them, goes into fences and listings.
     pub fn between(earliest: u64, latest: u64, guess: u64) -> Self {
         Self { earliest, likely: guess.min(latest).max(earliest), latest }
     }
@@ -166,8 +167,10 @@ impl Record {
             return Ok(Answer::Granted { fence: hold.fence, slots: hold.slots.clone() });
         }
         let place = self.waiters.iter().position(|waiter| waiter.owner == *owner);
-        if let Some(refusal) = self.refusal(mode) {
-            self.leave(now, place)?;
+        // A waiter keeps its place if the limit has changed since it came.
+        if place.is_none()
+            && let Some(refusal) = self.refusal(mode)
+        {
             return Ok(Answer::Refused(refusal));
         }
         if self.waiters.is_empty() && self.fits(mode) {

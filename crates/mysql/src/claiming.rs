@@ -12,10 +12,6 @@ use fencepost_core::{
 
 use crate::{client::Client, failure::Failure, statements, waiting};
 
-pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-    request(client, claim, patience).await
-}
-
 /// Waits until the store grants a queued claim.
 pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, Error> {
     loop {
@@ -28,14 +24,15 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
             client.waiters.set_wanted(queued.owner());
             return Ok(grant);
         }
-        if let Claimed::Granted(grant) = request(client, queued, Patience::Queue).await? {
+        if let Claimed::Granted(grant) = claim(client, queued, Patience::Queue).await? {
             return Ok(grant);
         }
     }
 }
 
-async fn request(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-    if claim.holding.wants()[0].mode == Mode::Exclusive
+pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
+    if let [want] = claim.holding.wants()
+        && want.mode == Mode::Exclusive
         && !client.waiters.is_awaited(claim.name())
         && let claimant = client.particulars.of(&claim.claimant, statements::claimant)
         && let Some(grant) = quiet(client, claim, statements::take(&client.namespace, claim, &claimant)).await?

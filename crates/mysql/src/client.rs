@@ -41,8 +41,8 @@ impl Client {
         }))
     }
 
-    /// Sends a statement for a lock that nobody else uses now. `None` if the lock is in use, which [`records`] then deals with;
-    /// else the number of the answer.
+    /// Makes a change in one statement, and answers its number. `None` if its condition is not met; the caller then turns to
+    /// [`records`](fencepost_core::record::records).
     pub(crate) async fn change_quiet(&self, text: String) -> Result<Option<u64>, Failure> {
         match self.connection.call(text).await {
             Ok(answer) => Ok((answer.changed > 0).then_some(answer.number)),

@@ -6,7 +6,11 @@ use fencepost_core::{
     record::records,
 };
 
-use crate::{client::Client, failure::Failure, statements};
+use crate::{
+    client::Client,
+    failure::{Cause, Failure},
+    statements,
+};
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let (name, owner) = (holding.name(), &holding.owner);
@@ -15,8 +19,11 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     if holding.wants()[0].mode == Mode::Exclusive {
         let hand_over = is_wanted.then(|| statements::hand_over(&client.namespace, name, owner));
         for statement in hand_over.into_iter().chain([statements::release(&client.namespace, name, owner)]) {
-            if client.change_quiet(statement).await.map_err(failed)?.is_some() {
-                return Ok(Release::Released);
+            // Not repeated: the next holder may have the lock by then, as if this one had lost it.
+            match client.connection.call_once(statement).await {
+                Ok(answer) if answer.changed > 0 => return Ok(Release::Released),
+                Err(failure) if failure.cause != Cause::Conflict => return Err(failed(failure)),
+                _ => {}
             }
         }
     }

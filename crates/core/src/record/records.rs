@@ -180,7 +180,8 @@ fn renewal<V>(claim: &Claim, (outcome, seen): (Result<(), LossReason>, Seen<V>))
 /// # Errors
 /// Those of the store.
 pub async fn release<R: Records>(records: &R, holding: &Holding) -> Result<Release, Error> {
-    let released = change(records, holding.name(), |record, now| record.release(now, &holding.owner)).await;
+    // Not repeated: the next holder may have the lock by then, as if this one had lost it.
+    let released = change_once(records, holding.name(), |record, now| record.release(now, &holding.owner)).await;
     released.map(|(outcome, _)| outcome).map_err(during::<R>(Operation::Release, holding.name()))
 }
 

@@ -42,6 +42,8 @@ pub struct Awaited<V, P> {
     /// Each is woken when its turn has come, or its place is lost. It then claims again.
     waiters: HashMap<Owner, Arc<Notify>>,
     version: Option<V>,
+    /// When the client took note of it.
+    noted: Moment,
     /// When it needs a look in any case.
     due: Moment,
     /// What only this store notes.
@@ -59,13 +61,13 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
         self.waiters.contains_key(owner)
     }
 
-    /// Takes the version of an answer, unless it is older than the last one.
-    fn is_news(&mut self, now: Moment, seen: &Seen<V>) -> bool {
-        // Without a version, somebody has deleted the record.
-        if seen.version.is_some() && seen.version < self.version {
+    /// Takes the version of an answer. False for an older answer that came late.
+    fn accept(&mut self, now: Moment, seen: &Seen<V>) -> bool {
+        // Without a version, somebody has deleted the record. With a lower one in a new answer, the server has lost changes.
+        if seen.version.is_some() && seen.version < self.version && seen.sent.moment() <= self.noted {
             return false;
         }
-        self.version = seen.version.clone();
+        (self.version, self.noted) = (seen.version.clone(), now);
         self.due = now.after((seen.record.ends_in(seen.now) + AFTER_THE_END).min(PLACE_LASTS / 3));
         true
     }
@@ -91,7 +93,13 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     /// Adds a waiter that the store has queued. True if the task that attends to all waiters must be started.
     pub fn add(&self, owner: &Owner, name: &LockName, seen: &Seen<V>) -> bool {
         let mut state = self.state.lock();
-        let new = || Awaited { waiters: HashMap::new(), version: None, due: Moment::END, own: P::default() };
+        let new = || Awaited {
+            waiters: HashMap::new(),
+            version: None,
+            noted: Moment::from_nanos(0),
+            due: Moment::END,
+            own: P::default(),
+        };
         state.locks.entry(name.clone()).or_insert_with(new).waiters.entry(*owner).or_default();
         let start = !std::mem::replace(&mut state.is_attended, true);
         drop(state);
@@ -118,7 +126,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     pub fn note(&self, name: &LockName, seen: &Seen<V>) {
         let (mut state, now) = (self.state.lock(), self.clock.now());
         let Some(lock) = state.locks.get_mut(name) else { return };
-        if !lock.is_news(now, seen) {
+        if !lock.accept(now, seen) {
             return;
         }
         let queued: HashSet<_> = seen.record.waiters.iter().map(|waiter| &waiter.owner).collect();
@@ -129,7 +137,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     pub fn note_holder(&self, name: &LockName, seen: &Seen<V>, holder: &Owner) {
         let (mut state, now) = (self.state.lock(), self.clock.now());
         let Some(lock) = state.locks.get_mut(name) else { return };
-        if lock.is_news(now, seen)
+        if lock.accept(now, seen)
             && let Some(bell) = lock.waiters.get(holder)
         {
             bell.notify_one();

@@ -129,9 +129,11 @@ impl Records for Client {
         bells.resize(next.waiters.len(), self.bell);
         let stored = Stored { record: next.clone(), bells };
         let value = serde_json::to_vec(&stored).unwrap_or_default(); // always possible: all keys are strings
-        if value.len() > MAX_VALUE {
+        // Newcomers leave room for waiters that become holders, whose entries are longer.
+        let is_longer = next.waiters.len() > seen.record.waiters.len();
+        if value.len() > if is_longer { MAX_VALUE / 4 * 3 } else { MAX_VALUE } {
             let said =
-                "so many clients wait for this lock that its value would be longer than 704 KiB, which is the limit";
+                "so many clients wait for this lock that its value would be longer than 528 KiB, which is the limit";
             return Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied());
         }
         let mut changes = values::written(&key, found, Some(&value));

@@ -224,9 +224,11 @@ impl Database {
 
     /// Waits until the client has few enough requests at work, for as long as the server answers them.
     async fn turn(&self) -> Result<SemaphorePermit<'_>, Error> {
+        let turn = self.turns.acquire();
+        tokio::pin!(turn);
         loop {
             let began = self.clock.now();
-            match tokio::time::timeout(self.timeout, self.turns.acquire()).await {
+            match tokio::time::timeout(self.timeout, &mut turn).await {
                 Ok(turn) => return turn.map_err(|_| closed()),
                 Err(_) if self.time.was_told_since(began) => {}
                 Err(_) => return Err(unavailable("Deno KV did not answer in time").not_applied()),

@@ -9,7 +9,7 @@
 //! - *Busy to take*: one read.
 //! - *Order*: first come, first served, across processes. A waiter that does not confirm its turn in time is passed over.
 //! - *Wake-up*: who passes the lock on writes a key that the next waiter's client watches.
-//! - *Holder died*: free after its TTL, and up to 2 s later.
+//! - *Holder died*: free after its TTL, and up to 3 s later.
 //! - *Broken by force, or its key deleted*: the holder learns at its next renewal.
 //! - *Expiry*: the server's clock alone decides, which a client knows from the header `Date` of each answer.
 //! - *Fences* are in the value, and contain the [time](fencepost_core::fence::clock). So they go on rising after a restored

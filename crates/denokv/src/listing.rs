@@ -32,9 +32,13 @@ async fn all(client: &Client) -> Result<Vec<LockState>, Error> {
         let parts = read.ranges.pop().unwrap_or_default();
         let is_last = parts.len() < PAGE as usize;
         let mut locks: Vec<_> = parts.chunk_by(|a, b| name_in(&a.key, &prefix) == name_in(&b.key, &prefix)).collect();
-        if !is_last && locks.len() > 1 {
-            // The next page has all parts of it.
-            range.start = locks.pop().and_then(|last| last.first()).map(|part| part.key.clone()).unwrap_or_default();
+        if let (false, Some(last)) = (is_last, parts.last()) {
+            range.start = match &locks[..] {
+                // The next page has all parts of it.
+                [_, .., last] => last[0].key.clone(),
+                _ => [&last.key[..], &[0]].concat(),
+            };
+            locks.truncate((locks.len() - 1).max(1));
         }
         for parts in locks {
             let Some(name) = name_in(&parts[0].key, &prefix) else { continue };

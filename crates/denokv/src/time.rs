@@ -3,9 +3,9 @@
 //! # Design
 //!
 //! **The header `Date` of each answer puts the time between two bounds,** since the server wrote it after the request was sent
-//! and before the answer came, and it leaves out the fraction of the second. The client keeps the bounds on its own clock, and
+//! and before the answer came, and it leaves out the fraction of the second. Some servers send a date again for a second. The client keeps the bounds on its own clock, and
 //! each answer makes them narrower. Who judges whether a lease has ended goes by the lower bound, and who writes when its lease
-//! ends by the upper one ([`Now`]). So an error makes leases last longer, by up to two seconds, and never shorter (T1). Answers
+//! ends by the upper one ([`Now`]). So an error makes leases last longer, by up to three seconds, and never shorter (T1). Answers
 //! that contradict the bounds show that a clock was set; then only the last answer counts.
 //!
 //! Rejected: a waiter that watches the record unchanged for a whole TTL on its own clock. It needs no clock of a server, but a
@@ -17,8 +17,10 @@ use std::time::Duration;
 use fencepost_core::{clock::Moment, mutex::Mutex, record::Now};
 
 const SECOND: i64 = 1_000_000;
+/// How old a date can be: without the fraction, and servers and proxies send one again for a second.
+const OLD: i64 = 2 * SECOND;
 /// A waiter asks for the time until it knows it this well.
-const PRECISE: i64 = 50_000;
+const PRECISE: i64 = SECOND + 50_000;
 /// Two clocks drift apart by less than one part in so many.
 const DRIFT: u128 = 1000;
 
@@ -38,7 +40,7 @@ impl ServerClock {
     /// An answer had this date, in seconds since 1970.
     pub(crate) fn learn(&self, sent: Moment, date: u64, received: Moment) {
         let date = (date as i64).saturating_mul(SECOND);
-        let new = Bounds { least: date - micros(received), most: date + SECOND - micros(sent), at: received };
+        let new = Bounds { least: date - micros(received), most: date + OLD - micros(sent), at: received };
         let mut known = self.0.lock();
         let both = known.map(|old| {
             let drift = (received.since(old.at).as_micros() / DRIFT) as i64;
@@ -59,11 +61,11 @@ impl ServerClock {
         self.0.lock().is_some_and(|bounds| bounds.at > moment)
     }
 
-    /// When an answer tells the most: when the middle of the bounds comes to a whole second. `None` if the time is known well
-    /// enough.
+    /// When an answer tells the most, if its date is as new as most are: when the middle of the bounds comes to a whole second.
+    /// `None` if the time is known well enough.
     pub(crate) fn ask_at(&self, now: Moment) -> Option<Moment> {
         let Bounds { least, most, .. } = (*self.0.lock())?;
-        let fraction = (micros(now) + i64::midpoint(least, most)).rem_euclid(SECOND);
+        let fraction = (micros(now) + i64::midpoint(least, most - (OLD - SECOND))).rem_euclid(SECOND);
         (most - least > PRECISE).then(|| now.after(Duration::from_micros((SECOND - fraction) as u64)))
     }
 }

@@ -145,8 +145,7 @@ impl Candidate<'_> {
         self.report.leads_no_more();
         let lasted = BootClock.now().since(began);
         let fences = leadership.lease().told().fences;
-        let resigned = async { leadership.resign().await.map(drop) };
-        let ending = self.supervisor.released(resigned, fences, began, outcome.ending).await;
+        let ending = self.supervisor.released(leadership.resign(), fences, began, outcome.ending).await;
         let hopeless = matches!(outcome.end, End::NotStarted | End::Broken);
         if self.elect.once || outcome.by_our_signal || hopeless {
             return Err(ending);

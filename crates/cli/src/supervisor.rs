@@ -167,7 +167,7 @@ impl Supervisor<'_> {
         let ending = match release.await {
             // On stores that tell of no loss, the release is the first to know.
             Ok(Release::HeldByOther) if ending.exit_code != exit::LOST => ending
-                .adding("another client took the lock before this command ended, so both have worked at the same time"),
+                .adding("the release found the lock with another client, so both may have worked at the same time"),
             Ok(_) => ending,
             Err(error) => ending.adding(error.to_string()),
         };

@@ -111,7 +111,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
                 break;
             }
         }
-        let _ = to.shutdown(Shutdown::Both); // whoever reads here learns that the other end is gone
+        let _ = to.shutdown(Shutdown::Both); // the reader learns that the other end is gone
     });
 }
 

@@ -10,7 +10,7 @@ use rustix::{
 /// Raises the limit of open files as far as it may be: on a directory each lease is an open file.
 pub(crate) fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
-    // Whoever has fewer gets fewer leases measured.
+    // If that fails, the run measures fewer leases.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 

@@ -73,7 +73,7 @@ fn walk(verb: &Advise) -> Result<(Vec<Said>, &'static Answer), Ending> {
             Next::Answer(answer) => break answer,
         }
     };
-    // Said for nothing: whoever said it thinks of another way than the one that was gone.
+    // No question used this answer, so the user has another case in mind.
     match verb.questions().find(|said| way.iter().all(|asked| asked.question != *said)) {
         Some(never) => Err(Ending::usage(format!(
             "--{never} does not matter here, because the other answers already lead to {}",

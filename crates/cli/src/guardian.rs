@@ -322,7 +322,7 @@ impl Guardian<'_> {
         } else if self.end.is_none() {
             tree::signal_all(signal, |group| group == self.job);
         } else {
-            tree::signal_all(signal, tree::whoever);
+            tree::signal_all(signal, tree::any_group);
         }
     }
 
@@ -349,7 +349,7 @@ impl Guardian<'_> {
             self.left_behind = reach;
         }
         // Continued as well: a stopped process would not see it before the KILL.
-        tree::signal_all(Signal::CONT, tree::whoever);
+        tree::signal_all(Signal::CONT, tree::any_group);
     }
 
     fn kill(&mut self) {
@@ -357,7 +357,7 @@ impl Guardian<'_> {
             // The group first and at once, so that it cannot fork away from under the walk.
             let _ = rustix::process::kill_process_group(group, Signal::KILL);
         }
-        tree::signal_all(Signal::KILL, tree::whoever);
+        tree::signal_all(Signal::KILL, tree::any_group);
     }
 
     fn sleep(&self) -> io::Result<()> {
@@ -369,7 +369,7 @@ impl Guardian<'_> {
         poll(&mut watched)
     }
 
-    /// Lets the lock go first and tells then, so that whoever is told finds it free.
+    /// Releases the lock before it reports, so that the receiver of the report finds the lock free.
     fn finish(&mut self) -> io::Result<()> {
         self.locks.clear();
         let signal = self.end.and_then(WaitStatus::terminating_signal);

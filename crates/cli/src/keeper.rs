@@ -52,7 +52,7 @@ pub(crate) fn acquire(global: &Global, verb: Acquire) -> Ending {
     }
 }
 
-/// The process whose end ends the keeping: named, or whoever called. `None` when nobody's does.
+/// The process whose end ends the keeping: the named one, or the caller. `None` when nobody's does.
 fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
     if verb.detach {
         return Ok(None);
@@ -160,7 +160,7 @@ fn not_taken(untold: Ending, release: Option<Ending>) -> Ending {
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Taken;
 
-/// Tells whoever asked for the lock. Fails when nobody heard of the grant.
+/// Tells the process that asked for the lock. Fails when nobody heard of the grant.
 fn print(global: &Global, verb: &Acquire, kept: Kept) -> Result<Ending, Ending> {
     let told = match kept {
         Kept::Granted(told) => told,
@@ -288,7 +288,7 @@ impl Keeper<'_> {
     }
 }
 
-/// Whoever reads what the script prints must not wait for the keeper's end.
+/// The reader of the script's output must not wait for the keeper's end.
 fn leave_stdio() {
     let Ok(null) = rustix::fs::open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, rustix::fs::Mode::empty()) else {
         return;

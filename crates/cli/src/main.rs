@@ -102,7 +102,7 @@ fn carry_out(arguments: Arguments) -> Ending {
     }
 }
 
-/// Writes to stdout what is of use only to whoever reads it.
+/// Writes to stdout what is of use only while it has a reader.
 fn hand_over(text: &str) -> Result<(), Ending> {
     if write(text.as_bytes())? { Ok(()) } else { Err(Ending::internal("no process reads stdout")) }
 }

@@ -36,7 +36,7 @@ const PASSED_ON: [i32; 14] = [
 
 /// Signals that are held back, to be read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Held {
+pub(crate) struct Blocked {
     read: SigSet,
     /// Those that this program was started with as held back.
     pub(crate) before: SigSet,
@@ -45,7 +45,7 @@ pub(crate) struct Held {
 /// Holds back what is to be passed on, and what would stop us for touching the terminal.
 ///
 /// What is ignored already stays so: `nohup` and a shell's background jobs mean it, and the command inherits it.
-pub(crate) fn hold() -> io::Result<Held> {
+pub(crate) fn hold() -> io::Result<Blocked> {
     let passed_on = PASSED_ON.into_iter().chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
     let mut read = fork::set_of(passed_on.filter(|signal| !fork::was_ignored(*signal)));
     read.add(Signal::SIGCONT);
@@ -55,7 +55,7 @@ pub(crate) fn hold() -> io::Result<Held> {
     blocked.add(Signal::SIGTTOU);
     // Only the guardian reads it; blocked from here on so that no child's end is missed.
     blocked.add(Signal::SIGCHLD);
-    Ok(Held { read, before: blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
+    Ok(Blocked { read, before: blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
 }
 
 /// A descriptor that tells of children that ended or stopped.
@@ -99,7 +99,7 @@ const OF_TERMINALS: [i32; 5] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc:
 
 impl Signals {
     /// Begins to read them, inside a runtime.
-    pub(crate) fn of(held: Held) -> io::Result<Self> {
+    pub(crate) fn of(held: Blocked) -> io::Result<Self> {
         let descriptor = SignalFd::with_flags(&held.read, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
         Watched::new(descriptor.into()).map(Self)
     }

@@ -104,7 +104,7 @@ impl Job<'_> {
 }
 
 /// Answers what this process has of its guardian. Before any thread exists: the guardian is a copy of this process.
-fn fork_guardian(job: &Job<'_>) -> io::Result<(OwnedFd, Line, signals::Held)> {
+fn fork_guardian(job: &Job<'_>) -> io::Result<(OwnedFd, Line, signals::Blocked)> {
     let held = signals::hold()?;
     // None that ended before is left over either, should another program have been here before this one.
     while let tree::Change::Of(..) = tree::next_change() {}
@@ -324,7 +324,7 @@ impl Supervisor<'_> {
             if BootClock.now() >= give_up {
                 break tree::alive();
             }
-            tree::signal_all(Signal::KILL, tree::whoever);
+            tree::signal_all(Signal::KILL, tree::any_group);
             clock::sleep(&BootClock, Duration::from_millis(2)).await;
         };
         self.take_terminal_back(place);

@@ -20,7 +20,7 @@ use crate::watched::Watched;
 /// More than the longest message: owner values and fences of 250 locks, or the slots of 1,000 permits.
 const LONGEST: usize = 32 * 1024;
 /// The most descriptors that the kernel takes along with one message (unix(7), `SCM_MAX_FD`).
-const MOST_DESCRIPTORS: usize = 253;
+const MAX_DESCRIPTORS: usize = 253;
 
 /// What the command tells the guardian.
 #[derive(Debug, Serialize, Deserialize)]
@@ -149,10 +149,10 @@ impl<D: AsFd> Line<D> {
     /// `WouldBlock` when the other side does not read, `BrokenPipe` when it is gone.
     pub(crate) fn send(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let text = serde_json::to_vec(message)?;
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MOST_DESCRIPTORS))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         if !descriptors.is_empty() && !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
-            return Err(io::Error::other(format!("more than {MOST_DESCRIPTORS} descriptors for one message")));
+            return Err(io::Error::other(format!("more than {MAX_DESCRIPTORS} descriptors for one message")));
         }
         // A dead other side is seen as the end of the line, not as a signal that kills us.
         rustix::net::sendmsg(&self.0, &[IoSlice::new(&text)], &mut control, SendFlags::NOSIGNAL)?;
@@ -168,7 +168,7 @@ impl<D: AsFd> AsFd for Line<D> {
 
 fn receive<T: DeserializeOwned>(line: BorrowedFd<'_>) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
     let mut text = vec![0; LONGEST];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MOST_DESCRIPTORS))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::CMSG_CLOEXEC;
     let mut receive = || rustix::net::recvmsg(line, &mut [IoSliceMut::new(&mut text)], &mut control, flags);
@@ -206,10 +206,10 @@ mod tests {
     fn a_message_arrives_with_all_its_descriptors_and_then_the_end() {
         let (near, far) = Line::pair().unwrap();
         assert_eq!(far.receive::<Order>().unwrap_err().kind(), io::ErrorKind::WouldBlock);
-        near.send(&Order::Deadline(7), &[near.as_fd(); MOST_DESCRIPTORS]).unwrap();
+        near.send(&Order::Deadline(7), &[near.as_fd(); MAX_DESCRIPTORS]).unwrap();
         let (order, descriptors) = far.receive::<Order>().unwrap().unwrap();
-        assert!(matches!(order, Order::Deadline(7)) && descriptors.len() == MOST_DESCRIPTORS);
-        assert!(near.send(&Order::Deadline(8), &[near.as_fd(); MOST_DESCRIPTORS + 1]).is_err());
+        assert!(matches!(order, Order::Deadline(7)) && descriptors.len() == MAX_DESCRIPTORS);
+        assert!(near.send(&Order::Deadline(8), &[near.as_fd(); MAX_DESCRIPTORS + 1]).is_err());
         drop((near, descriptors));
         assert!(far.receive::<Order>().unwrap().is_none());
         assert_eq!(far.send(&Order::Lost, &[]).unwrap_err().kind(), io::ErrorKind::BrokenPipe);

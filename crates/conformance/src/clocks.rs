@@ -30,7 +30,7 @@ impl JumpingClock {
         clock
     }
 
-    /// Moves the clock ahead and wakes whoever slept until then, as a resume does.
+    /// Moves the clock ahead and wakes the tasks that slept until then, as a resume does.
     pub fn jump(&self, span: Duration) {
         *self.0.offset.lock() += span;
         self.0.jumped.notify_waiters();

@@ -9,7 +9,7 @@
 //! confirmed it, and lapses after [`CONFIRM_WITHIN`]; fences rise for as long as the space lives.
 
 mod cells;
-mod ledger;
+mod table;
 
 use std::{
     collections::HashMap,
@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use ledger::{Ledger, Turn};
+use table::{LockTable, Turn};
 
 use crate::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
@@ -69,7 +69,7 @@ pub fn capabilities() -> Capabilities {
 /// A place for locks in memory. Clones are the same place.
 #[derive(Clone, Debug)]
 pub struct MemorySpace {
-    ledger: Arc<Mutex<Ledger>>,
+    table: Arc<Mutex<LockTable>>,
     shelf: Arc<cells::Shelf>,
     clock: Arc<dyn Clock>,
 }
@@ -82,7 +82,7 @@ impl MemorySpace {
 
     /// An empty space that judges expiry by `clock`.
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
-        Self { ledger: Arc::default(), shelf: Arc::default(), clock }
+        Self { table: Arc::default(), shelf: Arc::default(), clock }
     }
 
     /// The space behind `memory:NAME` in this process. So a test can give a URL to the code under test, and look into
@@ -105,12 +105,12 @@ impl MemorySpace {
     /// Deletes the records of a lock's holders, as an administrator could. They are told of the loss; the fence stays
     /// (F4).
     pub fn delete(&self, name: &LockName) {
-        self.ledger.lock().evict(self.now(), name);
+        self.table.lock().evict(self.now(), name);
     }
 
     /// How many holders and waiters there are.
     pub fn records(&self) -> usize {
-        self.ledger.lock().records(self.now())
+        self.table.lock().records(self.now())
     }
 
     fn now(&self) -> Moment {
@@ -164,8 +164,8 @@ impl MemoryStore {
         self.open_for(Operation::Claim)?;
         let counted_from = Sent::now(&*self.clock);
         let wall = wall_unix_ms(&*self.space.clock);
-        let mut ledger = self.space.ledger.lock();
-        let answer = ledger.claim(self.space.now(), wall, claim, patience, &self.client, counted_from);
+        let mut table = self.space.table.lock();
+        let answer = table.claim(self.space.now(), wall, claim, patience, &self.client, counted_from);
         answer.map_err(|refusal| self.refused(Operation::Claim, refusal, claim.name()))
     }
 
@@ -174,7 +174,7 @@ impl MemoryStore {
             self.open_for(Operation::Wait)?;
             // Before the step that confirms an offer, which is what the grant counts from (T1).
             let counted_from = Sent::now(&*self.clock);
-            let turn = self.space.ledger.lock().turn(self.space.now(), claim, counted_from);
+            let turn = self.space.table.lock().turn(self.space.now(), claim, counted_from);
             let (offered, look_again) = match turn {
                 Turn::Granted(grant) => return Ok(grant),
                 Turn::Wait { offered, look_again } => (offered, look_again),
@@ -229,7 +229,7 @@ impl Store for MemoryStore {
             let counted_from = Sent::now(&*self.clock);
             let one = |claim: &Arc<Claim>| {
                 self.open_for(Operation::Renew)?;
-                Ok(self.space.ledger.lock().renew(self.space.now(), claim, counted_from))
+                Ok(self.space.table.lock().renew(self.space.now(), claim, counted_from))
             };
             claims.iter().map(one).collect()
         })
@@ -238,21 +238,21 @@ impl Store for MemoryStore {
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         Box::pin(async move {
             self.open_for(Operation::Release)?;
-            Ok(self.space.ledger.lock().release(self.space.now(), holding))
+            Ok(self.space.table.lock().release(self.space.now(), holding))
         })
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         Box::pin(async move {
             self.open_for(Operation::Inspect)?;
-            Ok(self.space.ledger.lock().inspect(self.space.now(), only))
+            Ok(self.space.table.lock().inspect(self.space.now(), only))
         })
     }
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
         Box::pin(async move {
             self.open_for(Operation::Force)?;
-            Ok(self.space.ledger.lock().force(self.space.now(), name, if_fence))
+            Ok(self.space.table.lock().force(self.space.now(), name, if_fence))
         })
     }
 
@@ -260,14 +260,14 @@ impl Store for MemoryStore {
         Box::pin(async move {
             self.open_for(Operation::Renew)?;
             let counted_from = Sent::now(&*self.clock);
-            Ok(self.space.ledger.lock().downgrade(self.space.now(), claim, counted_from))
+            Ok(self.space.table.lock().downgrade(self.space.now(), claim, counted_from))
         })
     }
 
     fn resize<'a>(&'a self, name: &'a LockName, of: u32) -> BoxFuture<'a, Result<Option<u32>, Error>> {
         Box::pin(async move {
             self.open_for(Operation::Resize)?;
-            let answer = self.space.ledger.lock().resize(self.space.now(), name, of);
+            let answer = self.space.table.lock().resize(self.space.now(), name, of);
             answer.map_err(|refusal| self.refused(Operation::Resize, refusal, name))
         })
     }
@@ -275,7 +275,7 @@ impl Store for MemoryStore {
     fn raise_fences<'a>(&'a self, above: Fence) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.open_for(Operation::Update)?;
-            self.space.ledger.lock().raise_fences(above);
+            self.space.table.lock().raise_fences(above);
             Ok(())
         })
     }
@@ -290,7 +290,7 @@ impl Store for MemoryStore {
 
     fn close(&self) -> BoxFuture<'_, ()> {
         self.client.closed.store(true, Ordering::Release);
-        self.space.ledger.lock().wake_waiters_of(&self.client);
+        self.space.table.lock().wake_waiters_of(&self.client);
         Box::pin(std::future::ready(()))
     }
 }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How often the client looks again after a conflict. Then another client has made a change, so the next look decides.
-const MOST_LOOKS: u32 = 10;
+const MAX_LOOKS: u32 = 10;
 
 /// The first line of a cell. The value follows.
 #[derive(Serialize, Deserialize)]
@@ -63,7 +63,7 @@ fn shown(stamp: Stamp) -> Version {
 
 pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, Error> {
     let key = key_of(&client.namespace, Kind::Cell, change.key.as_str());
-    for _ in 0..MOST_LOOKS {
+    for _ in 0..MAX_LOOKS {
         let (cell, found) = find(client, &change.key).await.map_err(of(&change.key))?;
         match &cell {
             Some(cell) if cell.by == change.by => return Ok(Changed::Done(cell.version)),

@@ -3,7 +3,7 @@
 //! # Design
 //!
 //! **The requests are this crate's own.** Rejected: the crate `denokv_remote`, the client inside Deno. It repeats a write whose
-//! answer was lost, without telling its caller, who then takes his own change for another client's. It also hides the header
+//! answer was lost, without telling its caller, which then takes its own change for another client's. It also hides the header
 //! `Date`, by which leases end.
 
 use std::{

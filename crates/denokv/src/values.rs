@@ -15,9 +15,9 @@ use crate::{
 };
 
 const PART: usize = 64 * 1024;
-const MOST_PARTS: usize = 11;
+const MAX_PARTS: usize = 11;
 /// The longest value, which leaves room for some keys in the same operation.
-pub(crate) const MAX_VALUE: usize = MOST_PARTS * PART;
+pub(crate) const MAX_VALUE: usize = MAX_PARTS * PART;
 
 /// The version of a value. It rises with each change of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,7 @@ pub(crate) struct Version {
 
 /// What has to be read for the value of a key.
 pub(crate) fn all_parts(key: &[u8]) -> ReadRange {
-    ReadRange { start: key.to_vec(), end: [key, &[u8::MAX]].concat(), limit: MOST_PARTS as i32 }
+    ReadRange { start: key.to_vec(), end: [key, &[u8::MAX]].concat(), limit: MAX_PARTS as i32 }
 }
 
 /// Puts a value together. `None` if there is none.

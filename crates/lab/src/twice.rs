@@ -140,7 +140,7 @@ impl Job {
             return Err(Failure::Failed("there is no command".to_owned()));
         };
         let mut command = Command::new(program);
-        // A group of its own, so that all of it can be ended. Whoever is in the background of a terminal must not read from it, and
+        // A group of its own, so that all of it can be ended. A process in the background of a terminal must not read from it, and
         // stdout is for the answer.
         command.args(arguments).env("FENCEPOST_TWICE", which).process_group(0);
         command.stdin(Stdio::null()).stdout(io::stderr());

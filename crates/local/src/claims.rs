@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// How many files of released locks stay open.
-const MOST_IDLE: usize = 64;
+const MAX_IDLE: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Claims {
@@ -161,7 +161,7 @@ impl Claims {
         if self.is_closed() {
             return;
         }
-        if state.idle.len() >= MOST_IDLE
+        if state.idle.len() >= MAX_IDLE
             && let Some(other) = state.idle.keys().next().cloned()
         {
             state.idle.remove(&other);

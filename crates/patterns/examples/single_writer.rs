@@ -9,7 +9,7 @@
 //! |---|---|
 //! | the owner dies | the next one takes the lease, and goes on from what was answered |
 //! | the owner is paused, or cut off, while another takes over | its next write is refused, and that order is answered so |
-//! | the owner dies between its write and its answer | the order was carried out, and whoever sent it does not know |
+//! | the owner dies between its write and its answer | the order was carried out, and its sender does not know |
 
 use std::time::Duration;
 

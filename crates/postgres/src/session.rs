@@ -56,7 +56,7 @@ pub(crate) const PATH: &str = "pg_catalog,pg_temp";
 
 /// How often the client sends a statement that the server rolls back in favour of other transactions. Each time one of
 /// those succeeds.
-const MOST_CONFLICTS: u32 = 20;
+const MAX_CONFLICTS: u32 = 20;
 
 /// A connection. It ends when this is dropped.
 #[derive(Debug)]
@@ -166,7 +166,7 @@ impl Session {
         let mut tries = 1;
         let rows = loop {
             match self.query_once(statement, with).await {
-                Err(error) if was_rolled_back(&error) && tries < MOST_CONFLICTS => tries += 1,
+                Err(error) if was_rolled_back(&error) && tries < MAX_CONFLICTS => tries += 1,
                 // No standby: the client does not connect to one.
                 Err(error) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
                     return Err(Failure::read_only());

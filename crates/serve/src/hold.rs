@@ -57,7 +57,7 @@ pub(crate) struct Held {
     /// The fence of this grant, if the store issues fences. Send it with every write to the resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     fence: Option<u64>,
-    /// The owner value. Who knows it can release the lock.
+    /// The owner value. It is enough to release the lock.
     owner: String,
     /// The numbers of the permits, from 0.
     #[serde(skip_serializing_if = "<[u32]>::is_empty")]

@@ -44,7 +44,7 @@ const MAX_HOLD: &str = "max_hold";
 pub(crate) struct Granted {
     /// The lock.
     name: String,
-    /// The owner value, for the requests about this lease. Who knows it can release the lock.
+    /// The owner value, for the requests about this lease. It is enough to release the lock.
     owner: String,
     /// The fence of this grant, if the store issues fences. Send it with every write to the resource.
     #[serde(skip_serializing_if = "Option::is_none")]

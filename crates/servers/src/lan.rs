@@ -54,7 +54,7 @@ pub struct Host {
     network: OtherNetwork,
     /// The other end of its cable, at the switch.
     port: String,
-    /// The other end of its line to whoever made the network.
+    /// The other end of its line to the process that made the network.
     line: String,
     lan: Lan,
 }
@@ -107,7 +107,7 @@ impl Lan {
             "link set line up".into(),
             format!("route add {HERE}/32 dev line src {address}"),
         ];
-        // Nobody asks who has an address: an unanswered question would be told to whoever speaks, and a packet is to vanish.
+        // Nobody asks who has an address: an unanswered question would be reported to the sender, and a packet is to vanish.
         let others = (1..=HOSTS).filter(|other| *other != number);
         let known = |other| {
             format!(
@@ -162,7 +162,7 @@ impl Drop for Switches {
 }
 
 impl Host {
-    /// Where the others reach it, and whoever made the network.
+    /// Where the others reach it, and the process that made the network.
     pub fn address(&self) -> Ipv4Addr {
         self.address
     }
@@ -199,7 +199,7 @@ impl Host {
 }
 
 impl Drop for Host {
-    /// Beside whoever drops it, since the kernel takes its time over that.
+    /// In the background, since the kernel takes its time over that.
     fn drop(&mut self) {
         let (port, line, lan) = (std::mem::take(&mut self.port), std::mem::take(&mut self.line), self.lan.clone());
         let delete = move || {
@@ -303,7 +303,7 @@ mod tests {
             lan.split().expect("it splits");
             assert!(b.reaches(at_a).expect("inside"), "on one side");
             assert!(!b.reaches(at_c).expect("inside"), "on the other");
-            TcpStream::connect_timeout(&at_c, ARRIVES).expect("whoever made the network reaches both");
+            TcpStream::connect_timeout(&at_c, ARRIVES).expect("the process that made the network reaches both");
             lan.heal().expect("it heals");
             assert!(b.reaches(at_c).expect("inside"), "afterwards");
         });

@@ -32,7 +32,7 @@ use rustix::{
 
 use crate::lan::Lan;
 
-/// Where whoever entered the namespaces is reached from hosts within them.
+/// Where hosts in the namespaces reach the process that made them.
 pub const HERE: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 1);
 
 /// Says that this thread, and what it starts, are in namespaces of their own.
@@ -40,7 +40,7 @@ pub const HERE: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 1);
 pub struct Namespaces(());
 
 impl Namespaces {
-    /// Moves this thread, and all that it starts from now on, into a network and a table of mounts of its own. Who is not root
+    /// Moves this thread, and all that it starts from now on, into a network and a table of mounts of its own. A user other than root
     /// becomes able to do that in a user namespace of its own, which the kernel gives to a process of one thread alone.
     ///
     /// # Errors
@@ -169,7 +169,7 @@ fn said_by_ip(arguments: &[&str], other: Option<&OtherNetwork>) -> Result<String
     }
 }
 
-/// Who is not root has rights in a user namespace, and hands none of them to what he starts unless he says so. Only `ip` gets
+/// Other users than root have rights in a user namespace, and their children inherit none by default. Only `ip` gets
 /// them so, and no server and no client.
 fn as_able_as_we_are<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     if geteuid().is_root() {

@@ -27,7 +27,7 @@ pub enum Condition {
     Fair,
     /// Replies arrive this much later.
     SlowReplies(Duration),
-    /// Requests arrive this much later, also when whoever sent them is gone by then.
+    /// Requests arrive this much later, also when their sender is gone by then.
     SlowRequests(Duration),
     /// Each request arrives, and this much later it arrives again, on a connection of its own.
     Duplicates(Duration),
@@ -227,7 +227,7 @@ pub(crate) async fn relay(
     }
 }
 
-/// A server that has elected itself leader just now may not listen yet, and whoever comes to it through a relay was let in
+/// A server that has elected itself leader just now may not listen yet, and a peer that comes to it through a relay was let in
 /// already: so the relay tries for a moment.
 async fn reached(server: SocketAddr) -> Option<TcpStream> {
     for _ in 0..50 {
@@ -274,7 +274,7 @@ async fn pass(
             let arrival = (!delay.is_zero()).then(|| tokio::time::sleep(delay));
             let _ = on_its_way.send((arrival, buffer[..length].to_vec())); // nobody reads what cannot be written
         }
-        // Whoever hangs up where nothing passes is not heard either, as with a host that vanishes.
+        // Where nothing passes, the end of a connection does not pass either, as with a host that vanishes.
         let _ = condition.wait_for(|now| !now.loses(direction)).await;
         drop(on_its_way);
         std::future::pending().await

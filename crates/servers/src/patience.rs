@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 static GIVEN_UP: AtomicBool = AtomicBool::new(false);
 
-/// Starts no more servers, and waits for none. Whoever is about to do so fails, mostly by a panic, and takes his servers and files
+/// Starts no more servers, and waits for none. A thread that is about to do so fails, mostly by a panic, and takes its servers and files
 /// with him.
 pub fn give_up() {
     GIVEN_UP.store(true, Relaxed);

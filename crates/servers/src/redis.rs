@@ -260,7 +260,7 @@ mod tests {
 
     use super::*;
 
-    /// Whoever starts one then tries the next port.
+    /// The caller then tries the next port.
     #[test]
     fn a_port_that_is_taken_is_noticed() {
         let taken = TcpListener::bind(("127.0.0.1", 0)).expect("a port");

@@ -79,7 +79,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Also one that is in use yet: it goes away with whoever uses it.
+        // Also one that is in use yet: it goes away with its last user.
         let _ = unmount(self.path(), UnmountFlags::DETACH);
     }
 }

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// Reads one line for each server, and at the end of its input, which is the end of the process that writes them, sends
-/// each its signal. A process that began at another instant is another one with the same number. Whoever has the mark and no
+/// each its signal. A process that began at another instant is another one with the same number. A process that has the mark and no
 /// line was started in the last moment, and ends as well.
 const WATCH: &str = r#"
 while read -r signal pid born; do servers="$servers $signal/$pid/$born"; done

@@ -34,7 +34,7 @@ use crate::{
 /// What an account has at first: more than anybody moves in a run.
 const BALANCE: i64 = 1_000_000_000;
 /// The most that is moved at once. Amounts differ, so that two which are lost hardly ever make up for each other.
-const MOST: i64 = 1_000;
+const MAX_AMOUNT: i64 = 1_000;
 /// Long enough for waiters to come and go many times.
 const TURN: Duration = Duration::from_millis(200);
 
@@ -244,7 +244,7 @@ impl Cycle for Contestant<'_> {
                 .fill(until, async || {
                     let from = random.usize(0..self.accounts.len());
                     let to = (from + random.usize(1..self.accounts.len())) % self.accounts.len();
-                    let amount = random.i64(1..=MOST);
+                    let amount = random.i64(1..=MAX_AMOUNT);
                     let conflicts = teller.transfer(&self.accounts[from], &self.accounts[to], amount).await?;
                     self.conflicts.set(self.conflicts.get() + u64::from(conflicts));
                     self.moved.set(self.moved.get() + 1);

@@ -14,7 +14,7 @@ use crate::{exit, guardian::plan::OnLost};
 
 /// The most locks of one `run`: their names fit into one variable of the environment, which takes 128 KiB, and their
 /// descriptors into one message to the guardian, which takes 253.
-const MOST_LOCKS: usize = 250;
+const MAX_LOCKS: usize = 250;
 
 /// What is to be held, and how.
 #[derive(Debug, Args)]
@@ -76,8 +76,8 @@ impl Wanted {
         if let Some(pair) = self.names.windows(2).find(|pair| pair[0] == pair[1]) {
             return Some(format!("the command line names the lock {:?} twice", pair[0]));
         }
-        if self.names.len() > MOST_LOCKS {
-            return Some(format!("the command line names {} locks; the limit is {MOST_LOCKS}", self.names.len()));
+        if self.names.len() > MAX_LOCKS {
+            return Some(format!("the command line names {} locks; the limit is {MAX_LOCKS}", self.names.len()));
         }
         let given = [(self.shared, "--shared"), (self.permits.is_some(), "--permits")];
         if let Some(refusal) = given.iter().find_map(|(given, flag)| self.about_one(*given, flag)) {

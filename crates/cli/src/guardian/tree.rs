@@ -46,7 +46,7 @@ pub(crate) fn signal_all(signal: Signal, meant: impl Fn(Option<Pid>) -> bool) ->
     let mut reached = 0;
     walk(|parent, child| {
         if meant(rustix::process::getpgid(Some(child)).ok()) {
-            // Who is gone meanwhile, or elsewhere, is not counted; who is protected from us is.
+            // A process that is gone or elsewhere does not count. One that we may not signal counts.
             reached += usize::from(matches!(signal_one(parent, child, signal), Ok(()) | Err(Errno::PERM)));
         }
     });
@@ -54,7 +54,7 @@ pub(crate) fn signal_all(signal: Signal, meant: impl Fn(Option<Pid>) -> bool) ->
 }
 
 /// For [`signal_all`]: whatever group it is in.
-pub(crate) fn whoever(_group: Option<Pid>) -> bool {
+pub(crate) fn any_group(_group: Option<Pid>) -> bool {
     true
 }
 

@@ -30,7 +30,7 @@ async fn the_members_of_a_group_are_listed() {
     eventually(|| world.finish(&["ls", "--json"]).stdout == "[]\n");
 }
 
-/// A second value on stderr is one too many for whoever reads both streams as one.
+/// A second value on stderr is one too many for a program that reads both streams as one.
 #[test]
 fn a_listing_for_programs_is_one_value_on_stdout_and_nothing_on_stderr() {
     let world = World::new();

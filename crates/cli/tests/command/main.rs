@@ -1,4 +1,4 @@
-//! The command with real processes: what it promises to whoever starts it, and to whoever waits behind it.
+//! The command with real processes: what it promises to its caller and to the next waiter.
 #![allow(missing_docs, clippy::unwrap_used)]
 // How long something took, for bounds with a wide margin; no deadline is decided by it.
 #![allow(clippy::disallowed_methods)]

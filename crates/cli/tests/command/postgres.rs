@@ -28,7 +28,7 @@ fn a_database_is_migrated_and_jobs_run_under_its_fences() {
     assert_eq!(fences, [1, 2, 3]);
 }
 
-/// Who runs migrations by other means gets the same from the printed text.
+/// Another tool for migrations gets the same from the printed text.
 #[test]
 fn the_printed_tables_work_in_another_schema() {
     let server = PostgresServer::start();

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal};
 
 use crate::world::{LONG, STUBBORN, World, ends_within, eventually, is_alive, look_for};
 
-/// Cases 11 and 40: whoever renews is stopped, and the guardian ends the command before another can hold or lead.
+/// Cases 11 and 40: the process that renews is stopped, and the guardian ends the command before another can hold or lead.
 #[test]
 fn case_40_a_stopped_holders_command_is_dead_before_the_next_one_holds() {
     let (_server, world) = World::on_redis(&[]);

@@ -120,7 +120,7 @@ fn any_bytes_come_back_and_too_many_are_noted() {
     assert!(second.stderr.contains("its output was too long to store"), "{}", second.stderr);
 }
 
-/// The lease is renewed and the work goes on, whoever reads.
+/// The lease is renewed and the work goes on, however slow the reader is.
 #[test]
 fn a_reader_that_is_slow_or_gone_neither_loses_the_lease_nor_the_result() {
     let world = World::new();

@@ -2,7 +2,7 @@ use rustix::process::Signal;
 
 use crate::world::{Running, World, eventually};
 
-/// Held by whoever runs the tests, so that the lock lasts until it is released.
+/// The test program holds it, so that the lock lasts until it is released.
 fn acquire(world: &World, name: &str) -> (String, String) {
     let finished = world.finish(&["acquire", name]);
     assert_eq!(finished.code, 0, "{}", finished.stderr);

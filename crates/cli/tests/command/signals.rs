@@ -54,7 +54,7 @@ fn signals_that_only_programs_send_reach_the_command_as_well() {
         send(number, &running);
         assert_eq!(running.ended().code, 42, "signal {number}");
     }
-    // Who waits is ended by those that end a program, and only by those.
+    // A waiter is ended by those that end a program, and only by those.
     let _holder = world.hold(&[], "a");
     let waiter = world.run(&[], "a", "echo ran");
     world.await_waiters("a", 1);

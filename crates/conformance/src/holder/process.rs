@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// A lease for each name, and what releases it when it is dropped.
-type Held = Arc<Mutex<HashMap<String, (LeaseWatcher, oneshot::Sender<()>)>>>;
+type Leases = Arc<Mutex<HashMap<String, (LeaseWatcher, oneshot::Sender<()>)>>>;
 
 /// Obeys the orders from standard input, to their end.
 pub(super) async fn obey_all(locks: Locks) -> Result<(), Box<dyn std::error::Error>> {
-    let held = Held::default();
+    let held = Leases::default();
     say("ready", ());
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = orders.next_line().await? {
@@ -38,13 +38,13 @@ pub(super) async fn obey_all(locks: Locks) -> Result<(), Box<dyn std::error::Err
     Ok(())
 }
 
-async fn obey(locks: Locks, held: Held, order: Order) {
+async fn obey(locks: Locks, held: Leases, order: Order) {
     if let Err(error) = try_to_obey(locks, held, order).await {
         say(FAILED, error.to_string());
     }
 }
 
-async fn try_to_obey(locks: Locks, held: Held, order: Order) -> Result<(), Error> {
+async fn try_to_obey(locks: Locks, held: Leases, order: Order) -> Result<(), Error> {
     match order {
         Order::Acquire { name, ttl_ms, mode } => {
             let request = locks.for_efficiency().lock_in(&name, mode).ttl(Duration::from_millis(ttl_ms));
@@ -88,7 +88,7 @@ async fn try_to_obey(locks: Locks, held: Held, order: Order) -> Result<(), Error
 }
 
 /// Keeps `guard` until its lease is lost or an order releases it.
-async fn hold(lease: LeaseWatcher, guard: impl Send, held: Held, name: String) {
+async fn hold(lease: LeaseWatcher, guard: impl Send, held: Leases, name: String) {
     let (keep, released) = oneshot::channel();
     held.lock().insert(name.clone(), (lease.clone(), keep));
     say(&format!("holds {name}"), ());
@@ -99,7 +99,7 @@ async fn hold(lease: LeaseWatcher, guard: impl Send, held: Held, name: String) {
     drop(guard);
 }
 
-fn check(held: &Held, name: String) {
+fn check(held: &Leases, name: String) {
     let lost = match held.lock().get(&name).map(|(lease, _)| lease.check()) {
         Some(Ok(())) => None,
         Some(Err(error)) => match error.kind() {

@@ -67,7 +67,7 @@ pub async fn nobody_passes_a_barrier_alone(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// Who gives up is not counted, or the next one would pass alone.
+/// A party that gives up is not counted, or the next one would pass alone.
 pub async fn c1_who_leaves_a_barrier_is_not_counted(site: &dyn Site) -> Verdict {
     let locks = locks_with_cells(site).await?;
     let barrier = locks.barrier("b", 2).expect("a barrier");

@@ -135,7 +135,7 @@ impl Game {
         }
     }
 
-    /// Whoever waits and has its turn in the model has it on the store, and nobody else.
+    /// A waiter that has its turn in the model has it on the store, and nobody else.
     async fn settle(&mut self, told: &str) {
         let mut waiting: Vec<(usize, Arc<Claim>)> = Vec::new();
         for (actor, state) in self.actors.clone().into_iter().enumerate() {

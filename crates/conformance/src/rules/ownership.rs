@@ -104,7 +104,7 @@ pub async fn o3_a_release_says_what_it_found(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// Whoever knows the owner value can give back, in a process of its own as well.
+/// Each client that knows the owner value can release the lock, also in another process.
 pub async fn o3_another_client_gives_back_by_the_owner_value(site: &dyn Site) -> Verdict {
     let (a, b) = (store(site).await, store(site).await);
     let held = claim("x", LONG);

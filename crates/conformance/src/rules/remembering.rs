@@ -82,7 +82,7 @@ pub async fn a_repeated_change_answers_as_the_first(site: &dyn Site) -> Verdict 
     Ok(())
 }
 
-/// Sent once more after its connection broke, it would be told of a conflict, and whoever decides anew on that would change the
+/// Sent once more after its connection broke, it would be told of a conflict, and a caller that decides anew would change the
 /// cell twice.
 pub async fn c2_a_change_that_was_made_and_overwritten_is_no_conflict(site: &dyn Site) -> Verdict {
     let (network, looks_on) = (site.network()?, store(site).await);

@@ -36,7 +36,7 @@ pub async fn a_result_is_kept_and_told_to_all_who_repeat(site: &dyn Site) -> Ver
         assert!(matches!(&told, Ran::Repeated(Kept { value, .. }) if value == "first"), "{told:?}");
     }
     assert!(is_other_payload(&ran(once(&b).fingerprint("200"), "other").await));
-    // Who brings no payload is not compared; who brings one for a key without one cannot be.
+    // Payloads are compared only if both the call and the key have one.
     assert!(matches!(ran(b.once("payment"), "second").await, Ran::Repeated(_)));
     assert!(matches!(ran(b.once("unnamed"), "first").await, Ran::Now(_)));
     assert!(is_other_payload(&ran(b.once("unnamed").fingerprint("100"), "second").await));

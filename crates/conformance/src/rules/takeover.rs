@@ -49,7 +49,7 @@ pub async fn o5_a_dead_process_keeps_no_lock_from_its_host(site: &dyn Site) -> V
 }
 
 /// Three processes hold a lock or wait for it, and two of them are killed, in each order.
-pub async fn o5_whoever_is_killed_the_next_one_holds(site: &dyn Site) -> Verdict {
+pub async fn o5_the_next_client_holds_after_any_kill(site: &dyn Site) -> Verdict {
     ends_can_be_seen(site)?;
     let locks = locks(site).await;
     for (first, second) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {

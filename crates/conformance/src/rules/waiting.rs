@@ -101,7 +101,7 @@ pub async fn w1_a_free_lock_goes_to_its_waiter_whoever_died(site: &dyn Site) -> 
     Ok(())
 }
 
-/// Whoever had to wait holds since the grant, not since it came.
+/// A client that had to wait holds since the grant, not since it came.
 pub async fn a_lock_is_held_since_the_grant(site: &dyn Site) -> Verdict {
     let (a, b) = (store(site).await, store(site).await);
     for (lock, mode) in [("alone", ALONE), ("read", Mode::Shared), ("permit", PERMIT)] {

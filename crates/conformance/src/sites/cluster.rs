@@ -102,7 +102,7 @@ impl Site for ClusterSite {
         Ok(format!("redis+cluster://{}", places.join(",")))
     }
 
-    /// Whoever asks for it means to kill it: from then on the site is in a cluster of its own. Rules ask before they open
+    /// A rule asks for it in order to kill it: from then on the site is in a cluster of its own. Rules ask before they open
     /// anything.
     fn server(&self) -> Verdict<&dyn Server> {
         self.own.get_or_init(ClusterSet::start);

@@ -93,7 +93,7 @@ impl Site for PostgresSite {
                     self.sql("ALTER TABLE fencepost.locks ALTER fence DROP NOT NULL");
                     self.sql(&format!("UPDATE fencepost.locks SET fence = NULL {}", of(name)));
                 }
-                // Who listens is known by its advisory lock.
+                // A listener is known by its advisory lock.
                 Tampering::CutMessages => {
                     let listening = "classid = 'fencepost.locks'::regclass AND objsubid = 2 AND database = \
                                      (SELECT oid FROM pg_database WHERE datname = current_database())";

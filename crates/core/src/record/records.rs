@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// How often a client tries to change a record that others change at the same time. Each time one of those succeeds.
-const MOST_CONFLICTS: u32 = 100;
+const MAX_CONFLICTS: u32 = 100;
 
 /// Where the records are. Errors need neither the operation nor the lock, which are added here.
 pub trait Records: Send + Sync {
@@ -89,7 +89,7 @@ pub async fn change_once<R: Records, T: Send>(
     verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
 ) -> Result<(T, Seen<R::Version>), Error> {
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-    for _ in 0..MOST_CONFLICTS {
+    for _ in 0..MAX_CONFLICTS {
         let seen = records.read(name).await?;
         let mut next = seen.record.clone();
         let outcome = verb(&mut next, seen.now).map_err(full::<R>)?;

@@ -95,7 +95,7 @@ async fn a_member_that_is_cut_off_from_the_others_is_left() {
     turn.abort();
 }
 
-/// A follower that the others cannot reach, while its clients can. Who is connected to it alone is told in time; who can
+/// A follower that the others cannot reach, while its clients can. A client of it alone is told in time; one that can
 /// go elsewhere goes on, and so does everybody once it is back.
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_a_follower_that_is_cut_off_keeps_no_belief_alive() {

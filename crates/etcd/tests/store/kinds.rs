@@ -107,7 +107,7 @@ async fn w2_a_permit_that_comes_back_wakes_the_next_one() {
     release(&holder, &held[1]).await;
     let grant = within(SOON, "the next one has it", turns.remove(0)).await.unwrap().unwrap();
     assert_eq!(*grant.slots, [1], "the slot that came back");
-    sleep(&BootClock, ms(500)).await; // and whoever else was woken has asked by now
+    sleep(&BootClock, ms(500)).await; // and any other waiter that woke has asked by now
     let asked = requests(&cluster) - before;
     assert!(asked <= 8.0, "{asked} requests for one permit");
     assert!(turns.iter().all(|turn| !turn.is_finished()));

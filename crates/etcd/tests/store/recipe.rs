@@ -158,7 +158,7 @@ impl tracing::Subscriber for Warnings {
 }
 
 #[tokio::test]
-async fn whoever_comes_with_another_layout_is_warned() {
+async fn a_client_with_another_layout_is_warned() {
     let cluster = EtcdCluster::start(1);
     let (fenceposts, etcds) = (cluster.url(), format!("{}?recipe=etcd", cluster.url()));
     let warnings = Warnings::default();

@@ -88,7 +88,7 @@ async fn closing_ends_a_change_that_is_tried_again() {
 }
 
 #[tokio::test]
-async fn closing_is_told_to_whoever_shares_work() {
+async fn members_that_share_work_learn_of_closing() {
     let clock = ManualClock::new();
     let locks = open_on("members-sharing", &clock).await;
     let member = locks.members("group").unwrap().join("a", TTL).await.unwrap();

@@ -72,12 +72,12 @@ struct Actor {
     locks: Locks<Efficiency>,
     grants: Grants,
     clock: Arc<PacedClock>,
-    held: Mutex<HashMap<String, Held>>,
+    held: Mutex<HashMap<String, KeptGrant>>,
     resource: ResourceClient,
 }
 
 /// A grant, which a task of its own keeps.
-struct Held {
+struct KeptGrant {
     holding: Holding,
     fence: Option<u64>,
     questions: mpsc::UnboundedSender<(u64, Question)>,
@@ -128,7 +128,7 @@ impl Actor {
                 let fence = lease.issued_fence().map(Fence::get);
                 tell(&self.name, self.granted(answered, fence, lease.deadline()));
                 let (questions, asked) = mpsc::unbounded_channel();
-                self.held.lock().await.insert(grant.clone(), Held { holding, fence, questions });
+                self.held.lock().await.insert(grant.clone(), KeptGrant { holding, fence, questions });
                 done(order, Outcome::Yes, "");
                 self.keep(lease, lock, grant, asked).await;
             }

@@ -43,11 +43,11 @@ struct Naive {
     client: Client,
     server: Server,
     /// By the names of their grants.
-    locks: HashMap<String, Held>,
+    locks: HashMap<String, TakenLock>,
     resource: ResourceClient,
 }
 
-struct Held {
+struct TakenLock {
     lock: String,
     fence: Option<u64>,
     /// When the client asked for the lock, by the clock that a suspended machine stops.
@@ -94,7 +94,7 @@ impl Naive {
             Server::Postgres(_) => (None, None),
         };
         tell(&self.name, What::Ok { answer: Answer::Granted, fence, ttl, from, until: None, slots: None });
-        self.locks.insert(grant, Held { lock, fence, asked, ttl: Duration::from_millis(ttl_ms) });
+        self.locks.insert(grant, TakenLock { lock, fence, asked, ttl: Duration::from_millis(ttl_ms) });
         done(order, Outcome::Yes, "");
     }
 
@@ -109,7 +109,7 @@ impl Naive {
     }
 
     async fn release(&mut self, order: u64, grant: String) {
-        let Some(Held { lock, .. }) = self.locks.remove(&grant) else {
+        let Some(TakenLock { lock, .. }) = self.locks.remove(&grant) else {
             return done(order, Outcome::Failed, "never held");
         };
         tell(&self.name, What::asks(Verb::Release, lock.clone(), grant));

@@ -98,7 +98,7 @@ class Kazoo:
         self.client.start(timeout=20)
 
     def changed(self, state):
-        """Whoever is disconnected is told to stop, which is what kazoo's documentation asks of its users."""
+        """A client stops when it is disconnected, which is what kazoo's documentation asks of its users."""
         if state != "CONNECTED":
             for grant in held:
                 tell(event="lost", grant=grant, why=state)
@@ -171,7 +171,7 @@ class Naive:
 
 
 class NaiveEtcd(Naive):
-    """Puts a key with a lease when there is none, and deletes that key, whoever's it is."""
+    """Puts a key with a lease when there is none, and deletes that key, also another client's."""
 
     def ask(self, path, **body):
         host = url.removeprefix("etcd://")
@@ -194,7 +194,7 @@ class NaiveEtcd(Naive):
 
 
 class NaiveZooKeeper(Naive):
-    """Makes an ephemeral node where there is none, and deletes it, whoever's it is."""
+    """Makes an ephemeral node where there is none, and deletes it, also another client's."""
 
     def __init__(self):
         from kazoo.client import KazooClient
@@ -225,7 +225,7 @@ class NaiveZooKeeper(Naive):
 
 
 class NaiveFile(Naive):
-    """Makes a lock file with its number, takes one that is older than a TTL for abandoned, and removes it, whoever's it is."""
+    """Makes a lock file with its number, takes one that is older than a TTL for abandoned, and removes it, also another client's."""
 
     def path(self, lock):
         directory = url.removeprefix("file:")

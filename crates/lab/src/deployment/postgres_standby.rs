@@ -112,7 +112,7 @@ impl Deployment for Pair {
             ServerFault::FailOver | ServerFault::CrashMaster | ServerFault::CutOffLeader => {
                 says(&self.standby, "SELECT pg_is_in_recovery()")
             }
-            // Whoever is to be cancelled may come to wait a moment later.
+            // The statement to cancel may begin to wait a moment later.
             ServerFault::CancelWaits => {
                 let who = "SELECT coalesce(string_agg(pid || ' since ' || query_start, ', ' ORDER BY pid), '') \
                            FROM pg_stat_activity WHERE wait_event = 'SyncRep'";

@@ -68,11 +68,11 @@ pub fn history(title: &str, history: &History, findings: &Findings, verdict: Ver
                 section aria-labelledby="findings" {
                     h2 id="findings" { "What was found" }
                     @if findings.list.is_empty() { p { "Nothing was wrong." } }
-                    ul.findings { @for finding in findings.list.iter().take(MOST_FOUND) {
+                    ul.findings { @for finding in findings.list.iter().take(MAX_FOUND) {
                         li { (lines_of(finding)) ": " (finding.said) }
                     } }
-                    @if findings.list.len() > MOST_FOUND {
-                        p { "And " (findings.list.len() - MOST_FOUND) " more; " code { "fencepost lab check" } " lists them all." }
+                    @if findings.list.len() > MAX_FOUND {
+                        p { "And " (findings.list.len() - MAX_FOUND) " more; " code { "fencepost lab check" } " lists them all." }
                     }
                     (verdicts())
                 }
@@ -82,20 +82,20 @@ pub fn history(title: &str, history: &History, findings: &Findings, verdict: Ver
 }
 
 /// The most findings that a page lists.
-const MOST_FOUND: usize = 500;
+const MAX_FOUND: usize = 500;
 
 /// The most events that a page draws.
-const MOST_DRAWN: usize = 400;
+const MAX_DRAWN: usize = 400;
 
 /// The events around the first finding; all of them where they are few.
 fn excerpt<'a>(history: &'a History, findings: &Findings) -> &'a [Recorded] {
     let events = history.events();
-    if events.len() <= MOST_DRAWN {
+    if events.len() <= MAX_DRAWN {
         return events;
     }
     let first = findings.list.first().map_or(0, |finding| events.partition_point(|one| one.event.at < finding.at));
-    let begin = first.saturating_sub(MOST_DRAWN / 2).min(events.len() - MOST_DRAWN);
-    &events[begin..begin + MOST_DRAWN]
+    let begin = first.saturating_sub(MAX_DRAWN / 2).min(events.len() - MAX_DRAWN);
+    &events[begin..begin + MAX_DRAWN]
 }
 
 fn lines_of(finding: &Finding) -> String {

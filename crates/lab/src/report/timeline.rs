@@ -23,7 +23,7 @@ const WIDEST: f64 = 6000.0;
 /// Room behind the last event, as a part of the whole. Leases that nobody gave back are not drawn to their end.
 const AFTER: u64 = 15;
 /// The most clients in a drawing. Nobody can tell more apart.
-const MOST_LANES: usize = 32;
+const MAX_LANES: usize = 32;
 /// How many colours there are for them.
 const COLOURS: usize = 8;
 
@@ -66,7 +66,7 @@ impl<'a> Scene<'a> {
                 locks.push(lock);
             }
             // A client's background tasks have no lane of their own.
-            if order.len() < MOST_LANES && !order.contains(&event.by) && !history.text(event.by).contains('\'') {
+            if order.len() < MAX_LANES && !order.contains(&event.by) && !history.text(event.by).contains('\'') {
                 order.push(event.by);
             }
         }

@@ -50,7 +50,7 @@ fn relays_find_what_namespaces_find() {
     }
 }
 
-/// Who demands what is not to be had gets no verdict at all.
+/// A run that demands what the machine lacks gets no verdict at all.
 #[test]
 fn a_demand_for_namespaces_is_not_met_by_relays() {
     let why = "the kernel refuses a network of our own".to_owned();

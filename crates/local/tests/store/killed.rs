@@ -25,7 +25,7 @@ use super::{
 const TAKERS: usize = 3;
 const KILLS: usize = 60;
 
-/// The log is written by whoever holds, so that its order is that of the grants, removals by hand aside.
+/// The holder writes the log, so that its order is that of the grants, removals by hand aside.
 #[tokio::test]
 async fn f1_fences_rise_over_kills_at_any_point() {
     const TEST: &str = "killed::f1_fences_rise_over_kills_at_any_point";
@@ -61,7 +61,7 @@ async fn f1_fences_rise_over_kills_at_any_point() {
     assert!(fences.len() > KILLS / 2, "{}", fences.len());
     let distinct: HashSet<_> = fences.iter().collect();
     assert_eq!(distinct.len(), fences.len(), "a fence was issued twice");
-    // Whoever looked just before a removal by hand may write just after it: that line, and no other, comes late.
+    // A holder that looked just before a removal by hand may write just after it: that line, and no other, comes late.
     let late = fences.windows(2).filter(|pair| pair[0] > pair[1]).count();
     assert!(late <= removals, "{late} lines came late after {removals} removals");
     // The last one's place in the queue and all else that the dead left is in nobody's way.
@@ -92,7 +92,7 @@ async fn take_again_and_again(name: &str, directory: &Path) {
 /// Far below the five seconds after which those behind others look without having been told.
 const AT_ONCE: Duration = Duration::from_secs(3);
 
-/// Whoever died, and however it was held. A leader holds the lock of its election alone.
+/// For each kind of holder that dies. A leader holds the lock of its election alone.
 #[tokio::test]
 async fn w1_what_the_dead_held_goes_to_who_waits_at_once_with_and_without_file_events() {
     const TEST: &str = "killed::w1_what_the_dead_held_goes_to_who_waits_at_once_with_and_without_file_events";

@@ -1,4 +1,4 @@
-//! Whoever only looks changes nothing, and needs no right to.
+//! A client that only looks changes nothing, and needs no right to.
 
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 

@@ -267,7 +267,7 @@ async fn a_release_frees_the_lock_although_children_have_the_descriptor() {
     let mut given = Command::new("sleep").arg("60").stdin(Stdio::from(descriptor)).spawn().unwrap();
     let waiter = queued(&store, "x").await;
     store.release(&held.holding).await.unwrap();
-    // A release unlocks, whoever else has the descriptor.
+    // A release unlocks, also if other processes have the descriptor.
     within(store.turn(&waiter)).await.unwrap();
     store.release(&waiter.holding).await.unwrap();
     for child in [&mut plain, &mut given] {

@@ -100,7 +100,7 @@ async fn used(directory: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Counts a cell up, whoever wrote it last.
+/// Counts a cell up, also if another user wrote it last.
 async fn raised(store: &DirectoryStore, name: &str) -> Result<(), Error> {
     let key = LockName::new(name)?;
     let mut found = store.read_to_change(&key).await?;

@@ -85,7 +85,7 @@ async fn c2_a_floor_that_is_never_given_up_is_named() {
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
     assert!(error.to_string().contains("find the process that has the file open"), "{error}");
     assert!(BootClock.now().since(before) > Duration::from_secs(1), "others have it for an fsync");
-    // Who has a range already does without.
+    // A client that has a range already does without.
     store.release(&held.holding).await.unwrap();
     fence(&store, "x").await;
 }

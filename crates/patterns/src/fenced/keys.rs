@@ -16,7 +16,7 @@ use crate::{keys::beside, script::Script};
 static CALL: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../scripts/fenced_call.lua")));
 
 /// The most arguments of one command after its key: Lua's stack holds some 8,000.
-const MOST_ARGUMENTS: usize = 7_000;
+const MAX_ARGUMENTS: usize = 7_000;
 
 /// Keys that reject commands with an older fence than they have seen.
 ///
@@ -78,9 +78,9 @@ impl<'a, C: ConnectionLike> FencedKeys<'a, C> {
         arguments: impl ToRedisArgs,
     ) -> Result<T, Refused<RedisError>> {
         let count = arguments.num_of_args();
-        if count > MOST_ARGUMENTS {
+        if count > MAX_ARGUMENTS {
             let said = "the script has too many arguments; nothing was changed";
-            return Err(RedisError::from((ErrorKind::Client, said, format!("{count} of {MOST_ARGUMENTS}"))).into());
+            return Err(RedisError::from((ErrorKind::Client, said, format!("{count} of {MAX_ARGUMENTS}"))).into());
         }
         let keys = [key, &beside(key, "fence")?];
         let call = CALL.on(&keys).arg(fence.get()).arg(command).arg(arguments);

@@ -21,7 +21,7 @@ use super::{
 use crate::alone;
 
 /// How often a write is tried when others come in between.
-const MOST_TRIES: u32 = 100;
+const MAX_TRIES: u32 = 100;
 
 /// The tag that a store gives an object at each write, such as an ETag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl<S: Objects> FencedObject<S> {
     /// Writes the body, or the one that is there, with this fence; answers the one that was there.
     async fn put(&self, fence: Fence, body: Option<&[u8]>) -> Result<Option<Vec<u8>>, Refused<S::Error>> {
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
-        for _ in 0..MOST_TRIES {
+        for _ in 0..MAX_TRIES {
             let found = self.store.get(&self.key).await?;
             let (before, seen, tag) = match found {
                 Some(Object { body, fence, tag }) => (Some(body), fence, Some(tag)),
@@ -139,7 +139,7 @@ impl<S: Objects> FencedObject<S> {
                 Put::Conflict => clock::sleep(&BootClock, backoff.pause()).await,
             }
         }
-        Err(Refused::Contended { tries: MOST_TRIES })
+        Err(Refused::Contended { tries: MAX_TRIES })
     }
 }
 

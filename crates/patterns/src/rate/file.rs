@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_may_write_the_directory_may_ask() {
+    fn each_user_that_may_write_the_directory_may_ask() {
         let directory = tempfile::tempdir().unwrap();
         let shared = directory.path().join("shared");
         let rates = Rates::open(&shared).unwrap();

@@ -142,7 +142,7 @@ pub(crate) async fn refuses_what_is_late(place: Place) {
     assert_eq!(again.advance(fence(10 * base / 3)).await, Ok("four".to_owned()));
 }
 
-/// A process that adds lines under the lock, whoever takes that away.
+/// A process that adds lines under the lock, and goes on when it loses the lock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
     place: Place,

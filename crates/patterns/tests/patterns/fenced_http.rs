@@ -74,7 +74,7 @@ async fn ask(address: &str, method: &str, path: &str, tokens: &[&str], body: &st
     (status, seen.to_owned(), body.to_owned())
 }
 
-/// Asks, and leaves the answer to whoever has the connection.
+/// Asks, and leaves the answer to the owner of the connection.
 async fn send(address: &str, method: &str, path: &str, tokens: &[&str], body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let tokens: String = tokens.iter().map(|token| format!("Fencing-Token: {token}\r\n")).collect();
@@ -179,7 +179,7 @@ async fn a_handler_that_panics_does_so_for_its_server_and_is_not_waited_for() {
     assert_eq!(put("2", "").await.unwrap().unwrap().status(), 200);
 }
 
-/// Whoever still waits, in another runtime, is not told that nothing was done.
+/// A caller that still waits in another runtime is not told that nothing was done.
 #[test]
 fn a_request_whose_runtime_ends_in_its_midst_is_of_unknown_outcome() {
     let [one, two] = [0; 2].map(|_| tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap());

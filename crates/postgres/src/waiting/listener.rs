@@ -33,7 +33,7 @@ const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 const FIRST_CHECK: Duration = Duration::from_micros(500);
 /// After so many timeouts in a row, the client gives up a session that grants live by. It gives up another session
 /// after the first one.
-const MOST_TIMEOUTS: u32 = 3;
+const MAX_TIMEOUTS: u32 = 3;
 
 /// Runs until the store is closed, whatever it awaits.
 pub(super) async fn run(client: Arc<Client>) {
@@ -241,7 +241,7 @@ async fn check(client: &Client, session: &Arc<Session>, checked_at: &mut Option<
 /// long for another transaction, the connection is not broken; and its end would lose the grants that live by it.
 fn outlasts(client: &Client, session: &Session, failure: &Failure) -> bool {
     let holds = client.in_session && client.claims.holds_anything();
-    let most_timeouts = if holds { MOST_TIMEOUTS } else { 1 };
+    let most_timeouts = if holds { MAX_TIMEOUTS } else { 1 };
     !session.is_closed()
         && session.timeouts.load(Relaxed) < most_timeouts
         && (holds || failure.kind == ErrorKind::Unavailable)

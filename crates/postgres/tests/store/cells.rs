@@ -28,7 +28,7 @@ fn write(expected: Expected, value: &'static [u8]) -> Change {
     Change::write(name("cell"), expected, value).unwrap()
 }
 
-/// Starts to wait, and answers once whoever changes the cell can see it.
+/// Starts to wait, and answers once a client that changes the cell can see it.
 async fn waiting(
     server: &PostgresServer,
     store: &Arc<PostgresStore>,
@@ -71,7 +71,7 @@ async fn w2_a_change_is_told_to_all_who_wait_on_one_connection() {
     assert_eq!(server.value("postgres", connections), "3", "two statements, one for messages");
 }
 
-/// Whoever waits for a cell outlives the connection on which it would have heard.
+/// A client that waits for a cell outlives the connection on which it would have heard.
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_a_wait_for_a_cell_outlives_its_connection() {
     let server = migrated(&[]).await;
@@ -151,7 +151,7 @@ async fn no_version_comes_twice_although_a_cell_was_forgotten() {
     assert!(refused.contains("versions"), "{refused}");
 }
 
-/// Who waits for a connection that nobody makes any more is told of it.
+/// A caller that waits for a connection that nobody makes any more is told of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn closing_ends_who_waits_for_a_change_while_messages_cannot_come() {
     let server = migrated(&[]).await;

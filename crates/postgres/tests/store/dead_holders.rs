@@ -1,4 +1,4 @@
-//! Whoever died, and however its waiters are woken: the lock goes on.
+//! The lock passes on after each kind of holder has died, with each way to wake waiters.
 
 use std::{sync::Arc, time::Duration};
 

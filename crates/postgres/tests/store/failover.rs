@@ -222,7 +222,7 @@ async fn f1_fences_rise_over_a_dump_and_restore() {
     );
 }
 
-/// The server comes back as a standby, or its name leads to one, until that is promoted. Whoever gives up meanwhile leaves the lock
+/// The server comes back as a standby, or its name leads to one, until that is promoted. A client that gives up meanwhile leaves the lock
 /// to its TTL.
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_release_during_a_failover_is_worth_another_try() {

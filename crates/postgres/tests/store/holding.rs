@@ -53,7 +53,7 @@ async fn t2_a_readers_lease_without_an_end_ends_after_one_ttl() {
     within(SOON, "a dead reader's lock passes on", b.turn(&writer)).await.unwrap();
 }
 
-/// Who holds beside others is not looked at each time, but at once when the first of them has ended.
+/// Holders that share a lock are not looked at each time, but at once when the first of them has ended.
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_the_first_reader_that_dies_goes_beside_one_that_lasts() {
     let server = migrated(&[]).await;

@@ -55,7 +55,7 @@ async fn tables_of_another_version_are_refused() {
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No), "{error}");
 }
 
-/// Whoever held and waited under version 1 does so afterwards, and all is as if it had been made new.
+/// The holders and waiters of version 1 stay, and all is as if it had been made new.
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_of_version_1_are_brought_to_this_one() {
     let (server, fresh) = (PostgresServer::start(), migrated(&[]).await);
@@ -158,7 +158,7 @@ async fn who_may_only_read_looks_and_takes_nothing() {
             assert!(error.to_string().contains("default_transaction_read_only"), "{error}");
         }
         if mode == "lease" {
-            // Whoever goes on asking is served once it may write again.
+            // A client that goes on asking is served once it may write again.
             server.sql("template1", "ALTER DATABASE postgres RESET ALL");
             granted(&store, &claim("y", TTL)).await;
             server.sql("template1", "ALTER DATABASE postgres SET default_transaction_read_only = on");
@@ -166,7 +166,7 @@ async fn who_may_only_read_looks_and_takes_nothing() {
     }
 }
 
-/// Whoever holds when a server is switched to read-only for a while can give back afterwards, and is told so.
+/// If a server is read-only for a while, a holder can release afterwards, and the error says so.
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_release_while_nothing_can_be_written_is_worth_another_try() {
     let server = migrated(&[]).await;

@@ -174,7 +174,7 @@ async fn nothing_of_anothers_is_run_where_their_schema_comes_first() {
     assert_ne!(ran(&server, "app"), "", "what was planted does run for who looks for it");
 }
 
-/// The trigger of a fenced table runs on the connections of whoever writes.
+/// The trigger of a fenced table runs on the writer's connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_trigger_of_a_fenced_table_runs_nothing_of_anothers() {
     let (server, _pooler) = with_mallory("postgres", None).await;

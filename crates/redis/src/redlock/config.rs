@@ -19,7 +19,7 @@ pub(super) const STORE: &str = "Redlock";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Far more servers than make sense: the client asks each of them for every lock.
-const MOST: usize = 32;
+const MAX_SERVERS: usize = 32;
 
 /// The servers of a Redlock and its limits. `Debug` shows no secret.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,9 +66,12 @@ impl RedlockConfig {
     /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not
     /// known, and for a server that is named twice.
     pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
-        if url.hosts().is_empty() || url.hosts().len() > MOST {
-            return Err(invalid(format!("a `{}:` URL names 1 to {MOST} servers, separated by commas", url.scheme()))
-                .advise("name three or five independent masters"));
+        if url.hosts().is_empty() || url.hosts().len() > MAX_SERVERS {
+            return Err(invalid(format!(
+                "a `{}:` URL names 1 to {MAX_SERVERS} servers, separated by commas",
+                url.scheme()
+            ))
+            .advise("name three or five independent masters"));
         }
         refuse_fence(&mut url)?;
         let (option, file) = (url.take("user"), url.take("password_file").map(password_from).transpose()?);

@@ -11,7 +11,7 @@ use fencepost_core::{
 };
 
 /// The records of a server that is away expire, so only a server that is away under load comes near this limit.
-const MOST: usize = 10_000;
+const MAX_RELEASES: usize = 10_000;
 
 /// What to delete.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ impl PendingReleases {
     /// Adds a release. Returns whether the caller must start a task, since none is at work.
     pub(super) fn add(&self, release: PendingRelease) -> bool {
         let mut state = self.lock();
-        if state.releases.len() == MOST {
+        if state.releases.len() == MAX_RELEASES {
             state.releases.pop_front();
         }
         state.releases.push_back(release);

@@ -157,7 +157,7 @@ async fn c4_a_replica_given_as_the_master_is_misconfigured() {
     let error = client(&replica).await.claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No));
     assert!(error.to_string().contains("replica"), "{error}");
-    // Whoever knew it as a master waits for the next one, with what is to be given back too.
+    // A client that knew it as a master waits for the next one, also with its releases.
     let claim = claim("x", TTL);
     for error in
         [before.claim(&claim, Patience::Once).await.unwrap_err(), before.release(&claim.holding).await.unwrap_err()]

@@ -75,7 +75,7 @@ async fn t3_a_lock_without_expiry_gets_one_again() {
     assert_eq!(left(), -1);
     assert!(matches!(renewed(&store, &mine).await.unwrap(), Renewal::Renewed { .. }));
     assert!(left() > 0);
-    // With its holder dead, whoever wants it next sees to that.
+    // With its holder dead, the next claim sees to that.
     server.cli(&["PERSIST", "fencepost:{x}"]);
     let Claimed::Busy(busy) = store.claim(&claim("x", TTL), Patience::Once).await.unwrap() else { panic!("busy") };
     assert!(busy.holder.unwrap().expires_in.unwrap() <= TTL);

@@ -86,7 +86,7 @@ async fn refused(url: &str) -> Error {
     error
 }
 
-/// Whoever comes gets one line and is hung up on, which is the answer to `AUTH` where that was sent.
+/// The server sends each new client one line and hangs up. That line is the answer to `AUTH` where that was sent.
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_server_without_a_free_connection_is_unavailable_and_not_a_refusal() {
     let server = RedisServer::start();

@@ -35,7 +35,7 @@ async fn w3_a_newcomer_does_not_pass_the_queue_after_an_expiry() {
     served(turn).await;
 }
 
-/// Whoever died, and however those who wait hear of their turn. A leader that died is one that held alone.
+/// For each kind of holder that dies, and each way to wake waiters. A leader that died is one that held alone.
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_what_a_dead_holder_had_passes_on_when_its_lease_ends() {
     let (alone, reads, permit) = (Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, of: 1 });

@@ -30,7 +30,7 @@ async fn refused(url: &str, kind: ErrorKind, said: &str) {
     assert!(error.to_string().contains(said), "{error}");
 }
 
-/// The old master is at nobody's fault, and goes on granting until it is told: some ten seconds. Whoever stays with it
+/// The old master is at nobody's fault, and goes on granting until it is told: some ten seconds. A client that stays with it
 /// gets locks that are lost already.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_failover_is_followed_at_once() {

@@ -114,7 +114,7 @@ async fn an_expiry_taken_off_by_hand_is_put_back_and_said() {
     }
 }
 
-/// Whoever wants to bound what a master grants that was cut off must hear where that is not so.
+/// The client warns if nothing limits what a master grants after it was cut off.
 #[tokio::test]
 async fn a_master_that_grants_without_its_replicas_is_warned_of() {
     const UNBOUNDED: &str = "`min-replicas-to-write` is not set";

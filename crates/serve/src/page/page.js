@@ -2,7 +2,7 @@
 const $ = (id) => document.getElementById(id);
 
 /** The most locks, changes, and waiters of one lock that are drawn. The filter looks at all of them. */
-const MOST_LOCKS = 1000, MOST_CHANGES = 200, MOST_WAITERS = 100;
+const MAX_LOCKS = 1000, MAX_CHANGES = 200, MAX_WAITERS = 100;
 /** The service remembers so many changes, for so long. */
 const REMEMBERED = 500, REMEMBERED_MS = 10 * 60 * 1000;
 /** Renewals are not among the changes, so the page reads the list again after this time. */
@@ -208,14 +208,14 @@ class Row {
     const { waiters } = this.lock;
     this.queue.replaceChildren();
     if (!this.waiters.open) return;
-    this.queue.append(...waiters.slice(0, MOST_WAITERS).map(drawParty));
-    const more = waiters.length - MOST_WAITERS;
+    this.queue.append(...waiters.slice(0, MAX_WAITERS).map(drawParty));
+    const more = waiters.length - MAX_WAITERS;
     if (more > 0) this.queue.append(make("li", "faint", `and ${count(more, "more waiter")}`));
   }
 
   tick() {
     if (this.lock.holders.length) drawTimes(this.holders, this.lock.holders);
-    if (this.waiters.open) drawTimes(this.queue, this.lock.waiters.slice(0, MOST_WAITERS));
+    if (this.waiters.open) drawTimes(this.queue, this.lock.waiters.slice(0, MAX_WAITERS));
   }
 }
 
@@ -243,7 +243,7 @@ function draw() {
 
 function drawLocks(matches) {
   const found = locks.filter((lock) => matches(lock.text)).sort(ORDERS[$("order").value]);
-  const drawn = found.slice(0, MOST_LOCKS);
+  const drawn = found.slice(0, MAX_LOCKS);
   const names = new Set(drawn.map((lock) => lock.name));
   const focused = document.activeElement, inside = $("locks").contains(focused);
   const alive = new Set(locks.map((lock) => lock.name));
@@ -293,7 +293,7 @@ function drawChanges(matches, terms) {
     .filter((change) => matches(textOf(change.name, change.who)));
   const since = found.length && clock(found[0].at_unix_ms);
   $("changed").textContent = since ? `${count(found.length, "change")} since ${since}` : "No changes in the last 10 minutes";
-  const drawn = open ? found.slice(-MOST_CHANGES).reverse() : [];
+  const drawn = open ? found.slice(-MAX_CHANGES).reverse() : [];
   $("changes").lastElementChild.replaceChildren(...drawn.map(drawChange));
 }
 

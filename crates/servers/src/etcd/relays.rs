@@ -120,7 +120,7 @@ async fn tell_who(mut asked: mpsc::UnboundedReceiver<Comer>, between: Arc<Betwee
         let who = spawn_blocking(move || between.who_have(ports)).await.unwrap_or_default();
         for Comer { port, answer } in comers.drain(..) {
             if let Some(member) = who.get(&port) {
-                let _ = answer.send(*member); // whoever has gone does not want to know
+                let _ = answer.send(*member); // the caller may have gone
             }
         }
     }

@@ -174,7 +174,7 @@ async fn what_a_mutex_of_curator_does_not_know_is_refused() {
     }
 }
 
-/// Everything of a broken semaphore goes, and whoever waits comes in.
+/// Everything of a broken semaphore goes, and the waiters come in.
 #[tokio::test]
 async fn l4_all_permits_of_a_broken_semaphore_come_back() {
     let place = Place::new();

@@ -93,7 +93,7 @@ async fn f3_a_reader_reads_the_container_after_its_node_exists_even_if_requests_
     assert!(made < noted, "{made} and {noted}");
 }
 
-/// A lock's claim in a semaphore's queue is about to go when the permit that was before it comes back. Whoever uses the semaphore
+/// A lock's claim in a semaphore's queue is about to go when the permit that was before it comes back. A client of the semaphore
 /// rightly meets it as the first one there.
 #[tokio::test]
 async fn a_claim_that_was_refused_refuses_nobody_on_its_way_out() {
@@ -112,7 +112,7 @@ async fn a_claim_that_was_refused_refuses_nobody_on_its_way_out() {
     assert_eq!(a.release(&holder.holding).await.unwrap(), Release::Released);
     let (claimed, ()) = tokio::join!(b.claim(&next, Patience::Once), async {
         tokio::time::sleep(ms(60)).await;
-        refused.abort(); // whoever asks again has the name for himself now
+        refused.abort(); // the next claim has the name for itself now
         tap.let_replies_through();
         assert_eq!(mistaken.release(&wrong.holding).await.unwrap(), Release::Released);
     });

@@ -160,7 +160,7 @@ async fn l4_a_node_that_was_written_to_is_watched_on() {
     }
 }
 
-/// W2: whoever leaves the middle of the queue wakes one, who looks and waits on.
+/// W2: a waiter that leaves the middle of the queue wakes one other, which looks and waits on.
 #[tokio::test]
 async fn a_waiter_that_leaves_wakes_only_the_one_behind_it() {
     let server = ZooKeeperServer::start(); // whose figures are nobody else's

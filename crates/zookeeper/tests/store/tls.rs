@@ -40,7 +40,7 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     a.release(&holder.holding).await.unwrap();
     within(SOON, "the turn", b.turn(&waiter)).await.unwrap();
 
-    // What is made with `acl=creator` is for whoever has the certificate.
+    // What is made with `acl=creator` is open to each client with the certificate.
     let creator = open(&format!("{full}&acl=creator")).await.unwrap();
     granted(&creator, &claim("private", LONG)).await;
     let (admin, container) = (server.admin(), "/tests/private");

@@ -23,7 +23,7 @@ pub(super) fn with_database(url: &str, database: &str) -> Result<String, String>
     Ok(format!("{scheme}://{authority}/{database}{options}"))
 }
 
-/// The URL without what libpq's options say of TLS, and that. Whoever asks for TLS gets a server whose certificate and name are
+/// The URL without what libpq's options say of TLS, and that. A URL that asks for TLS needs a server whose certificate and name are
 /// checked, also where libpq would not.
 pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
     let (before, options) = url.split_once('?').unwrap_or((url, ""));

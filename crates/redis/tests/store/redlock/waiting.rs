@@ -102,7 +102,7 @@ async fn w2_a_thousand_waiters_of_one_client_come_and_go_within_the_limit_of_eac
     eventually(SOON, "nothing is left", || keys(&servers).is_empty()).await;
 }
 
-/// Who is under way meets the limit of servers that are silent; who stands in line has not begun.
+/// A request that is under way meets the limit of silent servers; one that stands in line has not begun.
 #[tokio::test(flavor = "multi_thread")]
 async fn w2_who_stands_in_line_meets_no_limit() {
     let servers = servers(5);

@@ -21,7 +21,7 @@ use crate::{
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct LockTable {
     /// Never removed: a lock's fence outlives its holders (F4).
     locks: BTreeMap<LockName, Lock>,
     holds: HashMap<Owner, Hold>,
@@ -84,7 +84,7 @@ pub(super) enum Turn {
     Gone,
 }
 
-impl Ledger {
+impl LockTable {
     pub(super) fn claim(
         &mut self,
         now: Moment,

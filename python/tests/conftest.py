@@ -12,7 +12,7 @@ import pytest
 
 import fencepost
 
-STORES = ["redis", "postgres", "etcd", "zookeeper"]
+STORES = ["redis", "postgres", "mysql", "etcd", "zookeeper"]
 
 
 class Server:

@@ -44,7 +44,7 @@ impl Resource {
 }
 
 /// A host that runs its job again and again, with the URL of its present step, until there is no further step.
-async fn host(urls: [String; 4], lock: &str, resource: &Resource, mut step: watch::Receiver<usize>) {
+async fn host(urls: &[String], lock: &str, resource: &Resource, mut step: watch::Receiver<usize>) {
     loop {
         let present = *step.borrow_and_update();
         let Some(url) = urls.get(present) else { return };
@@ -65,18 +65,23 @@ async fn host(urls: [String; 4], lock: &str, resource: &Resource, mut step: watc
     }
 }
 
-/// Changes the URL of one host after the other, from each step to the next, and ends them after the last one.
+/// The four steps of a move.
 async fn moves(from: &str, to: &str) {
     let with = |url: &str, option: &str, other: &str| {
         format!("{url}{}{option}={}", if url.contains('?') { '&' } else { '?' }, other.replace('&', "%26"))
     };
     let urls = [from.to_owned(), with(from, "moving_to", to), with(to, "moving_from", from), to.to_owned()];
     let kind = |url: &str| url.split(':').next().expect("a scheme").to_owned();
-    let (lock, resource) = (format!("{}-to-{}", kind(from), kind(to)), Resource::default());
+    go_through(&urls, &format!("{}-to-{}", kind(from), kind(to))).await;
+}
+
+/// Changes the URL of one host after the other, from each step to the next, and ends them after the last one.
+async fn go_through(urls: &[String], lock: &str) {
+    let resource = Resource::default();
     let (steps, receivers): (Vec<_>, Vec<_>) = (0..HOSTS).map(|_| watch::channel(0)).unzip();
-    let hosts = join_all(receivers.into_iter().map(|step| host(urls.clone(), &lock, &resource, step)));
+    let hosts = join_all(receivers.into_iter().map(|step| host(urls, lock, &resource, step)));
     let administrator = async {
-        for step in 1..=4 {
+        for step in 1..=urls.len() {
             for host in &steps {
                 let enough = resource.jobs.load(SeqCst) + JOBS;
                 while resource.jobs.load(SeqCst) < enough {
@@ -148,6 +153,14 @@ async fn never_two_jobs_at_once_and_never_a_fence_that_goes_back() {
     moves(&zookeeper, &etcd).await;
     use_much(&zookeeper, &etcd).await;
     moves(&etcd, &zookeeper).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redlock_goes_from_three_servers_to_five_while_jobs_run() {
+    let site = sites::redlock().await;
+    let hosts: Vec<_> = site.servers.iter().map(|server| server.address().to_string()).collect();
+    let url = |count| format!("redlock://{}?fence=clock&node_timeout=2s&restart_guard=0", hosts[..count].join(","));
+    go_through(&[3, 4, 5].map(url), "three-to-five").await;
 }
 
 /// Jobs that need no fences can go from step 2 to step 4.

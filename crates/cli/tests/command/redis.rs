@@ -34,6 +34,18 @@ fn case_40_a_deleted_record_ends_the_command() {
     assert_eq!((finished.code, &finished.ending()["outcome"]), (76, &"lost".into()), "{}", finished.stderr);
 }
 
+#[test]
+fn a_loss_that_only_the_release_finds_is_reported() {
+    let (server, world) = World::on_redis(&[]);
+    let mut first = world.run(&["--ttl", "10m"], "a", "echo $$; exec sleep 1000");
+    let command = first.line_pid();
+    server.command(&["FLUSHALL"]);
+    let _second = world.hold(&[], "a");
+    rustix::process::kill_process(command, Signal::TERM).unwrap();
+    let said = first.ended().stderr;
+    assert!(said.contains("both may have worked at the same time"), "{said}");
+}
+
 /// Case 11: a pause between the grant and the start of the command, longer than the lease.
 #[test]
 fn a_lease_that_ended_meanwhile_starts_nothing() {

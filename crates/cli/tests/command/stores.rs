@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencepost_servers::{EtcdCluster, PostgresServer, ZooKeeperServer};
+use fencepost_servers::{DenoKvServer, EtcdCluster, MysqlServer, PostgresServer, ZooKeeperServer};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -38,6 +38,20 @@ fn on_etcd() {
 fn on_zookeeper() {
     let server = ZooKeeperServer::start();
     every_verb_works(&World::on(server.url()), 3);
+}
+
+#[test]
+fn on_mysql() {
+    let server = MysqlServer::start();
+    every_verb_works(&World::on(server.url()), 3);
+}
+
+#[test]
+fn on_deno_kv() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, server.token()).unwrap();
+    every_verb_works(&World::on(format!("denokv://{}?token_file={}", server.address(), token.path().display())), 3);
 }
 
 /// `grants` is how many it takes to hold three locks: one on a store that takes several in one step.

@@ -1,6 +1,6 @@
 //! Where a store under test lives, and what can be done to it from outside.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fencepost::registry;
 use fencepost_core::{
@@ -53,6 +53,11 @@ pub trait Site: Opens + Send + Sync + 'static {
     /// How large crowds of clients and locks are, in percent. A store whose waiters poll serves fewer of them in the same time.
     fn crowd(&self) -> u64 {
         100
+    }
+
+    /// How much longer than its TTL a lease can last, as the store's documentation states it.
+    fn expiry_lag(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether other processes reach the same locks.

@@ -9,6 +9,7 @@
 //! **A hand-over is an offer,** which lasts for [`CONFIRM_WITHIN`]. The waiter confirms it by its next claim, so the grant
 //! counts from a request that the waiter itself has sent (T1), and a dead waiter delays the others by that time.
 
+mod lines;
 pub mod records;
 pub mod waiters;
 
@@ -16,6 +17,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use lines::Lines;
 pub use records::Records;
 
 use crate::{
@@ -462,85 +464,4 @@ mod as_text {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use crate::{claim::Holding, claim::Want, limits::Ttl};
-
-    use super::*;
-
-    const TTL: u64 = 10_000;
-
-    fn claim(mode: Mode) -> Claim {
-        let want = Want { name: LockName::new("x").unwrap(), mode };
-        let holding = Holding::one(want, Owner::random().unwrap());
-        Claim { holding, ttl: Ttl::new(Duration::from_millis(TTL)).unwrap(), claimant: Arc::default() }
-    }
-
-    fn at(ms: u64) -> Now {
-        Now::exact((1_800_000_000_000 + ms) * 1000)
-    }
-
-    fn granted(record: &mut Record, now: Now, claim: &Claim) -> Option<Fence> {
-        match record.claim(now, claim, Patience::Queue).unwrap() {
-            Answer::Granted { fence, .. } => fence,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    fn queued(record: &mut Record, now: Now, claim: &Claim) {
-        assert!(matches!(record.claim(now, claim, Patience::Queue).unwrap(), Answer::Queued(_)));
-    }
-
-    #[test]
-    fn w1_an_offer_that_nobody_confirms_passes_to_the_next() {
-        let (mut record, holder) = (Record::default(), claim(Mode::Exclusive));
-        let (dead, live) = (claim(Mode::Exclusive), claim(Mode::Exclusive));
-        let first = granted(&mut record, at(0), &holder);
-        queued(&mut record, at(0), &dead);
-        queued(&mut record, at(0), &live);
-        assert_eq!(record.release(at(100), holder.owner()).unwrap(), Release::Released);
-        assert!(!record.is_queued(dead.owner()) && record.is_queued(live.owner()));
-        assert_eq!(record.ends_in(at(100)), CONFIRM_WITHIN);
-        record.attend(at(1100), &[*live.owner()]).unwrap();
-        assert!(granted(&mut record, at(1200), &live) > first);
-        assert_eq!(record.ends_in(at(1200)), Duration::from_millis(TTL), "from the confirmation on");
-    }
-
-    #[test]
-    fn w1_the_places_of_a_client_that_is_gone_end() {
-        let (mut record, holder, gone) = (Record::default(), claim(Mode::Exclusive), claim(Mode::Exclusive));
-        granted(&mut record, at(0), &holder);
-        queued(&mut record, at(0), &gone);
-        for second in 1..=30 {
-            record.renew(at(second * 1000), &holder).unwrap();
-            record.attend(at(second * 1000), &[]).unwrap();
-        }
-        assert!(record.waiters.is_empty());
-    }
-
-    /// One client knows the time only to a second, and the other one exactly.
-    #[test]
-    fn t1_a_vague_clock_never_shortens_a_lease() {
-        let (holder, other) = (claim(Mode::Exclusive), claim(Mode::Exclusive));
-        let between = |ms: u64| Now::between(at(ms).earliest, at(ms + 1000).latest, 0);
-        for (granted_at, looked_at) in [
-            (between(0), at as fn(u64) -> Now),
-            (at(1000), |ms| Now::between(at(ms - 1000).earliest, at(ms).latest, u64::MAX)),
-        ] {
-            let mut record = Record::default();
-            granted(&mut record, granted_at, &holder);
-            let tried = record.claim(looked_at(1000 + TTL - 1), &other, Patience::Once).unwrap();
-            assert!(matches!(tried, Answer::Busy(_)), "the grant was at 1000 at the latest");
-            granted(&mut record, looked_at(2000 + TTL), &other);
-        }
-    }
-
-    #[test]
-    fn t2_a_lease_that_lies_too_far_ahead_is_cut_to_its_ttl() {
-        let (mut record, holder) = (Record::default(), claim(Mode::Exclusive));
-        granted(&mut record, at(3_600_000), &holder);
-        queued(&mut record, at(0), &claim(Mode::Exclusive)); // the clock went back by an hour
-        assert_eq!(record.holders[0].expires, at(TTL).ms());
-    }
-}
+mod tests;

@@ -6,7 +6,7 @@ use fencepost_core::{
     clock::Clock,
     error::{Error, ErrorKind, Operation},
     name::{LockName, Namespace},
-    record::{Record, Records, records::Seen, waiters::Waiters},
+    record::{Lines, Record, Records, records::Seen, waiters::Waiters},
     store::Losses,
 };
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,7 @@ pub(crate) struct Client {
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
     pub(crate) losses: Losses,
+    lines: Lines,
     /// The number of this client's bell. If two clients have the same one, each looks more often than it has to.
     bell: u32,
 }
@@ -59,6 +60,7 @@ impl Client {
             namespace: namespace.clone(),
             waiters: Waiters::new(clock),
             losses: Losses::default(),
+            lines: Lines::default(),
             bell: fastrand::u32(..),
         }))
     }
@@ -145,6 +147,10 @@ impl Records for Client {
         // No bell rings for the waiters of this client.
         self.waiters.note(name, &Seen { version: version.clone(), record: stored.record, ..*seen });
         Ok(version)
+    }
+
+    fn lines(&self) -> &Lines {
+        &self.lines
     }
 
     fn clock(&self) -> &dyn Clock {

@@ -7,7 +7,7 @@ use fencepost_core::{
     error::{Error, Operation},
     name::{LockName, Namespace},
     particulars::Particulars,
-    record::{Record, Records, records::Seen},
+    record::{Lines, Record, Records, records::Seen},
     store::Losses,
 };
 
@@ -27,6 +27,7 @@ pub(crate) struct Client {
     pub(crate) particulars: Particulars,
     pub(crate) waiters: Waiters,
     pub(crate) losses: Losses,
+    lines: Lines,
 }
 
 impl Client {
@@ -38,6 +39,7 @@ impl Client {
             clock,
             particulars: Particulars::default(),
             losses: Losses::default(),
+            lines: Lines::default(),
         }))
     }
 
@@ -88,6 +90,10 @@ impl Records for Client {
             Err(failure) if failure.cause == Cause::Conflict => Ok(None),
             Err(failure) => Err(failure.error(Operation::Claim, Some(name))),
         }
+    }
+
+    fn lines(&self) -> &Lines {
+        &self.lines
     }
 
     fn clock(&self) -> &dyn Clock {

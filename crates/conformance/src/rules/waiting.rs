@@ -96,7 +96,7 @@ pub async fn w1_a_free_lock_goes_to_its_waiter_whoever_died(site: &dyn Site) -> 
         let turn = queue(&alive, &claim_as(&lock, LONG, wanted)).await;
         doomed.die();
         drop(dying);
-        within(SHORT * 2 + SOON, &lock, turn).await.expect("no panic").expect("a grant");
+        within((SHORT + site.expiry_lag()) * 2 + SOON, &lock, turn).await.expect("no panic").expect("a grant");
     }
     Ok(())
 }

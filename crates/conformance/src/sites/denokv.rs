@@ -1,6 +1,9 @@
-use std::sync::{
-    Arc,
-    atomic::{AtomicU32, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
 };
 
 use fencepost_core::{
@@ -101,6 +104,10 @@ impl Site for DenoKvSite {
     /// Each change costs two requests, and the server answers them one after the other.
     fn crowd(&self) -> u64 {
         20
+    }
+
+    fn expiry_lag(&self) -> Duration {
+        Duration::from_secs(3)
     }
 
     fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {

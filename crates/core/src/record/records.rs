@@ -9,7 +9,7 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Answer, Full, MAX_CLAIMS, Now, Record};
+use super::{Answer, Full, Lines, MAX_CLAIMS, Now, Record};
 use crate::{
     backoff::Backoff,
     claim::{Claim, Claimed, Forced, Grant, Holding, LossReason, Patience, Release, Renewal},
@@ -47,6 +47,9 @@ pub trait Records: Send + Sync {
 
     /// The client's clock.
     fn clock(&self) -> &dyn Clock;
+
+    /// Where the client's tasks wait for each other.
+    fn lines(&self) -> &Lines;
 }
 
 /// A record as it was read, or is after a change.
@@ -88,21 +91,37 @@ pub async fn change_once<R: Records, T: Send>(
     name: &LockName,
     verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
 ) -> Result<(T, Seen<R::Version>), Error> {
-    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-    for _ in 0..MAX_CONFLICTS {
-        let seen = records.read(name).await?;
-        let mut next = seen.record.clone();
-        let outcome = verb(&mut next, seen.now).map_err(full::<R>)?;
-        if next == seen.record {
-            return Ok((outcome, seen));
-        }
-        if let Some(version) = records.replace(name, &seen, &next).await? {
-            return Ok((outcome, Seen { version: Some(version), record: next, ..seen }));
-        }
-        clock::sleep(records.clock(), backoff.pause()).await;
+    if let Some(changed) = try_change(records, name, &verb).await? {
+        return Ok(changed);
     }
-    let said = "too many clients changed the lock at the same time";
-    Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied())
+    let retries = async {
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+        for _ in 0..MAX_CONFLICTS {
+            if let Some(changed) = try_change(records, name, &verb).await? {
+                return Ok(changed);
+            }
+            clock::sleep(records.clock(), backoff.pause()).await;
+        }
+        let said = "too many clients changed the lock at the same time";
+        Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied())
+    };
+    records.lines().in_turn(name, Box::pin(retries)).await
+}
+
+/// `None` if another change came between reading and replacing.
+async fn try_change<R: Records, T: Send>(
+    records: &R,
+    name: &LockName,
+    verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
+) -> Result<Option<(T, Seen<R::Version>)>, Error> {
+    let seen = records.read(name).await?;
+    let mut next = seen.record.clone();
+    let outcome = verb(&mut next, seen.now).map_err(full::<R>)?;
+    if next == seen.record {
+        return Ok(Some((outcome, seen)));
+    }
+    let version = records.replace(name, &seen, &next).await?;
+    Ok(version.map(|version| (outcome, Seen { version: Some(version), record: next, ..seen })))
 }
 
 fn full<R: Records>(full: Full) -> Error {

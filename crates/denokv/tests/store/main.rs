@@ -70,7 +70,7 @@ async fn a_long_queue_goes_on_in_more_keys() {
     };
     let error = refused.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(error.to_string().contains("704 KiB"), "{error}");
+    assert!(error.to_string().contains("528 KiB"), "{error}");
     assert_eq!(release(&a, &holder).await, Release::Released);
 }
 

@@ -35,6 +35,22 @@ async fn no_setting_of_the_server_changes_a_lock() {
     assert!(second.fence > first.fence);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn w2_waiters_that_come_at_once_need_two_writes_each() {
+    const WAITERS: u64 = 60;
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    granted(&store, &claim("x", TTL)).await;
+    let wait = |store: std::sync::Arc<_>| async move { Store::claim(&*store, &claim("x", TTL), Patience::Queue).await };
+    let claims: tokio::task::JoinSet<_> = (0..WAITERS).map(|_| wait(store.clone())).collect();
+    for claimed in claims.join_all().await {
+        assert!(matches!(claimed, Ok(Claimed::Queued(_))), "{claimed:?}");
+    }
+    let status = server.sql("SHOW GLOBAL STATUS LIKE 'Com_update'");
+    let writes: u64 = status[0].split('\t').nth(1).unwrap().parse().unwrap();
+    assert!(writes < 3 * WAITERS, "{writes} writes");
+}
+
 /// Somebody else's transaction can lock the row of one lock for as long as it likes.
 #[tokio::test(flavor = "multi_thread")]
 async fn r1_a_locked_row_disturbs_no_other_lease() {

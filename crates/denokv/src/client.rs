@@ -49,7 +49,7 @@ struct Stored {
 /// A lock's version, with the bells that were read.
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
 pub(crate) struct Version {
-    of_value: values::Version,
+    pub(crate) of_value: values::Version,
     bells: Vec<u32>,
 }
 
@@ -88,7 +88,7 @@ impl Client {
         Ok(Seen { sent, now, version: Some(Version { of_value, bells }), record })
     }
 
-    /// Writes the bells of clients whose waiters have left the queue.
+    /// Writes the bells of other clients.
     fn ring(&self, bells: &BTreeSet<u32>) -> Vec<Mutation> {
         let until = self.database.now().ms() + BELL_LASTS;
         let others = bells.iter().filter(|bell| **bell != self.bell);
@@ -129,6 +129,10 @@ impl Records for Client {
             }
         }
         bells.resize(next.waiters.len(), self.bell);
+        if !left.is_empty() {
+            // The next client in the queue passes the lock on if nobody confirms the offer (W1).
+            left.extend(bells.iter().find(|bell| !left.contains(bell)));
+        }
         let stored = Stored { record: next.clone(), bells };
         let value = serde_json::to_vec(&stored).unwrap_or_default(); // always possible: all keys are strings
         // Newcomers leave room for waiters that become holders, whose entries are longer.

@@ -48,6 +48,8 @@ use crate::{
 
 /// The only version that has watches. `denokv` speaks it since version 0.5.
 const PROTOCOL: u64 = 3;
+/// The server reads so many ranges of keys in one request, and checks so many keys.
+pub(crate) const MAX_KEYS: usize = 10;
 /// Requests of one client at the same time. Each needs a connection, unless the server speaks HTTP/2.
 const AT_ONCE: usize = 8;
 /// How long the client uses what it learnt about the database. The protocol sets a time too, which is longer.

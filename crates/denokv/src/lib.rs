@@ -8,7 +8,7 @@
 //! - *Free to take*, *giving back*: one read and one write each.
 //! - *Busy to take*: one read.
 //! - *Order*: first come, first served, across processes. A waiter that does not confirm its turn in time is passed over.
-//! - *Wake-up*: who passes the lock on writes a key that the next waiter's client watches.
+//! - *Wake-up*: a release writes a key that the next waiter's client watches.
 //! - *Holder died*: free after its TTL, and up to 3 s later.
 //! - *Broken by force, or its key deleted*: the holder learns at its next renewal.
 //! - *Expiry*: the server's clock alone decides, which a client knows from the header `Date` of each answer.
@@ -19,6 +19,7 @@
 //! What can still go wrong, the settings of the URL, and how a resource checks a fence: `docs/stores/denokv.md`.
 
 mod cells;
+mod claiming;
 mod client;
 mod config;
 mod connection;
@@ -27,6 +28,7 @@ mod failure;
 mod keys;
 mod listing;
 mod messages;
+mod renewal;
 mod store;
 mod time;
 mod values;

@@ -15,9 +15,8 @@ use fencepost_core::{
     record::records,
     store::{BoxFuture, LossReporter, Store},
 };
-use futures_util::future::join_all;
 
-use crate::{cells, client::Client, config::DenoKvConfig, diagnosis, failure::STORE, listing, waiting};
+use crate::{cells, claiming, client::Client, config::DenoKvConfig, diagnosis, failure::STORE, listing, renewal};
 
 /// Locks in Deno KV. Of the class [`Correctness`]: each grant has a fence.
 ///
@@ -76,29 +75,6 @@ impl DenoKvStore {
         client.database.connect().await.map_err(|error| error.in_store(STORE))?;
         Ok(Self { client, capabilities: capabilities() })
     }
-
-    async fn request(&self, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-        let (claimed, seen) = records::claim(&*self.client, claim, patience).await?;
-        if matches!(claimed, Claimed::Queued(_)) {
-            if self.client.waiters.add(claim.owner(), claim.name(), &seen) {
-                tokio::spawn(waiting::attend(self.client.clone()));
-            }
-        } else {
-            self.client.waiters.remove(claim.owner(), claim.name());
-        }
-        Ok(claimed)
-    }
-
-    /// Waits until the store grants a queued claim.
-    async fn wait(&self, queued: &Claim) -> Result<Grant, Error> {
-        loop {
-            self.client.waiters.bell_of(queued.owner(), queued.name()).notified().await;
-            // The waiter was offered the lock, which it confirms (T1), or has lost its place, which it takes again.
-            if let Claimed::Granted(grant) = self.request(queued, Patience::Queue).await? {
-                return Ok(grant);
-            }
-        }
-    }
 }
 
 impl Store for DenoKvStore {
@@ -107,15 +83,15 @@ impl Store for DenoKvStore {
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
-        Box::pin(self.request(claim, patience))
+        Box::pin(claiming::claim(&self.client, claim, patience))
     }
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
-        Box::pin(self.wait(claim))
+        Box::pin(claiming::turn(&self.client, claim))
     }
 
     fn renew<'a>(&'a self, claims: &'a [Arc<Claim>]) -> BoxFuture<'a, Vec<Result<Renewal, Error>>> {
-        Box::pin(join_all(claims.iter().map(|claim| records::renew(&*self.client, claim))))
+        Box::pin(renewal::renew(&self.client, claims))
     }
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {

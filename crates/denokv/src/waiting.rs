@@ -3,9 +3,9 @@
 //! # Design
 //!
 //! **Each client watches one key, its bell.** The operation that passes a lock on also writes the bell of the next waiter's
-//! client, which then looks at the locks that it waits for. So a release wakes one client, however many wait. Rejected: to watch
-//! the locks themselves. Each change of a lock would send its whole value to all who wait for it, and a watch has room for ten
-//! keys.
+//! client, which then looks at the locks that it waits for. It writes the bell of the client after that too, which then knows when
+//! the offer ends. So a release wakes two clients, however many wait. Rejected: to watch the locks themselves. Each change of a lock
+//! would send its whole value to all its waiters, and a watch has room for ten keys.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,14 +16,16 @@ use fencepost_core::{
     record::records,
 };
 
-use crate::{client::Client, connection::Watching, values};
+use crate::{
+    client::Client,
+    connection::{MAX_KEYS, Watching},
+    values,
+};
 
 /// Waiters ignore an outage as short as this.
 const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 /// The client goes on watching after the last waiter has gone, since the next one often comes soon.
 const LINGERS: Duration = Duration::from_secs(5);
-/// The ranges of keys in one request.
-const RANGES: usize = 10;
 
 /// Runs until nobody waits any more, or the store is closed.
 pub(crate) async fn attend(client: Arc<Client>) {
@@ -81,7 +83,7 @@ async fn next_event(client: &Client, bell: &mut Option<Watching>) -> Result<(), 
 
 /// Wakes the waiters that have left a queue.
 async fn look(client: &Client) -> Result<(), Error> {
-    for names in client.waiters.each(|name, _| name.clone()).chunks(RANGES) {
+    for names in client.waiters.each(|name, _| name.clone()).chunks(MAX_KEYS) {
         let keys: Vec<_> = names.iter().map(|name| client.lock_key(name)).collect();
         let read = client.database.read(keys.iter().map(|key| values::all_parts(key)).collect()).await?;
         for ((name, key), parts) in names.iter().zip(&keys).zip(&read.ranges) {

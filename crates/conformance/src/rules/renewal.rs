@@ -44,7 +44,7 @@ pub async fn r1_ten_thousand_leases_are_kept(site: &dyn Site) -> Verdict {
             leases.push(acquired(taker.await.expect("no panic")));
         }
     }
-    sleep(&BootClock, ttl * 5 / 4).await;
+    sleep(&BootClock, ttl * 2).await;
     let lost: Vec<_> = leases.iter().filter_map(|lease| lease.check().err()).collect();
     assert!(lost.is_empty(), "{} of {} lost: {}", lost.len(), leases.len(), lost[0]);
     locks.close().await;

@@ -32,6 +32,23 @@ async fn a_fenced_table_rejects_an_older_fence() {
 }
 
 #[test]
+fn the_documented_condition_rejects_an_older_fence() {
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/fenced.md")).unwrap();
+    let (_, section) = page.split_once("### MySQL tables").unwrap();
+    let update = section.split('`').find(|code| code.starts_with("UPDATE orders")).unwrap();
+    let server = MysqlServer::start();
+    server.sql("CREATE TABLE orders (id INT PRIMARY KEY, state TEXT, fence BIGINT NOT NULL DEFAULT 0)");
+    let seen = 1_u64 << 62; // a double cannot tell it from its neighbours
+    for (fence, changed, state) in [(seen - 1, 0, "new"), (seen, 1, "settled"), (seen + 1, 1, "settled")] {
+        let rows = server.sql(&format!(
+            "REPLACE INTO orders VALUES (1, 'new', {seen}); PREPARE settle FROM \"{update}\"; SET @id = 1, @fence = {fence}; \
+             EXECUTE settle USING @fence, @id, @fence; SELECT ROW_COUNT(), state, fence FROM orders"
+        ));
+        assert_eq!(rows, [format!("{changed}\t{state}\t{}", fence.max(seen))]);
+    }
+}
+
+#[test]
 fn names_are_quoted() {
     let script = FencedTable::new("a`b").unwrap().column("c`d").unwrap().script();
     assert!(script.contains("ALTER TABLE `a``b` ADD COLUMN `c``d`"), "{script}");

@@ -158,7 +158,11 @@ async fn the_doctor_sees_what_a_failover_can_lose() {
     server.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1");
     assert_eq!(severity("flush").await, Severity::Ok);
     assert_eq!(severity("replicas").await, Severity::Ok);
-    server.sql("SET GLOBAL rpl_semi_sync_master_enabled = ON");
+    if server.try_sql("SET GLOBAL rpl_semi_sync_master_enabled = ON").is_err() {
+        // In MySQL it is a plugin, with other names.
+        server.sql("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'");
+        server.sql("SET GLOBAL rpl_semi_sync_source_enabled = ON");
+    }
     assert_eq!(severity("replicas").await, Severity::Efficiency, "no replica answers");
     assert_eq!((severity("packets").await, severity("rights").await), (Severity::Risk, Severity::Ok));
     server.sql("CREATE USER looks; GRANT SELECT ON test.* TO looks");

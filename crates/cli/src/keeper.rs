@@ -2,7 +2,7 @@
 
 use std::{io, os::fd::OwnedFd};
 
-use fencepost::{Attempt, Efficiency, Locks};
+use fencepost::{Attempt, Efficiency, Locks, capabilities::FreedOnDeath};
 use rustix::{
     event::{PollFd, PollFlags},
     fs::OFlags,
@@ -78,6 +78,10 @@ async fn take_without_keeper(global: &Global, verb: &Acquire, patience: Patience
         let said =
             format!("--no-keep needs locks with a TTL, but locks on {} last as long as their process", store.store);
         return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!("{said}; remove --no-keep")));
+    }
+    if store.freed_on_death == FreedOnDeath::AtOnce {
+        let said = "with `mode=session`, the lock would end with this process; remove --no-keep, or use `mode=lease`";
+        return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(said));
     }
     let held = attempt(global, verb, &locks, patience).await?;
     match print(global, verb, Kept::Granted(held.told())) {

@@ -63,6 +63,24 @@ mod mysql {
     fencepost_conformance::conformance_suite!(fencepost_conformance::sites::mysql);
 }
 
+/// MySQL with `?mode=session`: the rules in which a claim's session matters.
+mod mysql_session {
+    fencepost_conformance::conformance_suite! { fencepost_conformance::sites::mysql_session;
+        time:
+            t1_a_handed_over_grant_counts_from_its_confirmation;
+        ownership:
+            o2_a_repeated_claim_answers_as_the_first;
+        waiting:
+            w1_a_waiter_wakes_when_the_holder_dies
+            w1_a_dead_waiter_is_passed_over
+            w3_first_come_first_served;
+        fences:
+            f2_the_fence_comes_with_the_grant;
+        sharing:
+            a_writer_becomes_a_reader_without_a_gap;
+    }
+}
+
 mod postgres {
     fencepost_conformance::conformance_suite!(fencepost_conformance::sites::postgres);
 }

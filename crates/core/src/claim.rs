@@ -108,7 +108,8 @@ impl Claim {
     }
 }
 
-/// Who holds or waits, for people to read. Only [`process`](Claimant::process) decides anything.
+/// Who holds or waits, for people to read. Only [`process`](Claimant::process) and [`session`](Claimant::session) decide
+/// anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claimant {
     /// The host's name.
@@ -117,13 +118,15 @@ pub struct Claimant {
     pub pid: u32,
     /// The user's name, or the number where no name is known.
     pub user: String,
-    /// `KEY=VALUE` pairs: those that the caller attached, and the [process](Claimant::process).
+    /// `KEY=VALUE` pairs: those that the caller attached, the [process](Claimant::process) and the [session](Claimant::session).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<(String, String)>,
 }
 
 /// The label that names the process which a claim ends with.
 const PROCESS: &str = "fencepost.process";
+/// The label that names the session which a claim ends with.
+const SESSION: &str = "fencepost.session";
 
 impl Claimant {
     /// This process on this host, without labels. The claim can outlive the process.
@@ -148,6 +151,17 @@ impl Claimant {
         self.labels.iter().rfind(|(key, _)| key == PROCESS).map(|(_, process)| Process::from(process.as_str()))
     }
 
+    /// The session that the claim ends with, in a store that has no other place for it.
+    pub fn session(&self) -> Option<&str> {
+        self.labels.iter().rfind(|(key, _)| key == SESSION).map(|(_, session)| session.as_str())
+    }
+
+    /// Sets or removes the [session](Claimant::session). For stores.
+    pub fn set_session(&mut self, session: Option<String>) {
+        self.labels.retain(|(key, _)| key != SESSION);
+        self.labels.extend(session.map(|session| (SESSION.to_owned(), session)));
+    }
+
     /// The same for people to read.
     pub fn without_process(&self) -> Self {
         Self { labels: self.own_labels().cloned().collect(), ..self.clone() }
@@ -155,7 +169,7 @@ impl Claimant {
 
     /// The labels that the caller attached.
     pub fn own_labels(&self) -> impl Iterator<Item = &(String, String)> {
-        self.labels.iter().filter(|(key, _)| key != PROCESS)
+        self.labels.iter().filter(|(key, _)| key != PROCESS && key != SESSION)
     }
 }
 

@@ -131,8 +131,9 @@ pub struct Place {
     ttl: u64,
     since: u64,
     /// Until when the place lasts without a sign of its client.
-    lasts: u64,
-    claimant: Claimant,
+    pub lasts: u64,
+    /// Who it is.
+    pub claimant: Claimant,
 }
 
 /// The answer to a claim.

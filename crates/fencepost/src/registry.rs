@@ -42,6 +42,8 @@ pub const SCHEMES: &[Scheme] = &[
     fencepost_local::SCHEME,
     #[cfg(feature = "mysql")]
     fencepost_mysql::SCHEME,
+    #[cfg(feature = "mysql")]
+    fencepost_mysql::SESSION_SCHEME,
     #[cfg(feature = "postgres")]
     fencepost_postgres::SCHEME,
     #[cfg(feature = "postgres")]

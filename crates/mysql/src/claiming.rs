@@ -7,39 +7,65 @@ use fencepost_core::{
     clock::Sent,
     error::{Error, Operation},
     fence::Fence,
-    record::records,
+    record::{Record, records},
 };
 
-use crate::{client::Client, failure::Failure, statements, waiting};
+use crate::{client::Client, config, failure::Failure, sign::Sign, statements, waiting};
+
+/// The statement that can grant an exclusive lock by itself.
+#[derive(Clone, Copy)]
+enum Step {
+    Take,
+    Confirm,
+}
 
 /// Waits until the store grants a queued claim.
 pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, Error> {
     loop {
         client.waiters.bell_of(queued.owner(), queued.name()).notified().await;
         // The waiter was offered the lock, which it confirms (T1), or has lost its place. A claim finds a place or takes one.
-        if queued.holding.wants()[0].mode == Mode::Exclusive
-            && let Some(grant) = quiet(client, queued, statements::confirm(&client.namespace, queued)).await?
-        {
-            client.waiters.remove(queued.owner(), queued.name());
-            client.waiters.set_wanted(queued.owner());
-            return Ok(grant);
-        }
-        if let Claimed::Granted(grant) = claim(client, queued, Patience::Queue).await? {
+        if let Claimed::Granted(grant) = in_mode(client, queued, Patience::Queue, Step::Confirm).await? {
             return Ok(grant);
         }
     }
 }
 
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-    if let [want] = claim.holding.wants()
-        && want.mode == Mode::Exclusive
-        && !client.waiters.is_awaited(claim.name())
-        && let claimant = client.particulars.of(&claim.claimant, statements::claimant)
-        && let Some(grant) = quiet(client, claim, statements::take(&client.namespace, claim, &claimant)).await?
-    {
+    in_mode(client, claim, patience, Step::Take).await
+}
+
+/// In `mode=session`, the claim names the sign of the connection, and only an answer on that connection counts.
+async fn in_mode(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step) -> Result<Claimed, Error> {
+    if client.connection.mode == config::Mode::Lease {
+        return ask(client, claim, patience, step).await;
+    }
+    let once = || async move {
+        let Some(sign) = client.connection.session().await.map_err(of(claim))?.sign else { return Ok(None) };
+        let claimed = ask(client, &sign.on(claim), patience, step).await?;
+        if client.connection.sign() != Some(sign) {
+            return Ok(None);
+        }
+        if matches!(claimed, Claimed::Granted(_)) {
+            client.session_grants.lock().insert(*claim.owner(), Some(sign));
+        }
+        Ok::<_, Error>(Some(claimed))
+    };
+    match once().await? {
+        Some(claimed) => Ok(claimed),
+        None => once().await.map_err(Error::outcome_unknown)?.ok_or_else(Failure::broken).map_err(of(claim)),
+    }
+}
+
+async fn ask(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step) -> Result<Claimed, Error> {
+    if let Some(grant) = quiet(client, claim, step).await? {
         return Ok(Claimed::Granted(grant));
     }
-    let (claimed, seen) = records::claim(&**client, claim, patience).await?;
+    let (mut claimed, mut seen) = records::claim(&**client, claim, patience).await?;
+    // Each round removes what an earlier connection has left. It would end as soon as the server misses that connection.
+    while is_of_another_session(&seen.record, claim) {
+        records::release(&**client, &claim.holding).await.map_err(Error::outcome_unknown)?;
+        (claimed, seen) = records::claim(&**client, claim, patience).await?;
+    }
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
@@ -48,11 +74,30 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     Ok(claimed)
 }
 
+fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
+    let holders = record.holders.iter().map(|hold| (&hold.owner, &hold.claimant));
+    let mut all = holders.chain(record.waiters.iter().map(|place| (&place.owner, &place.claimant)));
+    all.any(|(owner, claimant)| owner == claim.owner() && Sign::of(claimant) != Sign::of(&claim.claimant))
+}
+
 /// Takes or confirms a lock by one statement, if its condition is met.
-async fn quiet(client: &Client, claim: &Claim, statement: String) -> Result<Option<Grant>, Error> {
+async fn quiet(client: &Client, claim: &Claim, step: Step) -> Result<Option<Grant>, Error> {
+    if !matches!(claim.holding.wants(), [want] if want.mode == Mode::Exclusive) {
+        return Ok(None);
+    }
+    let claimant = client.particulars.of(&claim.claimant, statements::claimant);
+    let statement = match step {
+        Step::Take if client.waiters.is_awaited(claim.name()) => return Ok(None),
+        Step::Take => statements::take(&client.namespace, claim, &claimant),
+        Step::Confirm => statements::confirm(&client.namespace, claim, &claimant),
+    };
     let counted_from = Sent::now(&*client.clock);
     let Some(number) = client.change_quiet(statement).await.map_err(of(claim))? else { return Ok(None) };
     let fence = Fence::new(number).ok_or_else(Failure::unexpected_answer).map_err(of(claim))?;
+    if let Step::Confirm = step {
+        client.waiters.remove(claim.owner(), claim.name());
+        client.waiters.set_wanted(claim.owner());
+    }
     Ok(Some(Grant::new(counted_from, Some(claim.ttl.get()), Some(fence))))
 }
 

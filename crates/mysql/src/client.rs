@@ -1,11 +1,17 @@
 //! One client: what all verbs of a store share.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use fencepost_core::{
     clock::{self, Clock, Sent},
     error::{Error, Operation},
+    mutex::Mutex,
     name::{LockName, Namespace},
+    owner::Owner,
     particulars::Particulars,
     record::{Record, Records, records::Seen},
     store::Losses,
@@ -15,9 +21,13 @@ use crate::{
     config::MysqlConfig,
     connection::Connection,
     failure::{Cause, Failure, STORE},
+    sign::Sign,
     statements::{self, Version},
     waiters::Waiters,
 };
+
+/// Signs in one query.
+const CHUNK: usize = 250;
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -27,6 +37,8 @@ pub(crate) struct Client {
     pub(crate) particulars: Particulars,
     pub(crate) waiters: Waiters,
     pub(crate) losses: Losses,
+    /// The grants of `mode=session` with their signs; `None` after the loss was reported.
+    pub(crate) session_grants: Mutex<HashMap<Owner, Option<Sign>>>,
 }
 
 impl Client {
@@ -38,6 +50,7 @@ impl Client {
             clock,
             particulars: Particulars::default(),
             losses: Losses::default(),
+            session_grants: Mutex::default(),
         }))
     }
 
@@ -49,6 +62,40 @@ impl Client {
             Err(failure) if failure.cause == Cause::Conflict => Ok(None),
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Whether this client got the grant in a session that has ended since.
+    pub(crate) fn has_lost_session(&self, owner: &Owner) -> bool {
+        self.session_grants.lock().get(owner).is_some_and(|sign| sign.is_none() || *sign != self.connection.sign())
+    }
+
+    /// Those of the signs whose sessions have ended. Sends nothing unless one is of another connection.
+    pub(crate) async fn ended(&self, signs: HashSet<Sign>) -> Result<HashSet<Sign>, Failure> {
+        let others: Vec<_> = signs.into_iter().filter(|sign| Some(*sign) != self.connection.sign()).collect();
+        let mut ended = HashSet::new();
+        for some in others.chunks(CHUNK) {
+            let rows = self.connection.call(statements::read_signs(some)).await?.rows;
+            let row = rows.first().ok_or_else(Failure::unexpected_answer)?;
+            if !statements::takes_writes(row)? {
+                break; // a proxy may send reads to a replica, where every sign is free
+            }
+            for (place, sign) in some.iter().enumerate() {
+                ended.extend(statements::column::<bool>(row, place + 1)?.then_some(*sign));
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Marks the holders and waiters whose sessions have ended as expired. The rules of the record then remove them.
+    pub(crate) async fn expire_ended(&self, records: Vec<&mut Record>) -> Result<(), Failure> {
+        let mut ends = Vec::new();
+        for Record { holders, waiters, .. } in records {
+            ends.extend(holders.iter_mut().filter_map(|hold| Some((Sign::of(&hold.claimant)?, &mut hold.expires))));
+            ends.extend(waiters.iter_mut().filter_map(|place| Some((Sign::of(&place.claimant)?, &mut place.lasts))));
+        }
+        let ended = self.ended(ends.iter().map(|(sign, _)| *sign).collect()).await?;
+        ends.into_iter().filter(|(sign, _)| ended.contains(sign)).for_each(|(_, end)| *end = 0);
+        Ok(())
     }
 
     pub(crate) async fn sleep(&self, span: Duration) {
@@ -74,7 +121,8 @@ impl Records for Client {
         let read = async {
             let sent = Sent::now(&*self.clock);
             let rows = self.connection.call(statements::read(&self.namespace, name)).await?.rows;
-            statements::seen(rows.first().ok_or_else(Failure::unexpected_answer)?, sent)
+            let mut seen = statements::seen(rows.first().ok_or_else(Failure::unexpected_answer)?, sent)?;
+            self.expire_ended(vec![&mut seen.record]).await.map(|()| seen)
         };
         read.await.map_err(|failure| failure.error(Operation::Claim, Some(name)))
     }

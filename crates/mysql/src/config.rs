@@ -13,7 +13,17 @@ use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
 
 const DEFAULT_PORT: u16 = 3306;
 
-const KNOWN: &str = "user, password_file, socket, timeout, connect_timeout, sslmode, ca, cert and key";
+const KNOWN: &str = "mode, user, password_file, socket, timeout, connect_timeout, sslmode, ca, cert and key";
+
+/// For how long a grant lasts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// For its TTL after the last renewal.
+    #[default]
+    Lease,
+    /// The same, and no longer than the client's connection.
+    Session,
+}
 
 /// How to reach one MySQL or MariaDB database. `Debug` shows no secret.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,6 +40,8 @@ pub struct MysqlConfig {
     pub password: Option<String>,
     /// TLS; `None` for plain connections.
     pub tls: Option<Tls>,
+    /// For how long a grant lasts.
+    pub mode: Mode,
     /// The limit for the answer to one statement.
     pub timeout: Duration,
     /// The limit for connecting, all hosts and the login included.
@@ -57,6 +69,7 @@ impl MysqlConfig {
             user: None,
             password: None,
             tls: None,
+            mode: Mode::Lease,
             timeout: Duration::from_secs(3),
             connect_timeout: Duration::from_secs(5),
         }
@@ -78,6 +91,11 @@ impl MysqlConfig {
             config.hosts = hosts;
         }
         (config.user, config.password) = settings::login(&mut url)?;
+        config.mode = match url.take("mode").as_deref() {
+            None | Some("lease") => Mode::Lease,
+            Some("session") => Mode::Session,
+            Some(_) => return Err(invalid("the URL option `mode` must be lease or session")),
+        };
         config.socket = url.take("socket").map(PathBuf::from);
         config.timeout = limit(&mut url, "timeout", config.timeout)?;
         config.connect_timeout = limit(&mut url, "connect_timeout", config.connect_timeout)?;
@@ -176,6 +194,7 @@ impl fmt::Debug for MysqlConfig {
             .field("database", &self.database)
             .field("user", &self.user)
             .field("tls", &self.tls)
+            .field("mode", &self.mode)
             .field("timeout", &self.timeout)
             .field("connect_timeout", &self.connect_timeout)
             .finish_non_exhaustive()
@@ -210,6 +229,7 @@ mod tests {
             "mysql://h/db?sslmode=maybe",
             "mysql://h/db?ca=/a&sslmode=disable",
             "mysql://h/db?x=1",
+            "mysql://h/db?mode=forever",
         ] {
             assert!(parsed(bad).is_err(), "{bad}");
         }

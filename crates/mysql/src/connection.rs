@@ -17,16 +17,21 @@ use fencepost_core::{
 use mysql_async::Opts;
 
 use crate::{
-    config::MysqlConfig,
+    config::{Mode, MysqlConfig},
     failure::{Cause, Failure},
     session::{Answer, Repeat, Session},
+    sign::Sign,
     statements::TABLES,
 };
+
+/// How long a client in `mode=session` keeps a connection that does not answer, since its grants end with it.
+const SESSION_SILENCE: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct Connection {
     /// Each server's address, and the driver's settings for it.
     servers: Vec<(String, Opts)>,
+    pub(crate) mode: Mode,
     timeout: Duration,
     connect_timeout: Duration,
     clock: Arc<dyn Clock>,
@@ -50,6 +55,7 @@ impl Connection {
         let servers = addresses.map(|(place, address)| Ok((address, config.options(place)?)));
         Ok(Self {
             servers: servers.collect::<Result<_, Error>>()?,
+            mode: config.mode,
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
             current: Mutex::default(),
@@ -131,6 +137,21 @@ impl Connection {
         }
     }
 
+    /// The sign of the connection, while it lives.
+    pub(crate) fn sign(&self) -> Option<Sign> {
+        self.current().ok()??.sign
+    }
+
+    /// Finds out whether the connection has ended, and ends one that has lost its sign. Makes no new one.
+    pub(crate) async fn check_sign(&self) {
+        if let Ok(Some(session)) = self.current()
+            && let Some(sign) = session.sign
+            && let Ok(false) = session.holds(sign).await
+        {
+            self.forget(&session);
+        }
+    }
+
     fn current(&self) -> Result<Option<Arc<Session>>, Failure> {
         let mut current = self.current.lock();
         if current.closed {
@@ -157,7 +178,7 @@ impl Connection {
         let mut worst = None::<Failure>;
         for place in (0..count).map(|step| (first + step) % count) {
             let (address, options) = &self.servers[place];
-            let connected = Session::connect(options.clone(), address, self.timeout, self.clock.clone());
+            let connected = self.connect(address, options);
             let connected = tokio::time::timeout(self.connect_timeout / count as u32, connected).await;
             let failure = match connected {
                 Ok(Ok(session)) => {
@@ -173,6 +194,14 @@ impl Connection {
             }
         }
         Err(worst.unwrap_or_else(Failure::unexpected_answer))
+    }
+
+    async fn connect(&self, address: &str, options: &Opts) -> Result<Session, Failure> {
+        let connect = |timeout| Session::connect(options.clone(), address, timeout, self.clock.clone());
+        match self.mode {
+            Mode::Lease => connect(self.timeout).await,
+            Mode::Session => connect(self.timeout.max(SESSION_SILENCE)).await?.signed().await,
+        }
     }
 }
 

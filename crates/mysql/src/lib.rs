@@ -11,7 +11,7 @@
 //!   over, and the place of a client that is gone for 30 s ends.
 //! - *Wake-up*: the server sends no messages. One short query looks for all waiters of a client: every few milliseconds while
 //!   the lock passes on, and at least every 100 ms.
-//! - *Holder died*: free after its TTL.
+//! - *Holder died*: free after its TTL; with `?mode=session`, as soon as its connection has ended.
 //! - *Broken by force, or its row deleted*: the holder learns at its next renewal.
 //! - *Expiry*: the server's clock alone decides. If it jumps forward, leases end early. If it jumps back, a lease lasts for at
 //!   most one TTL from the next look at it.
@@ -31,10 +31,12 @@ mod connection;
 mod diagnosis;
 mod failure;
 pub mod fenced;
+mod listener;
 mod listing;
 mod release;
 mod renewal;
 mod session;
+mod sign;
 mod statements;
 mod store;
 mod waiters;
@@ -45,8 +47,8 @@ use std::sync::Arc;
 use fencepost_core::{scheme::Scheme, store::Store};
 
 pub use crate::{
-    config::{MysqlConfig, Tls},
-    store::{MysqlStore, capabilities},
+    config::{Mode, MysqlConfig, Tls},
+    store::{MysqlStore, capabilities, session_capabilities},
 };
 
 /// The entry of this store in the registry.
@@ -61,3 +63,6 @@ pub const SCHEME: Scheme = Scheme {
         })
     },
 };
+
+/// The entry of `mode=session` in the registry.
+pub const SESSION_SCHEME: Scheme = Scheme { names: &[], capabilities: session_capabilities, ..SCHEME };

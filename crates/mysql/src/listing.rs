@@ -13,14 +13,16 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let failed = |failure: Failure| failure.error(Operation::Inspect, only);
     let sent = Sent::now(&*client.clock);
     let answer = client.connection.call(statements::list_used(&client.namespace, only)).await.map_err(failed)?;
-    let mut states = Vec::with_capacity(answer.rows.len());
+    let mut locks = Vec::with_capacity(answer.rows.len());
     for row in &answer.rows {
         let name = statements::name(row).ok_or_else(Failure::unexpected_answer).map_err(failed)?;
         // Neither a record that cannot be read nor one whose time is over is a lock that somebody has.
         if let Ok(seen) = statements::seen(row, sent) {
-            states.push(seen.record.shown(seen.now, name));
+            locks.push((name, seen));
         }
     }
-    states.retain(|state: &LockState| !state.holders.is_empty() || !state.waiters.is_empty());
+    client.expire_ended(locks.iter_mut().map(|(_, seen)| &mut seen.record).collect()).await.map_err(failed)?;
+    let mut states: Vec<_> = locks.into_iter().map(|(name, seen)| seen.record.shown(seen.now, name)).collect();
+    states.retain(|state| !state.holders.is_empty() || !state.waiters.is_empty());
     Ok(states)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    claim::{Claim, Mode, Renewal},
+    claim::{Claim, LossReason, Mode, Renewal},
     clock::Sent,
     error::{Error, Operation},
     record::records,
@@ -43,7 +43,30 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
             }
         }
     }
+    // A batch does not look at signs, and the server may not know yet that this client has given up a connection.
+    for (claim, answer) in claims.iter().zip(&mut answers) {
+        if client.has_lost_session(claim.owner()) {
+            *answer = Ok(Renewal::Lost(LossReason::SessionExpired));
+        }
+    }
     answers
+}
+
+/// Makes the grant of a session a lease, so that it outlives this client.
+pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Renewal>, Error> {
+    client.waiters.remove(claim.owner(), claim.name());
+    if !client.session_grants.lock().contains_key(claim.owner()) {
+        return Ok(None);
+    }
+    let detached = records::change(client, claim.name(), |record, now| {
+        Ok(record.renew(now, claim).map(|()| {
+            let ours = record.holders.iter_mut().filter(|hold| hold.owner == *claim.owner());
+            ours.for_each(|hold| hold.claimant.set_session(None));
+        }))
+    });
+    let (held, seen) = detached.await.map_err(|error| error.during(Operation::Renew))?;
+    client.session_grants.lock().remove(claim.owner());
+    Ok(Some(held.map_or_else(Renewal::Lost, |()| Renewal::Renewed { counted_from: seen.sent, ttl: claim.ttl.get() })))
 }
 
 /// `None` unless all were renewed.

@@ -9,7 +9,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     failure::{Cause, Failure},
-    statements::column,
+    sign::Sign,
+    statements::{column, takes_writes},
 };
 
 /// The server's own settings must not change what the statements mean, or let them wait for a row for as long as the client
@@ -24,7 +25,11 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// A connection. It ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Session(mpsc::Sender<Request>);
+pub(crate) struct Session {
+    requests: mpsc::Sender<Request>,
+    /// In `mode=session`.
+    pub(crate) sign: Option<Sign>,
+}
 
 #[derive(Debug)]
 struct Request {
@@ -62,26 +67,49 @@ impl Session {
         connection.query_drop(SETTINGS).await.map_err(failed)?;
         // A user with all rights could write to a replica, and nobody else would see the lock.
         let row: Option<Row> = connection.query_first("SELECT @@global.read_only").await.map_err(failed)?;
-        let read_only: String = column(&row.ok_or_else(Failure::unexpected_answer)?, 0)?;
-        if !["0", "OFF"].contains(&&*read_only) {
+        if !takes_writes(&row.ok_or_else(Failure::unexpected_answer)?)? {
             return Err(Failure::read_only(address));
         }
         let (to, requests) = mpsc::channel(QUEUE);
         tokio::spawn(drive(connection, requests, timeout, clock));
-        Ok(Self(to))
+        Ok(Self { requests: to, sign: None })
+    }
+
+    /// Takes a new sign of life, unless other clients could not see it.
+    pub(crate) async fn signed(self) -> Result<Self, Failure> {
+        let galera = self.send("SHOW GLOBAL VARIABLES LIKE 'wsrep_on'".to_owned(), Repeat::Freely).await?;
+        if galera.rows.iter().any(|row| column::<String>(row, 1).is_ok_and(|value| value == "ON")) {
+            let said = "the server is a node of a Galera cluster, whose other nodes cannot see that a session lives";
+            return Err(Failure::misconfigured(said).advise("use `mode=lease`"));
+        }
+        let sign = Sign::random()?;
+        self.send(format!("SELECT GET_LOCK({sign}, 0)"), Repeat::Freely).await?;
+        if !self.holds(sign).await? {
+            let said = "the connection did not keep its `GET_LOCK`, as behind a proxy that shares connections";
+            return Err(Failure::misconfigured(said).advise("connect directly to the server, or use `mode=lease`"));
+        }
+        Ok(Self { sign: Some(sign), ..self })
+    }
+
+    /// Whether this connection holds the sign where others look for it: on the server that takes writes.
+    pub(crate) async fn holds(&self, sign: Sign) -> Result<bool, Failure> {
+        let text = format!("SELECT @@global.read_only, IS_USED_LOCK({sign}) <=> CONNECTION_ID()");
+        let rows = self.send(text, Repeat::Freely).await?.rows;
+        let row = rows.first().ok_or_else(Failure::unexpected_answer)?;
+        Ok(takes_writes(row)? && column(row, 1)?)
     }
 
     /// Sends a statement and waits for its answer.
     pub(crate) async fn send(&self, text: String, repeat: Repeat) -> Result<Answer, Failure> {
         let (answer, answered) = oneshot::channel();
-        if self.0.send(Request { text, repeat, answer }).await.is_err() {
+        if self.requests.send(Request { text, repeat, answer }).await.is_err() {
             return Err(Failure::broken_before());
         }
         answered.await.unwrap_or_else(|_| Err(Failure::broken()))
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.0.is_closed()
+        self.requests.is_closed()
     }
 }
 

@@ -29,7 +29,7 @@ use fencepost_core::{
 use mysql_async::{FromValueError, Row, prelude::FromValue};
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
+use crate::{failure::Failure, sign::Sign};
 
 /// Creates the tables.
 pub(crate) const TABLES: &str = include_str!("sql/tables.sql");
@@ -175,12 +175,13 @@ pub(crate) fn read(namespace: &Namespace, name: &LockName) -> String {
     format!("SELECT {NOW}, {COLUMNS} FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {row}")
 }
 
-/// Confirms a lock that was offered to a waiter. Its fence becomes the number of the answer.
-pub(crate) fn confirm(namespace: &Namespace, claim: &Claim) -> String {
+/// Confirms a lock that was offered to a waiter. Its fence becomes the number of the answer. The claimant is written again,
+/// since the offer may name an earlier session.
+pub(crate) fn confirm(namespace: &Namespace, claim: &Claim, claimant: &str) -> String {
     let ttl = claim.ttl.millis();
     format!(
         "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), ttl = {ttl}, \
-         expires_at = {NOW} DIV 1000 + {ttl} WHERE {} AND owner = {} AND expires_at > {NOW} DIV 1000",
+         expires_at = {NOW} DIV 1000 + {ttl}, claimant = {claimant} WHERE {} AND owner = {} AND expires_at > {NOW} DIV 1000",
         at(namespace, claim.name()),
         bytes(claim.owner().as_bytes()),
     )
@@ -203,11 +204,16 @@ pub(crate) fn read_served<'a>(
     let others = if offers == Offers::AllSeen { "IF(owner IS NULL, others, NULL)" } else { "others" };
     let rows = known.map(|(name, served)| format!("name = {} AND served <> {served}", bytes(name.as_str())));
     format!(
-        "SELECT {NOW}, version, served, fence, owner, ttl, since, expires_at, '{{}}', {others}, name \
+        "SELECT {NOW}, version, served, fence, owner, ttl, since, expires_at, claimant, {others}, name \
          FROM fencepost_locks WHERE namespace = {} AND ({})",
         bytes(namespace.as_str()),
         rows.collect::<Vec<_>>().join(" OR "),
     )
+}
+
+/// Whether the server is read-only, then for each sign whether it is free.
+pub(crate) fn read_signs(signs: &[Sign]) -> String {
+    format!("SELECT @@global.read_only, {}", list(signs.iter().map(|sign| format!("IS_FREE_LOCK({sign}) <=> 1"))))
 }
 
 /// All rows, or one, that are in use.
@@ -294,6 +300,11 @@ pub(crate) fn seen(row: &Row, sent: Sent) -> Result<Seen<Version>, Failure> {
         Some(Seen { sent, now, version, record })
     };
     read().ok_or_else(Failure::foreign)
+}
+
+/// Reads `@@global.read_only` in the first column.
+pub(crate) fn takes_writes(row: &Row) -> Result<bool, Failure> {
+    Ok(["0", "OFF"].contains(&&*column::<String>(row, 0)?))
 }
 
 /// The name in a listing.

@@ -17,12 +17,17 @@ use fencepost_core::{
 };
 
 use crate::{
-    cells, claiming, client::Client, config::MysqlConfig, diagnosis, failure::STORE, listing, release, renewal,
+    cells, claiming,
+    client::Client,
+    config::{Mode, MysqlConfig},
+    diagnosis,
+    failure::STORE,
+    listener, listing, release, renewal,
 };
 
 /// Locks in the rows of a MySQL or MariaDB table. Of the class [`Correctness`]: each grant has a fence.
 ///
-/// Dropping it ends its background work; grants then end by their TTL.
+/// Dropping it ends its background work; grants then end by their TTL, or at once with [`Mode::Session`].
 pub struct MysqlStore {
     client: Arc<Client>,
     capabilities: Capabilities,
@@ -45,6 +50,16 @@ pub fn capabilities() -> Capabilities {
         permits: true,
         several: false,
         cells: true,
+    }
+}
+
+/// The facts about locks that also end with their client's connection.
+pub fn session_capabilities() -> Capabilities {
+    Capabilities {
+        url: "mysql://HOST/DATABASE?mode=session",
+        scope: "while the session lives",
+        freed_on_death: FreedOnDeath::AtOnce,
+        ..capabilities()
     }
 }
 
@@ -74,8 +89,12 @@ impl MysqlStore {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
         let client = Client::new(config, namespace, clock)?;
-        client.connection.session().await.map_err(|failure| failure.error(Operation::Open, None))?;
-        Ok(Self { client, capabilities: capabilities() })
+        let session = client.connection.session().await.map_err(|failure| failure.error(Operation::Open, None))?;
+        if let Some(sign) = session.sign {
+            tokio::spawn(listener::listen(client.clone(), sign));
+        }
+        let capabilities = if config.mode == Mode::Session { session_capabilities() } else { capabilities() };
+        Ok(Self { client, capabilities })
     }
 }
 
@@ -101,8 +120,7 @@ impl Store for MysqlStore {
     }
 
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {
-        self.client.waiters.remove(claim.owner(), claim.name());
-        Box::pin(std::future::ready(Ok(None)))
+        Box::pin(renewal::detach(&self.client, claim))
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {

@@ -10,7 +10,7 @@ use fencepost_core::{
     record::{records::Seen, waiters},
 };
 
-use crate::statements::Version;
+use crate::{sign::Sign, statements::Version};
 
 type Common = waiters::Waiters<Version, Progress>;
 
@@ -28,6 +28,8 @@ pub(crate) struct Progress {
     ahead: u32,
     /// When somebody was served last, or the first waiter of this client came.
     moved: Option<Moment>,
+    /// Of its holders in `mode=session`.
+    signs: Vec<Sign>,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +81,23 @@ impl Waiters {
             let others = seen.record.waiters.iter().take_while(|waiter| !lock.is_ours(&waiter.owner));
             lock.own.ahead = others.count() as u32;
         });
+        self.note_signs(name, seen);
+    }
+
+    fn note_signs(&self, name: &LockName, seen: &Seen<Version>) {
+        self.with(name, |lock| {
+            // Otherwise the answer came late.
+            if lock.version() == seen.version.as_ref() {
+                lock.own.signs = seen.record.holders.iter().filter_map(|hold| Sign::of(&hold.claimant)).collect();
+            }
+        });
+    }
+
+    /// The signs of the holders that this client waits for, with their locks.
+    pub(crate) fn signs(&self) -> Vec<(LockName, Sign)> {
+        let mut signs = Vec::new();
+        self.each(|name, lock| signs.extend(lock.own.signs.iter().map(|sign| (name.clone(), *sign))));
+        signs
     }
 
     /// Takes note that somebody holds a lock alone, and wakes it if it is a waiter of this client.
@@ -95,6 +114,7 @@ impl Waiters {
             lately.turn = (lately.turn + turn) / 2;
         }
         self.common.note_holder(name, seen, holder);
+        self.note_signs(name, seen);
     }
 
     /// In how long the next turn of a waiter of this client may come, as things went lately.

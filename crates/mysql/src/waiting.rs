@@ -6,6 +6,7 @@
 //! **The client asks when the turn may come, by the time that the last turns took, and then less and less,** from every
 //! [`FIRST_LOOK`] to every [`LAST_LOOK`]. So a lock that passes on quickly does so within some milliseconds, and a long wait
 //! costs the server ten short reads a second for each client. The query reads a row only after a waiter has left its queue.
+//! Behind holders in `mode=session`, a second query asks whether their sessions have ended.
 //!
 //! Rejected: `KILL QUERY` against a `SLEEP` of the waiter, which wakes it at once, and after a restart of the server could hit
 //! a statement of somebody else; a waiter that blocks on `GET_LOCK`, or on a row, which needs one connection for each lock.
@@ -76,7 +77,8 @@ async fn look_for_all(client: &Client) {
     }
 }
 
-/// Wakes the waiters that have left a queue, and passes on the locks whose leases have ended. True if there was any change.
+/// Wakes the waiters that have left a queue, and passes on the locks whose leases or sessions have ended. True if there was any
+/// change.
 async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
     let mut changed = false;
     for some in client.waiters.known().chunks(CHUNK) {
@@ -95,7 +97,12 @@ async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
             changed = true;
         }
     }
-    for (name, waiting) in client.waiters.due() {
+    let mut due = client.waiters.due();
+    let signs = client.waiters.signs();
+    let ended = client.ended(signs.iter().map(|(_, sign)| *sign).collect()).await;
+    let ended = ended.map_err(|failure| failure.error(Operation::Wait, None))?;
+    due.extend(signs.into_iter().filter(|(_, sign)| ended.contains(sign)).map(|(name, _)| (name, Vec::new())));
+    for (name, waiting) in due {
         match records::change(client, &name, |record, now| record.attend(now, &waiting)).await {
             Ok(((), seen)) => client.waiters.note(&name, &seen),
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),

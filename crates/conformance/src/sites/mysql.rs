@@ -7,8 +7,10 @@ use std::{
 };
 
 use fencepost_core::{
+    capabilities::Capabilities,
     name::{LockName, Namespace},
     store::BoxFuture,
+    url::StoreUrl,
 };
 use fencepost_servers::{MysqlServer, Network, Shared};
 
@@ -24,6 +26,8 @@ pub struct MysqlSite {
     server: Arc<MysqlServer>,
     namespace: Namespace,
     network: Network,
+    /// The end of the URL.
+    options: &'static str,
 }
 
 /// A fresh namespace in a database of MariaDB.
@@ -33,7 +37,12 @@ pub async fn mysql() -> MysqlSite {
     let server = if rules::runs_one_that_stops_the_server() { Arc::new(fresh()) } else { SHARED.get(fresh) };
     let namespace = format!("site {}", NAMESPACES.fetch_add(1, Ordering::Relaxed));
     let network = Network::before(server.address()).await.expect("a free port");
-    MysqlSite { server, namespace: Namespace::new(namespace).expect("a valid namespace"), network }
+    MysqlSite { server, namespace: Namespace::new(namespace).expect("a valid namespace"), network, options: "" }
+}
+
+/// The same with `mode=session`.
+pub async fn mysql_session() -> MysqlSite {
+    MysqlSite { options: "?mode=session", ..mysql().await }
 }
 
 fn fresh() -> MysqlServer {
@@ -44,7 +53,7 @@ fn fresh() -> MysqlServer {
 
 impl MysqlSite {
     fn url_at(&self, login: &str, address: SocketAddr) -> String {
-        format!("mysql://{login}@{address}/test")
+        format!("mysql://{login}@{address}/test{}", self.options)
     }
 
     /// Changes the row of a lock.
@@ -58,6 +67,11 @@ impl MysqlSite {
 }
 
 impl Site for MysqlSite {
+    fn capabilities(&self) -> Capabilities {
+        let url = StoreUrl::parse(&self.url()).expect("a store's URL");
+        fencepost::registry::capabilities_of(&url).expect("a store that is built in")
+    }
+
     fn url(&self) -> String {
         self.url_at("root", self.server.address())
     }

@@ -4,6 +4,7 @@
 
 mod fenced;
 mod servers;
+mod sessions;
 #[path = "../../../conformance/src/steps/bare.rs"]
 mod steps;
 

@@ -73,15 +73,10 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
 
 async fn take_without_keeper(global: &Global, verb: &Acquire, patience: Patience) -> Result<Ending, Ending> {
     let locks = take::open(global, verb.fenced, patience).await?;
-    let store = locks.capabilities();
-    if !store.expires {
+    if locks.capabilities().freed_on_death == FreedOnDeath::AtOnce {
         let said =
-            format!("--no-keep needs locks with a TTL, but locks on {} last as long as their process", store.store);
+            "--no-keep needs locks that outlive this process, and those in a directory or with `mode=session` do not";
         return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!("{said}; remove --no-keep")));
-    }
-    if store.freed_on_death == FreedOnDeath::AtOnce {
-        let said = "with `mode=session`, the lock would end with this process; remove --no-keep, or use `mode=lease`";
-        return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(said));
     }
     let held = attempt(global, verb, &locks, patience).await?;
     match print(global, verb, Kept::Granted(held.told())) {

@@ -101,3 +101,13 @@ fn a_lock_without_a_keeper_is_refused_where_locks_have_no_ttl() {
     assert_eq!((refused.code, refused.stderr.lines().count()), (78, 1), "{}", refused.stderr);
     assert_eq!(world.finish(&["run", "--wait", "0s", "a", "--", "true"]).code, 0);
 }
+
+/// The lock in the directory would end at once, and a host that uses only the directory would get it.
+#[test]
+fn a_lock_without_a_keeper_is_refused_during_a_move_from_or_to_a_directory() {
+    let (directory, (_server, redis)) = (World::new(), World::on_redis(&[]));
+    for (old, new) in [(&directory.store, &redis.store), (&redis.store, &directory.store)] {
+        let refused = World::on(format!("{old}?moving_to={new}")).finish(&["acquire", "--no-keep", "a"]);
+        assert!(refused.code == 78 && refused.stderr.contains("remove --no-keep"), "{}", refused.stderr);
+    }
+}

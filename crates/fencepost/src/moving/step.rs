@@ -62,8 +62,11 @@ pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities
         scope: if main.scope.is_empty() { other.scope } else { main.scope },
         fence,
         expires: old.expires || new.expires,
-        freed_on_death: match (old.freed_on_death, new.freed_on_death) {
-            (FreedOnDeath::AtOnce, other) | (other, _) => other,
+        // The earlier of the two, since clients of steps 1 and 4 ask only one store.
+        freed_on_death: if new.freed_on_death == FreedOnDeath::AtOnce {
+            new.freed_on_death
+        } else {
+            old.freed_on_death
         },
         wakes_by: new.wakes_by,
         order: match (old.order, new.order) {

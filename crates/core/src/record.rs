@@ -59,6 +59,11 @@ impl Now {
         Self { earliest, likely: guess.min(latest).max(earliest), latest }
     }
 
+    /// Up to `span` may have passed since this time.
+    pub fn or_later_by(self, span: Duration) -> Self {
+        Self { latest: self.latest.saturating_add(span.as_micros() as u64), ..self }
+    }
+
     /// The earliest time, in milliseconds.
     pub fn ms(self) -> u64 {
         self.earliest / 1000
@@ -69,7 +74,7 @@ impl Now {
         self.likely / 1000
     }
 
-    /// When what begins now and lasts so long has surely ended, in milliseconds since 1970.
+    /// The latest end of a span that starts now, in milliseconds since 1970.
     pub fn after(self, span: Duration) -> u64 {
         self.latest.div_ceil(1000).saturating_add(span.as_millis() as u64)
     }
@@ -278,10 +283,8 @@ impl Record {
         if !self.is_in_use() {
             return Ok(Ok(None));
         }
-        let Some(before) = self.limit.replace(of) else {
-            self.limit = None;
-            return Ok(Err(Refusal::LockInUse));
-        };
+        let Some(before) = self.limit else { return Ok(Err(Refusal::LockInUse)) };
+        self.limit = Some(of);
         self.waiters.retain(|waiter| permits(waiter.mode) <= of);
         self.serve(now)?;
         Ok(Ok(Some(before)))

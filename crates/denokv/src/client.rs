@@ -88,6 +88,24 @@ impl Client {
         Ok(Seen { sent, now, version: Some(Version { of_value, bells }), record })
     }
 
+    /// The bell of each waiter after a change, and the bells that must ring.
+    fn bells_after(&self, before: &Record, its_bells: &[u32], next: &Record) -> (Vec<u32>, BTreeSet<u32>) {
+        // The waiters that are still there stand in the same order, and the new ones behind them are this client's.
+        let (mut bells, mut to_ring, mut waiters) = (Vec::new(), BTreeSet::new(), next.waiters.iter().peekable());
+        for (waiter, bell) in before.waiters.iter().zip(its_bells) {
+            match waiters.next_if(|next| next.owner == waiter.owner) {
+                Some(_) => bells.push(*bell),
+                None => drop(to_ring.insert(*bell)),
+            }
+        }
+        bells.resize(next.waiters.len(), self.bell);
+        if !to_ring.is_empty() {
+            // The next client in the queue passes the lock on if nobody confirms the offer (W1).
+            to_ring.extend(bells.iter().find(|bell| !to_ring.contains(bell)));
+        }
+        (bells, to_ring)
+    }
+
     /// Writes the bells of other clients.
     fn ring(&self, bells: &BTreeSet<u32>) -> Vec<Mutation> {
         let until = self.database.now().ms() + BELL_LASTS;
@@ -120,19 +138,7 @@ impl Records for Client {
     async fn replace(&self, name: &LockName, seen: &Seen<Version>, next: &Record) -> Result<Option<Version>, Error> {
         let key = self.lock_key(name);
         let (found, before) = seen.version.as_ref().map_or((None, &[][..]), |seen| (Some(seen.of_value), &seen.bells));
-        // Those that are still there stand in the same order, and the new ones behind them are this client's.
-        let (mut bells, mut left, mut waiters) = (Vec::new(), BTreeSet::new(), next.waiters.iter().peekable());
-        for (waiter, bell) in seen.record.waiters.iter().zip(before) {
-            match waiters.next_if(|next| next.owner == waiter.owner) {
-                Some(_) => bells.push(*bell),
-                None => drop(left.insert(*bell)),
-            }
-        }
-        bells.resize(next.waiters.len(), self.bell);
-        if !left.is_empty() {
-            // The next client in the queue passes the lock on if nobody confirms the offer (W1).
-            left.extend(bells.iter().find(|bell| !left.contains(bell)));
-        }
+        let (bells, to_ring) = self.bells_after(&seen.record, before, next);
         let stored = Stored { record: next.clone(), bells };
         let value = serde_json::to_vec(&stored).unwrap_or_default(); // always possible: all keys are strings
         // Newcomers leave room for waiters that become holders, whose entries are longer.
@@ -143,13 +149,16 @@ impl Records for Client {
             return Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied());
         }
         let mut changes = values::written(&key, found, Some(&value));
-        changes.extend(self.ring(&left));
+        changes.extend(self.ring(&to_ring));
         let Some(stamp) = self.database.write(vec![values::unchanged(&key, found)], changes).await? else {
             return Ok(None);
         };
         let version = Some(Version { of_value: values::version(stamp, &value), bells: stored.bells });
         // No bell rings for the waiters of this client.
         self.waiters.note(name, &Seen { version: version.clone(), record: stored.record, ..*seen });
+        if to_ring.contains(&self.bell) {
+            self.waiters.came.notify_one(); // an offer ends sooner than the lease before it
+        }
         Ok(version)
     }
 

@@ -70,13 +70,13 @@ pub struct Database {
     timeout: Duration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: ServerClock,
-    turns: Semaphore,
-    place: Mutex<Option<Arc<Place>>>,
+    permits: Semaphore,
+    route: Mutex<Option<Arc<Route>>>,
     closed: AtomicBool,
 }
 
 /// Where the database is, as the server says.
-struct Place {
+struct Route {
     url: String,
     headers: [(HeaderName, HeaderValue); 3],
     until: Moment,
@@ -159,21 +159,21 @@ impl Database {
             timeout: config.timeout,
             clock,
             time: ServerClock::default(),
-            turns: Semaphore::new(AT_ONCE),
-            place: Mutex::default(),
+            permits: Semaphore::new(AT_ONCE),
+            route: Mutex::default(),
             closed: AtomicBool::new(false),
         })
     }
 
     /// Learns where the database is.
     pub(crate) async fn connect(&self) -> Result<(), Error> {
-        self.in_time(async { self.place().await.map(drop) }).await
+        self.in_time(async { self.route().await.map(drop) }).await
     }
 
     pub(crate) async fn read(&self, ranges: Vec<ReadRange>) -> Result<Read, Error> {
         let (answer, sent) = self.call::<SnapshotReadOutput>("snapshot_read", &SnapshotRead { ranges }).await?;
         if answer.read_disabled || !answer.read_is_strongly_consistent {
-            *self.place.lock().await = None;
+            *self.route.lock().await = None;
             return Err(unavailable("this server of Deno KV does not answer for the whole database now").not_applied());
         }
         let ranges = answer.ranges.into_iter().map(|range| range.values).collect();
@@ -188,7 +188,7 @@ impl Database {
             SUCCESS => answer.versionstamp.try_into().map(Some).map_err(|_| strange("it has no version")),
             CHECK_FAILURE => Ok(None),
             WRITE_DISABLED => {
-                *self.place.lock().await = None;
+                *self.route.lock().await = None;
                 Err(unavailable("this server of Deno KV takes no writes now").not_applied())
             }
             status => Err(strange(format!("the write has the status {status}"))),
@@ -213,7 +213,7 @@ impl Database {
     }
 
     async fn call<A: Message + Default>(&self, verb: &str, request: &impl Message) -> Result<(A, Sent), Error> {
-        let _turn = self.turn().await?;
+        let _permit = self.permit().await?;
         let exchange = async {
             let sent = Sent::now(&*self.clock);
             let body = self.send(verb, request).await?.into_body();
@@ -225,13 +225,13 @@ impl Database {
     }
 
     /// Waits until the client has few enough requests at work, for as long as the server answers them.
-    async fn turn(&self) -> Result<SemaphorePermit<'_>, Error> {
-        let turn = self.turns.acquire();
-        tokio::pin!(turn);
+    async fn permit(&self) -> Result<SemaphorePermit<'_>, Error> {
+        let permit = self.permits.acquire();
+        tokio::pin!(permit);
         loop {
             let began = self.clock.now();
-            match tokio::time::timeout(self.timeout, &mut turn).await {
-                Ok(turn) => return turn.map_err(|_| closed()),
+            match tokio::time::timeout(self.timeout, &mut permit).await {
+                Ok(permit) => return permit.map_err(|_| closed()),
                 Err(_) if self.time.was_told_since(began) => {}
                 Err(_) => return Err(unavailable("Deno KV did not answer in time").not_applied()),
             }
@@ -247,20 +247,24 @@ impl Database {
     }
 
     async fn send(&self, verb: &str, request: &impl Message) -> Result<Response<Incoming>, Error> {
-        let place = self.place().await?;
+        let route = self.route().await?;
         let body = Full::from(request.encode_to_vec());
         let mut request = Request::new(body);
-        *request.uri_mut() = format!("{}/{verb}", place.url).parse().map_err(|_| strange("it names no address"))?;
-        request.headers_mut().extend(place.headers.iter().cloned());
+        *request.uri_mut() = format!("{}/{verb}", route.url).parse().map_err(|_| strange("it names no address"))?;
+        request.headers_mut().extend(route.headers.iter().cloned());
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
-        self.post(request).await
+        let answer = self.post(request).await;
+        if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            *self.route.lock().await = None; // its token may have expired
+        }
+        answer
     }
 
     /// The metadata exchange, unless its answer is known.
-    async fn place(&self) -> Result<Arc<Place>, Error> {
-        let mut known = self.place.lock().await;
-        if let Some(place) = known.as_ref().filter(|place| self.clock.now() < place.until) {
-            return Ok(place.clone());
+    async fn route(&self) -> Result<Arc<Route>, Error> {
+        let mut known = self.route.lock().await;
+        if let Some(route) = known.as_ref().filter(|route| self.clock.now() < route.until) {
+            return Ok(route.clone());
         }
         let until = self.clock.now().after(KNOWN_FOR);
         let mut request = Request::new(Full::from(format!("{{\"supportedVersions\":[{PROTOCOL}]}}")));
@@ -278,7 +282,7 @@ impl Database {
             return Err(strange("it sends the client from an encrypted connection to a plain one"));
         }
         let value = |text: &str| HeaderValue::from_str(text).map_err(|_| strange("it names no database"));
-        let place = Arc::new(Place {
+        let route = Arc::new(Route {
             url,
             headers: [
                 (AUTHORIZATION, bearer(&metadata.token)?),
@@ -287,8 +291,8 @@ impl Database {
             ],
             until,
         });
-        *known = Some(place.clone());
-        Ok(place)
+        *known = Some(route.clone());
+        Ok(route)
     }
 
     async fn post(&self, mut request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Error> {

@@ -60,7 +60,7 @@ pub(crate) fn refused(status: StatusCode, text: &[u8], token: Option<&str>) -> E
         400 if said.contains("read only") => {
             misconfigured("this server of Deno KV is read-only").advise("name the server that takes writes")
         }
-        500.. => unavailable(format!("Deno KV cannot answer now: {said}")),
+        408 | 429 | 500.. => unavailable(format!("Deno KV cannot answer now: {said}")),
         300..400 => misconfigured("the server sends clients to another address").advise("name that one in the URL"),
         code => misconfigured(format!("Deno KV refused the request with the status {code}: {said}")),
     }

@@ -4,6 +4,7 @@ use fencepost_core::{
     claim::LockState,
     error::{Error, ErrorKind, Operation},
     name::LockName,
+    record::Records,
 };
 
 use crate::{
@@ -54,9 +55,7 @@ async fn all(client: &Client) -> Result<Vec<LockState>, Error> {
 }
 
 async fn one(client: &Client, name: &LockName) -> Result<Vec<LockState>, Error> {
-    let key = client.lock_key(name);
-    let read = client.database.read(vec![values::all_parts(&key)]).await?;
-    match client.seen(&read, read.ranges.first().map_or(&[], Vec::as_slice), &key) {
+    match client.read(name).await {
         Ok(seen) => Ok(vec![seen.record.shown(seen.now, name.clone())]),
         Err(error) if error.kind() == ErrorKind::ForeignValue => Ok(Vec::new()),
         Err(error) => Err(error),

@@ -61,7 +61,7 @@ impl ServerClock {
         self.0.lock().is_some_and(|bounds| bounds.at > moment)
     }
 
-    /// When an answer tells the most, if its date is as new as most are: when the middle of the bounds comes to a whole second.
+    /// When to ask next, so that the answer narrows the bounds most: when their middle comes to a whole second.
     /// `None` if the time is known well enough.
     pub(crate) fn ask_at(&self, now: Moment) -> Option<Moment> {
         let Bounds { least, most, .. } = (*self.0.lock())?;

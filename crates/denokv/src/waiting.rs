@@ -12,8 +12,7 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     backoff::Backoff,
     clock::{Moment, sleep},
-    error::{Error, ErrorKind},
-    record::records,
+    error::Error,
 };
 
 use crate::{
@@ -41,7 +40,7 @@ async fn attend_to_all(client: &Client) {
     loop {
         if client.waiters.next_due() == Moment::END {
             let came = tokio::time::timeout(LINGERS, client.waiters.came.notified()).await;
-            if came.is_err() && client.waiters.is_done() {
+            if came.is_err() && client.waiters.stop_if_idle() {
                 return;
             }
             continue;
@@ -73,9 +72,10 @@ async fn next_event(client: &Client, bell: &mut Option<Watching>) -> Result<(), 
     tokio::select! {
         rung = bell.next() => {
             rung?;
+            waiters.note_message();
             look(client).await
         }
-        () = database.clock.sleep_until(waiters.next_due()) => pass_on(client).await,
+        () = database.clock.sleep_until(waiters.next_due()) => waiters.attend(client).await.map(drop),
         () = database.clock.sleep_until(ask_at) => database.read(vec![values::all_parts(&client.bell_key())]).await.map(drop),
         () = waiters.came.notified() => Ok(()), // its lock may need a look sooner
     }
@@ -91,18 +91,6 @@ async fn look(client: &Client) -> Result<(), Error> {
                 Ok(seen) => client.waiters.note(name, &seen),
                 Err(_) => client.waiters.wake(Some(name)),
             }
-        }
-    }
-    Ok(())
-}
-
-/// Keeps the places of this client's waiters, and passes on the locks whose leases have ended.
-async fn pass_on(client: &Client) -> Result<(), Error> {
-    for (name, waiting) in client.waiters.due() {
-        match records::change(client, &name, |record, now| record.attend(now, &waiting)).await {
-            Ok(((), seen)) => client.waiters.note(&name, &seen),
-            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-            Err(_) => client.waiters.wake(Some(&name)),
         }
     }
     Ok(())

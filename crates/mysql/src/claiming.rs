@@ -57,7 +57,7 @@ async fn in_mode(client: &Arc<Client>, claim: &Claim, patience: Patience, step: 
 }
 
 async fn ask(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step) -> Result<Claimed, Error> {
-    if let Some(grant) = quiet(client, claim, step).await? {
+    if let Some(grant) = grant_in_one_statement(client, claim, step).await? {
         return Ok(Claimed::Granted(grant));
     }
     let (mut claimed, mut seen) = records::claim(&**client, claim, patience).await?;
@@ -81,7 +81,7 @@ fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
 }
 
 /// Takes or confirms a lock by one statement, if its condition is met.
-async fn quiet(client: &Client, claim: &Claim, step: Step) -> Result<Option<Grant>, Error> {
+async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> Result<Option<Grant>, Error> {
     if !matches!(claim.holding.wants(), [want] if want.mode == Mode::Exclusive) {
         return Ok(None);
     }
@@ -92,7 +92,7 @@ async fn quiet(client: &Client, claim: &Claim, step: Step) -> Result<Option<Gran
         Step::Confirm => statements::confirm(&client.namespace, claim, &claimant),
     };
     let counted_from = Sent::now(&*client.clock);
-    let Some(number) = client.change_quiet(statement).await.map_err(of(claim))? else { return Ok(None) };
+    let Some(number) = client.change_in_one_statement(statement).await.map_err(of(claim))? else { return Ok(None) };
     let fence = Fence::new(number).ok_or_else(Failure::unexpected_answer).map_err(of(claim))?;
     if let Step::Confirm = step {
         client.waiters.remove(claim.owner(), claim.name());

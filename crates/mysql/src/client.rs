@@ -20,7 +20,7 @@ use fencepost_core::{
 use crate::{
     config::MysqlConfig,
     connection::Connection,
-    failure::{Cause, Failure, STORE},
+    failure::{Cause, FENCE_ADVICE, Failure, STORE},
     sign::Sign,
     statements::{self, Version},
     waiters::Waiters,
@@ -58,7 +58,7 @@ impl Client {
 
     /// Makes a change in one statement, and answers its number. `None` if its condition is not met; the caller then turns to
     /// [`records`](fencepost_core::record::records).
-    pub(crate) async fn change_quiet(&self, text: String) -> Result<Option<u64>, Failure> {
+    pub(crate) async fn change_in_one_statement(&self, text: String) -> Result<Option<u64>, Failure> {
         match self.connection.call(text).await {
             Ok(answer) => Ok((answer.changed > 0).then_some(answer.number)),
             Err(failure) if failure.cause == Cause::Conflict => Ok(None),
@@ -116,14 +116,15 @@ impl Records for Client {
     type Version = Version;
 
     const STORE: &'static str = STORE;
-    const FENCE_ADVICE: &'static str =
-        "set the column `fence` of the lock's row to a number just above every fence that a resource has seen";
+    const FENCE_ADVICE: &'static str = FENCE_ADVICE;
 
     async fn read(&self, name: &LockName) -> Result<Seen<Version>, Error> {
         let read = async {
             let sent = Sent::now(&*self.clock);
             let rows = self.connection.call(statements::read(&self.namespace, name)).await?.rows;
             let mut seen = statements::seen(rows.first().ok_or_else(Failure::unexpected_answer)?, sent)?;
+            // The time is that of the statement's start, and the row can be newer. Its lease must not seem too long (T1).
+            seen.now = seen.now.or_later_by(self.clock.now().since(sent.moment()));
             self.expire_ended(vec![&mut seen.record]).await.map(|()| seen)
         };
         read.await.map_err(|failure| failure.error(Operation::Claim, Some(name)))

@@ -181,6 +181,8 @@ fn tls_options(url: &mut StoreUrl) -> Result<Option<Tls>, Error> {
         None | Some("preferred" | "disabled" | "disable") if !has_files => return Ok(None),
         Some("disabled" | "disable") => return Err(invalid("`ca`, `cert` and `key` need `sslmode=verify-full`")),
         None | Some("preferred" | "required" | "require" | "verify-identity" | "verify-full") => false,
+        // With the system's authorities, everybody's certificate for a domain of their own would pass.
+        Some("verify-ca") if ca.is_none() => return Err(invalid("`sslmode=verify-ca` needs the option `ca`")),
         Some("verify-ca") => true,
         Some(_) => return Err(invalid("the URL option `sslmode` must be verify-full, verify-ca or disable")),
     };
@@ -229,6 +231,7 @@ mod tests {
             "mysql://h/db?sslmode=maybe",
             "mysql://h/db?ca=/a&sslmode=disable",
             "mysql://h/db?x=1",
+            "mysql://h/db?sslmode=verify-ca",
             "mysql://h/db?mode=forever",
         ] {
             assert!(parsed(bad).is_err(), "{bad}");
@@ -237,7 +240,7 @@ mod tests {
 
     #[test]
     fn an_encrypted_connection_checks_the_server() {
-        for (url, any_name) in [("?ssl-mode=REQUIRED", false), ("?ssl-mode=VERIFY_CA", true), ("?ca=/a", false)] {
+        for (url, any_name) in [("?ssl-mode=REQUIRED", false), ("?ssl-mode=VERIFY_CA&ca=/a", true), ("?ca=/a", false)] {
             let tls = parsed(&format!("mysql://h/db{url}")).unwrap().tls.unwrap();
             assert_eq!(tls.any_name, any_name, "{url}");
         }

@@ -11,6 +11,9 @@ use mysql_async::{DriverError, ServerError};
 
 /// The store's name in messages.
 pub(crate) const STORE: &str = "MySQL";
+/// What to do about a row whose last fence is too high.
+pub(crate) const FENCE_ADVICE: &str =
+    "set the column `fence` of the lock's row to a number just above every fence that a resource has seen";
 
 /// A failure, which becomes one error for each lock that it concerns.
 #[derive(Clone, Debug)]
@@ -31,7 +34,7 @@ pub(crate) enum Cause {
     Broken,
     /// The tables are missing: create them.
     NoTable,
-    /// The column is there already.
+    /// The column or the trigger is there already.
     Exists,
     /// Another statement changed the row at the same time: look again.
     Conflict,
@@ -119,9 +122,7 @@ impl Failure {
 
     pub(crate) fn no_fence() -> Self {
         let said = "the last fence of the lock is so high that none can follow it";
-        Self::new(ErrorKind::Corrupt, Applied::No, said).advise(
-            "set the column `fence` of the lock's row to a number just above every fence that a resource has seen",
-        )
+        Self::new(ErrorKind::Corrupt, Applied::No, said).advise(FENCE_ADVICE)
     }
 
     /// The client could not connect, or the first checks failed.
@@ -197,7 +198,7 @@ fn answered(answer: &ServerError) -> Failure {
         1146 => Failure::misconfigured(format!("a table is missing in this database: {}", said()))
             .advise("create it with the SQL in docs/stores/mysql.md, or let a user with the right CREATE use a lock once")
             .because(Cause::NoTable),
-        1060 => Failure::misconfigured(said()).because(Cause::Exists),
+        1060 | 1359 => Failure::misconfigured(said()).because(Cause::Exists),
         1419 => denied("MySQL allows this user no triggers, because the server writes a binary log".to_owned())
             .advise("set `log_bin_trust_function_creators = 1`, or let an administrator run this"),
         1054 => Failure::misconfigured(format!("Fencepost's tables have other columns: {}", said()))

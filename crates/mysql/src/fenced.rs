@@ -16,6 +16,7 @@ use crate::{
     config::MysqlConfig,
     connection::Connection,
     failure::{Cause, Failure},
+    statements::bytes,
 };
 
 /// The SQLSTATE by which the trigger refuses a stale fence.
@@ -47,15 +48,14 @@ impl FencedTable {
 
     /// The SQL that adds the column and the trigger.
     pub fn script(&self) -> String {
-        let [column, old, trigger] = self.statements();
-        format!("{column};\n{old};\nDELIMITER //\n{trigger} //\nDELIMITER ;\n")
+        let [column, trigger] = self.statements();
+        format!("{column};\nDELIMITER //\n{trigger} //\nDELIMITER ;\n")
     }
 
-    fn statements(&self) -> [String; 3] {
+    fn statements(&self) -> [String; 2] {
         let (table, column, trigger) = (quoted(&self.table), quoted(&self.column), quoted(&self.trigger()));
         [
             format!("ALTER TABLE {table} ADD COLUMN {column} BIGINT NOT NULL DEFAULT 0"),
-            format!("DROP TRIGGER IF EXISTS {trigger}"),
             format!(
                 "CREATE TRIGGER {trigger} BEFORE UPDATE ON {table} FOR EACH ROW\n\
                  IF COALESCE(NEW.{column}, 0) < OLD.{column} THEN\n    \
@@ -65,13 +65,25 @@ impl FencedTable {
         ]
     }
 
+    /// A table that is renamed keeps its trigger, with the old name.
+    fn find_trigger(&self) -> String {
+        format!(
+            "SELECT 1 FROM information_schema.triggers WHERE trigger_schema = DATABASE() \
+             AND trigger_name = {} AND event_object_table = {}",
+            bytes(self.trigger()),
+            bytes(&self.table),
+        )
+    }
+
     /// Names of triggers are unique in a database, and have 64 characters at most.
     fn trigger(&self) -> String {
-        format!("fencepost_{}", self.table).chars().take(64).collect()
+        let sum = crc32fast::hash(format!("{}.{}", self.table, self.column).as_bytes());
+        format!("fencepost_{:.45}_{sum:08x}", self.table)
     }
 }
 
-/// Adds the column and the trigger to a table, in the database that `config` names. A column that is there already stays.
+/// Adds the column and the trigger to a table, in the database that `config` names. What is there already stays, so a
+/// repeat never leaves the table without its trigger.
 ///
 /// # Errors
 /// As for [`MysqlStore::open`](crate::MysqlStore::open); [`ErrorKind::Misconfigured`] when there is no such table.
@@ -86,6 +98,10 @@ pub async fn fence_table(config: &MysqlConfig, table: &FencedTable) -> Result<()
                 Err(failure) if failure.cause != Cause::Exists => return Err(failure),
                 _ => {}
             }
+        }
+        if connection.call(table.find_trigger()).await?.rows.is_empty() {
+            let said = format!("the table is not fenced: the trigger {} is on another table", quoted(&table.trigger()));
+            return Err(Failure::misconfigured(said).advise("drop that trigger, and fence both tables again"));
         }
         Ok(())
     };

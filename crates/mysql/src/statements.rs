@@ -191,7 +191,7 @@ pub(crate) fn confirm(namespace: &Namespace, claim: &Claim, claimant: &str) -> S
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Offers {
     AllSeen,
-    Perhaps,
+    MaybeMissed,
 }
 
 /// The rows where a waiter has left the queue since the last look, with their names. If the client has seen all

@@ -16,8 +16,8 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     backoff::Backoff,
     clock::{Moment, Sent},
-    error::{Error, ErrorKind, Operation},
-    record::{CONFIRM_WITHIN, records},
+    error::{Error, Operation},
+    record::CONFIRM_WITHIN,
 };
 
 use crate::{
@@ -45,7 +45,7 @@ async fn look_for_all(client: &Client) {
     let pace = || Backoff::new(client.waiters.next_turn().max(FIRST_LOOK), LAST_LOOK);
     let (mut backoff, mut failing_since, mut looked) = (pace(), None::<Moment>, client.clock.now());
     let mut next = looked.after(backoff.pause());
-    while !client.waiters.is_done() {
+    while !client.waiters.stop_if_idle() {
         tokio::select! {
             () = client.clock.sleep_until(next) => {}
             () = client.waiters.came.notified() => {
@@ -55,7 +55,7 @@ async fn look_for_all(client: &Client) {
             }
         }
         let began = client.clock.now();
-        let offers = if began.since(looked) < CONFIRM_WITHIN { Offers::AllSeen } else { Offers::Perhaps };
+        let offers = if began.since(looked) < CONFIRM_WITHIN { Offers::AllSeen } else { Offers::MaybeMissed };
         let outcome = look(client, offers).await;
         match outcome {
             Ok(changed) => {
@@ -97,18 +97,9 @@ async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
             changed = true;
         }
     }
-    let mut due = client.waiters.due();
     let signs = client.waiters.signs();
     let ended = client.ended(signs.iter().map(|(_, sign)| *sign).collect()).await;
     let ended = ended.map_err(|failure| failure.error(Operation::Wait, None))?;
-    due.extend(signs.into_iter().filter(|(_, sign)| ended.contains(sign)).map(|(name, _)| (name, Vec::new())));
-    for (name, waiting) in due {
-        match records::change(client, &name, |record, now| record.attend(now, &waiting)).await {
-            Ok(((), seen)) => client.waiters.note(&name, &seen),
-            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-            Err(_) => client.waiters.wake(Some(&name)),
-        }
-        changed = true;
-    }
-    Ok(changed)
+    signs.iter().filter(|(_, sign)| ended.contains(sign)).for_each(|(name, _)| client.waiters.look_soon(name));
+    Ok(client.waiters.attend(client).await? || changed)
 }

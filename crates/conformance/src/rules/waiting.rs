@@ -81,6 +81,21 @@ pub async fn w1_a_dead_waiter_is_passed_over(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
+/// The client that releases has the next waiter, and sends itself no message.
+pub async fn w1_a_dead_waiter_is_passed_over_for_one_of_the_releasing_client(site: &dyn Site) -> Verdict {
+    let (alive, doomed, holder) = (store(site).await, Doomed::new(), claim("x", LONG));
+    granted(&alive, &holder).await;
+    let dying = doomed.run(store(site)).await;
+    let _never = doomed.run(queue(&dying, &claim("x", SHORT))).await;
+    let turn = queue(&alive, &claim("x", LONG)).await;
+    doomed.die();
+    drop(dying);
+    tokio::time::sleep(site.expiry_lag()).await; // the client has stopped asking for the time
+    release(&alive, &holder).await;
+    within(SOON * 2, "the next live waiter has it", turn).await.expect("no panic").expect("a grant");
+    Ok(())
+}
+
 /// The holder dies, and the first one who waits with it. The next one has the lock when their leases are over.
 pub async fn w1_a_free_lock_goes_to_its_waiter_whoever_died(site: &dyn Site) -> Verdict {
     for (held, wanted) in [(ALONE, ALONE), (ALONE, Mode::Shared), (Mode::Shared, ALONE), (PERMIT, PERMIT)] {

@@ -6,24 +6,24 @@ use super::*;
 
 const TTL: u64 = 10_000;
 
-fn claim(mode: Mode) -> Claim {
+pub(super) fn claim(mode: Mode) -> Claim {
     let want = Want { name: LockName::new("x").unwrap(), mode };
     let holding = Holding::one(want, Owner::random().unwrap());
     Claim { holding, ttl: Ttl::new(Duration::from_millis(TTL)).unwrap(), claimant: Arc::default() }
 }
 
-fn at(ms: u64) -> Now {
+pub(super) fn at(ms: u64) -> Now {
     Now::exact((1_800_000_000_000 + ms) * 1000)
 }
 
-fn granted(record: &mut Record, now: Now, claim: &Claim) -> Option<Fence> {
+pub(super) fn granted(record: &mut Record, now: Now, claim: &Claim) -> Option<Fence> {
     match record.claim(now, claim, Patience::Queue).unwrap() {
         Answer::Granted { fence, .. } => fence,
         other => panic!("{other:?}"),
     }
 }
 
-fn queued(record: &mut Record, now: Now, claim: &Claim) {
+pub(super) fn queued(record: &mut Record, now: Now, claim: &Claim) {
     assert!(matches!(record.claim(now, claim, Patience::Queue).unwrap(), Answer::Queued(_)));
 }
 
@@ -77,4 +77,13 @@ fn t2_a_lease_that_lies_too_far_ahead_is_cut_to_its_ttl() {
     granted(&mut record, at(3_600_000), &holder);
     queued(&mut record, at(0), &claim(Mode::Exclusive)); // the clock went back by an hour
     assert_eq!(record.holders[0].expires, at(TTL).ms());
+}
+
+/// A server tells the time at which it began a read, and the record as it was later.
+#[test]
+fn t1_a_slow_read_never_shortens_a_lease() {
+    let (mut record, holder) = (Record::default(), claim(Mode::Exclusive));
+    granted(&mut record, at(2000), &holder);
+    queued(&mut record, at(0).or_later_by(Duration::from_secs(2)), &claim(Mode::Exclusive));
+    assert_eq!(record.holders[0].expires, at(2000 + TTL).ms());
 }

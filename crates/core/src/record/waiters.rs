@@ -8,9 +8,13 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
-use super::{PLACE_LASTS, records::Seen};
+use super::{
+    PLACE_LASTS, Records,
+    records::{self, Seen},
+};
 use crate::{
     clock::{Clock, Moment},
+    error::{Error, ErrorKind},
     mutex::Mutex,
     name::LockName,
     owner::Owner,
@@ -18,6 +22,8 @@ use crate::{
 
 /// After the end of a lease, so that the server has surely ended it when the client looks.
 const AFTER_THE_END: Duration = Duration::from_millis(5);
+/// How often the client extends the places of its waiters.
+const REFRESH_EVERY: Duration = Duration::from_secs(PLACE_LASTS.as_secs() / 3);
 
 /// The waiters of one client. `V` is the version of a record, which rises with each change. `P` is what a store notes of a lock
 /// beside that.
@@ -34,6 +40,8 @@ pub struct Waiters<V, P = ()> {
 struct State<V, P> {
     locks: HashMap<LockName, Awaited<V, P>>,
     is_attended: bool,
+    /// When the last message about a change came.
+    last_message: Option<Moment>,
 }
 
 /// A lock that this client waits for.
@@ -44,8 +52,10 @@ pub struct Awaited<V, P> {
     version: Option<V>,
     /// When the client took note of it.
     noted: Moment,
-    /// When it needs a look in any case.
-    due: Moment,
+    /// When it needs a look, as a rule because a lease ends.
+    look_at: Moment,
+    /// When the client must extend the places of its waiters, however often the lock changes meanwhile.
+    refresh_at: Moment,
     /// What only this store notes.
     pub own: P,
 }
@@ -68,15 +78,19 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
             return false;
         }
         (self.version, self.noted) = (seen.version.clone(), now);
-        self.due = now.after((seen.record.ends_in(seen.now) + AFTER_THE_END).min(PLACE_LASTS / 3));
+        self.look_at = now.after(seen.record.ends_in(seen.now) + AFTER_THE_END);
         true
+    }
+
+    fn due(&self) -> Moment {
+        self.look_at.min(self.refresh_at)
     }
 }
 
 impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     /// No waiters yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let state = Mutex::new(State { locks: HashMap::new(), is_attended: false });
+        let state = Mutex::new(State { locks: HashMap::new(), is_attended: false, last_message: None });
         Self { clock, state, came: Notify::new(), closed: watch::Sender::new(false) }
     }
 
@@ -97,13 +111,20 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
             waiters: HashMap::new(),
             version: None,
             noted: Moment::from_nanos(0),
-            due: Moment::END,
+            look_at: Moment::END,
+            refresh_at: seen.sent.moment().after(REFRESH_EVERY),
             own: P::default(),
         };
-        state.locks.entry(name.clone()).or_insert_with(new).waiters.entry(*owner).or_default();
+        let lock = state.locks.entry(name.clone()).or_insert_with(new);
+        lock.waiters.entry(*owner).or_default();
+        // The waiter's turn may have come while the answer was on its way (W1).
+        let is_overtaken = lock.version > seen.version || state.last_message >= Some(seen.sent.moment());
         let start = !std::mem::replace(&mut state.is_attended, true);
         drop(state);
         self.note(name, seen);
+        if is_overtaken {
+            self.look_soon(name);
+        }
         if *self.closed.borrow() {
             self.wake(Some(name)); // its next claim says so
         }
@@ -144,6 +165,16 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         }
     }
 
+    /// Takes note that a message about a change has come. Call it before you look at the locks.
+    pub fn note_message(&self) {
+        self.state.lock().last_message = Some(self.clock.now());
+    }
+
+    /// Lets the next [`attend`](Self::attend) look at a lock.
+    pub fn look_soon(&self, name: &LockName) {
+        self.with(name, |lock| lock.look_at = self.clock.now());
+    }
+
     /// Looks at a lock, if this client waits for it.
     pub fn with<T>(&self, name: &LockName, look: impl FnOnce(&mut Awaited<V, P>) -> T) -> Option<T> {
         self.state.lock().locks.get_mut(name).map(look)
@@ -156,18 +187,47 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
 
     /// When the next lock needs a look.
     pub fn next_due(&self) -> Moment {
-        self.state.lock().locks.values().map(|lock| lock.due).min().unwrap_or(Moment::END)
+        self.state.lock().locks.values().map(Awaited::due).min().unwrap_or(Moment::END)
     }
 
-    /// The locks that need a look now, with the waiters of this client.
-    pub fn due(&self) -> Vec<(LockName, Vec<Owner>)> {
-        let (now, state) = (self.clock.now(), self.state.lock());
-        let due = state.locks.iter().filter(|(_, lock)| lock.due <= now);
-        due.map(|(name, lock)| (name.clone(), lock.waiters.keys().copied().collect())).collect()
+    /// Extends the places that need it, and passes on the locks whose leases have ended. False if no lock needed a look.
+    ///
+    /// # Errors
+    /// Those of the store. Pause before the next call.
+    pub async fn attend<R: Records<Version = V>>(&self, records: &R) -> Result<bool, Error> {
+        let now = self.clock.now();
+        let mut outcome = Ok(false);
+        for (name, to_refresh) in self.due(now) {
+            match records::change(records, &name, |record, now| record.attend(now, &to_refresh)).await {
+                Ok(((), seen)) => {
+                    if !to_refresh.is_empty() {
+                        self.with(&name, |lock| lock.refresh_at = now.after(REFRESH_EVERY));
+                    }
+                    self.note(&name, &seen);
+                    outcome = outcome.and(Ok(true));
+                }
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                Err(error) => {
+                    self.wake(Some(&name));
+                    outcome = Err(error);
+                }
+            }
+        }
+        outcome
     }
 
-    /// Whether the task that attends to all waiters can end. The next waiter then starts another one.
-    pub fn is_done(&self) -> bool {
+    /// The locks that need a look, each with the waiters whose places must be extended.
+    fn due(&self, now: Moment) -> Vec<(LockName, Vec<Owner>)> {
+        let state = self.state.lock();
+        let to_refresh = |lock: &Awaited<V, P>| {
+            if lock.refresh_at <= now { lock.waiters.keys().copied().collect() } else { Vec::new() }
+        };
+        let due = state.locks.iter().filter(|(_, lock)| lock.due() <= now);
+        due.map(|(name, lock)| (name.clone(), to_refresh(lock))).collect()
+    }
+
+    /// True if nobody waits: the task that attends to all waiters must end. The next waiter then starts another one.
+    pub fn stop_if_idle(&self) -> bool {
         let mut state = self.state.lock();
         if state.locks.is_empty() {
             state.is_attended = false;
@@ -192,5 +252,49 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     pub async fn until_closed(&self) {
         // The sender is in `self`, so it lives.
         let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        claim::Mode,
+        clock::{ManualClock, Sent},
+        record::{
+            Record,
+            tests::{at, claim, granted, queued},
+        },
+    };
+
+    /// The waiters of a client, and the answer that queued one of them behind a holder.
+    fn one_queued(clock: &Arc<ManualClock>) -> (Waiters<u64>, Owner, LockName, Seen<u64>) {
+        let (mut record, waiter) = (Record::default(), claim(Mode::Exclusive));
+        granted(&mut record, at(0), &claim(Mode::Exclusive));
+        queued(&mut record, at(0), &waiter);
+        let seen = Seen { sent: Sent::now(&**clock), now: at(0), version: Some(0), record };
+        (Waiters::new(clock.clone()), *waiter.owner(), waiter.name().clone(), seen)
+    }
+
+    #[test]
+    fn w3_places_are_extended_while_the_lock_keeps_changing() {
+        let clock = Arc::new(ManualClock::new());
+        let (waiters, owner, name, seen) = one_queued(&clock);
+        waiters.add(&owner, &name, &seen);
+        for version in 1..=REFRESH_EVERY.as_secs() {
+            assert_eq!(waiters.due(clock.now()), []);
+            clock.advance(Duration::from_secs(1));
+            waiters.note(&name, &Seen { version: Some(version), ..seen.clone() });
+        }
+        assert_eq!(waiters.due(clock.now()), [(name, vec![owner])]);
+    }
+
+    #[test]
+    fn w1_a_message_that_overtakes_the_answer_is_not_missed() {
+        let clock = Arc::new(ManualClock::new());
+        let (waiters, owner, name, seen) = one_queued(&clock);
+        waiters.note_message();
+        waiters.add(&owner, &name, &seen);
+        assert_eq!(waiters.next_due(), clock.now());
     }
 }

@@ -14,6 +14,7 @@ async fn a_fenced_table_rejects_an_older_fence() {
     for _ in 0..2 {
         fence_table(&config(&server.url()), &table).await.unwrap(); // it can be repeated
     }
+    fence_table(&config(&server.url()), &table.clone().column("second").unwrap()).await.unwrap();
     let store = client(&server).await;
     let mut fences = Vec::new();
     for _ in 0..2 {
@@ -29,6 +30,9 @@ async fn a_fenced_table_rejects_an_older_fence() {
     server.sql("UPDATE `the orders` SET state = 'seen'"); // keeps the fence
     assert!(write(fences[0]).is_err());
     assert!(fence_table(&config(&server.url()), &FencedTable::new("nowhere").unwrap()).await.is_err());
+    server.sql("RENAME TABLE `the orders` TO archive; CREATE TABLE `the orders` (id INT PRIMARY KEY)");
+    let error = fence_table(&config(&server.url()), &table).await.unwrap_err();
+    assert!(error.to_string().contains("on another table"), "{error}");
 }
 
 #[test]

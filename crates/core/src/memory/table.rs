@@ -293,6 +293,7 @@ impl LockTable {
     /// before the next of those, or as many as there are permits for (W2).
     fn offer(&mut self, now: Moment, name: &LockName) {
         let waiters = self.locks.get(name).map(|lock| lock.waiters.clone()).unwrap_or_default();
+        let waiting = self.queue.len();
         for (arrival, owner) in waiters {
             let Some(queued) = self.queue.get(&owner) else { continue };
             if self.admissible(&queued.party.holding, arrival) {
@@ -304,6 +305,19 @@ impl LockTable {
             } else if queued.party.holding.wants().iter().any(|want| want.name == *name && want.mode != Mode::Shared) {
                 break; // everybody behind it waits for it (W3)
             }
+        }
+        if self.queue.len() < waiting {
+            self.wake_one(name);
+        }
+    }
+
+    /// Lets one waiter find out when the present offers end, so that it passes the lock on if nobody confirms them (W1).
+    fn wake_one(&self, name: &LockName) {
+        let waiters = self.locks.get(name).into_iter().flat_map(|lock| &lock.waiters);
+        let mut bells = waiters.filter_map(|(_, owner)| Some(&self.queue.get(owner)?.offered));
+        // Only a waiter that sleeps has a copy of its bell.
+        if let Some(bell) = bells.find(|bell| Arc::strong_count(bell) > 1) {
+            bell.notify_one();
         }
     }
 
@@ -382,7 +396,10 @@ impl LockTable {
     /// Removes a waiter from the queue, and offers the lock to the waiters that it delayed.
     fn leave_queue(&mut self, now: Moment, owner: &Owner) -> bool {
         let Some(queued) = self.dequeue(owner) else { return false };
-        queued.party.holding.wants().iter().for_each(|want| self.offer(now, &want.name));
+        for want in queued.party.holding.wants() {
+            self.offer(now, &want.name);
+            self.wake_one(&want.name);
+        }
         true
     }
 

@@ -56,7 +56,7 @@ pub(crate) fn refused(status: StatusCode, text: &[u8], token: Option<&str>) -> E
     match status.as_u16() {
         401 | 403 => Error::new(ErrorKind::PermissionDenied, Operation::Open, "Deno KV refused the access token")
             .not_applied()
-            .advise("correct it in the file that the URL names with `token_file`"),
+            .advise("correct the token that the URL gives by `token_file` or `token`"),
         400 if said.contains("read only") => {
             misconfigured("this server of Deno KV is read-only").advise("name the server that takes writes")
         }

@@ -52,12 +52,13 @@ pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities
         (FenceSource::Issued(_), FenceSource::Issued(_)) => {
             FenceSource::None("the old store has no cells, in which clients agree on whose fences count")
         }
-        (FenceSource::None(why), _) | (_, FenceSource::None(why)) => FenceSource::None(why),
+        (FenceSource::None(_), _) => FenceSource::None("the old store issues none"),
+        (_, FenceSource::None(_)) => FenceSource::None("the new store issues none"),
     };
     let is = |class: Class| old.class == class && new.class == class;
     Capabilities {
         store: "a pair of stores (docs/moving.md)",
-        url: main.url,
+        url: if step == Step::Two { "OLD?moving_to=NEW" } else { "NEW?moving_from=OLD" },
         class: if is(Class::Correctness) { Class::Correctness } else { Class::Efficiency },
         scope: if main.scope.is_empty() { other.scope } else { main.scope },
         fence,

@@ -168,8 +168,11 @@ impl StoreUrl {
     /// # Errors
     /// [`ErrorKind::InvalidInput`] when an option is left.
     pub fn finish(self, known: &str) -> Result<(), Error> {
-        match self.options.into_keys().next() {
-            Some(option) => {
+        match self.options.into_iter().next() {
+            // It may be the rest of a secret, so the message leaves it out.
+            Some((_, value)) if value.is_empty() => Err(invalid("the URL has an unknown option without a value")
+                .advise(format!("write `&` in a value as %26, and use only these options: {known}"))),
+            Some((option, _)) => {
                 let said = format!("`{}:` URLs have no option `{option}`", self.scheme);
                 Err(invalid(said).advise(format!("use only these options: {known}")))
             }
@@ -266,7 +269,7 @@ fn withheld(rest: &str) -> Error {
     );
     Error::new(ErrorKind::Misconfigured, Operation::Parse, said)
         .not_applied()
-        .advise("put the password into a file and name the file in the URL: `?password_file=/path`")
+        .advise("put the password into a file and name the file in the URL: `?password_file=/path`, or `?token_file=/path` for a token")
 }
 
 fn invalid(message: impl Into<String>) -> Error {

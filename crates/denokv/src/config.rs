@@ -145,6 +145,8 @@ mod tests {
             "denokv:?token=hunter2",
             "denokv://h,i?token=hunter2",
             "denokv://:hunter2@h",
+            "denokv://h?token=a&hunter2",
+            "denokv://h?token:hunter2",
             "denokv://h?token=hunter2&token_file=/nowhere",
             "denokv://h?token=hunter2&ca=/x",
             "denokv://h?token=hunter2&x=1",

@@ -142,7 +142,8 @@ pub fn secret_from(what: &str, path: String) -> Result<String, Error> {
 }
 
 fn secret_in(what: &str, text: &str) -> Result<String, Error> {
-    match text.trim_end_matches(['\r', '\n']) {
+    // Editors on Windows begin a file with a byte order mark.
+    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => Err(invalid(format!("the {what} file is empty"))),
         secret => match invisible::end_of(secret) {
             None => Ok(secret.to_owned()),
@@ -193,6 +194,7 @@ mod tests {
     #[test]
     fn a_password_file_may_end_with_line_breaks_and_with_nothing_else_that_nobody_sees() {
         assert_eq!(secret_in("password", "hunter2\r\n").unwrap(), "hunter2");
+        assert_eq!(secret_in("password", "\u{feff}hunter2").unwrap(), "hunter2");
         for (text, said) in [("hunter2 \n", "ends with a space"), ("hunter2\t", "ends with a tab")] {
             let error = secret_in("password", text).unwrap_err().to_string();
             assert!(error.contains(said) && !error.contains("hunter2"), "{error}");

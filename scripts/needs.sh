@@ -10,7 +10,7 @@ missing() {
 need_rust() {
     local wanted present
     wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-    command -v cargo >/dev/null || missing "Rust is missing: install version $wanted or later as https://rustup.rs says"
+    hash cargo rustc 2>/dev/null || missing "Rust is missing: install version $wanted or later as https://rustup.rs says"
     present=$(rustc --version | cut -d' ' -f2)
     [ "$(printf '%s\n' "$wanted" "$present" | sort -V | head -1)" = "$wanted" ] ||
         missing "Rust $present is too old: this needs $wanted or later; 'rustup update' gets it"
@@ -29,7 +29,8 @@ lint_while_building() {
 
 # Compilers, servers and tests each tell a full disk in their own words, and often far from the end.
 tell_full_disk() {
-    local free
-    free=$(df --output=avail -BM "${CARGO_TARGET_DIR:-.}" | tail -1 | tr -dc 0-9)
+    local free folder=${CARGO_TARGET_DIR:-.}
+    [ -e "$folder" ] || folder=.
+    free=$(df --output=avail -BM "$folder" | tail -1 | tr -dc 0-9)
     [ "$free" -ge 200 ] || echo "the disk is full ($free MB left): make room, or set CARGO_TARGET_DIR to a folder on another one" >&2
 }

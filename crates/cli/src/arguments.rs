@@ -260,9 +260,9 @@ pub(crate) struct Acquire {
 pub(crate) struct Renew {
     #[command(flatten)]
     pub(crate) grant: Grant,
-    /// How long the lease lasts from now on, on stores with a TTL
-    #[arg(long, value_name = "SPAN", value_parser = ttl, default_value = "30s")]
-    pub(crate) ttl: Ttl,
+    /// How long the lease lasts from now on, on stores with a TTL [default: at least 30s]
+    #[arg(long, value_name = "SPAN", value_parser = ttl)]
+    pub(crate) ttl: Option<Ttl>,
 }
 
 #[derive(Debug, Args)]

@@ -3,8 +3,8 @@
 use std::{cell::Cell, sync::Arc};
 
 use fencepost::{
-    Locks,
-    claim::{Claim, Claimant, Holding, Release, Renewal},
+    Locks, Ttl,
+    claim::{Claim, Claimant, Holder, Holding, Release, Renewal},
     clock::{BootClock, Clock},
     error::Applied,
     lock::RELEASE_TIMEOUT,
@@ -20,15 +20,16 @@ use crate::{
 pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
-        if !locks.capabilities().expires {
+        let wanted = verb.ttl.unwrap_or(Ttl::DEFAULT);
+        if !locks.capabilities().expires || !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await? {
             // It lasts anyway: all there is to know is whether it is still held.
             return look_for(&locks, &verb.grant).await;
         }
-        let claim = Claim { holding: holding(&verb.grant), ttl: verb.ttl, claimant: Arc::new(Claimant::here()) };
+        let claim = Claim { holding: holding(&verb.grant), ttl: wanted, claimant: Arc::new(Claimant::here()) };
         let answer = locks.store().renew(&[Arc::new(claim)]).await.pop();
         let ending = match answer {
             // A lease in etcd keeps its TTL.
-            Some(Ok(Renewal::Renewed { ttl, .. })) if ttl < verb.ttl.get() => Ending::done().saying(format!(
+            Some(Ok(Renewal::Renewed { ttl, .. })) if ttl < wanted.get() => Ending::done().saying(format!(
                 "{} kept the TTL that the lock was taken with: the lease ends in {}",
                 locks.capabilities().store,
                 when::span(ttl)
@@ -43,6 +44,16 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     })
 }
 
+/// A keeper or `fencepost run` would not know of a shorter lease, and go on after its end (T1).
+fn may_shorten(verb: &Renew) -> bool {
+    let locks_of_run = std::env::var("FENCEPOST_LOCK").unwrap_or_default();
+    verb.ttl.is_some() && !locks_of_run.lines().any(|name| name == verb.grant.name.as_str())
+}
+
+async fn lasts_longer(locks: &Locks, grant: &Grant, than: Ttl) -> Result<bool, Ending> {
+    Ok(holder(locks, grant).await?.is_some_and(|holder| holder.expires_in > Some(than.get())))
+}
+
 /// Tells whether a grant is still held.
 pub(crate) fn check(global: &Global, grant: &Grant) -> Ending {
     crate::answer(global, async {
@@ -51,10 +62,13 @@ pub(crate) fn check(global: &Global, grant: &Grant) -> Ending {
     })
 }
 
-async fn look_for(locks: &Locks, grant: &Grant) -> Result<Ending, Ending> {
+async fn holder(locks: &Locks, grant: &Grant) -> Result<Option<Holder>, Ending> {
     let states = locks.store().inspect(Some(&grant.name)).await?;
-    let mut holders = states.iter().flat_map(|state| &state.holders);
-    Ok(match holders.find(|holder| holder.owner == Some(grant.owner)) {
+    Ok(states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == Some(grant.owner)))
+}
+
+async fn look_for(locks: &Locks, grant: &Grant) -> Result<Ending, Ending> {
+    Ok(match holder(locks, grant).await? {
         Some(holder) => Ending { fence: holder.fence.map(|fence| fence.get()), ..Ending::done() },
         None => lost(grant, "the lock is free, or another client holds it"),
     })

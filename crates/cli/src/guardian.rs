@@ -118,7 +118,8 @@ fn guard_once(line: Line, job: &Job<'_>, mask: SigSet, children: &SignalFd) -> i
         not_started(locks, Report::NotStarted(too_many))?;
         return Ok(Some(line));
     }
-    let plan = Plan::new(job.guarded.on_lost, job.guarded.grace(job.taking), start.deadline.map(Moment::from_nanos));
+    let plan = Plan::new(job.guarded.on_lost, job.guarded.grace(job.taking), start.deadline.map(Moment::from_nanos))
+        .ending_with_supervisor(start.ends_with_supervisor);
     if lost || !plan.may_start(BootClock.now()) {
         not_started(locks, Report::TooLate)?;
         return Ok(Some(line));

@@ -11,6 +11,7 @@
 //! as the environment.
 
 use std::{
+    cell::Cell,
     ffi::OsString,
     io,
     os::fd::{AsFd, OwnedFd},
@@ -19,6 +20,7 @@ use std::{
 
 use fencepost::{
     Efficiency, Error, LockName, Locks, Ttl,
+    capabilities::FreedOnDeath,
     claim::{LossReason, Release},
     clock::{self, BootClock, Clock, Moment},
 };
@@ -50,6 +52,8 @@ pub(crate) struct Supervisor<'a> {
     pub(crate) signals: Signals,
     line: Line<Watched>,
     terminal: Option<Terminal>,
+    /// Of the store, once it is open.
+    freed_on_death: Cell<FreedOnDeath>,
 }
 
 /// How the command ended, and how that is told.
@@ -90,6 +94,7 @@ impl Job<'_> {
                 line: line.watched().map_err(broken)?,
                 signals: Signals::of(held).map_err(broken)?,
                 terminal: Terminal::of_this_session(),
+                freed_on_death: Cell::new(FreedOnDeath::AtOnce),
             };
             if self.guarded.on_lost == OnLost::Ignore && !self.global.quiet {
                 exit::say(
@@ -131,7 +136,9 @@ fn await_end(guardian: &OwnedFd) {
 
 impl Supervisor<'_> {
     pub(crate) async fn open(&self, patience: Patience) -> Result<Locks<Efficiency>, Ending> {
-        self.unless_interrupted(take::open(self.job.global, self.job.guarded.fenced, patience)).await?
+        let locks = self.unless_interrupted(take::open(self.job.global, self.job.guarded.fenced, patience)).await??;
+        self.freed_on_death.set(locks.capabilities().freed_on_death);
+        Ok(locks)
     }
 
     /// The answer of `work`, unless a signal ends this process first.
@@ -180,6 +187,7 @@ impl Supervisor<'_> {
         let start = Start {
             told: Told { term, ..held.told() },
             descriptors: locks.len(),
+            ends_with_supervisor: self.freed_on_death.get() == FreedOnDeath::AtOnce && locks.is_empty(),
             deadline: held.deadline().map(Moment::as_nanos),
             job: job.map(Pid::as_raw_pid),
             terminal: job.is_none() && self.terminal.as_ref().is_some_and(Terminal::is_ours),

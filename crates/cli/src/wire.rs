@@ -41,6 +41,8 @@ pub(crate) struct Start {
     pub(crate) told: Told,
     /// How many descriptors come along.
     pub(crate) descriptors: usize,
+    /// Whether the lock is free as soon as the supervisor has died, as with `mode=session`.
+    pub(crate) ends_with_supervisor: bool,
     /// The lease's end in nanoseconds of the boot clock, where it has one.
     pub(crate) deadline: Option<u64>,
     /// The process group that the command joins; one of its own when there is none.

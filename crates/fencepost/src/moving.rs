@@ -35,7 +35,7 @@ use std::{
 };
 
 use fencepost_core::{
-    capabilities::{Capabilities, FenceSource},
+    capabilities::{Capabilities, FenceSource, FreedOnDeath},
     cells::{Change, Expected},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Mode, Patience, Release, Renewal, Want},
     clock::{self, Clock, Moment, Sent},
@@ -417,7 +417,12 @@ impl Store for MovingStore {
     /// That of the store which the clients of the next step and of the step before use too.
     #[cfg(unix)]
     fn descriptor(&self, holding: &Holding) -> Option<std::io::Result<std::os::fd::OwnedFd>> {
-        self.main().descriptor(holding)
+        let ends_with_process = |store: &Arc<dyn Store>| store.capabilities().freed_on_death == FreedOnDeath::AtOnce;
+        match (ends_with_process(&self.old), ends_with_process(&self.new)) {
+            (true, true) => None, // one descriptor cannot keep both grants
+            (true, false) => self.old.descriptor(holding),
+            (false, _) => self.new.descriptor(holding),
+        }
     }
 
     fn guard(&self, holding: &Holding) -> Option<Guard> {

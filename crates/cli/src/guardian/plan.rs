@@ -55,12 +55,18 @@ pub(crate) struct Plan {
     deadline: Option<Moment>,
     phase: Phase,
     for_the_lease: bool,
+    ends_with_supervisor: bool,
 }
 
 impl Plan {
     /// A plan for a command that starts now, under a lease that ends at `deadline`.
     pub(crate) fn new(on_lost: OnLost, grace: Duration, deadline: Option<Moment>) -> Self {
-        Self { on_lost, grace, deadline, phase: Phase::Running, for_the_lease: false }
+        Self { on_lost, grace, deadline, phase: Phase::Running, for_the_lease: false, ends_with_supervisor: false }
+    }
+
+    /// Says whether the lease ends as soon as the process that renews it is gone.
+    pub(crate) fn ending_with_supervisor(self, ends_with_supervisor: bool) -> Self {
+        Self { ends_with_supervisor, ..self }
     }
 
     /// Whether the command may start at all: not when it would have to end at once, nor without the lock.
@@ -92,7 +98,9 @@ impl Plan {
         if self.on_lost == OnLost::Ignore {
             self.on_lost = OnLost::Term; // running on was wished for, running unwatched was not
         }
-        self.end(now, self.grace.min(ORPHAN_GRACE))
+        // If the lock is free already, the next holder is on its way.
+        let grace = if self.ends_with_supervisor { Duration::ZERO } else { self.grace.min(ORPHAN_GRACE) };
+        self.end(now, grace)
     }
 
     /// The command itself ended, and something of it still runs.

@@ -145,6 +145,20 @@ fn a_url_with_a_password_reaches_no_command_and_a_fencepost_in_it_refuses_instea
 }
 
 #[test]
+fn t1_renew_does_not_shorten_a_lease_behind_the_back_of_its_holder() {
+    let (_server, world) = World::on_redis(&[]);
+    let left = |name| world.who(name)["holders"][0]["expires_in_ms"].as_u64().unwrap();
+    let mut running = world.run(&["--ttl", "10m"], "a", "$FENCEPOST renew a --ttl 1m; echo $?; exec sleep 1000");
+    assert_eq!(running.line(), "0");
+    assert!(left("a") > 60_000);
+    let owner = world.finish(&["acquire", "--no-keep", "--ttl", "10m", "b"]).stdout;
+    for (flags, is_shorter) in [(&[][..], false), (&["--ttl", "1m"], true)] {
+        assert_eq!(world.finish(&[&["renew", "b", "--owner", owner.trim_end()], flags].concat()).code, 0);
+        assert_eq!(left("b") <= 60_000, is_shorter, "{flags:?}");
+    }
+}
+
+#[test]
 fn without_a_keeper_a_lock_lasts_for_its_ttl_unless_renewed() {
     let (_server, world) = World::on_redis(&[]);
     let finished = world.finish(&["acquire", "--no-keep", "--ttl", "1500ms", "a"]);

@@ -6,7 +6,7 @@ use fencepost_servers::{DenoKvServer, EtcdCluster, MysqlServer, PostgresServer, 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::world::{STUBBORN, World, look_for};
+use crate::world::{STUBBORN, World, ends_within, look_for};
 
 #[test]
 fn on_a_directory() {
@@ -52,6 +52,31 @@ fn on_deno_kv() {
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, server.token()).unwrap();
     every_verb_works(&World::on(format!("denokv://{}?token_file={}", server.address(), token.path().display())), 3);
+}
+
+#[test]
+fn the_guardian_keeps_the_lock_of_a_directory_in_each_step_of_a_move() {
+    let (_server, redis) = World::on_redis(&[]);
+    for option in ["moving_to", "moving_from"] {
+        let directory = World::new();
+        let moving = World::on(format!("{}?{option}={}", redis.store, directory.store));
+        let mut first = moving.run(&["--grace", "1s"], option, STUBBORN);
+        let next_command = look_for(&[first.line_pid(), first.line_pid()]);
+        let next = directory.run(&[], option, &next_command);
+        directory.await_waiters(option, 1);
+        first.signal(Signal::KILL);
+        assert_eq!(next.ended().stdout, "checked\n", "{option}");
+    }
+}
+
+#[test]
+fn a_command_gets_no_grace_when_its_lock_ended_with_the_session() {
+    let server = MysqlServer::start();
+    let world = World::on(format!("{}?mode=session", server.url()));
+    let mut running = world.run(&["--grace", "5s"], "a", STUBBORN);
+    let process = running.line_pid();
+    running.signal(Signal::KILL);
+    assert!(ends_within(process, Duration::from_millis(1500)), "on other stores, it has 2 s");
 }
 
 /// `grants` is how many it takes to hold three locks: one on a store that takes several in one step.

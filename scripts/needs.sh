@@ -33,3 +33,29 @@ tell_full_disk() {
     free=$(df --output=avail -BM "${CARGO_TARGET_DIR:-.}" | tail -1 | tr -dc 0-9)
     [ "$free" -ge 200 ] || echo "the disk is full ($free MB left): make room, or set CARGO_TARGET_DIR to a folder on another one" >&2
 }
+
+policy=/usr/sbin/policy-rc.d
+
+# As root, or with sudo when it asks for no password.
+as_root() {
+    if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi
+}
+
+# Debian starts a server as soon as it is installed. The tests need the program and not the service.
+install_packages() {
+    local denied=
+    if [ ! -e "$policy" ]; then
+        denied=yes
+        trap 'as_root rm -f "$policy"' EXIT
+        printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
+        as_root chmod +x "$policy"
+    fi
+    local outcome=0
+    as_root apt-get update -q || true # an old list may do
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@" || outcome=$?
+    if [ -n "$denied" ]; then
+        as_root rm -f "$policy"
+        trap - EXIT
+    fi
+    return "$outcome"
+}

@@ -1,0 +1,46 @@
+"""The worker for the locks of redis-py and kazoo. `src/peers.rs` describes its orders."""
+
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
+from threading import Barrier
+
+
+def connect(url: str) -> Callable[[], AbstractContextManager[object]]:
+    """Open a client, and return what makes its locks."""
+    if url.startswith("redis:"):
+        from redis import Redis
+
+        redis = Redis.from_url(url)
+        return lambda: redis.lock("redis-py", timeout=30)
+    from kazoo.client import KazooClient
+
+    kazoo = KazooClient(url.removeprefix("zookeeper://"), timeout=30)
+    kazoo.start()
+    return lambda: kazoo.Lock("/kazoo")
+
+
+def contend(lock: AbstractContextManager[object], start: Barrier, span: int, millis: int) -> str:
+    """Take turns for `span` milliseconds."""
+    turns = []
+    start.wait()
+    until = time.monotonic_ns() + span * 1_000_000
+    while (asked := time.monotonic_ns()) < until:
+        with lock:
+            got = time.monotonic_ns()
+            if millis:
+                time.sleep(millis / 1000)
+            left = time.monotonic_ns()
+        turns.append(f"{asked} {got} {left}")
+    return " ".join(turns)
+
+
+clients = [connect(sys.argv[1]) for _ in range(int(sys.argv[2]))]
+for order in sys.stdin:
+    count, span, millis = map(int, order.split())
+    start = Barrier(count)
+    with ThreadPoolExecutor(count) as pool:
+        threads = [pool.submit(contend, clients[n % len(clients)](), start, span, millis) for n in range(count)]
+    print(*(thread.result() for thread in threads), flush=True)

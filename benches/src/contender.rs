@@ -1,0 +1,150 @@
+//! The worker for the locks that a Rust program can call or start. [`crate::peers`] describes its orders.
+
+use std::{env, fs::File, process::Command, sync::Arc, thread, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
+use etcd_client::LockOptions;
+use fencepost::{
+    Efficiency, Locks,
+    clock::{self, BootClock, Clock, Moment},
+};
+use tokio::{
+    runtime::Handle,
+    sync::{Barrier, oneshot},
+};
+use tokio_postgres::{NoTls, Statement};
+
+use crate::{peers::CLIENTS, server, worker::order};
+
+pub async fn serve(lock: &str, url: &str) -> Result<()> {
+    let mut contenders: Vec<Arc<Contender>> = Vec::new();
+    while let [count, span, millis] = order().await?[..] {
+        for number in contenders.len()..count {
+            let contender = match contenders.get(number % CLIENTS).map(Arc::as_ref) {
+                Some(Contender::Fencepost(_) | Contender::Rslock(_)) => contenders[number % CLIENTS].clone(),
+                Some(Contender::Etcd(client, _)) => Arc::new(Contender::with_lease(client.clone()).await?),
+                _ => Arc::new(Contender::open(lock, url).await?),
+            };
+            contenders.push(contender);
+        }
+        let start = Arc::new(Barrier::new(count));
+        let begin = |contender: &Arc<Contender>| contender.clone().spawn(start.clone(), span as u64, millis as u64);
+        let turns = futures_util::future::try_join_all(contenders[..count].iter().map(begin)).await?;
+        contenders.truncate(CLIENTS);
+        println!("{}", turns.concat());
+    }
+    Ok(())
+}
+
+/// The work under the lock. Answers when it began and ended.
+pub async fn hold(millis: u64) -> String {
+    let got = now();
+    if millis > 0 {
+        clock::sleep(&BootClock, Duration::from_millis(millis)).await;
+    }
+    format!("{got} {}", now())
+}
+
+enum Contender {
+    Fencepost(Locks<Efficiency>),
+    Flock(File),
+    Rslock(rslock::LockManager),
+    Advisory { client: tokio_postgres::Client, lock: Statement, unlock: Statement },
+    Etcd(Box<etcd_client::Client>, i64),
+    Command(Vec<String>),
+}
+
+impl Contender {
+    async fn open(lock: &str, url: &str) -> Result<Self> {
+        let (_, place) = url.split_once("://").context("no URL")?;
+        let command = |words: &[&str]| Self::Command(words.iter().map(ToString::to_string).collect());
+        Ok(match lock {
+            "Fencepost" => Self::Fencepost(Locks::open(url).await?.for_efficiency()),
+            "flock(2)" => Self::Flock(File::create(format!("{place}/call"))?),
+            "rslock" => Self::Rslock(rslock::LockManager::new(vec![url])),
+            "advisory lock" => {
+                let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
+                tokio::spawn(connection);
+                let lock = client.prepare("SELECT pg_advisory_lock(1)").await?;
+                let unlock = client.prepare("SELECT pg_advisory_unlock(1)").await?;
+                Self::Advisory { client, lock, unlock }
+            }
+            "etcd-client" => Self::with_lease(Box::new(etcd_client::Client::connect([place], None).await?)).await?,
+            "`fencepost run`" => command(&[&server::command()?.to_string_lossy(), "--store", url, "run", "run", "--"]),
+            "`flock`" => command(&["flock", &format!("{place}/command")]),
+            "`etcdctl lock`" => command(&["etcdctl", "--endpoints", place, "lock", "etcdctl", "--"]),
+            _ => bail!("there is no lock {lock}"),
+        })
+    }
+
+    /// Two contenders with the same lease would hold at once. It outlasts the measurement, so nothing renews it.
+    async fn with_lease(mut client: Box<etcd_client::Client>) -> Result<Self> {
+        let lease = client.lease_grant(3600, None).await?.id();
+        Ok(Self::Etcd(client, lease))
+    }
+
+    /// Takes turns for `span` milliseconds, in a task, or on a thread if the lock blocks.
+    async fn spawn(self: Arc<Self>, start: Arc<Barrier>, span: u64, millis: u64) -> Result<String> {
+        let blocks = matches!(*self, Self::Flock(_) | Self::Command(_));
+        let contend = async move {
+            start.wait().await;
+            let (until, mut turns) = (now() + span * 1_000_000, String::new());
+            while now() < until {
+                turns += &format!("{} {} ", now(), self.turn(millis).await?);
+            }
+            Ok(turns)
+        };
+        if !blocks {
+            return tokio::spawn(contend).await?;
+        }
+        let (runtime, (sender, turns)) = (Handle::current(), oneshot::channel());
+        thread::spawn(move || sender.send(runtime.block_on(contend)));
+        turns.await?
+    }
+
+    /// Takes the lock, holds it and releases it.
+    async fn turn(&self, millis: u64) -> Result<String> {
+        let held;
+        match self {
+            Self::Fencepost(locks) => {
+                let mut lease = locks.lock("library").acquire().await?.acquired().context("busy")?;
+                held = hold(millis).await;
+                lease.release().await?;
+            }
+            Self::Flock(file) => {
+                file.lock()?;
+                held = hold(millis).await;
+                file.unlock()?;
+            }
+            Self::Rslock(manager) => {
+                let lock = manager.acquire_no_guard("rslock", Duration::from_secs(30)).await?;
+                held = hold(millis).await;
+                manager.unlock(&lock).await;
+            }
+            Self::Advisory { client, lock, unlock } => {
+                client.execute(lock, &[]).await?;
+                held = hold(millis).await;
+                client.execute(unlock, &[]).await?;
+            }
+            Self::Etcd(client, lease) => {
+                let mut client = client.lock_client();
+                let lock = client.lock("etcd-client", Some(LockOptions::new().with_lease(*lease))).await?;
+                held = hold(millis).await;
+                client.unlock(lock.key()).await?;
+            }
+            Self::Command(words) => {
+                let mut command = Command::new(&words[0]);
+                let ran =
+                    command.args(&words[1..]).arg(env::current_exe()?).arg("hold").arg(millis.to_string()).output()?;
+                ensure!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+                held = String::from_utf8(ran.stdout)?.trim().to_owned();
+            }
+        }
+        Ok(held)
+    }
+}
+
+/// Nanoseconds on a clock that all processes share.
+fn now() -> u64 {
+    BootClock.now().since(Moment::default()).as_nanos() as u64
+}

@@ -14,7 +14,7 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batches`], [`fork`], [`invisible`], [`mutex`], [`particulars`], [`presence`], [`single_flight`] |
+//! | What do the store crates share? | [`backoff`], [`batches`], [`fork`], [`invisible`], [`mutex`], [`particulars`], [`presence`], [`schedule`], [`single_flight`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
@@ -44,6 +44,7 @@ pub mod purpose;
 pub mod quorum;
 pub mod record;
 pub mod refusal;
+pub mod schedule;
 pub mod scheme;
 pub mod single_flight;
 pub mod store;

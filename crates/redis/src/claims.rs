@@ -13,6 +13,7 @@ use fencepost_core::{
     mutex::Mutex,
     name::LockName,
     owner::Owner,
+    schedule::Schedule,
     store::Losses,
 };
 use tokio::sync::{Notify, watch};
@@ -87,6 +88,8 @@ struct State {
     closed: bool,
     waiters: HashMap<Owner, Entry>,
     locks: HashMap<LockName, Awaited>,
+    /// The next heartbeat of each of `locks`.
+    heartbeats: Schedule,
 }
 
 #[derive(Debug)]
@@ -98,10 +101,9 @@ struct Entry {
 }
 
 /// A lock that this client has waiters for.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Awaited {
     owners: HashSet<Owner>,
-    heartbeat_at: Moment,
     /// The last heartbeat got no answer.
     unanswered: bool,
 }
@@ -140,11 +142,10 @@ impl Claims {
             waiter.wake(Notice::ClaimAgain); // its claim reports that the store is closed
         }
         state.waiters.insert(owner, Entry { name: name.clone(), waiter: waiter.clone(), queued: false });
-        let heartbeat_at = self.clock.now().after(self.heartbeat_pause());
-        let lock = state.locks.entry(name.clone());
-        lock.or_insert_with(|| Awaited { owners: HashSet::new(), heartbeat_at, unanswered: false })
-            .owners
-            .insert(owner);
+        if !state.locks.contains_key(name) {
+            state.heartbeats.set(name, self.clock.now().after(self.heartbeat_pause()));
+        }
+        state.locks.entry(name.clone()).or_default().owners.insert(owner);
         drop(state);
         self.changed.notify_one();
         waiter
@@ -162,10 +163,7 @@ impl Claims {
         entry.queued = true;
         let name = entry.name.clone();
         let at = self.clock.now().after(left + AFTER_THE_END);
-        if let Some(lock) = state.locks.get_mut(&name)
-            && at < lock.heartbeat_at
-        {
-            lock.heartbeat_at = at;
+        if state.heartbeats.bring_forward(&name, at) {
             self.changed.notify_one();
         }
     }
@@ -180,6 +178,7 @@ impl Claims {
             return None;
         }
         state.locks.remove(&name);
+        state.heartbeats.remove(&name);
         Some(name)
     }
 
@@ -220,17 +219,14 @@ impl Claims {
     pub(crate) fn take_due(&self, all: bool) -> Vec<LockName> {
         let (now, pause) = (self.clock.now(), self.heartbeat_pause());
         let mut state = self.state.lock();
-        let due = state.locks.iter_mut().filter(|(_, lock)| all || lock.heartbeat_at <= now);
-        due.map(|(name, lock)| {
-            lock.heartbeat_at = now.after(pause);
-            name.clone()
-        })
-        .collect()
+        let due = state.heartbeats.take_due(if all { Moment::END } else { now });
+        due.iter().for_each(|name| state.heartbeats.set(name, now.after(pause)));
+        due
     }
 
     /// When the next heartbeat is due.
     pub(crate) fn next_heartbeat(&self) -> Moment {
-        self.state.lock().locks.values().map(|lock| lock.heartbeat_at).min().unwrap_or(Moment::END)
+        self.state.lock().heartbeats.earliest()
     }
 
     /// Notes whether a heartbeat got no answer, and returns whether the one before got none.
@@ -260,9 +256,8 @@ impl Claims {
                 .for_each(|owner| self.wake(owner, Notice::ClaimAgain));
         }
         if let Some(left) = reply.left
-            && let Some(lock) = self.state.lock().locks.get_mut(name)
+            && self.state.lock().heartbeats.bring_forward(name, self.clock.now().after(left + AFTER_THE_END))
         {
-            lock.heartbeat_at = lock.heartbeat_at.min(self.clock.now().after(left + AFTER_THE_END));
             self.changed.notify_one();
         }
     }

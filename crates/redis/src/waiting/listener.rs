@@ -6,7 +6,7 @@
 //! broken, and the new connection may lead to a server that never had a grant. Rejected: waiting for each lease's next
 //! renewal. That is up to a third of its TTL, in which two clients may hold the lock.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
@@ -20,7 +20,7 @@ use redis::{
     aio::{PubSubSink, PubSubStream},
     cmd,
 };
-use tokio::task::JoinSet;
+use tokio::{sync::Notify, task::JoinSet};
 
 use super::heartbeat::heartbeat;
 use crate::{
@@ -126,39 +126,44 @@ async fn connect(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Serve
     }
 }
 
-/// Receives messages and sends heartbeats until the connection breaks.
+/// Receives messages and sends heartbeats until the connection breaks. A message does not wait for the heartbeats: those of
+/// thousands of locks can take longer than a waiter has to confirm a hand-over.
 async fn receive(client: &Arc<Client>, mut stream: impl Stream<Item = Msg> + Unpin) {
-    let claims = &client.claims;
-    let mut heartbeats = JoinSet::new();
+    let (claims, gap) = (&client.claims, Notify::new());
     // While there was no connection, the client may have missed a message about any lock.
-    let mut all = true;
+    gap.notify_one();
+    let mut heartbeats = pin!(keep_sending_heartbeats(client, &gap));
     loop {
-        send_heartbeats(client, &mut heartbeats, all).await;
-        all = false;
         tokio::select! {
+            never = &mut heartbeats => never,
             message = stream.next() => match message {
                 Some(message) => claims.receive(message.get_payload_bytes()),
                 None => return,
             },
             message = client.servers.next_shard_message() => match message {
                 ShardMessage::Message(message) => claims.receive(&message),
-                ShardMessage::Gap => all = true,
+                ShardMessage::Gap => gap.notify_one(),
             },
-            () = claims.changed.notified() => {}
-            () = client.clock.sleep_until(claims.next_heartbeat()) => {}
         }
     }
 }
 
 /// Sends heartbeats only. They come often enough to replace the messages.
 async fn poll(client: &Arc<Client>) -> ! {
+    keep_sending_heartbeats(client, &Notify::new()).await
+}
+
+/// Sends each heartbeat when it is due, and all of them after a gap in the messages.
+async fn keep_sending_heartbeats(client: &Arc<Client>, gap: &Notify) -> ! {
     let mut heartbeats = JoinSet::new();
     loop {
-        send_heartbeats(client, &mut heartbeats, false).await;
-        tokio::select! {
-            () = client.claims.changed.notified() => {}
-            () = client.clock.sleep_until(client.claims.next_heartbeat()) => {}
-        }
+        let all = tokio::select! {
+            biased;
+            () = gap.notified() => true,
+            () = client.claims.changed.notified() => false,
+            () = client.clock.sleep_until(client.claims.next_heartbeat()) => false,
+        };
+        send_heartbeats(client, &mut heartbeats, all).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! What this client holds and waits for.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -15,6 +15,7 @@ use fencepost_core::{
     mutex::Mutex,
     name::LockName,
     owner::Owner,
+    schedule::Schedule,
 };
 use tokio::sync::{Notify, watch};
 
@@ -36,8 +37,14 @@ pub(crate) struct Claims {
 struct State {
     /// What is held, to find what was lost while the client received no messages (L4).
     held: HashMap<Owner, Holding>,
-    waiters: HashMap<Owner, Waiter>,
-    awaited: HashMap<LockName, AwaitedLock>,
+    /// In order, since a message has only the beginning of an owner value.
+    waiters: BTreeMap<Owner, Waiter>,
+    /// Queued waiters whose channel the store does not know, because the connection for messages came after their claim.
+    unannounced: BTreeSet<Owner>,
+    /// How many places this client has in the queue of each lock.
+    awaited: HashMap<LockName, usize>,
+    /// When the present leases of those locks end, as far as known.
+    ends: Schedule,
 }
 
 #[derive(Debug)]
@@ -47,16 +54,6 @@ struct Waiter {
     wake: Arc<Notify>,
     /// The store has confirmed the place.
     queued: bool,
-    /// The store knows the channel for its turn. It does not if the connection for messages came during the claim.
-    announced: bool,
-}
-
-/// A lock in whose queue this client has places.
-#[derive(Debug)]
-struct AwaitedLock {
-    waiters: usize,
-    /// When the present lease ends, as far as known.
-    ends: Moment,
 }
 
 impl Claims {
@@ -80,7 +77,7 @@ impl Claims {
         if self.is_closed() {
             wake.notify_one(); // its claim then fails, because the store is closed
         }
-        let waiter = Waiter { name: name.clone(), wake: wake.clone(), queued: false, announced: false };
+        let waiter = Waiter { name: name.clone(), wake: wake.clone(), queued: false };
         state.waiters.insert(owner, waiter);
         wake
     }
@@ -91,10 +88,13 @@ impl Claims {
         let mut state = self.state.lock();
         let Some(waiter) = state.waiters.get_mut(owner) else { return };
         let name = waiter.name.clone();
-        waiter.announced = announced;
         if !std::mem::replace(&mut waiter.queued, true) {
-            let awaited = state.awaited.entry(name.clone());
-            awaited.or_insert(AwaitedLock { waiters: 0, ends: Moment::END }).waiters += 1;
+            *state.awaited.entry(name.clone()).or_default() += 1;
+        }
+        if announced {
+            state.unannounced.remove(owner);
+        } else {
+            state.unannounced.insert(*owner);
         }
         drop(state);
         if left.is_none() {
@@ -106,12 +106,14 @@ impl Claims {
     pub(crate) fn remove_waiter(&self, owner: &Owner) {
         let mut state = self.state.lock();
         let Some(waiter) = state.waiters.remove(owner) else { return };
+        state.unannounced.remove(owner);
         if waiter.queued
-            && let Some(awaited) = state.awaited.get_mut(&waiter.name)
+            && let Some(places) = state.awaited.get_mut(&waiter.name)
         {
-            awaited.waiters -= 1;
-            if awaited.waiters == 0 {
+            *places -= 1;
+            if *places == 0 {
                 state.awaited.remove(&waiter.name);
+                state.ends.remove(&waiter.name);
             }
         }
     }
@@ -156,50 +158,40 @@ impl Claims {
     /// The queued waiters whose channel the store does not know. From now on they count as announced.
     pub(crate) fn take_unannounced(&self) -> Vec<(Owner, LockName)> {
         let mut state = self.state.lock();
-        let unannounced = state.waiters.iter_mut().filter(|(_, waiter)| waiter.queued && !waiter.announced);
-        unannounced
-            .map(|(owner, waiter)| {
-                waiter.announced = true;
-                (*owner, waiter.name.clone())
-            })
-            .collect()
+        let unannounced = std::mem::take(&mut state.unannounced);
+        unannounced.into_iter().filter_map(|owner| Some((owner, state.waiters.get(&owner)?.name.clone()))).collect()
     }
 
     /// The client has a new channel, or the server may have forgotten it.
     pub(crate) fn announce_all_again(&self) {
-        self.state.lock().waiters.values_mut().for_each(|waiter| waiter.announced = false);
+        let mut state = self.state.lock();
+        state.unannounced = state.waiters.iter().filter(|(_, waiter)| waiter.queued).map(|(owner, _)| *owner).collect();
     }
 
     /// The lease of a lock ends in `left`; `None` if nobody holds it.
     pub(crate) fn set_end(&self, name: &LockName, left: Option<Duration>) {
         let ends = left.map_or(Moment::END, |left| self.clock.now().after(left + AFTER_THE_END));
-        if let Some(awaited) = self.state.lock().awaited.get_mut(name) {
-            awaited.ends = ends;
+        let mut state = self.state.lock();
+        if state.awaited.contains_key(name) {
+            state.ends.set(name, ends);
             self.changed.notify_one();
         }
     }
 
-    /// The locks whose lease should have ended by now.
+    /// The locks whose lease should have ended by now. They have no end until an answer or the regular check sets one.
     pub(crate) fn take_ended(&self) -> Vec<LockName> {
-        let now = self.clock.now();
-        let mut state = self.state.lock();
-        let ended = state.awaited.iter_mut().filter(|(_, awaited)| awaited.ends <= now);
-        ended
-            .map(|(name, awaited)| {
-                awaited.ends = Moment::END; // until the answer has a new end, or the regular check finds one
-                name.clone()
-            })
-            .collect()
+        self.state.lock().ends.take_due(self.clock.now())
     }
 
     pub(crate) fn next_end(&self) -> Moment {
-        self.state.lock().awaited.values().map(|awaited| awaited.ends).min().unwrap_or(Moment::END)
+        self.state.lock().ends.earliest()
     }
 
     /// Wakes the waiters whose owner value begins with these bytes.
     pub(crate) fn wake(&self, begins: &[u8]) {
         let state = self.state.lock();
-        let meant = state.waiters.iter().filter(|(owner, _)| owner.as_bytes().starts_with(begins));
+        let lowest = Owner::from_bytes(std::array::from_fn(|at| begins.get(at).copied().unwrap_or(0)));
+        let meant = state.waiters.range(lowest..).take_while(|(owner, _)| owner.as_bytes().starts_with(begins));
         meant.for_each(|(_, waiter)| waiter.wake.notify_one());
     }
 

@@ -107,7 +107,7 @@ BEGIN
         ELSIF c.holds THEN
             UPDATE fencepost.claims AS q
             SET ttl = a_ttl, expires_at = fencepost.end_of(a_ttl, a_session), client = a_client
-            WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket;
+            WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket AND q.owner = c.owner;
             outcome := 'granted';
             issued := c.fence;
             slots := c.slots;
@@ -187,7 +187,7 @@ BEGIN
             ELSE
                 UPDATE fencepost.claims AS q
                 SET client = q_client, missing = NULL, seen_until = clock_timestamp() + interval '10 seconds'
-                WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket;
+                WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket AND q.owner = c.owner;
             END IF;
         END IF;
         EXIT;

@@ -2,6 +2,9 @@
 --
 -- What looks into a table is PL/pgSQL, whose plans are kept: a function in SQL that does is planned anew in each transaction.
 -- One in SQL without a look becomes part of the expression that calls it.
+--
+-- A change of one claim names its ticket and its owner. Without statistics the planner may take the index of either, and with
+-- the wrong one it would read the whole queue.
 
 -- A number for a session, by which its grants are known. Never one that an earlier session had, whose grants would come to
 -- life again; and none that a client without a session draws, which has one below 2^30.
@@ -115,10 +118,10 @@ BEGIN
             EXIT;
         ELSIF c.missing IS NULL THEN
             UPDATE fencepost.claims AS q SET missing = clock_timestamp()
-            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket;
+            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner;
         ELSIF c.missing < clock_timestamp() - interval '10 seconds' THEN
             DELETE FROM fencepost.claims AS q
-            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket;
+            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner;
             gone := gone + 1;
         END IF;
         c := NULL;
@@ -155,7 +158,8 @@ DECLARE
     slots      integer[];
 BEGIN
     IF c.ticket IS NOT NULL THEN
-        DELETE FROM fencepost.claims AS q WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket;
+        DELETE FROM fencepost.claims AS q
+        WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner;
         left_queue := 1;
     END IF;
     IF NOT c.shared AND c.permits IS NULL THEN

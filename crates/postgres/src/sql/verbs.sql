@@ -61,7 +61,7 @@ BEGIN
     IF fencepost.is_live(c) THEN
         UPDATE fencepost.claims AS q
         SET ttl = a_ttl, client = a_client, expires_at = clock_timestamp() + a_ttl * interval '1 millisecond'
-        WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket;
+        WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket AND q.owner = c.owner;
         RETURN 'renewed';
     ELSIF c.name IS NOT NULL THEN
         RETURN 'expired';
@@ -252,7 +252,7 @@ BEGIN
     LOOP
         UPDATE fencepost.claims AS q
         SET client = a_client, missing = NULL, seen_until = clock_timestamp() + interval '10 seconds'
-        WHERE q.namespace = a_namespace AND q.name = c.name AND q.ticket = c.ticket;
+        WHERE q.namespace = a_namespace AND q.name = c.name AND q.ticket = c.ticket AND q.owner = c.owner;
     END LOOP;
 END $$;
 

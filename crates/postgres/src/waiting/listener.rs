@@ -160,13 +160,28 @@ async fn connect(client: &Client, to: mpsc::UnboundedSender<Message>) -> Result<
 }
 
 /// Receives messages until the connection breaks. The regular check uses the same connection, and so shows whether it
-/// still works.
+/// still works. A message does not wait for the check: that of thousands of waiters can take longer than a waiter has to
+/// confirm a hand-over.
 async fn receive(
     client: &Arc<Client>,
     session: &Arc<Session>,
     mut messages: mpsc::UnboundedReceiver<Message>,
     outage: &mut Outage,
 ) -> Result<(), Failure> {
+    let reading = async {
+        while let Some((_, payload)) = messages.recv().await {
+            read_message(client, &payload);
+        }
+    };
+    tokio::select! {
+        biased;
+        failure = keep_checking(client, session, outage) => Err(failure),
+        () = reading => Ok(()),
+    }
+}
+
+/// Checks the claims and passes on the locks whose leases have ended, until the client must give up the session.
+async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outage) -> Failure {
     let mut passing_on = JoinSet::new();
     let (mut checked_at, mut pauses_until) = (None, client.clock.now());
     client.claims.announce_all_again();
@@ -180,16 +195,12 @@ async fn receive(
                     client.claims.announce_all_again();
                     pauses_until = client.clock.now().after(outage.pause(client));
                 }
-                Err(failure) => return Err(failure),
+                Err(failure) => return failure,
             }
         }
         pass_on_ended(client, &mut passing_on).await;
         let check_at = checked_at.map_or(pauses_until, |at: Moment| at.after(check_every(client)).max(pauses_until));
         tokio::select! {
-            message = messages.recv() => match message {
-                Some((_, payload)) => read_message(client, &payload),
-                None => return Ok(()),
-            },
             () = client.claims.changed.notified() => {}
             () = client.clock.sleep_until(client.claims.next_end()) => {}
             () = client.clock.sleep_until(check_at) => {}

@@ -339,3 +339,18 @@ async fn a_roles_time_limits_end_no_statement_of_ours() {
     let kept = "SELECT count(*) FROM pg_db_role_setting, unnest(setconfig) AS s WHERE s LIKE 'statement_timeout=1ms'";
     assert_eq!(server.value("postgres", kept), "1", "the user's settings are as they were");
 }
+
+#[tokio::test]
+async fn a_hand_over_does_not_read_the_whole_queue() {
+    // The settings of a client's sessions.
+    let server = migrated(&["enable_seqscan=off", "plan_cache_mode=force_generic_plan", "jit=off"]).await;
+    let store = client(&server).await;
+    granted(&store, &claim("x", TTL)).await;
+    for _ in 0..200 {
+        queued(&store, &claim("x", TTL)).await;
+    }
+    let release = "SELECT fencepost.release(namespace, name, owner) FROM fencepost.locks; \
+                   SELECT idx_tup_fetch + seq_tup_read FROM pg_stat_xact_user_tables WHERE relname = 'claims'";
+    let read: u32 = server.value("postgres", release).parse().unwrap();
+    assert!((1..50).contains(&read), "it has read {read} rows");
+}

@@ -66,7 +66,7 @@ async fn take_or_queue(
         Tried::Busy(busy) => busy,
     };
     let ticket = Ticket::take(&client.directory, paths, claim, mode, wall_unix_ms(&*client.clock))?;
-    let ahead = Some(queue::count_before(paths, ticket.number)?);
+    let ahead = Some(ticket.ahead);
     // The waiter's first step is another try. A client that takes the lock after that try sees the mark.
     let mark = || LockFile::open(&client.directory, paths)?.mark_waiters(&client.directory, &paths.file, true);
     retry(&client.directory, mark).await?;

@@ -41,6 +41,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Ticket {
     pub(crate) number: u64,
+    /// How many tickets were before it when it was taken.
+    pub(crate) ahead: u64,
     path: PathBuf,
     /// Its lock shows that the owner lives.
     file: Option<OwnedFd>,
@@ -91,9 +93,9 @@ impl Ticket {
             let numbered = number_it(paths, &unnamed);
             // The first name is not needed any more.
             let _ = rustix::fs::unlink(&unnamed);
-            if let Some(number) = numbered? {
+            if let Some((number, ahead)) = numbered? {
                 let path = ticket_path(&paths.queue(), number);
-                return Ok(Self { number, path, file: Some(file), queue: Some(EmptyQueue(paths.queue())) });
+                return Ok(Self { number, ahead, path, file: Some(file), queue: Some(EmptyQueue(paths.queue())) });
             }
         }
     }
@@ -121,15 +123,15 @@ impl Drop for EmptyQueue {
 
 /// The nearest live ticket before `number`.
 pub(crate) fn before(paths: &LockPaths, number: u64) -> Result<Option<Ahead>, Failure> {
-    let mut bound = number;
-    // Usually the first one is alive, or there is none, so one pass over the directory is enough.
-    while let Some(earlier) = highest_below(&paths.queue(), bound)? {
+    // Usually the number right before is alive. Each waiter asks regularly, so it must not list the queue for that.
+    let mut next = number.checked_sub(1);
+    while let Some(earlier) = next {
         let ticket = ticket_path(&paths.queue(), earlier);
         if lives(&ticket)? {
             let owner = written(&ticket).and_then(|written| written.owner.parse().ok());
             return Ok(Some(Ahead { ticket, owner }));
         }
-        bound = earlier;
+        next = highest_below(&paths.queue(), earlier)?;
     }
     Ok(None)
 }
@@ -217,14 +219,20 @@ fn written(ticket: &Path) -> Option<Written> {
     serde_json::from_slice(&fs::read(ticket).ok()?).ok()
 }
 
-/// Links the ticket to the number after the highest; `None` when it was removed before that.
-fn number_it(paths: &LockPaths, unnamed: &Path) -> Result<Option<u64>, Failure> {
-    let last = highest_below(&paths.queue(), u64::MAX)?.unwrap_or(0);
+/// Links the ticket to the number after the highest. Answers that number and how many tickets are before it; `None` if
+/// the ticket was removed before that.
+fn number_it(paths: &LockPaths, unnamed: &Path) -> Result<Option<(u64, u64)>, Failure> {
+    let (mut last, mut ahead) = (0, 0);
+    each_number(&paths.queue(), |number| {
+        if number < u64::MAX {
+            (last, ahead) = (number.max(last), ahead + 1);
+        }
+    })?;
     // A number that none can follow is none of ours.
     for number in last.saturating_add(1)..u64::MAX {
         match rustix::fs::link(unnamed, ticket_path(&paths.queue(), number)) {
-            Ok(()) => return Ok(Some(number)),
-            Err(Errno::EXIST) => {}
+            Ok(()) => return Ok(Some((number, ahead))),
+            Err(Errno::EXIST) => ahead += 1,
             Err(Errno::NOENT) => return Ok(None),
             Err(errno) => return Err(Failure::system("numbering", unnamed)(errno)),
         }

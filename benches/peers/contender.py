@@ -15,7 +15,7 @@ def connect(url: str) -> Callable[[], AbstractContextManager[object]]:
 
         redis = Redis.from_url(url)
         return lambda: redis.lock("redis-py", timeout=30)
-    from kazoo.client import KazooClient
+    from kazoo.client import KazooClient  # type: ignore[import-untyped]
 
     kazoo = KazooClient(url.removeprefix("zookeeper://"), timeout=30)
     kazoo.start()

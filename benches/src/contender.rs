@@ -31,6 +31,10 @@ pub async fn serve(lock: &str, url: &str) -> Result<()> {
         let begin = |contender: &Arc<Contender>| contender.clone().spawn(start.clone(), span as u64, millis as u64);
         let turns = futures_util::future::try_join_all(contenders[..count].iter().map(begin)).await?;
         contenders.truncate(CLIENTS);
+        if lock == "advisory lock" {
+            // The server ends a process for each connection, which must not slow the next lock.
+            clock::sleep(&BootClock, Duration::from_millis(count as u64)).await;
+        }
         println!("{}", turns.concat());
     }
     Ok(())
@@ -65,6 +69,8 @@ impl Contender {
             "advisory lock" => {
                 let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
                 tokio::spawn(connection);
+                // Otherwise each of 1,000 waiters searches the queue for a deadlock after one second.
+                client.batch_execute("SET deadlock_timeout = '1min'").await?;
                 let lock = client.prepare("SELECT pg_advisory_lock(1)").await?;
                 let unlock = client.prepare("SELECT pg_advisory_unlock(1)").await?;
                 Self::Advisory { client, lock, unlock }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use fencepost::{
     Efficiency, Error, Lease, Locks, Namespace,
-    claim::{Claim, Grant, Release},
+    claim::{Claim, Claimed, Grant, Patience, Release},
     clock::BootClock,
     layer::StoreLayer,
     purpose::TypedStore,
     store::{BoxFuture, Store},
 };
-use futures_util::future::try_join_all;
+use futures_util::{TryFutureExt, future::try_join_all};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use crate::worker::order;
@@ -119,23 +119,36 @@ async fn release(held: &mut [Held]) -> Result<()> {
 
 async fn open(url: &str) -> Result<Locks<Efficiency>> {
     let store = fencepost::registry::open_store(url, Namespace::default(), BootClock::shared()).await?;
-    Ok(Locks::with_store(Arc::new(CountsQueued(store)), BootClock::shared())?)
+    Ok(Locks::with_store(Arc::new(Watched(store)), BootClock::shared())?)
 }
 
+/// Counts waiters, and answers the order with the first error. The library would try again for 30 s, and hide the limit.
 #[derive(Debug)]
-struct CountsQueued(Arc<dyn Store>);
+struct Watched(Arc<dyn Store>);
 
-impl TypedStore for CountsQueued {
+impl TypedStore for Watched {
     type Serves = Efficiency;
 }
 
-impl StoreLayer for CountsQueued {
+impl StoreLayer for Watched {
     fn inner(&self) -> &dyn Store {
         &*self.0
     }
 
+    fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
+        Box::pin(self.0.claim(claim, patience).inspect_err(report))
+    }
+
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
         QUEUED.add_permits(1);
-        self.0.turn(claim)
+        Box::pin(self.0.turn(claim).inspect_err(report))
     }
+}
+
+fn report(error: &Error) {
+    // The name of a temporary file tells the reader of the page nothing.
+    let text = error.to_string();
+    let words: Vec<_> =
+        text.split_whitespace().map(|word| if word.starts_with('/') { "a file" } else { word }).collect();
+    println!("{}", words.join(" "));
 }

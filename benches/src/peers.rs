@@ -21,7 +21,7 @@ pub fn tables(stores: &[&str]) -> Result<String> {
     let mut fairness = table(&["store", "lock, 16 waiters", "longest wait, ms", "longest wait / median"]);
     let mut skipped = String::new();
     for store in stores {
-        for Contestant { lock, worker, runs } in contest(&Server::start(store)?)? {
+        for Contestant { lock, worker, runs } in contest(store)? {
             let gaps = runs.each_ref().map(|runs| spread(runs, |run| run.gap / 1e3));
             times += &format!("| {store} | {lock} | {} |\n", gaps.join(" | "));
             let longest = spread(&runs[2], |run| run.longest_wait / 1e6);
@@ -43,7 +43,8 @@ struct Contestant {
     runs: [Vec<Run>; 4],
 }
 
-fn contest(server: &Server) -> Result<Vec<Contestant>> {
+fn contest(store: &str) -> Result<Vec<Contestant>> {
+    let mut server = Server::start(store)?;
     let locks: &[_] = match server {
         Server::Directory(_) => &["Fencepost", "flock(2)", "`fencepost run`", "`flock`"],
         Server::Redis(_) => &["Fencepost", "rslock", "redis-py"],
@@ -68,7 +69,15 @@ fn contest(server: &Server) -> Result<Vec<Contestant>> {
                 }
                 match running.ask(&format!("{} {SPAN_MS} {}", waiters + 1, waiters.min(1))) {
                     Ok(answer) => runs[column].push(Run::judge(&answer, waiters).context(*lock)?),
-                    Err(why) => *worker = Err(why.context(format!("from run {} with {waiters} waiters on", round + 1))),
+                    Err(why) => {
+                        *worker = Err(why.context(format!("from run {} with {waiters} waiters on", round + 1)));
+                        // The old server may still be busy with the requests of the lock that failed.
+                        let fresh = Server::start(store)?;
+                        for other in contestants.iter_mut().filter(|other| other.worker.is_ok()) {
+                            other.worker = warmed_up(other.lock, &fresh.url());
+                        }
+                        drop(std::mem::replace(&mut server, fresh));
+                    }
                 }
             }
         }

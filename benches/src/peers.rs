@@ -21,7 +21,7 @@ pub fn tables(stores: &[&str]) -> Result<String> {
     let mut fairness = table(&["store", "lock, 16 waiters", "longest wait, ms", "longest wait / median"]);
     let mut skipped = String::new();
     for store in stores {
-        for Contestant { lock, worker, runs } in contest(store)? {
+        for Contestant { lock, worker, runs } in contest(store, &mut Server::start(store)?)? {
             let gaps = runs.each_ref().map(|runs| spread(runs, |run| run.gap / 1e3));
             times += &format!("| {store} | {lock} | {} |\n", gaps.join(" | "));
             let longest = spread(&runs[2], |run| run.longest_wait / 1e6);
@@ -43,8 +43,7 @@ struct Contestant {
     runs: [Vec<Run>; 4],
 }
 
-fn contest(store: &str) -> Result<Vec<Contestant>> {
-    let mut server = Server::start(store)?;
+fn contest(store: &str, server: &mut Server) -> Result<Vec<Contestant>> {
     let locks: &[_] = match server {
         Server::Directory(_) => &["Fencepost", "flock(2)", "`fencepost run`", "`flock`"],
         Server::Redis(_) => &["Fencepost", "rslock", "redis-py"],
@@ -76,7 +75,7 @@ fn contest(store: &str) -> Result<Vec<Contestant>> {
                         for other in contestants.iter_mut().filter(|other| other.worker.is_ok()) {
                             other.worker = warmed_up(other.lock, &fresh.url());
                         }
-                        drop(std::mem::replace(&mut server, fresh));
+                        *server = fresh;
                     }
                 }
             }

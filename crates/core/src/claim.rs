@@ -43,7 +43,20 @@ pub struct Want {
 pub struct Holding {
     /// The owner value, unique to this claim (O1).
     pub owner: Owner,
-    wants: Arc<[Want]>,
+    wants: Wants,
+}
+
+/// Nearly every claim is for one lock, which needs no allocation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Wants {
+    One([Want; 1]),
+    Several(Arc<[Want]>),
+}
+
+impl From<Vec<Want>> for Wants {
+    fn from(wants: Vec<Want>) -> Self {
+        wants.try_into().map_or_else(|several: Vec<_>| Self::Several(several.into()), Self::One)
+    }
 }
 
 impl Holding {
@@ -54,7 +67,7 @@ impl Holding {
 
     /// One lock, in the mode that `want` names.
     pub fn one(want: Want, owner: Owner) -> Self {
-        Self { owner, wants: Arc::new([want]) }
+        Self { owner, wants: Wants::One([want]) }
     }
 
     /// Several locks, all or none. `None` if the list is empty, names a lock twice, or has permits beside other locks,
@@ -67,21 +80,24 @@ impl Holding {
 
     /// The same with each exclusive lock as a shared one, as after a downgrade.
     pub fn shared(&self) -> Self {
-        let wants = self.wants.iter().map(|want| match want.mode {
+        let wants = self.wants().iter().map(|want| match want.mode {
             Mode::Exclusive => Want { name: want.name.clone(), mode: Mode::Shared },
             Mode::Shared | Mode::Permits { .. } => want.clone(),
         });
-        Self { owner: self.owner, wants: wants.collect() }
+        Self { owner: self.owner, wants: Vec::from_iter(wants).into() }
     }
 
     /// The locks, never none.
     pub fn wants(&self) -> &[Want] {
-        &self.wants
+        match &self.wants {
+            Wants::One(one) => one,
+            Wants::Several(several) => several,
+        }
     }
 
     /// The first lock, which names the claim in messages.
     pub fn name(&self) -> &LockName {
-        &self.wants[0].name
+        &self.wants()[0].name
     }
 }
 

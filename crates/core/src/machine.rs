@@ -62,13 +62,16 @@ pub struct Upkeep {
     pub max_hold: Option<Duration>,
 }
 
+/// The moment of what does not happen. An `Option` would take twice the memory, in each lease.
+const NEVER: Moment = Moment::END;
+
 /// One lease, from its grant to its loss.
 #[derive(Clone, Debug)]
 pub struct LeaseMachine {
     granted_ttl: Option<Duration>,
-    deadline: Option<Moment>,
-    renew_at: Option<Moment>,
-    hold_until: Option<Moment>,
+    deadline: Moment,
+    renew_at: Moment,
+    hold_until: Moment,
     manual: bool,
     in_flight: bool,
     /// The store reported a doubt during a renewal, whose answer may be older than the doubt.
@@ -86,9 +89,9 @@ impl LeaseMachine {
         let sent = grant.counted_from;
         let mut machine = Self {
             granted_ttl: None,
-            deadline: None,
-            renew_at: None,
-            hold_until: upkeep.max_hold.map(|span| now.after(span)),
+            deadline: NEVER,
+            renew_at: NEVER,
+            hold_until: upkeep.max_hold.map_or(NEVER, |span| now.after(span)),
             manual: upkeep.manual,
             in_flight: false,
             doubted: false,
@@ -98,7 +101,7 @@ impl LeaseMachine {
         if let Some(ttl) = grant.ttl {
             machine.extend(sent, ttl, jitter);
         }
-        if machine.deadline.is_some_and(|deadline| now >= deadline) {
+        if now >= machine.deadline {
             return Err(Late { took: now.since(sent.moment()) });
         }
         Ok(machine)
@@ -116,8 +119,8 @@ impl LeaseMachine {
                 Some(Renewal::Renewed { counted_from, ttl }) => {
                     self.failures = 0;
                     self.extend(counted_from, ttl, jitter);
-                    if std::mem::take(&mut self.doubted) {
-                        self.renew_at = self.renew_at.map(|_| now);
+                    if std::mem::take(&mut self.doubted) && !self.manual {
+                        self.renew_at = now;
                     }
                 }
                 None => self.retry_soon(now, jitter), // the deadline stays where it was (T1)
@@ -128,18 +131,20 @@ impl LeaseMachine {
         }
         if event == Event::Doubted {
             self.doubted = self.in_flight;
-            self.renew_at = self.renew_at.map(|at| at.min(now));
+            if self.renew_at != NEVER {
+                self.renew_at = self.renew_at.min(now);
+            }
             return Action::Nothing; // the tick that is due now renews many leases at once
         }
-        if self.hold_until.is_some_and(|until| now >= until) {
+        if now >= self.hold_until {
             return self.lose(LossReason::HeldTooLong);
         }
-        if self.deadline.is_some_and(|deadline| now >= deadline) {
+        if now >= self.deadline {
             return self.lose(LossReason::Expired);
         }
         // Only a tick asks for a renewal: after an answer, the driver does not check whether it must send another one.
         let Event::Tick { ahead } = event else { return Action::Nothing };
-        if !self.in_flight && self.renew_at.is_some_and(|at| now.after(ahead) >= at) {
+        if !self.in_flight && self.renew_at != NEVER && now.after(ahead) >= self.renew_at {
             self.in_flight = true;
             return Action::Renew;
         }
@@ -148,10 +153,7 @@ impl LeaseMachine {
 
     /// When the lease ends without a renewal; `None` if grants do not expire and there is no limit.
     pub fn deadline(&self) -> Option<Moment> {
-        match (self.deadline, self.hold_until) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
-        }
+        Some(self.deadline.min(self.hold_until)).filter(|at| *at != NEVER)
     }
 
     /// When to send the next tick; `None` if nothing happens by itself.
@@ -159,8 +161,8 @@ impl LeaseMachine {
         if self.lost.is_some() {
             return None;
         }
-        let renewal = if self.in_flight { None } else { self.renew_at };
-        [renewal, self.deadline()].into_iter().flatten().min()
+        let renewal = if self.in_flight { NEVER } else { self.renew_at };
+        Some(renewal.min(self.deadline).min(self.hold_until)).filter(|at| *at != NEVER)
     }
 
     /// Why it is lost, once it is.
@@ -172,11 +174,11 @@ impl LeaseMachine {
     /// older answer can arrive after a newer one.
     fn extend(&mut self, sent: Sent, ttl: Duration, jitter: f64) {
         let deadline = sent.moment().after(ttl.saturating_sub(drift_allowance(ttl)));
-        self.deadline = Some(self.deadline.map_or(deadline, |current| current.max(deadline)));
+        self.deadline = if self.granted_ttl.is_some() { self.deadline.max(deadline) } else { deadline };
         self.granted_ttl = Some(ttl);
         if !self.manual {
             // A third of the TTL, up to a tenth of that earlier.
-            self.renew_at = Some(sent.moment().after((ttl / 3).mul_f64(1.0 - jitter / 10.0)));
+            self.renew_at = sent.moment().after((ttl / 3).mul_f64(1.0 - jitter / 10.0));
         }
     }
 
@@ -188,13 +190,13 @@ impl LeaseMachine {
         let ttl = self.granted_ttl.unwrap_or_default();
         let pause = (ttl / 60).saturating_mul(1 << self.failures.min(6)).min(ttl / 6);
         self.failures += 1;
-        self.renew_at = Some(now.after(pause.mul_f64(0.5 + jitter / 2.0)));
+        self.renew_at = now.after(pause.mul_f64(0.5 + jitter / 2.0));
     }
 
     /// The reason that came first. A process that was paused past its deadline can learn of a later deletion, but the lease had expired
     /// before that.
     fn first_of(&self, now: Moment, reason: LossReason) -> LossReason {
-        if self.deadline.is_some_and(|deadline| now >= deadline) { LossReason::Expired } else { reason }
+        if now >= self.deadline { LossReason::Expired } else { reason }
     }
 
     fn lose(&mut self, reason: LossReason) -> Action {

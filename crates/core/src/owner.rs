@@ -1,6 +1,11 @@
 //! The random value that identifies a grant (O1).
 
-use std::{fmt, str::FromStr};
+use std::{
+    collections::HashMap,
+    fmt,
+    hash::{BuildHasherDefault, Hasher},
+    str::FromStr,
+};
 
 use crate::error::{Error, ErrorKind, Operation};
 
@@ -77,6 +82,26 @@ impl FromStr for Owner {
             *byte = u8::from_str_radix(digits, 16).map_err(|_| wrong())?;
         }
         Ok(Self(bytes))
+    }
+}
+
+/// A map by the owner values that this process has drawn.
+pub type OwnerMap<V> = HashMap<Owner, V, BuildHasherDefault<OwnerHasher>>;
+
+/// Hashes owner values. They are random, so they need no protection against keys that are chosen to collide.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OwnerHasher(u64);
+
+impl Hasher for OwnerHasher {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        for word in bytes.as_chunks().0 {
+            self.0 = self.0.rotate_left(32) ^ u64::from(u32::from_le_bytes(*word));
+        }
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
     }
 }
 

@@ -9,10 +9,12 @@
 //! sleeps for. An uncontended acquire and release hardly ever needs that. Rejected: messages to the task, as elsewhere
 //! in Fencepost. They cost two task switches for each uncontended acquire.
 
+mod state;
+
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
-    sync::{Arc, MutexGuard, OnceLock},
-    time::Duration,
+    collections::{BTreeMap, BTreeSet, HashSet, VecDeque},
+    hash::BuildHasherDefault,
+    sync::{Arc, MutexGuard},
 };
 
 use fencepost_core::{
@@ -22,7 +24,7 @@ use fencepost_core::{
     limits::Ttl,
     machine::{Action, Event, LeaseMachine},
     mutex::Mutex,
-    owner::Owner,
+    owner::{Owner, OwnerHasher},
     store::{LossReporter, Store},
 };
 use tokio::{
@@ -30,6 +32,8 @@ use tokio::{
     sync::{Notify, mpsc},
 };
 
+use self::state::ByOwner;
+pub(crate) use self::state::LeaseState;
 use super::cleaner::{Cleaner, LastRequest};
 
 /// Leases renewed by one call of the store.
@@ -51,62 +55,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Schedule {
-    leases: HashMap<Owner, Arc<LeaseState>>,
-    due: BTreeSet<(Moment, Owner)>,
+    leases: HashSet<ByOwner, BuildHasherDefault<OwnerHasher>>,
+    due: BTreeSet<(Moment, ByOwner)>,
     /// When the task wakes next.
     alarm: Option<Moment>,
     early_losses: VecDeque<(Owner, LossReason)>,
     closed: bool,
-}
-
-/// The state that a lease shares with its watchdog.
-#[derive(Debug)]
-pub(crate) struct LeaseState {
-    pub(crate) claim: Arc<Claim>,
-    watched: Mutex<Watched>,
-    lost: OnceLock<LossReason>,
-    loss_reported: Notify,
-}
-
-/// Changes only while the schedule is locked.
-#[derive(Clone, Debug)]
-struct Watched {
-    machine: LeaseMachine,
-    due: Option<Moment>,
-}
-
-impl LeaseState {
-    fn of(claim: Arc<Claim>, watched: Watched) -> Arc<Self> {
-        Arc::new(Self { claim, watched: Mutex::new(watched), lost: OnceLock::new(), loss_reported: Notify::new() })
-    }
-
-    /// When the lease ends unless it is renewed.
-    pub(crate) fn deadline(&self) -> Option<Moment> {
-        self.watched.lock().machine.deadline()
-    }
-
-    pub(crate) fn loss(&self) -> Option<LossReason> {
-        self.lost.get().copied()
-    }
-
-    /// Completes when the lease is lost. Cancel safe.
-    pub(crate) async fn lost(&self) -> LossReason {
-        loop {
-            let reported = self.loss_reported.notified();
-            tokio::pin!(reported);
-            reported.as_mut().enable();
-            if let Some(reason) = self.loss() {
-                return reason;
-            }
-            reported.await;
-        }
-    }
-
-    pub(crate) fn report_loss(&self, reason: LossReason) {
-        // Only the first reason counts.
-        let _ = self.lost.set(reason);
-        self.loss_reported.notify_waiters();
-    }
 }
 
 impl Watchdog {
@@ -125,11 +79,10 @@ impl Watchdog {
 
     /// Renews this lease from now on.
     pub(crate) fn add(&self, machine: LeaseMachine, claim: Arc<Claim>) -> Arc<LeaseState> {
-        let state = LeaseState::of(claim, Watched { machine, due: None });
+        let state = LeaseState::of(claim, machine);
         let owner = *state.claim.owner();
         let mut schedule = self.0.lock();
-        schedule.leases.insert(owner, state.clone());
-        schedule.plan(owner, &self.0.changed);
+        schedule.insert(&state, &self.0.changed);
         let early = schedule.early_losses.iter().find(|(lost, _)| *lost == owner).map(|(_, reason)| *reason);
         if let Some(reason) = early {
             self.0.advance(&mut schedule, owner, Event::Revoked(reason));
@@ -142,15 +95,15 @@ impl Watchdog {
     /// Renews the grant by another claim from now on. `None` if the lease is lost or released.
     pub(crate) fn replace_claim(&self, claim: Arc<Claim>) -> Option<Arc<LeaseState>> {
         let mut schedule = self.0.lock();
-        let state = schedule.leases.get_mut(claim.owner())?;
-        let watched = state.watched.lock().clone();
-        *state = LeaseState::of(claim, watched);
-        Some(state.clone())
+        let machine = schedule.remove(claim.owner())?.machine.lock().clone();
+        let state = LeaseState::of(claim, machine);
+        schedule.insert(&state, &self.0.changed);
+        Some(state)
     }
 
     /// Never renews this lease again (R2). Answers whether it was neither lost nor forgotten before.
     pub(crate) fn forget(&self, owner: &Owner) -> bool {
-        self.0.lock().remove(owner)
+        self.0.lock().remove(owner).is_some()
     }
 
     /// Finds out whether a lease has ended, without waiting for the task to run (L1).
@@ -166,7 +119,7 @@ impl Watchdog {
     pub(crate) fn lose_all(&self, reason: LossReason) {
         let mut schedule = self.0.lock();
         schedule.closed = true;
-        let owners: Vec<_> = schedule.leases.keys().copied().collect();
+        let owners: Vec<_> = schedule.leases.iter().map(|lease| *lease.owner()).collect();
         for owner in owners {
             self.0.advance(&mut schedule, owner, Event::Revoked(reason));
         }
@@ -217,18 +170,18 @@ impl Shared {
     /// time limit of one lease never delays the retry of a short one.
     fn collect_due(&self, schedule: &mut Schedule) -> Vec<Vec<Arc<Claim>>> {
         let now = self.clock.now();
-        let Some(first) = schedule.due.first().filter(|(at, _)| *at <= now) else { return Vec::new() };
+        let Some((_, ByOwner(first))) = schedule.due.first().filter(|(at, _)| *at <= now) else { return Vec::new() };
         // The others that may share a command with the first one. It looks at no lease that is due later.
-        let slack = schedule.leases.get(&first.1).map_or(Duration::ZERO, |state| state.claim.ttl.get() / 30);
-        let soon: Vec<_> = schedule.due.iter().take_while(|(at, _)| *at <= now.after(slack)).copied().collect();
+        let slack = first.claim.ttl.get() / 30;
+        let soon: Vec<_> = schedule.due.iter().take_while(|(at, _)| *at <= now.after(slack)).cloned().collect();
         let mut wanted: BTreeMap<Ttl, Vec<Arc<Claim>>> = BTreeMap::new();
-        for (at, owner) in soon {
-            let Some(claim) = schedule.leases.get(&owner).map(|state| state.claim.clone()) else { continue };
+        for (at, ByOwner(state)) in soon {
+            let claim = state.claim.clone();
             let ahead = claim.ttl.get() / 30;
             if at > now.after(ahead) {
                 continue;
             }
-            if self.advance(schedule, owner, Event::Tick { ahead }) == Action::Renew {
+            if self.advance(schedule, *claim.owner(), Event::Tick { ahead }) == Action::Renew {
                 wanted.entry(claim.ttl).or_default().push(claim);
             }
         }
@@ -260,7 +213,7 @@ impl Shared {
     /// Renews all leases now. The answers show which ones are lost (L4).
     fn doubt_all(&self) {
         let mut schedule = self.lock();
-        let owners: Vec<_> = schedule.leases.keys().copied().collect();
+        let owners: Vec<_> = schedule.leases.iter().map(|lease| *lease.owner()).collect();
         for owner in owners {
             self.advance(&mut schedule, owner, Event::Doubted);
         }
@@ -268,7 +221,7 @@ impl Shared {
 
     fn revoked(&self, owner: Owner, reason: LossReason) {
         let mut schedule = self.lock();
-        if schedule.leases.contains_key(&owner) {
+        if schedule.leases.contains(&owner) {
             self.advance(&mut schedule, owner, Event::Revoked(reason));
             return;
         }
@@ -281,46 +234,35 @@ impl Shared {
 
     /// The only place where a lease's machine advances.
     fn advance(&self, schedule: &mut Schedule, owner: Owner, event: Event) -> Action {
-        let Some(state) = schedule.leases.get(&owner) else { return Action::Nothing };
-        let action = state.watched.lock().machine.on(self.clock.now(), event, jitter());
+        let Some(state) = schedule.remove(&owner) else { return Action::Nothing };
+        let action = state.machine.lock().on(self.clock.now(), event, jitter());
         if let Action::Lose(reason) = action {
-            let state = state.clone();
-            schedule.remove(&owner);
             state.report_loss(reason);
             self.cleaner.release(state.claim.clone(), LastRequest::Answered); // L3
         } else {
-            schedule.plan(owner, &self.changed);
+            schedule.insert(&state, &self.changed);
         }
         action
     }
 }
 
 impl Schedule {
-    /// Schedules the next event of a lease, and wakes the task if it would sleep too long.
-    fn plan(&mut self, owner: Owner, changed: &Notify) {
-        let Some(state) = self.leases.get(&owner) else { return };
-        let mut watched = state.watched.lock();
-        let due = watched.machine.wake_at();
-        if due == watched.due {
-            return;
-        }
-        if let Some(at) = std::mem::replace(&mut watched.due, due) {
-            self.due.remove(&(at, owner));
-        }
-        if let Some(at) = due {
-            self.due.insert((at, owner));
-            if self.alarm.is_none_or(|alarm| at < alarm) {
-                self.alarm = Some(at);
-                changed.notify_one();
-            }
+    /// Adds a lease with its next event, and wakes the task if it would sleep too long.
+    fn insert(&mut self, state: &Arc<LeaseState>, changed: &Notify) {
+        self.leases.insert(ByOwner(state.clone()));
+        let Some(at) = state.due() else { return };
+        self.due.insert((at, ByOwner(state.clone())));
+        if self.alarm.is_none_or(|alarm| at < alarm) {
+            self.alarm = Some(at);
+            changed.notify_one();
         }
     }
 
-    fn remove(&mut self, owner: &Owner) -> bool {
-        let Some(state) = self.leases.remove(owner) else { return false };
-        if let Some(at) = state.watched.lock().due {
-            self.due.remove(&(at, *owner));
+    fn remove(&mut self, owner: &Owner) -> Option<Arc<LeaseState>> {
+        let lease = self.leases.take(owner)?;
+        if let Some(at) = lease.0.due() {
+            self.due.remove(&(at, lease.clone()));
         }
-        true
+        Some(lease.0)
     }
 }

@@ -1,0 +1,107 @@
+//! What a lease shares with its watchdog.
+
+use std::{
+    borrow::Borrow,
+    cmp::Ordering,
+    hash::{Hash, Hasher},
+    sync::{Arc, OnceLock},
+};
+
+use fencepost_core::{
+    claim::{Claim, LossReason},
+    clock::Moment,
+    machine::LeaseMachine,
+    mutex::Mutex,
+    owner::Owner,
+};
+use tokio::sync::Notify;
+
+#[derive(Debug)]
+pub(crate) struct LeaseState {
+    pub(crate) claim: Arc<Claim>,
+    /// Changes only while the schedule is locked and the lease is taken out of it, since it decides the place there.
+    pub(super) machine: Mutex<LeaseMachine>,
+    lost: OnceLock<LossReason>,
+    loss_reported: Notify,
+}
+
+impl LeaseState {
+    pub(super) fn of(claim: Arc<Claim>, machine: LeaseMachine) -> Arc<Self> {
+        Arc::new(Self { claim, machine: Mutex::new(machine), lost: OnceLock::new(), loss_reported: Notify::new() })
+    }
+
+    /// When the lease ends unless it is renewed.
+    pub(crate) fn deadline(&self) -> Option<Moment> {
+        self.machine.lock().deadline()
+    }
+
+    /// When the watchdog must look at it next.
+    pub(super) fn due(&self) -> Option<Moment> {
+        self.machine.lock().wake_at()
+    }
+
+    pub(crate) fn loss(&self) -> Option<LossReason> {
+        self.lost.get().copied()
+    }
+
+    /// Completes when the lease is lost. Cancel safe.
+    pub(crate) async fn lost(&self) -> LossReason {
+        loop {
+            let reported = self.loss_reported.notified();
+            tokio::pin!(reported);
+            reported.as_mut().enable();
+            if let Some(reason) = self.loss() {
+                return reason;
+            }
+            reported.await;
+        }
+    }
+
+    pub(crate) fn report_loss(&self, reason: LossReason) {
+        // Only the first reason counts.
+        let _ = self.lost.set(reason);
+        self.loss_reported.notify_waiters();
+    }
+}
+
+/// A lease as the key of a set. It compares as its owner value, so the set needs no copy of that.
+#[derive(Clone, Debug)]
+pub(super) struct ByOwner(pub(super) Arc<LeaseState>);
+
+impl ByOwner {
+    pub(super) fn owner(&self) -> &Owner {
+        self.0.claim.owner()
+    }
+}
+
+impl Borrow<Owner> for ByOwner {
+    fn borrow(&self) -> &Owner {
+        self.owner()
+    }
+}
+
+impl Hash for ByOwner {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.owner().hash(hasher);
+    }
+}
+
+impl Ord for ByOwner {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.owner().cmp(other.owner())
+    }
+}
+
+impl PartialOrd for ByOwner {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for ByOwner {
+    fn eq(&self, other: &Self) -> bool {
+        self.owner() == other.owner()
+    }
+}
+
+impl Eq for ByOwner {}

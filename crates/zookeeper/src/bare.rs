@@ -7,13 +7,14 @@ use fencepost_core::{
     error::{Error, Operation},
     limits::Ttl,
 };
+use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     config::{Access, ZooKeeperConfig},
     connection::Servers,
     failure::Failure,
     session::Session,
-    wire::{Children, Code, Created, Lifetime, Request},
+    wire::{Children, Code, Created, Lifetime, Request, Stat},
 };
 
 /// A session of its own, over the same kind of connection as the store's.
@@ -34,7 +35,8 @@ impl BareZooKeeper {
     /// Safe: nothing is made by it.
     pub async fn connect(config: &ZooKeeperConfig) -> Result<Self, Error> {
         let servers = Servers::new(config)?;
-        let session = Session::open(servers, Ttl::DEFAULT, config.timeout, BootClock::shared()).await;
+        let (events, _) = mpsc::unbounded_channel();
+        let session = Session::open(servers, Ttl::DEFAULT, config.timeout, BootClock::shared(), events).await;
         let session = Arc::new(session.map_err(|failure| failure.error(Operation::Open, None))?);
         Ok(Self { session, chroot: config.chroot.clone(), access: config.access })
     }
@@ -82,6 +84,23 @@ impl BareZooKeeper {
     /// The node may be removed.
     pub async fn delete(&self, whole_path: &str) -> Result<(), Error> {
         self.session.ask(Request::delete(whole_path)).await.map_err(claimed)
+    }
+
+    /// Watches the node `ahead`. The answer completes as a waiter does: after that node is deleted, and a read has confirmed
+    /// the node `own`.
+    ///
+    /// # Errors
+    /// What the servers refused, or that they did not answer.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn wait_behind(&self, ahead: &str, own: &str) -> Result<impl Future<Output = Result<(), Error>>, Error> {
+        let (watcher, deleted) = oneshot::channel();
+        self.session.watch(ahead, watcher).await.map_err(claimed)?;
+        Ok(async move {
+            deleted.await.map_err(|_| claimed(Failure::broken()))?;
+            self.session.ask::<Stat>(Request::exists(own)).await.map(drop).map_err(claimed)
+        })
     }
 
     /// One write that changes nothing.

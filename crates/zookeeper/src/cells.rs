@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 use crate::{
     client::{Client, on_another_connection},
     failure::{Failure, if_exists},
-    session::{Session, Watcher},
+    session::Session,
     wire::{Code, Done, Lifetime, Node, Request, Stat, Step},
 };
 
@@ -197,7 +197,7 @@ impl Client {
                 return Ok(());
             }
             let (watcher, changed) = oneshot::channel();
-            let watched = session.watch_for(&path, Watcher::Waiter(watcher)).await?;
+            let watched = session.watch_for(&path, watcher).await?;
             if watched.map(|stat| stat.modified) != found.map(|found| found.stat.modified) {
                 continue; // it has changed before the watch
             }

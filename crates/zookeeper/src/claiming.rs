@@ -179,8 +179,8 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
         }
         let queued = patience == Patience::Queue && holder.stat.is_ephemeral();
         if queued {
-            client.claims.set_first(lock, first);
             client.claims.set_ahead(claim.owner(), &queue.claims[ahead].name);
+            client.claims.set_first(lock, first);
         } else {
             attempt.leave(&node.name).await?;
         }

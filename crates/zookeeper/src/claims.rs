@@ -11,7 +11,7 @@ use fencepost_core::{
     clock::{Clock, Moment, Sent},
     fence::Fence,
     mutex::Mutex,
-    owner::Owner,
+    owner::{Owner, OwnerMap},
 };
 use tokio::sync::Notify;
 
@@ -30,13 +30,13 @@ pub(crate) struct Claims {
 #[derive(Debug, Default)]
 struct State {
     /// Boxed, since a map has up to twice as much room as it needs.
-    claims: HashMap<Owner, Box<OwnClaim>>,
+    claims: OwnerMap<Box<OwnClaim>>,
     locks: HashMap<Arc<str>, KnownLock>,
     /// Claims whose nodes are being deleted, and which are not in `claims` any more.
     leaving: HashSet<Owner>,
 }
 
-/// What the client knows of a lock while it has claims on it.
+/// What the client knows of a lock while it has claims on it that had to wait.
 #[derive(Debug, Default)]
 struct KnownLock {
     claims: usize,
@@ -52,7 +52,7 @@ pub(crate) struct OwnClaim {
     pub(crate) mode: Mode,
     /// The node, once the server has confirmed it.
     pub(crate) node: Option<OwnNode>,
-    /// The node that the claim waits for, if the client knows it.
+    /// The node that the claim waits for, or has waited for.
     pub(crate) ahead: Option<Arc<str>>,
     pub(crate) granted: Option<Granted>,
     pub(crate) stage: Stage,
@@ -184,12 +184,15 @@ impl Claims {
 
     /// Records the node that the claim waits for.
     pub(crate) fn set_ahead(&self, owner: &Owner, node: &str) {
-        if let Some(claim) = self.state.lock().claims.get_mut(owner) {
-            claim.ahead = Some(node.into());
+        let State { claims, locks, .. } = &mut *self.state.lock();
+        if let Some(claim) = claims.get_mut(owner)
+            && claim.ahead.replace(node.into()).is_none()
+        {
+            locks.entry(claim.lock.clone()).or_default().claims += 1;
         }
     }
 
-    /// Records the first node in the queue of a lock.
+    /// Records the first node in the queue of a lock that a claim waits for.
     pub(crate) fn set_first(&self, lock: &str, node: &str) {
         if let Some(known) = self.state.lock().locks.get_mut(lock)
             && known.first.as_deref() != Some(node)
@@ -253,6 +256,10 @@ impl Claims {
         self.changed.notify_one();
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.state.lock().claims.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().claims.is_empty()
     }
@@ -298,7 +305,9 @@ impl State {
     }
 
     fn insert(&mut self, owner: Owner, claim: OwnClaim) {
-        self.locks.entry(claim.lock.clone()).or_default().claims += 1;
+        if claim.ahead.is_some() {
+            self.locks.entry(claim.lock.clone()).or_default().claims += 1;
+        }
         if let Some(before) = self.claims.insert(owner, Box::new(claim)) {
             self.removed(&before);
         }
@@ -318,7 +327,9 @@ impl State {
     }
 
     fn removed(&mut self, claim: &OwnClaim) {
-        if let Some(known) = self.locks.get_mut(&claim.lock) {
+        if claim.ahead.is_some()
+            && let Some(known) = self.locks.get_mut(&claim.lock)
+        {
             known.claims -= 1;
             if known.claims == 0 {
                 self.locks.remove(&claim.lock);

@@ -39,15 +39,16 @@ impl Client {
     /// Sends nothing yet.
     pub(crate) fn new(config: &ZooKeeperConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let claims = Arc::new(Claims::new(clock.clone()));
-        let listener = Listener::start(claims.clone(), clock.clone());
+        let keys = Keys::new(&config.chroot, namespace, config.recipe);
+        let listener = Listener::start(keys.clone(), claims.clone(), clock.clone());
         let told = Arc::downgrade(&listener);
         let on_end = move |id, end| {
             if let Some(listener) = told.upgrade() {
                 listener.session_ended(id, &end);
             }
         };
-        let sessions = Sessions::new(Servers::new(config)?, config.timeout, clock.clone(), Arc::new(on_end));
-        let keys = Keys::new(&config.chroot, namespace, config.recipe);
+        let (servers, events) = (Servers::new(config)?, listener.events.clone());
+        let sessions = Sessions::new(servers, config.timeout, clock.clone(), events, Arc::new(on_end));
         Ok(Self { keys, access: config.access, sessions: Arc::new(sessions), claims, listener, clock })
     }
 

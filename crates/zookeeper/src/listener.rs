@@ -1,4 +1,9 @@
 //! Watches the nodes of holders, and reports the loss of their locks (L4).
+//!
+//! # Design
+//!
+//! **The listener gets all events, and finds the holder by the owner value in the node's name.** Rejected: an entry for each
+//! watched path, as waiters have, which is a fifth of the memory of a lease.
 
 use std::sync::{Arc, Weak};
 
@@ -8,9 +13,10 @@ use tokio::{sync::mpsc, task::JoinHandle};
 
 use crate::{
     claims::{Claims, OwnClaim, Stage},
+    keys::Keys,
     record::Record,
-    session::{End, Watcher},
-    wire::{Change, Done, Node, Request, Step},
+    session::{End, Events},
+    wire::{Change, Done, Event, Node, Request, Step},
 };
 
 /// Requests that are sent right after each other.
@@ -20,16 +26,16 @@ const BATCH: usize = 500;
 pub(crate) struct Listener {
     claims: Arc<Claims>,
     clock: Arc<dyn Clock>,
-    changes: mpsc::UnboundedSender<(Owner, Change)>,
+    pub(crate) events: Events,
     pub(crate) losses: Losses,
 }
 
 impl Listener {
     /// Starts its task, which ends when the listener is dropped.
-    pub(crate) fn start(claims: Arc<Claims>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let (changes, received) = mpsc::unbounded_channel();
-        let listener = Arc::new(Self { claims, clock, changes, losses: Losses::default() });
-        tokio::spawn(listen(Arc::downgrade(&listener), received));
+    pub(crate) fn start(keys: Keys, claims: Arc<Claims>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let (events, received) = mpsc::unbounded_channel();
+        let listener = Arc::new(Self { claims, clock, events, losses: Losses::default() });
+        tokio::spawn(listen(Arc::downgrade(&listener), keys, received));
         listener
     }
 
@@ -56,7 +62,7 @@ impl Listener {
 
     async fn watch_one(&self, owner: &Owner, claim: &OwnClaim) {
         let Some(path) = claim.path() else { return };
-        match claim.session.watch(&path, Watcher::Holder(*owner, self.changes.clone())).await {
+        match claim.session.find::<Node>(Request::get(&path, true)).await {
             // Somebody has deleted our node and created another with its name.
             Ok(Some(node)) if node.stat.session != claim.session.id => self.lose(owner, LossReason::TakenOver),
             Ok(Some(node)) => self.write_held_since(claim, &path, &node).await,
@@ -85,9 +91,16 @@ impl Listener {
     }
 }
 
-async fn listen(listener: Weak<Listener>, mut changes: mpsc::UnboundedReceiver<(Owner, Change)>) {
-    while let Some((owner, change)) = changes.recv().await {
+async fn listen(listener: Weak<Listener>, keys: Keys, mut events: mpsc::UnboundedReceiver<Event>) {
+    while let Some(Event { path, change }) = events.recv().await {
         let Some(listener) = listener.upgrade() else { return };
+        let Some(owner) = path.rsplit_once('/').and_then(|(_, node)| keys.claim(node.to_owned())?.owner) else {
+            continue;
+        };
+        // Waiters watch nodes too, also one that an earlier try of this claim has left.
+        if listener.claims.held(&owner).and_then(|claim| claim.path()) != Some(path) {
+            continue;
+        }
         match change {
             Change::Deleted => listener.lose(&owner, LossReason::Deleted),
             Change::Other => listener.claims.unwatched(&owner),

@@ -26,7 +26,7 @@ use crate::{
     queue::Queue,
     record::Record,
     release::delete_node,
-    session::{Session, Watcher},
+    session::Session,
     wire::{Children, Code, Done, Lifetime, Node, Request, Stat, Step},
 };
 
@@ -165,7 +165,7 @@ pub(crate) async fn wait(
             }
         };
         let (watcher, changed) = oneshot::channel();
-        match session.watch(&attempt.path(&ahead), Watcher::Waiter(watcher)).await? {
+        match session.watch(&attempt.path(&ahead), watcher).await? {
             Some(found) if !found.stat.is_ephemeral() => return Err(Failure::permanent(&ahead)),
             Some(found) if !Record::read(&found.data).slots.is_empty() => break,
             // An error says that the connection has ended, and the watch with it.
@@ -182,7 +182,7 @@ async fn wait_as_first(attempt: Attempt<'_>, node: &OwnNode) -> Result<Granted, 
     let Mode::Permits { count, of } = attempt.mode() else { return Err(client.place_lost(claim.owner())) };
     loop {
         let (watcher, mut resized) = oneshot::channel();
-        let container = session.watch(lock, Watcher::Waiter(watcher)).await?;
+        let container = session.watch(lock, watcher).await?;
         let version = container.ok_or_else(|| Failure::answered(Code::NO_NODE))?.stat.version;
         let limit = match version {
             0 => Some(of), // no limit has changed since the claim was compared with the first one
@@ -196,7 +196,7 @@ async fn wait_as_first(attempt: Attempt<'_>, node: &OwnNode) -> Result<Granted, 
         };
         loop {
             let (watcher, returned) = oneshot::channel();
-            let Some(children) = session.watch_children(&slots(lock), Watcher::Waiter(watcher)).await? else {
+            let Some(children) = session.watch_children(&slots(lock), watcher).await? else {
                 client.create_containers(session, &slots(lock)).await?;
                 continue;
             };

@@ -20,7 +20,7 @@ use fencepost_core::{
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub(crate) use crate::session::task::{End, State, Watcher};
+pub(crate) use crate::session::task::{End, Events, State, Watcher};
 use crate::{
     connection::{Servers, WantedSession},
     failure::{Failure, if_exists},
@@ -60,6 +60,7 @@ impl Session {
         ttl: Ttl,
         answer_within: Duration,
         clock: Arc<dyn Clock>,
+        events: Events,
     ) -> Result<Self, Failure> {
         let asked_ms = i32::try_from(ttl.millis()).unwrap_or(i32::MAX);
         let wanted = WantedSession { timeout_ms: asked_ms, last_seen: 0, session: 0, password: &[0; 16] };
@@ -96,6 +97,7 @@ impl Session {
             state: sender,
             unanswered: VecDeque::new(),
             watchers: HashMap::new(),
+            events,
         };
         tokio::spawn(task.run(greeted.connection));
         Ok(Self {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::{
     connection::Servers,
     failure::Failure,
-    session::{End, Session},
+    session::{End, Events, Session},
 };
 
 /// The client closes a session after this time without claims, unless it is the only one.
@@ -25,6 +25,7 @@ pub(crate) struct Sessions {
     servers: Servers,
     answer_within: Duration,
     clock: Arc<dyn Clock>,
+    events: Events,
     on_end: OnEnd,
     slots: Mutex<BTreeMap<Ttl, Slot>>,
     /// Changes while `slots` is locked. After that, there are no slots.
@@ -55,8 +56,22 @@ impl Slot {
 pub(crate) type OnEnd = Arc<dyn Fn(i64, End) + Send + Sync>;
 
 impl Sessions {
-    pub(crate) fn new(servers: Servers, answer_within: Duration, clock: Arc<dyn Clock>, on_end: OnEnd) -> Self {
-        Self { servers, answer_within, clock, on_end, slots: Mutex::default(), closed: watch::Sender::new(false) }
+    pub(crate) fn new(
+        servers: Servers,
+        answer_within: Duration,
+        clock: Arc<dyn Clock>,
+        events: Events,
+        on_end: OnEnd,
+    ) -> Self {
+        Self {
+            servers,
+            answer_within,
+            clock,
+            events,
+            on_end,
+            slots: Mutex::default(),
+            closed: watch::Sender::new(false),
+        }
     }
 
     /// The session for this TTL. Opens it if there is none.
@@ -91,7 +106,8 @@ impl Sessions {
     }
 
     async fn open(&self, ttl: Ttl) -> Result<Arc<Session>, Failure> {
-        let session = Session::open(self.servers.clone(), ttl, self.answer_within, self.clock.clone()).await?;
+        let (servers, events) = (self.servers.clone(), self.events.clone());
+        let session = Session::open(servers, ttl, self.answer_within, self.clock.clone(), events).await?;
         let session = Arc::new(session);
         let (id, over, on_end) = (session.id, session.over(), self.on_end.clone());
         tokio::spawn(async move { on_end(id, over.await) });

@@ -32,6 +32,8 @@ const WATCH_AFTER: Duration = Duration::from_millis(50);
 const UNATTENDED: Duration = Duration::from_secs(2);
 /// The shortest time between two rounds.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The same for each claim. A round looks at all claims, so with this pause its share of the processor does not grow with them.
+const PAUSE_FOR_EACH: Duration = Duration::from_micros(2);
 /// The longest time between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
 
@@ -48,8 +50,9 @@ pub(crate) async fn run(client: Weak<Client>) {
             () = claims.changed.notified() => {}
             () = clock.sleep_until(next) => {}
         }
+        let pause = PAUSE_FOR_EACH.mul_f64(claims.len() as f64).clamp(PAUSE, ROUND);
         drop(claims);
-        clock::sleep(&*clock, PAUSE).await;
+        clock::sleep(&*clock, pause).await;
     }
 }
 

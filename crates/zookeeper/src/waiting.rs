@@ -11,7 +11,6 @@ use crate::{
     container,
     failure::Failure,
     queue::Queue,
-    session::Watcher,
     wire::{Change, Request, Stat},
 };
 
@@ -53,7 +52,7 @@ impl Waiting<'_> {
             }
         };
         let (watcher, changed) = oneshot::channel();
-        if let Some(found) = session.watch(&attempt.path(&ahead), Watcher::Waiter(watcher)).await? {
+        if let Some(found) = session.watch(&attempt.path(&ahead), watcher).await? {
             if !found.stat.is_ephemeral() {
                 return Err(Failure::permanent(&ahead));
             }

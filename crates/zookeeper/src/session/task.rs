@@ -9,7 +9,6 @@ use std::{
 use fencepost_core::{
     backoff::Backoff,
     clock::{self, Clock, Moment, Sent},
-    owner::Owner,
 };
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
@@ -58,26 +57,10 @@ pub(crate) enum End {
 }
 
 /// Receives the next change of a watched node. It is dropped without a message if the connection is lost.
-#[derive(Debug)]
-pub(crate) enum Watcher {
-    Waiter(oneshot::Sender<Change>),
-    /// For the node of a grant.
-    Holder(Owner, mpsc::UnboundedSender<(Owner, Change)>),
-}
+pub(crate) type Watcher = oneshot::Sender<Change>;
 
-impl Watcher {
-    fn send(self, change: Change) {
-        // The receiver may be gone.
-        match self {
-            Self::Waiter(waiter) => drop(waiter.send(change)),
-            Self::Holder(owner, changes) => drop(changes.send((owner, change))),
-        }
-    }
-
-    fn is_gone(&self) -> bool {
-        matches!(self, Self::Waiter(waiter) if waiter.is_closed())
-    }
-}
+/// Receives the changes of all watched nodes.
+pub(crate) type Events = mpsc::UnboundedSender<Event>;
 
 /// Requests to be sent right after each other.
 pub(super) struct Batch(pub(super) Vec<Call>);
@@ -110,6 +93,7 @@ pub(super) struct Task {
     /// Requests without an answer, in the order in which they were sent.
     pub(super) unanswered: VecDeque<Unanswered>,
     pub(super) watchers: HashMap<String, Vec<Watcher>>,
+    pub(super) events: Events,
 }
 
 pub(super) struct Unanswered {
@@ -240,7 +224,7 @@ impl Task {
             }
             let watched = call.watcher.map(|(path, watcher)| {
                 let watchers = self.watchers.entry(path.clone()).or_insert_with(|| Vec::with_capacity(1));
-                watchers.retain(|watcher| !watcher.is_gone());
+                watchers.retain(|watcher| !watcher.is_closed());
                 watchers.push(watcher);
                 path
             });
@@ -272,8 +256,9 @@ impl Task {
             XID_EVENT => {
                 let event = Event::read(&mut reader).ok_or(GARBAGE)?;
                 for watcher in self.watchers.remove(&event.path).unwrap_or_default() {
-                    watcher.send(event.change);
+                    let _ = watcher.send(event.change); // the waiter may be gone
                 }
+                let _ = self.events.send(event); // and so may the client
                 return Ok(());
             }
             XID_LOGIN if code == Code(0) => return Ok(()),

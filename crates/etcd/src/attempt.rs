@@ -45,10 +45,10 @@ impl Answered {
     }
 
     /// The transaction found no other claim, and created our key.
-    pub(crate) fn alone(self) -> Outcome {
+    pub(crate) fn alone(mut self) -> Outcome {
         // Only here, the revision of the answer is also the one that created the key.
         let (create_revision, lease) = (self.seen, self.session.id);
-        let own = KeyValue { key: self.key.clone(), create_revision, lease, ..Default::default() };
+        let own = KeyValue { key: std::mem::take(&mut self.key), create_revision, lease, ..Default::default() };
         let held = HeldKey::new(own, self.seen);
         self.outcome(ClaimState::Holds(held), Contention::default())
     }

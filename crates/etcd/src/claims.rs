@@ -2,14 +2,14 @@
 
 mod entry;
 
-use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, LossReason},
     clock::Moment,
     mutex::Mutex,
     name::LockName,
-    owner::Owner,
+    owner::{Owner, OwnerMap},
     store::Losses,
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct Claims {
 #[derive(Debug, Default)]
 struct State {
     /// Boxed, since a map has up to twice as much room as it needs.
-    entries: HashMap<Owner, Box<Entry>>,
+    entries: OwnerMap<Box<Entry>>,
     pool: KeyPool,
 }
 

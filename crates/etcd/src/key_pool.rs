@@ -37,6 +37,8 @@ pub(crate) struct KeyPool {
     client: u128,
     round: u32,
     locks: HashMap<LockName, LockKeys>,
+    /// The free numbers of these locks, the lowest first. Only locks that had several claims at once have any.
+    free: HashMap<LockName, BinaryHeap<Reverse<u32>>>,
 }
 
 /// The keys at one lock, while a claim uses any of them.
@@ -47,8 +49,6 @@ struct LockKeys {
     round: u32,
     /// The keys in use and the free ones have the numbers below this.
     numbers: u32,
-    /// The free numbers, the lowest first.
-    free: BinaryHeap<Reverse<u32>>,
 }
 
 impl KeyPool {
@@ -59,9 +59,10 @@ impl KeyPool {
         }
         let keys = self.locks.entry(lock.clone()).or_default();
         if keys.round != self.round {
-            *keys = LockKeys { round: self.round, first: keys.first, ..LockKeys::default() };
+            *keys = LockKeys { round: self.round, first: keys.first, numbers: 0 };
+            self.free.remove(lock);
         }
-        let number = keys.free.pop().map_or(keys.numbers, |Reverse(number)| number);
+        let number = self.free.get_mut(lock).and_then(BinaryHeap::pop).map_or(keys.numbers, |Reverse(number)| number);
         keys.numbers = keys.numbers.max(number + 1);
         PooledKey { round: self.round, number }
     }
@@ -73,9 +74,10 @@ impl KeyPool {
     /// Frees a key. Nothing that was sent for its claim can take effect any more.
     pub(crate) fn give_back(&mut self, lock: &LockName, key: PooledKey) {
         let Some(keys) = self.locks.get_mut(lock).filter(|keys| keys.round == key.round) else { return };
-        keys.free.push(Reverse(key.number));
-        if keys.free.len() == keys.numbers as usize {
-            self.locks.remove(lock);
+        if self.free.get(lock).map_or(0, BinaryHeap::len) + 1 == keys.numbers as usize {
+            self.forget(lock);
+        } else {
+            self.free.entry(lock.clone()).or_default().push(Reverse(key.number));
         }
     }
 
@@ -87,7 +89,12 @@ impl KeyPool {
     /// Uses new keys from now on, because a claim on this lock lives on without the client.
     pub(crate) fn leave(&mut self, lock: &LockName) {
         self.give_up();
+        self.forget(lock);
+    }
+
+    fn forget(&mut self, lock: &LockName) {
         self.locks.remove(lock);
+        self.free.remove(lock);
     }
 
     /// Whether the client has a claim on this lock.

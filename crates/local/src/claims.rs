@@ -21,7 +21,7 @@ use std::{
 use fencepost_core::{
     claim::{Contention, Grant, LossReason},
     mutex::Mutex,
-    owner::Owner,
+    owner::{Owner, OwnerMap},
     store::Losses,
 };
 use tokio::sync::watch;
@@ -52,8 +52,9 @@ pub(crate) struct Claims {
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    pub(crate) held: HashMap<Owner, Held>,
-    pub(crate) waiting: HashMap<Owner, Ticket>,
+    /// Boxed, since a map has up to twice as much room as it needs.
+    pub(crate) held: OwnerMap<Box<Held>>,
+    pub(crate) waiting: OwnerMap<Ticket>,
     /// The files of released locks, kept open for the next claim.
     idle: HashMap<PathBuf, LockFile>,
     pub(crate) watch: Option<DirectoryWatch>,

@@ -59,7 +59,7 @@ fn enter(client: &Arc<Client>, state: &mut State, claim: &Claim, mut held: Held,
     if state.watch.is_some() && matches!(held.by, HeldBy::Seat(_)) {
         watch_seats(client, state, &held.paths);
     }
-    state.held.insert(*claim.owner(), held);
+    state.held.insert(*claim.owner(), Box::new(held));
 }
 
 /// Watches the seats of a lock, in which this client has one.

@@ -46,9 +46,13 @@ pub(crate) struct LockPaths {
 
 impl LockPaths {
     pub(crate) fn of(directory: &Path, name: &LockName) -> Self {
-        let mut encoded = encode(name.as_str());
-        encoded.push_str(LOCK_SUFFIX);
-        Self { name: name.clone(), file: directory.join(encoded) }
+        let encoded = encode(name.as_str());
+        // `join` would reserve twice the room, which a held lock keeps.
+        let mut file = PathBuf::with_capacity(directory.as_os_str().len() + 1 + encoded.len() + LOCK_SUFFIX.len());
+        file.push(directory);
+        file.push(encoded);
+        file.as_mut_os_string().push(LOCK_SUFFIX);
+        Self { name: name.clone(), file }
     }
 
     /// The last part of its path.

@@ -23,7 +23,7 @@ pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<R
         (state.held.remove(&holding.owner), state.waiting.remove(&holding.owner))
     };
     if let Some(held) = held {
-        return release_held(client, held);
+        return release_held(client, *held);
     }
     if ticket.is_some() {
         return Ok(Release::Released);

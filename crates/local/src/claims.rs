@@ -10,7 +10,7 @@
 //! event.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{
         MutexGuard,
@@ -59,7 +59,15 @@ pub(crate) struct State {
     idle: HashMap<PathBuf, LockFile>,
     pub(crate) watch: Option<DirectoryWatch>,
     /// The watches of the directories in which this client has seats, once a grant has lasted.
-    pub(crate) seat_watches: HashMap<PathBuf, DirectoryWatch>,
+    pub(crate) seat_watches: HashMap<PathBuf, WatchedSeats>,
+}
+
+/// The seats of this client at one lock.
+#[derive(Debug, Default)]
+pub(crate) struct WatchedSeats {
+    pub(crate) owners: HashSet<Owner>,
+    /// `None` if the kernel had no watch left.
+    pub(crate) watch: Option<DirectoryWatch>,
 }
 
 /// The outcome of one try to take a lock.

@@ -12,12 +12,13 @@ use std::{
 use fencepost_core::{
     claim::{Claim, Grant},
     clock::{self, BootClock},
+    owner::Owner,
 };
 
 use crate::{
     claims::{Held, HeldBy, State, Taken},
     client::Client,
-    keys::LockPaths,
+    keys::{LOCK_SUFFIX, LockPaths},
     watch::DirectoryWatch,
 };
 
@@ -57,36 +58,43 @@ fn enter(client: &Arc<Client>, state: &mut State, claim: &Claim, mut held: Held,
         client.claims.check(claim.owner(), &mut held);
     }
     if state.watch.is_some() && matches!(held.by, HeldBy::Seat(_)) {
-        watch_seats(client, state, &held.paths);
+        watch_seats(client, state, &held.paths, *claim.owner());
     }
     state.held.insert(*claim.owner(), Box::new(held));
 }
 
 /// Watches the seats of a lock, in which this client has one.
-pub(crate) fn watch_seats(client: &Arc<Client>, state: &mut State, paths: &LockPaths) {
+pub(crate) fn watch_seats(client: &Arc<Client>, state: &mut State, paths: &LockPaths, owner: Owner) {
     let seats = paths.seats();
-    if state.seat_watches.contains_key(&seats) {
+    let watched = state.seat_watches.entry(seats.clone()).or_default();
+    watched.owners.insert(owner);
+    if watched.watch.is_some() {
         return;
     }
-    let (client, file) = (Arc::downgrade(client), paths.file.clone());
+    let (client, path) = (Arc::downgrade(client), seats.clone());
     let watch = DirectoryWatch::of_seats(&seats, move || {
         if let Some(client) = client.upgrade() {
-            let mut state = client.claims.state();
-            let held = state.held.iter_mut().filter(|(_, held)| held.paths.file == file);
-            held.for_each(|(owner, held)| client.claims.check(owner, held));
+            let State { held, seat_watches, .. } = &mut *client.claims.state();
+            for owner in seat_watches.get(&path).into_iter().flat_map(|watched| &watched.owners) {
+                if let Some(held) = held.get_mut(owner) {
+                    client.claims.check(owner, held);
+                }
+            }
         }
     });
     if let Some(watch) = watch {
-        state.seat_watches.insert(seats, watch);
+        watched.watch = Some(watch);
     }
 }
 
 /// Ends that watch, unless the client still has a seat there.
-pub(crate) fn forget_seats(client: &Client, paths: &LockPaths) {
+pub(crate) fn forget_seat(client: &Client, paths: &LockPaths, owner: &Owner) {
+    let seats = paths.seats();
     let _watch = {
         let mut state = client.claims.state();
-        let holds = state.held.values().any(|held| held.paths.file == paths.file);
-        if holds { None } else { state.seat_watches.remove(&paths.seats()) }
+        let Some(watched) = state.seat_watches.get_mut(&seats) else { return };
+        watched.owners.remove(owner);
+        if watched.owners.is_empty() { state.seat_watches.remove(&seats) } else { None }
     };
 }
 
@@ -110,6 +118,10 @@ fn watch_if_it_lasts(client: &Arc<Client>) {
 fn removed(client: &Client, file_name: Option<&[u8]>) {
     // Counted first, since a new grant reads the count when it is entered.
     client.claims.count_removal();
+    // Each queue is removed in the end, which must not cost a look at all grants.
+    if file_name.is_some_and(|name| !name.ends_with(LOCK_SUFFIX.as_bytes())) {
+        return;
+    }
     let mut state = client.claims.state();
     for (owner, held) in &mut state.held {
         if file_name.is_none_or(|name| name == held.paths.file_name().as_encoded_bytes()) {
@@ -135,9 +147,9 @@ impl Due {
                     removed(&client, file_name);
                 }
             });
-            let with_seats = state.held.values().filter(|held| matches!(held.by, HeldBy::Seat(_)));
-            let paths: Vec<LockPaths> = with_seats.map(|held| held.paths.clone()).collect();
-            paths.iter().for_each(|paths| watch_seats(&client, &mut state, paths));
+            let with_seats = state.held.iter().filter(|(_, held)| matches!(held.by, HeldBy::Seat(_)));
+            let seats: Vec<_> = with_seats.map(|(owner, held)| (*owner, held.paths.clone())).collect();
+            seats.iter().for_each(|(owner, paths)| watch_seats(&client, &mut state, paths, *owner));
         }
         removed(&client, None);
     }

@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use fencepost_core::claim::{Holding, Release};
+use fencepost_core::{
+    claim::{Holding, Release},
+    owner::Owner,
+};
 
 use crate::{
     claims::{Held, HeldBy},
     client::Client,
     failure::Failure,
     files::inode_at,
-    holding::forget_seats,
+    holding::forget_seat,
     keys::LockPaths,
     lockfile::{LockFile, current_holder},
     record::Seats,
@@ -23,7 +26,7 @@ pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<R
         (state.held.remove(&holding.owner), state.waiting.remove(&holding.owner))
     };
     if let Some(held) = held {
-        return release_held(client, *held);
+        return release_held(client, &holding.owner, *held);
     }
     if ticket.is_some() {
         return Ok(Release::Released);
@@ -32,14 +35,14 @@ pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<R
     retry(&client.directory, || release_elsewhere(client, holding)).await
 }
 
-fn release_held(client: &Client, held: Held) -> Result<Release, Failure> {
+fn release_held(client: &Client, owner: &Owner, held: Held) -> Result<Release, Failure> {
     let Held { by, inode, paths, descriptor_shared, lost, .. } = held;
     let lock = match by {
         HeldBy::LockFile(lock) => lock,
         HeldBy::Seat(seat) => {
+            forget_seat(client, &paths, owner);
             let ours = !lost && seat.in_place() && inode_at(&paths.file)? == Some(inode);
             seat.leave(descriptor_shared);
-            forget_seats(client, &paths);
             return if ours { Ok(Release::Released) } else { not_ours(&paths) };
         }
     };

@@ -68,7 +68,7 @@ fn become_reader(client: &Arc<Client>, claim: &Claim) -> Result<bool, Failure> {
     let descriptor_shared = std::mem::replace(&mut held.descriptor_shared, false);
     let before = std::mem::replace(&mut held.by, HeldBy::Seat(seat));
     if state.watch.is_some() {
-        watch_seats(client, &mut state, &paths);
+        watch_seats(client, &mut state, &paths, *claim.owner());
     }
     drop(state);
     if let HeldBy::LockFile(lock) = before {

@@ -16,9 +16,12 @@ use fencepost::{Error, Namespace, clock::Moment, url::StoreUrl};
 
 use crate::{report::Goal, samples::Samples};
 
-/// How much longer than a bare message a hand-over may take. It has two round trips after the server has applied the release, which
-/// is half a round trip after it was sent.
-const HAND_OVER: f64 = 2.5;
+/// How many bare round trips a hand-over may take.
+const HAND_OVER: f64 = 3.0;
+/// The share of a server's bare throughput that several tasks shall reach.
+const THROUGHPUT: f64 = 0.95;
+/// The name of [`Floor::hand_over`].
+const CONFIRMED: &str = "release, message and confirmation";
 
 const MANY_SERVERS: &str =
     "no requests counted: each server tells of its own only, and which one the clients are connected to is not known";
@@ -32,6 +35,8 @@ pub(crate) struct Floor {
     pub(crate) cycles: Vec<Measured>,
     /// The bare equivalent of waking a waiter.
     pub(crate) message: Measured,
+    /// The least that a safe hand-over needs (T1).
+    pub(crate) hand_over: Option<Measured>,
     count: Box<dyn Count>,
     /// What [`Commands`] counts on this store: what is sent for hand-overs and renewals, and all there is.
     pub(crate) counted: [&'static str; 2],
@@ -52,6 +57,7 @@ impl Floor {
         Self {
             cycles,
             message,
+            hand_over: None,
             count: Box::new(count),
             counted: ["script calls", "commands with those inside"],
             uncounted: "no commands counted: the server did not tell",
@@ -139,6 +145,7 @@ type BesideName = Box<dyn Fn(&str) -> Beside>;
 pub(crate) struct Beside {
     pub(crate) what: &'static str,
     pub(crate) command: Command,
+    /// For the time of our command, by this one's.
     pub(crate) goal: Option<Goal>,
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencepost::Error;
-use futures_util::future::join_all;
+use futures_util::{TryStreamExt, stream::FuturesUnordered};
 
 use crate::{
     floor::Cycle,
@@ -88,9 +88,8 @@ pub(crate) async fn contest_in_turns_of(
         // Each leads in turn: who follows whom must not matter.
         for offset in 0..contestants.len() {
             let index = (first + offset) % contestants.len();
-            let (began, cpu) = (now(), cpu_time());
-            let samples = turn(contestants[index], names, length).await?;
-            series[index].close_round(&samples, now().since(began), cpu_time().saturating_sub(cpu));
+            let (samples, took, cpu) = turn(contestants[index], names, length).await?;
+            series[index].close_round(&samples, took, cpu);
         }
         if now() >= until {
             break;
@@ -99,14 +98,20 @@ pub(crate) async fn contest_in_turns_of(
     Ok(series)
 }
 
-async fn turn(contestant: &dyn Cycle, names: &[String], length: Duration) -> Result<Samples, Error> {
-    let until = now().after(length);
+/// Answers also the time and the processor time, without that for the histograms.
+async fn turn(
+    contestant: &dyn Cycle,
+    names: &[String],
+    length: Duration,
+) -> Result<(Samples, Duration, Duration), Error> {
     let mut all: Vec<_> = names.iter().map(|_| Samples::default()).collect();
+    let (began, cpu) = (now(), cpu_time());
+    let until = began.after(length);
     let running = names.iter().zip(&mut all).map(|(name, samples)| contestant.run(name, until, samples));
-    for done in join_all(running).await {
-        done?;
-    }
+    // Only a cycle that was woken is polled, as a task is. `join_all` would poll all of them each time.
+    running.collect::<FuturesUnordered<_>>().try_collect::<()>().await?;
+    let (took, cpu) = (now().since(began), cpu_time().saturating_sub(cpu));
     let mut sum = Samples::default();
     all.iter().for_each(|samples| sum.add(samples));
-    Ok(sum)
+    Ok((sum, took, cpu))
 }

@@ -3,12 +3,18 @@
 use std::time::Duration;
 
 use fencepost::{
-    Error,
+    Error, ErrorKind,
     clock::{BootClock, Clock, Moment},
+    error::Operation,
 };
 use hdrhistogram::Histogram;
 
 use crate::report::Latency;
+
+/// A histogram has room for this time from the start, since growing would count as the work that is measured.
+const USUAL_NS: u64 = 100_000_000;
+/// A bare waiter has nothing to wake it if its message is lost.
+const MESSAGE_WITHIN: Duration = Duration::from_secs(30);
 
 /// What one contestant needed, time after time.
 #[derive(Clone, Debug)]
@@ -17,7 +23,9 @@ pub(crate) struct Samples(Histogram<u64>);
 impl Default for Samples {
     fn default() -> Self {
         // Nanoseconds, exact to a part in a thousand. Three digits are what the crate takes for sure.
-        Self(Histogram::new(3).expect("three significant digits are allowed"))
+        let mut histogram = Histogram::new_with_max(USUAL_NS, 3).expect("three significant digits are allowed");
+        histogram.auto(true);
+        Self(histogram)
     }
 }
 
@@ -43,6 +51,20 @@ impl Samples {
             }
             before = after;
         }
+    }
+
+    /// Records the time from the start of `release` to the end of `waiter`.
+    pub(crate) async fn hand_over<R, W>(
+        &mut self,
+        release: impl Future<Output = Result<R, Error>>,
+        waiter: impl Future<Output = Result<W, Error>>,
+    ) -> Result<(), Error> {
+        let lost = |_| Error::new(ErrorKind::Unavailable, Operation::Wait, "the bare waiter got no message");
+        let waiter = async { tokio::time::timeout(MESSAGE_WITHIN, waiter).await.map_err(lost)?.map(|_| now()) };
+        let sent = now();
+        let (_, holds) = tokio::try_join!(release, waiter)?;
+        self.record(holds.since(sent));
+        Ok(())
     }
 
     pub(crate) fn add(&mut self, other: &Samples) {

@@ -53,7 +53,8 @@ async fn a_directory_is_measured_next_to_its_system_calls_and_left_clean() {
     let directory = tempfile::tempdir().unwrap();
     let report = measured(&small(format!("file:{}", directory.path().display()))).await;
     let with_floor = report.outcomes.iter().filter(|outcome| outcome.work != Work::Leases);
-    assert!(with_floor.into_iter().all(|outcome| outcome.against.len() == 1), "{report:?}");
+    let floors = |work| if work == Work::HandOver { 2 } else { 1 };
+    assert!(with_floor.into_iter().all(|outcome| outcome.against.len() == floors(outcome.work)), "{report:?}");
     assert!(report.to_string().contains("the store has no server"));
     let left: Vec<_> = directory.path().read_dir().unwrap().collect();
     assert!(left.is_empty(), "{left:?}");
@@ -115,7 +116,8 @@ async fn a_redlock_is_measured_next_to_the_same_commands_to_all_and_left_clean()
 async fn etcd_is_measured_next_to_its_requests_and_left_clean() {
     let cluster = EtcdCluster::start(1);
     let report = measured(&small(cluster.url())).await;
-    assert_eq!(report.outcomes[1].against.len(), 1);
+    assert_eq!(report.outcomes[1].against.len(), 2, "bare, and with the conditions of a lock");
+    assert_eq!(report.outcomes[4].against.len(), 2, "a round trip, and a confirmed hand-over");
     let commits = figure(&report, "commits per hand-over");
     assert!((1.0..2.0).contains(&commits), "the release, and now and then a session: {commits}");
     assert!(figure(&report, "renewals") >= 50.0);
@@ -130,7 +132,8 @@ async fn postgres_is_measured_next_to_its_statements_and_left_clean() {
     let config = fencepost_postgres::PostgresConfig::from_url(fencepost::url::StoreUrl::parse(&url).unwrap()).unwrap();
     fencepost_postgres::migrate(&config).await.unwrap();
     let report = measured(&small(&url)).await;
-    assert_eq!(report.outcomes[1].against.len(), 1);
+    assert_eq!(report.outcomes[1].against.len(), 2, "bare, and with the conditions of a lock");
+    assert_eq!(report.outcomes[4].against.len(), 2, "a round trip, and a confirmed hand-over");
     assert!(figure(&report, "renewals") >= 50.0);
     assert_eq!(figure(&report, "leases lost"), 0.0);
     assert!(report.to_string().contains("no extension pg_stat_statements"), "{report}");

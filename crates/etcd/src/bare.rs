@@ -6,11 +6,15 @@ use fencepost_core::{
     clock::BootClock,
     error::{Error, Operation},
 };
+use tonic::{Response, Streaming};
 
 use crate::{
     EtcdConfig,
-    api::{created_by, put, txn_if},
-    connection::Connection,
+    api::{
+        self, NO_PUTS, TxnRequest, WATCH, WatchCreateRequest, WatchRequest, WatchResponse, changed_by, created_by,
+        exactly, none_below, put, txn_if,
+    },
+    connection::{Connection, requests::open_ended},
     failure::Failure,
 };
 
@@ -39,6 +43,41 @@ impl BareEtcd {
     pub async fn put_if_absent(&self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
         let txn = txn_if(vec![created_by(key, 0)], vec![put(key, value, self.lease)]);
         Ok(self.connection.txn(txn).await.map_err(failed)?.message.succeeded)
+    }
+
+    /// One transaction with the conditions that a lock needs. No key begins with `prefix`, so it passes no waiter (W3). The key
+    /// `barrier` is not written, so the client can make a request void that is still on its way (C1).
+    ///
+    /// # Errors
+    /// When the cluster does not answer.
+    pub async fn put_if_first(&self, prefix: &[u8], key: &[u8], value: &[u8], barrier: &[u8]) -> Result<bool, Error> {
+        let txn = TxnRequest {
+            compare: vec![none_below(prefix), changed_by(barrier, 0)],
+            success: vec![put(key, value, self.lease)],
+            failure: vec![exactly(barrier).keys_only().op()],
+        };
+        Ok(self.connection.txn(txn).await.map_err(failed)?.message.succeeded)
+    }
+
+    /// Watches a key. Each call of the answer completes as a waiter does: after the next deletion of the key, a read and a
+    /// keep-alive (T1).
+    ///
+    /// # Errors
+    /// When the cluster does not answer.
+    pub async fn wait_behind(&self, key: &[u8]) -> Result<impl AsyncFnMut() -> Result<(), Error>, Error> {
+        let watch = self.connection.ask(|member| async move {
+            let create = WatchCreateRequest { key: key.to_vec(), filters: vec![NO_PUTS], ..Default::default() };
+            let request = member.request(open_ended(WatchRequest { create: Some(create), cancel: None }));
+            let mut events: Streaming<WatchResponse> = api::stream(member.channel, WATCH, request).await?;
+            events.message().await?; // confirms the watch
+            Ok(Response::new(events))
+        });
+        let mut events = watch.await.map_err(failed)?.message;
+        Ok(async move || {
+            events.message().await.ok().flatten().ok_or_else(|| failed(Failure::puzzling()))?;
+            let read = self.connection.range(exactly(key).keys_only());
+            tokio::try_join!(read, self.connection.keep_alive(self.lease)).map(drop).map_err(failed)
+        })
     }
 
     /// One delete.

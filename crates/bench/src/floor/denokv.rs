@@ -35,6 +35,6 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
         change(None).await
     });
     let uncounted = "no requests counted: the server does not tell of them";
-    let cycles = vec![changes.time_at_most(1.15).throughput_at_least(0.9)];
+    let cycles = vec![changes.time_at_most(1.15).throughput_at_least(super::THROUGHPUT)];
     Ok(Floor { uncounted, ..Floor::new(cycles, message, async || Ok(None)) })
 }

@@ -1,5 +1,8 @@
 //! The floor of a directory: the bare system calls on a file in it.
 
+#[cfg(target_os = "linux")]
+mod handover;
+
 use std::{path::Path, process::Command, sync::mpsc, thread, time::Duration};
 
 use fencepost::{Error, ErrorKind, Namespace, clock::Moment, error::Operation, lock::Owner};
@@ -27,6 +30,8 @@ pub(super) fn open(base: &str) -> Result<(Floor, Namespace), Error> {
         let directory = directory.clone();
         move |name: &str| directory.join(format!("floor-{}", name.replace('/', "-")))
     };
+    #[cfg(target_os = "linux")]
+    let hand_over = Some(handover::measured(file.clone()));
     let of_waiter = file.clone();
     let calls = Measured::new("open, flock, pwrite of a counter, close", async move |name, until, samples| {
         let (path, mut counter) = (file(name), 0_u64);
@@ -47,13 +52,15 @@ pub(super) fn open(base: &str) -> Result<(Floor, Namespace), Error> {
     let beside = move |_: &str| {
         let mut command = Command::new("flock");
         command.arg(&flock).arg("true");
-        Beside { what: "flock x true", command, goal: Some(Goal::AtMost(2.0)) }
+        Beside { what: "flock x true", command, goal: Some(Goal::AtMost(1.5)) }
     };
     let floor = Floor {
+        #[cfg(target_os = "linux")]
+        hand_over,
         uncounted: "no commands to count: the store has no server",
         beside: Some(Box::new(beside)),
         leftovers: Some(directory),
-        ..Floor::new(vec![calls.time_at_most(1.5)], message.one_at_a_time(), async || Ok(None))
+        ..Floor::new(vec![calls.time_at_most(1.5)], message.time_at_most(5.0).one_at_a_time(), async || Ok(None))
     };
     Ok((floor, namespace))
 }

@@ -10,7 +10,11 @@ use std::{
 use fencepost::{Error, Namespace, url::StoreUrl};
 use fencepost_etcd::{BareEtcd, EtcdConfig};
 
-use crate::floor::{Beside, Commands, Floor, Measured};
+use crate::{
+    floor::{Beside, CONFIRMED, Commands, Floor, Measured, THROUGHPUT},
+    report::Goal,
+    samples::now,
+};
 
 /// As long as what a lock's key holds.
 const VALUE: &[u8] = &[b'x'; 120];
@@ -31,6 +35,9 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
             samples.fill(until, requests).await
         })
     };
+    let cycles = [requests, guarded(bare.clone(), prefix.clone())];
+    let cycles = cycles.map(|cycle| cycle.time_at_most(1.08).throughput_at_least(THROUGHPUT));
+    let hand_over = hand_over(bare.clone(), BareEtcd::connect(&config).await?, prefix.clone());
     let message = Measured::new("one write (delete), same kind of connection", async move |name, until, samples| {
         let key = format!("{prefix}{name}").into_bytes();
         samples.fill(until, async || bare.delete(&key).await).await
@@ -45,13 +52,41 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     let beside = move |name: &str| {
         let mut command = Command::new("etcdctl");
         command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoints, "lock", name, "true"]);
-        Beside { what: "etcdctl lock x true", command, goal: None }
+        Beside { what: "etcdctl lock x true", command, goal: Some(Goal::AtMost(0.33)) }
     };
     Ok(Floor {
+        hand_over: Some(hand_over),
         counted: ["requests", "commits"],
         uncounted: super::MANY_SERVERS,
         beside: Some(Box::new(beside)),
-        ..Floor::new(vec![requests.time_at_most(1.10)], message.time_at_most(super::HAND_OVER), count)
+        ..Floor::new(cycles.into(), message.time_at_most(super::HAND_OVER), count)
+    })
+}
+
+/// The requests with what a queue and cancellation need: a key for each claim, and two conditions.
+fn guarded(bare: BareEtcd, prefix: String) -> Measured {
+    Measured::new("the same with the conditions of a lock", async move |name, until, samples| {
+        let (lock, barrier) = (format!("{prefix}{name}/"), format!("{prefix}barrier"));
+        let key = format!("{lock}{:040}", 0).into_bytes();
+        let requests = async || {
+            bare.put_if_first(lock.as_bytes(), &key, VALUE, barrier.as_bytes()).await?;
+            bare.delete(&key).await
+        };
+        samples.fill(until, requests).await
+    })
+}
+
+fn hand_over(holder: BareEtcd, waiter: BareEtcd, prefix: String) -> Measured {
+    Measured::new(CONFIRMED, async move |name, until, samples| {
+        let key = format!("{prefix}{name}").into_bytes();
+        let mut turn = waiter.wait_behind(&key).await?;
+        loop {
+            holder.put_if_absent(&key, VALUE).await?;
+            samples.hand_over(holder.delete(&key), turn()).await?;
+            if now() >= until {
+                return Ok(());
+            }
+        }
     })
 }
 

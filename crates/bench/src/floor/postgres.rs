@@ -1,13 +1,17 @@
 //! The floor of PostgreSQL: the bare statements on the same rows, prepared, on one connection; of sessions, the bare advisory
 //! lock.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, sync::Arc, time::Duration};
 
 use fencepost::{Error, ErrorKind, LockName, Namespace, error::Operation, lock::Owner, url::StoreUrl};
 use fencepost_postgres::{Host, Mode, PostgresConfig, transaction::advisory_key};
-use tokio_postgres::{Client, Config, NoTls, error::SqlState};
+use tokio::sync::Notify;
+use tokio_postgres::{AsyncMessage, Client, Config, NoTls, error::SqlState};
 
-use crate::floor::{Commands, Floor, Measured};
+use crate::{
+    floor::{CONFIRMED, Commands, Floor, HAND_OVER, Measured, THROUGHPUT},
+    samples::now,
+};
 
 /// As long as a claimant.
 const CLAIMANT: &str = r#"{"host":"localhost","pid":12345,"user":"somebody"}"#;
@@ -18,7 +22,8 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     let config = PostgresConfig::from_url(url)?;
     // Not where locks lie, so that no listing takes it for one.
     let namespace = Namespace::new(format!("{namespace}/floor"))?;
-    let mut cycles = vec![rows(&config, namespace.to_string()).await?];
+    let mut cycles = vec![rows(&config, namespace.to_string()).await?, guarded(&config, namespace.to_string()).await?];
+    let hand_over = hand_over(&config, namespace.to_string()).await?;
     if by_scheme || config.mode == Mode::Session {
         cycles.insert(0, advisory_lock(&config, namespace).await?);
     }
@@ -33,7 +38,6 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     let count = asking.prepare(&count).await.ok();
     let message = {
         let asking = asking.clone();
-        // It has no goal: two commits lie in a hand-over, and none in this.
         Measured::new("one round trip (SELECT 1), same kind of connection", async move |_, until, samples| {
             samples.fill(until, async || asking.query(&ask, &[]).await.map(drop).map_err(failed)).await
         })
@@ -46,15 +50,16 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
         Ok(Some(Commands { scripts: number(0), all: number(1) }))
     };
     Ok(Floor {
+        hand_over,
         counted: ["statements", "records in the log"],
         uncounted: "no statements counted: the database has no extension pg_stat_statements",
-        ..Floor::new(cycles, message, commands)
+        ..Floor::new(cycles, message.time_at_most(HAND_OVER), commands)
     })
 }
 
-/// One upsert and one update of a row such as a lock's, with a new random owner value each time, and a time limit for each answer.
+/// One upsert and one update of a row such as a lock's.
 async fn rows(config: &PostgresConfig, namespace: String) -> Result<Measured, Error> {
-    let (client, table, limit) = (connect(config).await?, format!("{}.locks", config.schema), config.timeout);
+    let table = format!("{}.locks", config.schema);
     let take = format!(
         "INSERT INTO {table} AS l (namespace, name, fence, owner, ttl, expires_at, since, claimant) \
          VALUES ($1, $2, 1, $3, 30000, clock_timestamp() + interval '30 s', clock_timestamp(), $4) \
@@ -66,19 +71,77 @@ async fn rows(config: &PostgresConfig, namespace: String) -> Result<Measured, Er
         "UPDATE {table} SET owner = NULL, ttl = NULL, expires_at = NULL, claimant = NULL \
          WHERE namespace = $1 AND name = $2 AND owner = $3"
     );
+    statements("one upsert and one update, prepared, same kind of connection", config, namespace, [take, give_back])
+        .await
+}
+
+/// Two updates with the conditions that a lock needs: they pass no waiter and no reader (W3), a repeated claim gets the same
+/// answer, and the fence rises after a failover too (F1). [`rows`] has its turn first, and inserts the row.
+async fn guarded(config: &PostgresConfig, namespace: String) -> Result<Measured, Error> {
+    let schema = &config.schema;
+    let take = format!(
+        "UPDATE {schema}.locks AS l \
+         SET fence = CASE WHEN owner IS NULL THEN greatest(fence, s.epoch, s.floor) + 1 ELSE fence END, owner = $3, \
+         ttl = 30000, expires_at = clock_timestamp() + interval '30 s', since = clock_timestamp(), claimant = $4 \
+         FROM {schema}.state AS s WHERE namespace = $1 AND name = $2 AND s.started = pg_postmaster_start_time() \
+         AND (owner IS NULL AND waiters = 0 AND readers = 0 OR owner = $3 AND expires_at > clock_timestamp()) \
+         RETURNING fence"
+    );
+    let give_back = format!(
+        "UPDATE {schema}.locks SET owner = NULL, ttl = NULL, expires_at = NULL, claimant = NULL \
+         WHERE namespace = $1 AND name = $2 AND owner = $3 AND waiters = 0 AND expires_at > clock_timestamp()"
+    );
+    statements("two updates with the conditions of a lock", config, namespace, [take, give_back]).await
+}
+
+/// Sends both with a new random owner value each time, and a time limit for each answer.
+async fn statements(
+    what: &'static str,
+    config: &PostgresConfig,
+    namespace: String,
+    [take, give_back]: [String; 2],
+) -> Result<Measured, Error> {
+    let (client, limit) = (connect(config).await?, config.timeout);
     let take = client.prepare(&take).await.map_err(failed)?;
     let give_back = client.prepare(&give_back).await.map_err(failed)?;
-    let what = "one upsert and one update, prepared, same kind of connection";
     let rows = Measured::new(what, async move |name, until, samples| {
         let statements = async || {
             let owner = Owner::random()?;
             let owner = owner.as_bytes().as_slice();
-            in_time(limit, client.query(&take, &[&namespace, &name, &owner, &CLAIMANT])).await?;
+            in_time(limit, client.query_one(&take, &[&namespace, &name, &owner, &CLAIMANT])).await?;
             in_time(limit, client.execute(&give_back, &[&namespace, &name, &owner])).await.map(drop)
         };
         samples.fill(until, statements).await
     });
-    Ok(rows.time_at_most(1.10).throughput_at_least(0.95))
+    Ok(rows.time_at_most(1.08).throughput_at_least(THROUGHPUT))
+}
+
+/// One commit with a message, and one of the waiter. `None` if no messages arrive, as behind a pooler.
+async fn hand_over(config: &PostgresConfig, namespace: String) -> Result<Option<Measured>, Error> {
+    let (holder, (waiter, messages), limit) = (connect(config).await?, listening(config).await?, config.timeout);
+    let (table, channel) = (format!("{}.locks", config.schema), format!("floor_{}", Owner::random()?));
+    waiter.batch_execute(&format!("LISTEN {channel}")).await.map_err(failed)?;
+    holder.batch_execute(&format!("NOTIFY {channel}")).await.map_err(failed)?;
+    if tokio::time::timeout(limit, messages.notified()).await.is_err() {
+        return Ok(None);
+    }
+    let insert = format!("INSERT INTO {table} (namespace, name, fence) VALUES ($1, $2, 0) ON CONFLICT DO NOTHING");
+    let update = format!("UPDATE {table} SET since = clock_timestamp() WHERE namespace = $1 AND name = $2");
+    let release = holder.prepare(&format!("{update} RETURNING pg_notify('{channel}', '')")).await.map_err(failed)?;
+    let confirm = waiter.prepare(&update).await.map_err(failed)?;
+    Ok(Some(Measured::new(CONFIRMED, async move |name, until, samples| {
+        in_time(limit, holder.execute(&insert, &[&namespace, &name])).await?;
+        loop {
+            let turn = async {
+                messages.notified().await;
+                in_time(limit, waiter.execute(&confirm, &[&namespace, &name])).await
+            };
+            samples.hand_over(in_time(limit, holder.execute(&release, &[&namespace, &name])), turn).await?;
+            if now() >= until {
+                return Ok(());
+            }
+        }
+    })))
 }
 
 async fn in_time<T>(
@@ -104,10 +167,15 @@ async fn advisory_lock(config: &PostgresConfig, namespace: Namespace) -> Result<
         };
         samples.fill(until, statements).await
     });
-    Ok(advisory.time_at_most(1.10).throughput_at_least(0.95))
+    Ok(advisory.time_at_most(1.08).throughput_at_least(THROUGHPUT))
 }
 
 pub(crate) async fn connect(config: &PostgresConfig) -> Result<Client, Error> {
+    Ok(listening(config).await?.0)
+}
+
+/// A connection, and what tells of each message on it.
+async fn listening(config: &PostgresConfig) -> Result<(Client, Arc<Notify>), Error> {
     if config.tls.is_some() {
         let said = "the bare statements are measured on plain connections only";
         return Err(Error::new(ErrorKind::Unsupported, Operation::Run, said).not_applied());
@@ -122,9 +190,17 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Client, Error> {
     if let Some(password) = &config.password {
         settings.password(password);
     }
-    let (client, connection) = settings.connect(NoTls).await.map_err(failed)?;
-    tokio::spawn(connection);
-    Ok(client)
+    let (client, mut connection) = settings.connect(NoTls).await.map_err(failed)?;
+    let messages = Arc::new(Notify::new());
+    let arrived = messages.clone();
+    tokio::spawn(async move {
+        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+            if let AsyncMessage::Notification(_) = message {
+                arrived.notify_one();
+            }
+        }
+    });
+    Ok((client, messages))
 }
 
 pub(crate) fn failed(source: tokio_postgres::Error) -> Error {

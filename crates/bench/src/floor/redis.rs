@@ -2,8 +2,11 @@
 //! blocking socket where there is only one. The floor of Redlock: the same to every server at once, as fast as the slowest of
 //! the fastest majority.
 
+mod handover;
 mod masters;
 mod socket;
+
+use std::process::{Command, Stdio};
 
 use fencepost::{Error, ErrorKind, Namespace, error::Operation, lock::Owner, url::StoreUrl};
 use fencepost_redis::{ClusterConfig, RedisConfig, SentinelConfig, redlock::RedlockConfig};
@@ -13,7 +16,7 @@ use redis::{
 };
 
 use self::masters::Masters;
-use crate::floor::{Commands, Floor, Measured};
+use crate::floor::{Beside, Commands, Floor, Measured, THROUGHPUT};
 
 const SCRIPT: &str = include_str!("compare_and_delete.lua");
 /// As long as an owner value.
@@ -30,7 +33,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
             let what = "SET NX PX and EVALSHA to all, until a majority has answered, same kind of connections";
             let commands = commands(what, &masters, &prefix, &load_script(&asking).await?).time_at_most(1.2);
             let message = round_trip("one round trip (SET) to all, until a majority has answered", masters, prefix);
-            Ok(floor(vec![commands], message, asking))
+            Ok(floor(vec![commands.throughput_at_least(THROUGHPUT)], message, asking))
         }
         "redis+cluster" => {
             let config = ClusterConfig::from_url(url)?;
@@ -42,7 +45,13 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
         }
         _ => {
             let config = [RedisConfig::from_url(url)?];
-            of_masters(Masters::all(&config).await?, Masters::all(&config).await?, prefix, Some(&config[0])).await
+            let (asking, masters) = (Masters::all(&config).await?, Masters::all(&config).await?);
+            let [config] = config;
+            let floor = of_masters(asking, masters, prefix.clone(), Some(&config)).await?;
+            // A user may have no right to channels.
+            let hand_over = handover::measured(&config, prefix.clone()).await.ok();
+            let beside = Box::new(move |name: &str| redis_cli(&config, &key(&prefix, name)));
+            Ok(Floor { hand_over, beside: Some(beside), ..floor })
         }
     }
 }
@@ -56,7 +65,7 @@ async fn of_masters(
 ) -> Result<Floor, Error> {
     let hash = load_script(&asking).await?;
     let commands = commands("SET NX PX and EVALSHA, same kind of connection", &masters, &prefix, &hash);
-    let mut cycles = vec![commands.time_at_most(1.10).throughput_at_least(0.95)];
+    let mut cycles = vec![commands.time_at_most(1.10).throughput_at_least(THROUGHPUT)];
     if let Some(config) = blocking {
         cycles.push(socket::measured(config, prefix.clone(), hash)?);
     }
@@ -99,6 +108,19 @@ fn round_trip(what: &'static str, masters: Masters, prefix: String) -> Measured 
     })
 }
 
+/// The lock of a shell script.
+fn redis_cli(config: &RedisConfig, key: &str) -> Beside {
+    const LOCKED: &str =
+        r#"redis-cli "$@" SET "$KEY" $$ NX PX 30000 && true && redis-cli "$@" EVAL "$SCRIPT" 1 "$KEY" $$"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", LOCKED, "sh", "-h", &config.host]);
+    command.args(["-p", &config.port.to_string(), "-n", &config.database.to_string()]);
+    command.args(config.user.iter().flat_map(|user| ["--user", user]));
+    command.envs(config.password.iter().map(|password| ("REDISCLI_AUTH", password)));
+    command.env("KEY", key).env("SCRIPT", SCRIPT).stdout(Stdio::null()).stderr(Stdio::null());
+    Beside { what: "redis-cli with two commands", command, goal: None }
+}
+
 /// Answers the script's hash.
 async fn load_script(masters: &Masters) -> Result<String, Error> {
     let mut hash = String::new();
@@ -121,6 +143,13 @@ fn read_commands(text: &str) -> Commands {
 }
 
 pub(crate) async fn connect(config: &RedisConfig) -> Result<MultiplexedConnection, RedisError> {
+    let settings = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(config.connect_timeout))
+        .set_response_timeout(Some(config.timeout));
+    client(config)?.get_multiplexed_async_connection_with_config(&settings).await
+}
+
+fn client(config: &RedisConfig) -> Result<Client, RedisError> {
     let mut login = RedisConnectionInfo::default().set_db(config.database.into()).set_skip_set_lib_name();
     if let Some(user) = &config.user {
         login = login.set_username(user);
@@ -129,11 +158,7 @@ pub(crate) async fn connect(config: &RedisConfig) -> Result<MultiplexedConnectio
         login = login.set_password(password);
     }
     let address = ConnectionAddr::Tcp(config.host.clone(), config.port);
-    let client = Client::open(address.into_connection_info()?.set_redis_settings(login))?;
-    let settings = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(config.connect_timeout))
-        .set_response_timeout(Some(config.timeout));
-    client.get_multiplexed_async_connection_with_config(&settings).await
+    Client::open(address.into_connection_info()?.set_redis_settings(login))
 }
 
 /// Not where locks lie, so that no listing takes it for one.

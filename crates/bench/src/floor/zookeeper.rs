@@ -13,7 +13,10 @@ use fencepost::{Error, Namespace, url::StoreUrl};
 use fencepost_zookeeper::{BareZooKeeper, ZooKeeperConfig};
 
 use self::kazoo::Kazoo;
-use crate::floor::{Commands, Floor, Measured};
+use crate::{
+    floor::{CONFIRMED, Commands, Floor, Measured, THROUGHPUT},
+    samples::now,
+};
 
 /// As long as what a lock's node holds.
 const DATA: &[u8] = &[b'x'; 80];
@@ -24,6 +27,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     // Not where locks lie, so that no listing takes it for one.
     let containers = format!("{namespace}-floor");
     bare.make_container(&containers).await?;
+    let hand_over = hand_over(bare.clone(), BareZooKeeper::connect(&config).await?, containers.clone());
     let what = "create (children read behind it) and delete, same kind of connection";
     let requests = {
         let bare = bare.clone();
@@ -49,12 +53,29 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
         let text = only.as_ref().and_then(|(host, port)| figures(host, *port).ok());
         Ok(text.and_then(|text| read_commands(&text)))
     };
-    let cycles = [requests.time_at_most(1.15)].into_iter().chain(kazoo.clone().map(kazoo::measured)).collect();
+    let requests = requests.time_at_most(1.15).throughput_at_least(THROUGHPUT);
+    let cycles = [requests].into_iter().chain(kazoo.clone().map(kazoo::measured)).collect();
     Ok(Floor {
+        hand_over: Some(hand_over),
         counted: ["requests", "transactions"],
         uncounted: super::MANY_SERVERS,
         beside: kazoo.map(|kazoo| Box::new(move |name: &str| kazoo.once(name)) as Box<_>),
         ..Floor::new(cycles, message.time_at_most(super::HAND_OVER), count)
+    })
+}
+
+fn hand_over(holder: BareZooKeeper, waiter: BareZooKeeper, container: String) -> Measured {
+    Measured::new(CONFIRMED, async move |_, until, samples| {
+        holder.make_container(&container).await?;
+        loop {
+            let ahead = holder.create(&container, "holder-", DATA).await?;
+            let own = waiter.create(&container, "waiter-", DATA).await?;
+            samples.hand_over(holder.delete(&ahead), waiter.wait_behind(&ahead, &own).await?).await?;
+            waiter.delete(&own).await?;
+            if now() >= until {
+                return Ok(());
+            }
+        }
     })
 }
 

@@ -1,4 +1,7 @@
 //! From the release to the waiter that holds, with many waiting for one lock.
+//!
+//! A floor runs without a pause, on connections that are in use. So the first batch, which opens connections and prepares
+//! statements, only counts commands, and each later one begins with hand-overs that do not count.
 
 use std::time::Duration;
 
@@ -21,51 +24,61 @@ const SETTLED_FOR: Duration = Duration::from_millis(50);
 const A_FEW: u64 = 5;
 /// The most hand-overs in one batch: with 1,000 waiting there are never fewer than 900.
 const MOST: usize = 100;
-/// How long the floor has its turn after each batch.
-const FLOOR_TURN: Duration = Duration::from_millis(20);
+/// The hand-overs within the holder's client that come before the measured ones.
+const WARM_UP: usize = 3;
+/// A floor has as long as the batch before it, and at least this.
+const FLOOR_TURN: Duration = Duration::from_millis(10);
 
 pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duration) -> Result<Outcome, Error> {
-    let until = now().after(span);
-    let holder = target.client().await?;
-    let message = target.floor.as_ref().map(|floor| &floor.message);
-    let name = target.name();
+    let (until, name) = (now().after(span), target.name());
+    // Two clients, so that a hand-over has to leave one.
+    let (holder, mut waiters) = (target.client().await?, target.client().await?);
+    let mut first = Batch::begin(target, &holder, &[(&waiters, outcome.size)]).await?;
+    count_commands(target, &mut first, &mut outcome).await?;
+    first.end(target, &mut waiters).await?;
+
+    let floors = target.floor.iter().flat_map(|floor| std::iter::once(&floor.message).chain(&floor.hand_over));
+    let mut floors: Vec<_> = floors.map(|floor| (floor, Samples::default(), Vec::new())).collect();
     let mut ours = Samples::default();
-    let mut ratios = Vec::new();
-    let mut theirs = Samples::default();
-    let mut commands = Commands::default();
-    loop {
-        let batch = Batch::begin(target, &holder, outcome.size).await?;
-        let handed = batch.hand_over(target).await?;
-        if let Some(done) = handed.commands {
-            commands = commands.and(done);
+    while ours.count() == 0 || now() < until {
+        let mut batch = Batch::begin(target, &holder, &[(&holder, WARM_UP), (&waiters, outcome.size)]).await?;
+        for _ in 0..WARM_UP {
+            batch.pass_on().await?;
         }
-        if let Some(message) = message {
+        let began = now();
+        let handed = batch.hand_over().await?;
+        let turn = now().since(began).max(FLOOR_TURN);
+        batch.end(target, &mut waiters).await?;
+        for (floor, theirs, ratios) in &mut floors {
             let mut bare = Samples::default();
-            message.cycle.run(&name, now().after(FLOOR_TURN), &mut bare).await?;
-            ratios.push(handed.samples.p50_us() / bare.p50_us());
+            floor.cycle.run(&name, now().after(turn), &mut bare).await?;
+            ratios.push(handed.p50_us() / bare.p50_us());
             theirs.add(&bare);
         }
-        ours.add(&handed.samples);
-        if now() >= until {
-            break;
-        }
+        ours.add(&handed);
     }
     outcome.latency = Some(ours.latency());
-    if let Some(message) = message {
-        outcome.against.push(message.against(&theirs, None, median(ratios), message.time_goal));
-    }
-    match commands.all {
-        0 => outcome.notes.push(target.uncounted().into()),
-        all => {
-            let each = |count: u64| count as f64 / ours.count() as f64;
-            let [sent, counted] = target.counted();
-            outcome.figures.push(Figure::new(format!("{sent} per hand-over"), each(commands.scripts), ""));
-            outcome.figures.push(Figure::new(format!("{counted} per hand-over"), each(all), ""));
-        }
+    for (floor, theirs, ratios) in floors {
+        outcome.against.push(floor.against(&theirs, None, median(ratios), floor.time_goal));
     }
     outcome.notes.push("counted from sending the release, which is applied half a round trip later".into());
+    waiters.close().await;
     holder.close().await;
     Ok(outcome)
+}
+
+async fn count_commands(target: &Target, batch: &mut Batch, outcome: &mut Outcome) -> Result<(), Error> {
+    let before = target.commands().await?;
+    let count = batch.hand_over().await?.count() as f64;
+    match target.commands().await?.zip(before).map(|(after, before)| after.since(before)) {
+        None | Some(Commands { all: 0, .. }) => outcome.notes.push(target.uncounted().into()),
+        Some(Commands { scripts, all }) => {
+            for (what, done) in target.counted().into_iter().zip([scripts, all]) {
+                outcome.figures.push(Figure::new(format!("{what} per hand-over"), done as f64 / count, ""));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the server has nothing to do: whoever has a place is not yet one who waits, and what it still asks for would
@@ -91,57 +104,66 @@ type Answered = (Moment, Result<Attempt<Lease<Efficiency>>, Error>);
 /// One holder and those who wait for it.
 struct Batch {
     lease: Lease<Efficiency>,
-    waiters: Locks<Efficiency>,
+    waiting: usize,
     tasks: JoinSet<()>,
     grants: mpsc::UnboundedReceiver<Answered>,
 }
 
-struct Handed {
-    samples: Samples,
-    commands: Option<Commands>,
-}
-
 impl Batch {
-    async fn begin(target: &Target, holder: &Locks<Efficiency>, waiting: usize) -> Result<Self, Error> {
+    /// `queue` has the clients of the waiters in their order, and how many each has.
+    async fn begin(
+        target: &Target,
+        holder: &Locks<Efficiency>,
+        queue: &[(&Locks<Efficiency>, usize)],
+    ) -> Result<Self, Error> {
         let name = target.name();
         let lease = granted(holder.lock(&name).acquire().await?)?;
-        // Clients of their own, so that a hand-over has to leave this one.
-        let waiters = target.client().await?;
         let (sender, grants) = mpsc::unbounded_channel();
         let mut tasks = JoinSet::new();
-        for _ in 0..waiting {
-            let (request, sender) = (waiters.lock(&name), sender.clone());
-            tasks.spawn(async move {
-                let attempt = request.acquire().await;
-                // The other end closes when enough was measured; the lease goes back by itself then.
-                let _ = sender.send((now(), attempt));
-            });
+        for &(waiters, count) in queue {
+            for _ in 0..count {
+                let (request, sender) = (waiters.lock(&name), sender.clone());
+                tasks.spawn(async move {
+                    let attempt = request.acquire().await;
+                    // The other end closes when enough was measured; the lease goes back by itself then.
+                    let _ = sender.send((now(), attempt));
+                });
+            }
+            queued(waiters, &name, tasks.len()).await?;
         }
-        queued(&waiters, &name, waiting).await?;
         settled(target).await?;
-        Ok(Self { lease, waiters, tasks, grants })
+        Ok(Self { lease, waiting: tasks.len(), tasks, grants })
     }
 
     /// Half of them get it, so that the number of those who wait means something.
-    async fn hand_over(mut self, target: &Target) -> Result<Handed, Error> {
-        let count = (self.tasks.len() / 2).clamp(1, MOST);
+    async fn hand_over(&mut self) -> Result<Samples, Error> {
         let mut samples = Samples::default();
-        let before = target.commands().await?;
-        for _ in 0..count {
-            let sent = now();
-            self.lease.release().await?;
-            let Some((at, attempt)) = self.grants.recv().await else {
-                return Err(broken("a waiter ended without an answer".into()));
-            };
-            samples.record(at.since(sent));
-            self.lease = granted(attempt?)?;
+        for _ in 0..(self.waiting / 2).clamp(1, MOST) {
+            samples.record(self.pass_on().await?);
         }
-        let after = target.commands().await?;
-        let commands = after.zip(before).map(|(after, before)| after.since(before));
-        self.tasks.shutdown().await;
-        drop(self.grants);
+        Ok(samples)
+    }
+
+    async fn pass_on(&mut self) -> Result<Duration, Error> {
+        let sent = now();
         self.lease.release().await?;
-        self.waiters.close().await;
-        Ok(Handed { samples, commands })
+        let (at, attempt) =
+            self.grants.recv().await.ok_or_else(|| broken("a waiter ended without an answer".into()))?;
+        self.lease = granted(attempt?)?;
+        self.waiting -= 1;
+        Ok(at.since(sent))
+    }
+
+    /// Leaves no work in the background. If too many wait to serve them all, it replaces their client.
+    async fn end(mut self, target: &Target, waiters: &mut Locks<Efficiency>) -> Result<(), Error> {
+        while (1..=MOST).contains(&self.waiting) {
+            self.pass_on().await?;
+        }
+        self.tasks.shutdown().await;
+        self.lease.release().await?;
+        if self.waiting > 0 {
+            std::mem::replace(waiters, target.client().await?).close().await;
+        }
+        Ok(())
     }
 }

@@ -44,7 +44,7 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     let mut leases = take(target, &locks, outcome.size, ttl).await?;
     if let Some((before, after)) = memory.zip(process::resident_kib()) {
         let each = after.saturating_sub(before) as f64 * 1024.0 / outcome.size as f64;
-        outcome.figures.push(Figure::new("memory per lease", each, "bytes").with(Goal::AtMost(1024.0)));
+        outcome.figures.push(Figure::new("memory per lease", each, "bytes").with(Goal::AtMost(600.0)));
     }
     // A store may grant more than was asked for, whole seconds for instance.
     let granted = leases.iter().filter_map(Lease::remaining).max().map_or(ttl, |left| left.max(ttl));

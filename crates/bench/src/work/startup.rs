@@ -49,10 +49,11 @@ pub(super) fn measure(target: &Target, plan: &Plan, mut outcome: Outcome, span: 
     match beside {
         Some(Beside { what, goal, .. }) => {
             outcome.figures.push(Figure::new(what, theirs.p50_us() / 1e3, "ms"));
-            let more = Figure::new(format!("more than {what}"), median(differences), "ms");
+            outcome.figures.push(Figure::new(format!("more than {what}"), median(differences), "ms"));
+            let ratio = Figure::new("time, by that program's", ours.p50_us() / theirs.p50_us(), "");
             outcome.figures.push(match goal {
-                Some(goal) => more.with(goal),
-                None => more,
+                Some(goal) => ratio.with(goal),
+                None => ratio,
             });
         }
         None => outcome.notes.push("no floor: the store has no such program, or it is not installed".into()),

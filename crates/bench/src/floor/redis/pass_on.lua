@@ -1,0 +1,10 @@
+-- Gives a lock another owner value, or the same one again, in one atomic step.
+--
+-- KEYS     lock
+-- ARGV     1 the present owner value, 2 the next one, 3 a channel that gets a message, if there is one
+-- Answers nothing.
+
+if redis.call('GET', KEYS[1]) == ARGV[1] then
+  redis.call('SET', KEYS[1], ARGV[2], 'PX', 30000)
+  if ARGV[3] then redis.call('PUBLISH', ARGV[3], ARGV[2]) end
+end

@@ -162,11 +162,6 @@ impl TxnResponse {
         self.responses.last()?.range.as_ref()?.kvs.first()
     }
 
-    /// The answer to the transaction inside this one.
-    pub(crate) fn inner(self) -> Option<TxnResponse> {
-        self.responses.into_iter().find_map(|op| op.txn)
-    }
-
     /// How many keys a transaction deleted.
     pub(crate) fn deleted(&self) -> i64 {
         self.responses.iter().filter_map(|op| op.delete_range).map(|range| range.deleted).sum()

@@ -116,7 +116,8 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
             called = until_called(client, claim, place, session).await;
         }
         let place = waiting.as_ref().map(|(place, _)| place);
-        match look_again(client, claim, place).await {
+        // Boxed, since a waiter would keep the room for these requests as long as it waits.
+        match Box::pin(look_again(client, claim, place)).await {
             Ok((ClaimState::Holds(held), session)) => return grant(client, claim, &held, &session),
             Ok((ClaimState::Waits(next), session)) => {
                 outage = None;

@@ -15,7 +15,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    api::{Compare, KeyValue, TxnRequest, below, exactly, inner, none_below, put, revision},
+    api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put, revision},
     attempt::{Answered, Outcome, busy, contention, misfit, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
     failure::Failure,
@@ -84,34 +84,22 @@ async fn take_place_if(
 ) -> Result<Option<Outcome>, Failure> {
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();
-    let answered = send(client, claim, |key, lease| {
-        let place = TxnRequest {
-            compare: vec![none_below(&prefix)],
-            success: vec![put(key, &record, lease)],
-            // A new key is the youngest, and the next youngest is the one before it. For a repeat, this need not be so,
-            // and the client looks again.
-            failure: vec![
-                put(key, &record, lease),
-                below(&prefix).youngest(2).keys_only().op(),
-                below(&prefix).oldest(1).op(),
-            ],
-        };
-        TxnRequest {
-            compare: conditions.to_vec(),
-            success: vec![inner(place)],
-            failure: vec![exactly(key).keys_only().op(), below(&prefix).oldest(1).op()],
-        }
+    let answered = send(client, claim, |key, lease| TxnRequest {
+        compare: conditions.to_vec(),
+        // A new key is the youngest, and the next youngest is the one before it. For a repeat, this need not be so, and the
+        // client looks again. The server reads the whole queue for each range, so no third one asks whether it is empty.
+        success: vec![
+            put(key, &record, lease),
+            below(&prefix).youngest(2).keys_only().op(),
+            below(&prefix).oldest(1).op(),
+        ],
+        failure: vec![exactly(key).keys_only().op(), below(&prefix).oldest(1).op()],
     });
     let mut answered = answered.await?;
     if !answered.response.succeeded {
         return refuse_behind_permits(client, claim, answered, look(client, claim, None)).await;
     }
-    let place = std::mem::take(&mut answered.response).inner().ok_or_else(Failure::puzzling)?;
-    if place.succeeded {
-        client.claims.set_first(claim.name(), answered.seen);
-        return Ok(Some(answered.alone()));
-    }
-    let mut reads = place.ranges();
+    let mut reads = std::mem::take(&mut answered.response).ranges();
     let (Some(youngest), Some(oldest)) = (reads.next(), reads.next()) else { return Err(Failure::puzzling()) };
     let ahead = u64::try_from(youngest.count - 2).ok();
     let oldest = match oldest.kvs.into_iter().next() {

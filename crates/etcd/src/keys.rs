@@ -18,7 +18,7 @@
 //! in hexadecimal digits. Names are not encoded then, and barriers are `NAMESPACE/.fencepost/session-LEASE`, which does
 //! not look like a claim. All claims are exclusive there.
 
-use std::fmt;
+use std::{fmt, io::Write};
 
 use fencepost_core::{
     claim::Mode,
@@ -75,20 +75,23 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     namespace: Namespace,
+    /// The prefix of all locks.
+    all: String,
     pub(crate) recipe: Recipe,
 }
 
 impl Keys {
     pub(crate) fn new(namespace: &Namespace, recipe: Recipe) -> Self {
-        Self { namespace: namespace.clone(), recipe }
+        let all = match recipe {
+            Recipe::Fencepost => format!("{namespace}/locks/"),
+            Recipe::Etcd => format!("{namespace}/"),
+        };
+        Self { namespace: namespace.clone(), all, recipe }
     }
 
     /// The prefix of all locks.
     pub(crate) fn all(&self) -> Vec<u8> {
-        match self.recipe {
-            Recipe::Fencepost => format!("{}/locks/", self.namespace).into_bytes(),
-            Recipe::Etcd => self.namespace(),
-        }
+        self.all.clone().into_bytes()
     }
 
     /// The prefix of every key that a client reads or writes.
@@ -109,10 +112,10 @@ impl Keys {
             Recipe::Fencepost => {
                 let folders =
                     [("/", "/cells/"), ("/cells0", "/locks/"), ("/locks0", "/sessions/"), ("/sessions0", "0")];
-                (folders.map(|(from, to)| between(from, to)).into(), Self { recipe: Recipe::Etcd, ..self.clone() })
+                (folders.map(|(from, to)| between(from, to)).into(), Self::new(&self.namespace, Recipe::Etcd))
             }
             Recipe::Etcd => {
-                let others = Self { recipe: Recipe::Fencepost, ..self.clone() };
+                let others = Self::new(&self.namespace, Recipe::Fencepost);
                 (vec![below(&others.all())], others)
             }
         }
@@ -120,13 +123,15 @@ impl Keys {
 
     /// The prefix of all claims of a lock.
     pub(crate) fn lock(&self, name: &LockName) -> Vec<u8> {
-        let mut prefix = self.all();
+        // With room for the rest of a claim's key.
+        let mut prefix = String::with_capacity(self.all.len() + name.as_str().len() + 64);
+        prefix.push_str(&self.all);
         match self.recipe {
-            Recipe::Fencepost => prefix.extend_from_slice(encoded(name.as_str()).as_bytes()),
-            Recipe::Etcd => prefix.extend_from_slice(name.as_str().as_bytes()),
+            Recipe::Fencepost => push_encoded(&mut prefix, name.as_str()),
+            Recipe::Etcd => prefix.push_str(name.as_str()),
         }
-        prefix.push(b'/');
-        prefix
+        prefix.push('/');
+        prefix.into_bytes()
     }
 
     /// The prefix of all claims for permits.
@@ -162,7 +167,7 @@ impl Keys {
     pub(crate) fn claim(&self, name: &LockName, kind: Kind, id: KeyId) -> Vec<u8> {
         let mut key = self.lock(name);
         key.extend_from_slice(kind.folder());
-        key.extend_from_slice(id.to_string().as_bytes());
+        let _ = write!(key, "{id}"); // a vector takes everything
         key
     }
 
@@ -218,7 +223,19 @@ impl Keys {
 }
 
 fn encoded(name: &str) -> String {
-    name.replace('%', "%25").replace('/', "%2F")
+    let mut text = String::new();
+    push_encoded(&mut text, name);
+    text
+}
+
+fn push_encoded(text: &mut String, name: &str) {
+    for character in name.chars() {
+        match character {
+            '%' => text.push_str("%25"),
+            '/' => text.push_str("%2F"),
+            other => text.push(other),
+        }
+    }
 }
 
 /// `None` for text that [`encoded`] never writes, so one lock has one prefix.

@@ -31,7 +31,7 @@ pub(crate) async fn until_called(client: &Client, claim: &Claim, place: &Place, 
             () = session.lost() => return false,
             () = clock::sleep(&*client.clock, LOOK_AGAIN.mul_f64(0.75 + jitter() / 2.0)) => {}
         }
-        if !matches!(is_still_behind(client, claim, place).await, Ok(true)) {
+        if !matches!(Box::pin(is_still_behind(client, claim, place)).await, Ok(true)) {
             return false;
         }
     }

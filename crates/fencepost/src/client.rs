@@ -19,7 +19,7 @@ use fencepost_core::{
     process::Process,
     store::{LossReporter, Store},
 };
-use tokio::{runtime::Handle, sync::watch};
+use tokio::{runtime::Handle, sync::Notify};
 
 use self::{cleaner::Cleaner, takeover::Neighbours, watchdog::Watchdog};
 
@@ -40,7 +40,8 @@ pub(crate) struct Client {
     /// Whether locks stay held for their TTL after this process has ended.
     pub(crate) outlives_process: AtomicBool,
     pub(crate) neighbours: Neighbours,
-    closed: watch::Sender<bool>,
+    closed: AtomicBool,
+    closing: Notify,
 }
 
 impl Client {
@@ -65,7 +66,8 @@ impl Client {
             claimant: Arc::new(Claimant::here()),
             with_process: OnceLock::new(),
             neighbours: Neighbours::default(),
-            closed: watch::Sender::new(false),
+            closed: AtomicBool::new(false),
+            closing: Notify::new(),
         }))
     }
 
@@ -88,14 +90,17 @@ impl Client {
 
     /// Completes when the client is closed. Cancel safe.
     pub(crate) async fn closed(&self) -> Error {
-        // The sender lives in `self`, so that the wait cannot fail before the value comes.
-        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+        let closing = self.closing.notified(); // before the look, so it misses nothing
+        if !self.closed.load(Ordering::SeqCst) {
+            closing.await;
+        }
         Error::new(ErrorKind::Closed, Operation::Claim, "this program has closed its connection to the store")
             .advise("open the store again")
     }
 
     pub(crate) async fn close(&self) {
-        self.closed.send_replace(true);
+        self.closed.store(true, Ordering::SeqCst);
+        self.closing.notify_waiters();
         self.watchdog.lose_all(LossReason::Closed);
         tokio::select! {
             () = self.cleaner.idle() => {}

@@ -90,7 +90,13 @@ pub(crate) struct InTheWay {
 
 impl Answer {
     pub(crate) fn read(rows: &[Row]) -> Option<Self> {
-        serde_json::from_str(rows.first()?.try_get(0).ok()?).ok()
+        let text: &str = one_value(rows).ok()?;
+        // The answer for a free lock. Serde would copy each field first, to find the tag.
+        let issued = text.strip_prefix(r#"{"outcome":"granted","issued":"#).and_then(|rest| rest.strip_suffix('}'));
+        match issued.and_then(|issued| issued.parse().ok()) {
+            Some(issued) => Some(Self::Granted { issued, slots: None }),
+            None => serde_json::from_str(text).ok(),
+        }
     }
 }
 

@@ -229,7 +229,7 @@ async fn wait_for_turn(client: &Client, claim: &Claim) -> Result<Grant, Failure>
     loop {
         let turn = match own.mode {
             Mode::Exclusive | Mode::Shared => wait_for_one(&mut waiting).await,
-            Mode::Permits { .. } => permits::wait(attempt, node, own.ahead.clone(), again).await.map(Some),
+            Mode::Permits { .. } => Box::pin(permits::wait(attempt, node, own.ahead.clone(), again)).await.map(Some),
         };
         again = true;
         match turn {

@@ -21,6 +21,7 @@ use fencepost_core::{
     purpose::{Correctness, TypedStore},
     store::{BoxFuture, Guard, LossReporter, Store},
 };
+use futures_util::TryFutureExt;
 
 use crate::{
     claiming,
@@ -159,5 +160,6 @@ fn answer_to<'a, T>(
     name: Option<&'a LockName>,
     answer: impl Future<Output = Result<T, Failure>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, Error>> {
-    Box::pin(async move { answer.await.map_err(|failure| failure.error(operation, name)) })
+    // An `async` block would have room for `answer` twice.
+    Box::pin(answer.map_err(move |failure| failure.error(operation, name)))
 }

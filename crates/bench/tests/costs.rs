@@ -1,11 +1,17 @@
-//! What locks cost the client in figures that other load on the machine does not change: round trips, bytes sent, allocations and
-//! memory. A test fails when one of them rises. If it falls, lower the limit.
+//! What locks cost the client in figures that other load on the machine does not change: round trips, bytes sent, allocations,
+//! system calls and memory. A test fails when one of them rises. If it falls, lower the limit.
+//!
+//! Load makes an operation last longer, so more heartbeats and timers fall into it. That only adds to a count. So a test takes
+//! the least of several rounds, and goes on with more rounds while a count is above its limit.
 
 #![allow(clippy::unwrap_used)] // a test that cannot set itself up has failed
 
 use std::{
-    io::{Read, Write},
+    fs,
+    io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
+    ops::RangeInclusive,
+    process::{Child, Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -23,19 +29,26 @@ use fencepost::{
 };
 use fencepost_servers::{EtcdCluster, PostgresServer, RedisServer, ZooKeeperServer};
 use futures_util::future::join_all;
+use tempfile::NamedTempFile;
 use tokio::runtime::{Builder, Runtime};
 
-const TIMES: u64 = 50;
-/// Hash maps of so many entries are as full as those of 10,000.
-const LEASES: usize = 625;
+/// Operations in one round.
+const TIMES: u64 = 9;
+/// A TTL that needs no renewal during a test.
+const LONG: Duration = Duration::from_secs(600);
+/// Hash maps of so many entries are as full as those of 100,000.
+const LEASES: usize = 195;
 
-/// The limits for one store: round trips, bytes sent and allocations. Some bytes are to spare, since the names of hosts and users
-/// differ in length.
+/// Round trips, bytes sent, allocations and system calls.
+type Cost = [u64; 4];
+
+/// The limits for one store. Some bytes are to spare, since the names of hosts and users differ in length.
 struct Limits {
-    take_and_release: [u64; 3],
+    take_and_release: Cost,
     /// Of a lock that two others wait for all the time: a place in the queue, the hand-over and the release.
-    hand_over: [u64; 3],
-    hundred_renewals: [u64; 3],
+    hand_over: Cost,
+    /// `None` if leases do not expire.
+    hundred_renewals: Option<Cost>,
     /// Bytes of memory for each.
     lease: u64,
 }
@@ -44,12 +57,12 @@ struct Limits {
 fn redis_costs_no_more() {
     let server = RedisServer::start();
     let limits = Limits {
-        take_and_release: [2, 670, 28],
-        hand_over: [3, 1440, 100],
-        hundred_renewals: [1, 9500, 540],
-        lease: 440,
+        take_and_release: [2, 670, 27, 2],
+        hand_over: [3, 1400, 94, 6],
+        hundred_renewals: Some([1, 9500, 536, 1]),
+        lease: 310,
     };
-    check(&server.url(), server.address(), limits);
+    check_server(&server.url(), server.address(), limits);
 }
 
 #[test]
@@ -60,86 +73,152 @@ fn postgres_costs_no_more() {
     let config = fencepost_postgres::PostgresConfig::from_url(StoreUrl::parse(&url).unwrap()).unwrap();
     runtime.block_on(fencepost_postgres::migrate(&config)).unwrap();
     let limits = Limits {
-        take_and_release: [2, 480, 33],
-        hand_over: [3, 770, 82],
-        hundred_renewals: [1, 5800, 136],
-        lease: 550,
+        take_and_release: [2, 480, 31, 2],
+        hand_over: [3, 770, 80, 6],
+        hundred_renewals: Some([1, 5800, 134, 1]),
+        lease: 430,
     };
-    check(&url, server.address(), limits);
+    check_server(&url, server.address(), limits);
 }
 
 #[test]
 fn etcd_costs_no_more() {
     let server = EtcdCluster::start(1);
     let limits = Limits {
-        take_and_release: [2, 820, 129],
-        hand_over: [4, 2050, 300],
-        hundred_renewals: [1, 8700, 1680],
-        lease: 780,
+        take_and_release: [2, 820, 104, 7],
+        hand_over: [4, 2000, 265, 14],
+        hundred_renewals: Some([1, 8700, 775, 4]),
+        lease: 600,
     };
-    check(&server.url(), server.address(0), limits);
+    check_server(&server.url(), server.address(0), limits);
 }
 
 #[test]
 fn zookeeper_costs_no_more() {
     let server = ZooKeeperServer::start();
-    let limits =
-        Limits { take_and_release: [2, 520, 42], hand_over: [3, 800, 90], hundred_renewals: [1, 40, 22], lease: 1200 };
-    check(&server.url(), server.address(), limits);
+    let limits = Limits {
+        take_and_release: [2, 520, 41, 3],
+        hand_over: [3, 800, 90, 7],
+        hundred_renewals: Some([1, 40, 20, 1]),
+        lease: 600,
+    };
+    check_server(&server.url(), server.address(), limits);
 }
 
-fn check(url: &str, server: SocketAddr, limits: Limits) {
-    let (runtime, counter) = (runtime(), Counter::default());
+#[test]
+fn a_directory_costs_no_more() {
+    // A lease keeps its path, so the path must not depend on `TMPDIR`.
+    let directory = tempfile::tempdir_in("/tmp").unwrap();
+    let limits =
+        Limits { take_and_release: [0, 0, 11, 6], hand_over: [0, 0, 114, 82], hundred_renewals: None, lease: 540 };
+    check(&format!("file:{}", directory.path().display()), &Counter::default(), limits);
+}
+
+fn check_server(url: &str, server: SocketAddr, limits: Limits) {
+    let counter = Counter::default();
     let before = counter.clone().before(server);
     let url = url.replace(&server.to_string(), &before.to_string());
     assert!(url.contains(&before.to_string()), "{url}");
-    let locks = runtime.block_on(Locks::open(&url)).unwrap().for_efficiency();
+    let separator = if url.contains('?') { '&' } else { '?' };
+    check(&format!("{url}{separator}timeout=60s&connect_timeout=60s"), &counter, limits);
+}
 
-    runtime.block_on(take_and_release(&locks, TIMES)); // what is done once
-    let taken = counter.cost(&runtime, TIMES, take_and_release(&locks, TIMES));
-    runtime.block_on(hand_over(&locks, TIMES));
-    let handed = counter.cost(&runtime, TIMES, hand_over(&locks, TIMES));
-    let claims = runtime.block_on(claims(&locks));
-    let renewed = counter.cost(&runtime, TIMES, async {
-        for _ in 0..TIMES {
-            assert!(locks.store().renew(&claims).await.iter().all(Result::is_ok));
-        }
-    });
-    let mut leases = Vec::with_capacity(LEASES);
-    let held = measure(|| {
-        runtime.block_on(async {
-            for number in 0..LEASES {
-                leases.push(locks.lock(format!("costs/held/{number}")).acquire().await.unwrap());
+fn check(url: &str, counter: &Counter, limits: Limits) {
+    let runtime = runtime();
+    let locks = runtime.block_on(Locks::open(url)).unwrap().for_efficiency();
+    let store = locks.store().capabilities().store;
+    let calls = SystemCalls::of_this_thread();
+    let check = |what: &str, limit: Cost, work: &dyn Fn()| {
+        let cost = least(3..=200, limit, || cost(counter, &calls, work));
+        println!("{store}, {what}: {cost:?}");
+        assert!(is_within(cost, limit), "{what}: {cost:?} is more than {limit:?}");
+    };
+    check("take and release", limits.take_and_release, &|| runtime.block_on(take_and_release(&locks)));
+    check("hand-over", limits.hand_over, &|| runtime.block_on(hand_over(&locks)));
+    if let Some(limit) = limits.hundred_renewals {
+        let claims = runtime.block_on(claims(&locks));
+        check("100 renewals", limit, &|| {
+            for _ in 0..TIMES {
+                assert!(runtime.block_on(locks.store().renew(&claims)).iter().all(Result::is_ok));
             }
-            counter.until_quiet().await;
         });
-    });
-    let lease = held.bytes_current.unsigned_abs() / LEASES as u64;
-    println!("{taken:?} {handed:?} {renewed:?} {lease}");
-    let within = |now: [u64; 3], limit: [u64; 3]| now.iter().zip(limit).all(|(now, limit)| *now <= limit);
-    assert!(within(taken, limits.take_and_release), "a take and release costs more: {taken:?}");
-    assert!(within(handed, limits.hand_over), "a hand-over costs more: {handed:?}");
-    assert!(within(renewed, limits.hundred_renewals), "a hundred renewals cost more: {renewed:?}");
+    }
+    drop(calls);
+    runtime.block_on(locks.close());
+    let [lease] = least(1..=10, [limits.lease], || [memory_of_a_lease(&runtime, url)]);
+    println!("{store}, a lease: {lease} bytes");
     assert!(lease <= limits.lease, "a lease needs more memory: {lease} bytes");
+}
+
+/// The cost of one operation of a round.
+fn cost(counter: &Counter, calls: &SystemCalls, round: &dyn Fn()) -> Cost {
+    let now =
+        |allocations| [counter.round_trips.load(Relaxed), counter.bytes.load(Relaxed), allocations, calls.count()];
+    let before = now(0);
+    let after = now(measure(round).count_total);
+    std::array::from_fn(|place| (after[place] - before[place] + TIMES / 2) / TIMES)
+}
+
+/// The least of each count in several rounds.
+fn least<const N: usize>(
+    rounds: RangeInclusive<usize>,
+    limit: [u64; N],
+    mut round: impl FnMut() -> [u64; N],
+) -> [u64; N] {
+    let mut least = [u64::MAX; N];
+    for done in 1..=*rounds.end() {
+        least.iter_mut().zip(round()).for_each(|(least, count)| *least = count.min(*least));
+        if rounds.contains(&done) && is_within(least, limit) {
+            break;
+        }
+    }
+    least
+}
+
+fn is_within<const N: usize>(counts: [u64; N], limit: [u64; N]) -> bool {
+    counts.into_iter().zip(limit).all(|(count, limit)| count <= limit)
+}
+
+/// What a new client needs for twice as many leases, divided by the added ones. It takes the first half all at once and the second
+/// half slowly, so its buffers do not grow any more.
+fn memory_of_a_lease(runtime: &Runtime, url: &str) -> u64 {
+    let locks = runtime.block_on(Locks::open(url)).unwrap().for_efficiency();
+    let take = async |number| locks.lock(format!("costs/held/{number}")).ttl(LONG).acquire().await.unwrap();
+    // The client goes on in the background after it has taken a lock: it watches what it holds.
+    let pause = |ms| runtime.block_on(async { tokio::time::sleep(Duration::from_millis(ms)).await });
+    let mut leases = runtime.block_on(join_all((0..LEASES).map(take)));
+    leases.reserve(LEASES);
+    pause(600);
+    let added = measure(|| {
+        for number in LEASES..2 * LEASES {
+            leases.push(runtime.block_on(take(number)));
+            pause(1);
+        }
+        pause(400);
+    });
+    runtime.block_on(join_all(leases.into_iter().map(async |lease| lease.acquired().unwrap().release().await)));
+    runtime.block_on(locks.close());
+    u64::try_from(added.bytes_current).map_or(u64::MAX, |bytes| bytes / LEASES as u64)
 }
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-async fn take_and_release(locks: &Locks<Efficiency>, times: u64) {
-    for _ in 0..times {
+async fn take_and_release(locks: &Locks<Efficiency>) {
+    for _ in 0..TIMES {
         let Acquired(mut lease) = locks.lock("costs/free").acquire().await.unwrap() else { panic!("it is free") };
         lease.release().await.unwrap();
     }
 }
 
 /// Three take turns.
-async fn hand_over(locks: &Locks<Efficiency>, times: u64) {
+async fn hand_over(locks: &Locks<Efficiency>) {
     let turns = AtomicU64::new(0);
     let take_turns = |_| async {
-        while turns.fetch_add(1, Relaxed) < times {
+        while turns.fetch_add(1, Relaxed) < TIMES {
             let Acquired(mut lease) = locks.lock("costs/wanted").acquire().await.unwrap() else { panic!("no limit") };
+            tokio::task::yield_now().await; // in a directory, nothing else lets the others come
             lease.release().await.unwrap();
         }
     };
@@ -152,12 +231,50 @@ async fn claims(locks: &Locks<Efficiency>) -> Vec<Arc<Claim>> {
     for number in 0..100 {
         let holding =
             Holding::exclusive(LockName::new(format!("costs/renewed/{number}")).unwrap(), Owner::random().unwrap());
-        let claim = Claim { holding, ttl: Ttl::new(Duration::from_secs(600)).unwrap(), claimant: claimant.clone() };
+        let claim = Claim { holding, ttl: Ttl::new(LONG).unwrap(), claimant: claimant.clone() };
         let claimed = locks.store().claim(&claim, Patience::Once).await.unwrap();
         assert!(matches!(claimed, Claimed::Granted(_)));
         claims.push(Arc::new(claim));
     }
     claims
+}
+
+/// Counts system calls with `strace`, which writes a line for each.
+struct SystemCalls {
+    strace: Child,
+    log: NamedTempFile,
+}
+
+impl SystemCalls {
+    fn of_this_thread() -> Self {
+        // How often a thread sleeps, and in how many pieces a reply arrives, depends on the load. Reading the clock and drawing
+        // random bytes are system calls only on some machines. The last two are those of `count`.
+        const COUNTED: &str = "trace=!/^epoll_p?wait,futex,recvfrom,%memory,clock_gettime,getrandom,/^clone,%signal";
+        let (log, thread) = (NamedTempFile::new().unwrap(), fs::read_link("/proc/thread-self").unwrap());
+        let mut strace = Command::new("strace");
+        strace.args(["-e", COUNTED, "-e", "raw=all", "-e", "signal=none", "-o"]).arg(log.path());
+        let mut strace = strace.arg("-p").arg(thread.file_name().unwrap()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut said = String::new();
+        BufReader::new(strace.stderr.as_mut().unwrap()).read_line(&mut said).unwrap();
+        if !said.contains("attached") {
+            assert!(said.contains("ptrace"), "{said}");
+            eprintln!("no system calls counted: {said}");
+        }
+        Self { strace, log }
+    }
+
+    /// Another thread reads the file, since each read of this one would add a line.
+    fn count(&self) -> u64 {
+        let lines = || fs::read_to_string(&self.log).unwrap().lines().count() as u64;
+        thread::scope(|scope| scope.spawn(lines).join().unwrap())
+    }
+}
+
+impl Drop for SystemCalls {
+    fn drop(&mut self) {
+        let _ = self.strace.kill();
+        let _ = self.strace.wait();
+    }
 }
 
 /// Passes on what clients send to a server, and counts it.
@@ -169,24 +286,6 @@ struct Counter {
 }
 
 impl Counter {
-    /// The round trips, bytes and allocations for one of so many times.
-    fn cost(&self, runtime: &Runtime, times: u64, work: impl Future<Output = ()>) -> [u64; 3] {
-        let now = || [self.round_trips.load(Relaxed), self.bytes.load(Relaxed)];
-        let before = now();
-        let allocations = measure(|| runtime.block_on(work)).count_total;
-        let each = |count: u64| (count + times / 2) / times;
-        [each(now()[0] - before[0]), each(now()[1] - before[1]), each(allocations)]
-    }
-
-    /// The client goes on in the background after it has taken a lock: it watches what it holds.
-    async fn until_quiet(&self) {
-        let mut before = 0;
-        while before < self.bytes.load(Relaxed) {
-            before = self.bytes.load(Relaxed);
-            tokio::time::sleep(Duration::from_millis(300)).await;
-        }
-    }
-
     fn before(self, server: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

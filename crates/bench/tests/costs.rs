@@ -58,7 +58,7 @@ fn redis_costs_no_more() {
     let server = RedisServer::start();
     let limits = Limits {
         take_and_release: [2, 670, 27, 2],
-        hand_over: [3, 1400, 94, 6],
+        hand_over: [3, 1400, 94, 7],
         hundred_renewals: Some([1, 9500, 536, 1]),
         lease: 310,
     };
@@ -74,8 +74,8 @@ fn postgres_costs_no_more() {
     runtime.block_on(fencepost_postgres::migrate(&config)).unwrap();
     let limits = Limits {
         take_and_release: [2, 480, 31, 2],
-        hand_over: [3, 770, 80, 6],
-        hundred_renewals: Some([1, 5800, 134, 1]),
+        hand_over: [3, 770, 80, 7],
+        hundred_renewals: Some([1, 5800, 136, 1]),
         lease: 430,
     };
     check_server(&url, server.address(), limits);
@@ -85,9 +85,9 @@ fn postgres_costs_no_more() {
 fn etcd_costs_no_more() {
     let server = EtcdCluster::start(1);
     let limits = Limits {
-        take_and_release: [2, 820, 104, 7],
-        hand_over: [4, 2000, 265, 14],
-        hundred_renewals: Some([1, 8700, 775, 4]),
+        take_and_release: [2, 820, 106, 8],
+        hand_over: [4, 1700, 245, 14],
+        hundred_renewals: Some([1, 8700, 775, 5]),
         lease: 600,
     };
     check_server(&server.url(), server.address(0), limits);

@@ -6,10 +6,14 @@ use std::{
 };
 
 use fencepost_core::{clock::Clock, error::Error, name::Namespace};
+use tokio::sync::Semaphore;
 
 use crate::{
     claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys, listener::Listener, sessions::Sessions,
 };
+
+/// How many claims ask at once for a place behind other claims of this client.
+const JOINING: usize = 16;
 
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
@@ -20,6 +24,7 @@ pub(crate) struct Client {
     pub(crate) clock: Arc<dyn Clock>,
     /// Whether the task runs that releases forgotten claims.
     pub(crate) releases_forgotten: AtomicBool,
+    pub(crate) joining: Semaphore,
 }
 
 impl Client {
@@ -30,7 +35,8 @@ impl Client {
         let claims = Arc::new(Claims::new(keys.clone()));
         let sessions = Arc::new(Sessions::new(connection.clone(), keys.clone(), clock.clone(), claims.clone()));
         let listener = Listener::open(connection.clone(), claims.clone(), clock.clone());
-        Ok(Self { connection, keys, claims, sessions, listener, clock, releases_forgotten: AtomicBool::new(false) })
+        let (releases_forgotten, joining) = (AtomicBool::new(false), Semaphore::new(JOINING));
+        Ok(Self { connection, keys, claims, sessions, listener, clock, releases_forgotten, joining })
     }
 }
 

@@ -27,9 +27,9 @@ pub(crate) fn cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Resident memory of this process in KiB; `None` where the system does not tell.
+/// Resident memory of this process in KiB, without the pages of its code; `None` where the system does not tell.
 pub(crate) fn resident_kib() -> Option<u64> {
-    memory_of("self", "Rss:")
+    memory_of("self", "Anonymous:")
 }
 
 /// A figure such as `Rss:` or `Pss:` of a process, in KiB.

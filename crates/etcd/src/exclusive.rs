@@ -6,16 +6,20 @@
 //! half as large again, and all of it goes through the log. A client that knows from a claim of its own that the lock
 //! is busy asks for a place at once. Rejected: one transaction for both. It saves the first waiter a request, but makes
 //! every free lock 4 % slower.
+//!
+//! **The waiters of a client join a few at a time.** The server reads the whole queue for each, and applies nothing else
+//! meanwhile. Rejected: sending a thousand at once. They pass their time limit, and their repeats overload the server.
 
 use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Contention, Patience},
+    error::{Applied, ErrorKind},
     name::LockName,
 };
 
 use crate::{
-    api::{Compare, KeyValue, TxnRequest, below, exactly, inner, none_below, put, revision},
+    api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put, revision},
     attempt::{Answered, Outcome, busy, contention, misfit, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
     failure::Failure,
@@ -27,8 +31,10 @@ use crate::{
 /// Takes a lock, or a place in its queue if the claim wants to wait. Sends one transaction if the lock is free, and
 /// also if this client knows that it is busy.
 pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
+    // Claims that wait for a new session do not know of each other yet.
+    client.sessions.get(claim.ttl).await?;
     if patience == Patience::Queue && client.claims.is_claimed(claim.name()) {
-        return Box::pin(take_place(client, claim)).await;
+        return Box::pin(join_others(client, claim)).await;
     }
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();
@@ -66,6 +72,16 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
     }
 }
 
+/// Takes a place behind other claims of this client.
+async fn join_others(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Failure> {
+    // In an outage, the time limits of all claims before this one must not add up.
+    let Ok(_joining) = tokio::time::timeout(client.connection.timeout * 5, client.joining.acquire()).await else {
+        let said = "etcd did not answer the earlier requests of this client in time";
+        return Err(Failure::new(ErrorKind::Unavailable, Applied::No, said));
+    };
+    take_place(client, claim).await
+}
+
 /// Takes a place in the queue, and so the lock if no other claim is there. A repeat finds the place that the first try
 /// took. In the queue of a semaphore it takes none.
 async fn take_place(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Failure> {
@@ -84,34 +100,22 @@ async fn take_place_if(
 ) -> Result<Option<Outcome>, Failure> {
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();
-    let answered = send(client, claim, |key, lease| {
-        let place = TxnRequest {
-            compare: vec![none_below(&prefix)],
-            success: vec![put(key, &record, lease)],
-            // A new key is the youngest, and the next youngest is the one before it. For a repeat, this need not be so,
-            // and the client looks again.
-            failure: vec![
-                put(key, &record, lease),
-                below(&prefix).youngest(2).keys_only().op(),
-                below(&prefix).oldest(1).op(),
-            ],
-        };
-        TxnRequest {
-            compare: conditions.to_vec(),
-            success: vec![inner(place)],
-            failure: vec![exactly(key).keys_only().op(), below(&prefix).oldest(1).op()],
-        }
+    let answered = send(client, claim, |key, lease| TxnRequest {
+        compare: conditions.to_vec(),
+        // A new key is the youngest, and the next youngest is the one before it. For a repeat, this need not be so, and the
+        // client looks again. The server reads the whole queue for each range, so no third one asks whether it is empty.
+        success: vec![
+            put(key, &record, lease),
+            below(&prefix).youngest(2).keys_only().op(),
+            below(&prefix).oldest(1).op(),
+        ],
+        failure: vec![exactly(key).keys_only().op(), below(&prefix).oldest(1).op()],
     });
     let mut answered = answered.await?;
     if !answered.response.succeeded {
         return refuse_behind_permits(client, claim, answered, look(client, claim, None)).await;
     }
-    let place = std::mem::take(&mut answered.response).inner().ok_or_else(Failure::puzzling)?;
-    if place.succeeded {
-        client.claims.set_first(claim.name(), answered.seen);
-        return Ok(Some(answered.alone()));
-    }
-    let mut reads = place.ranges();
+    let mut reads = std::mem::take(&mut answered.response).ranges();
     let (Some(youngest), Some(oldest)) = (reads.next(), reads.next()) else { return Err(Failure::puzzling()) };
     let ahead = u64::try_from(youngest.count - 2).ok();
     let oldest = match oldest.kvs.into_iter().next() {

@@ -10,7 +10,7 @@
 //! event.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{
         MutexGuard,
@@ -21,7 +21,7 @@ use std::{
 use fencepost_core::{
     claim::{Contention, Grant, LossReason},
     mutex::Mutex,
-    owner::Owner,
+    owner::{Owner, OwnerMap},
     store::Losses,
 };
 use tokio::sync::watch;
@@ -52,13 +52,22 @@ pub(crate) struct Claims {
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    pub(crate) held: HashMap<Owner, Held>,
-    pub(crate) waiting: HashMap<Owner, Ticket>,
+    /// Boxed, since a map has up to twice as much room as it needs.
+    pub(crate) held: OwnerMap<Box<Held>>,
+    pub(crate) waiting: OwnerMap<Ticket>,
     /// The files of released locks, kept open for the next claim.
     idle: HashMap<PathBuf, LockFile>,
     pub(crate) watch: Option<DirectoryWatch>,
     /// The watches of the directories in which this client has seats, once a grant has lasted.
-    pub(crate) seat_watches: HashMap<PathBuf, DirectoryWatch>,
+    pub(crate) seat_watches: HashMap<PathBuf, WatchedSeats>,
+}
+
+/// The seats of this client at one lock.
+#[derive(Debug, Default)]
+pub(crate) struct WatchedSeats {
+    pub(crate) owners: HashSet<Owner>,
+    /// `None` if the kernel had no watch left.
+    pub(crate) watch: Option<DirectoryWatch>,
 }
 
 /// The outcome of one try to take a lock.

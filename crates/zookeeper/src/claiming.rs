@@ -179,8 +179,8 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
         }
         let queued = patience == Patience::Queue && holder.stat.is_ephemeral();
         if queued {
-            client.claims.set_first(lock, first);
             client.claims.set_ahead(claim.owner(), &queue.claims[ahead].name);
+            client.claims.set_first(lock, first);
         } else {
             attempt.leave(&node.name).await?;
         }
@@ -229,7 +229,7 @@ async fn wait_for_turn(client: &Client, claim: &Claim) -> Result<Grant, Failure>
     loop {
         let turn = match own.mode {
             Mode::Exclusive | Mode::Shared => wait_for_one(&mut waiting).await,
-            Mode::Permits { .. } => permits::wait(attempt, node, own.ahead.clone(), again).await.map(Some),
+            Mode::Permits { .. } => Box::pin(permits::wait(attempt, node, own.ahead.clone(), again)).await.map(Some),
         };
         again = true;
         match turn {

@@ -142,6 +142,7 @@ impl Claims {
                 watch: 0,
                 unclear: false,
                 unclear_removal: false,
+                lost: false,
             })
         });
         match entry.stage {
@@ -327,7 +328,7 @@ impl Claims {
         let entry = &state.entries[&owner];
         let keys: Vec<_> = state.keys_of(entry, &self.keys).collect();
         let (watches, session) = (entry.watches(), entry.session.clone());
-        let (unclear, again) = (entry.unclear, entry.unclear_removal);
+        let (unclear, again) = (entry.unclear, entry.unclear_removal && !entry.lost);
         Leaving { owner, keys, session, unclear, again, since, watches }
     }
 
@@ -360,7 +361,7 @@ impl Claims {
         let held = self.change(owner, |entry| {
             let held = matches!(entry.stage, Stage::Held { .. });
             if held {
-                entry.stage = Stage::Waiting { unattended: None };
+                (entry.stage, entry.lost) = (Stage::Waiting { unattended: None }, true);
             }
             held
         });

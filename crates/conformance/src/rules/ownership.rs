@@ -2,7 +2,7 @@
 
 use fencepost::{ErrorKind, Wait};
 use fencepost_core::{
-    claim::{Claimed, Forced, LossReason, Patience, Release, Renewal},
+    claim::{Claimed, Forced, Holding, LossReason, Patience, Release, Renewal},
     error::Applied,
 };
 use fencepost_servers::Condition;
@@ -26,6 +26,18 @@ pub async fn o1_tasks_of_one_client_exclude_each_other(site: &dyn Site) -> Verdi
     assert_eq!(late, Release::HeldByOther);
     b.check().expect("a late release of one task must not touch another's grant");
     assert!(is_busy(&locks, "x").await);
+    Ok(())
+}
+
+/// The client releases a lost lease in the background, while its caller does the same.
+pub async fn o3_two_releases_of_a_lost_lease_both_say_so(site: &dyn Site) -> Verdict {
+    let locks = locks(site).await;
+    let lease = take(&locks, "x", SOON).await;
+    locks.store().force(&name("x"), None).await.expect("an administrator's answer");
+    lease.lost().await;
+    let holding = Holding::exclusive(name("x"), *lease.owner());
+    let (one, other) = tokio::join!(locks.store().release(&holding), locks.store().release(&holding));
+    assert_eq!([one, other].map(|answer| answer.expect("an answer")), [Release::AlreadyExpired; 2]);
     Ok(())
 }
 

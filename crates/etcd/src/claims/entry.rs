@@ -25,6 +25,8 @@ pub(super) struct Entry {
     pub(super) unclear: bool,
     /// The same for a removal of it.
     pub(super) unclear_removal: bool,
+    /// Whether the client has reported its loss. A missing key is then no sign of an earlier removal.
+    pub(super) lost: bool,
 }
 
 /// The key of a claim at one lock.

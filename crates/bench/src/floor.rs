@@ -170,20 +170,22 @@ impl Commands {
 }
 
 /// The floor of a URL's family, where it has one, and the namespace that the run works in.
-pub(crate) async fn of(url: &StoreUrl, namespace: &Namespace) -> Result<(Option<Floor>, Namespace), Error> {
-    let mut url = url.clone();
-    url.take("fence"); // the bare commands have none
-    let floor = match url.scheme() {
-        "file" => return directory::open(url.path()).map(|(floor, namespace)| (Some(floor), namespace)),
-        #[cfg(feature = "denokv")]
-        "denokv" | "denokvs" => denokv::open(url, namespace).await?,
-        "etcd" => etcd::open(url, namespace).await?,
-        #[cfg(feature = "mysql")]
-        "mysql" | "mariadb" => mysql::open(url, namespace).await?,
-        "postgres" | "postgresql" | "postgres+session" => postgres::open(url, namespace).await?,
-        "redis" | "redis+sentinel" | "redis+cluster" | "redlock" => redis::open(url, namespace).await?,
-        "zookeeper" => zookeeper::open(url, namespace).await?,
-        _ => return Ok((None, namespace.clone())),
-    };
-    Ok((Some(floor), namespace.clone()))
+pub(crate) fn of<'a>(url: &'a StoreUrl, namespace: &'a Namespace) -> Measuring<'a, (Option<Floor>, Namespace)> {
+    Box::pin(async move {
+        let mut url = url.clone();
+        url.take("fence"); // the bare commands have none
+        let floor = match url.scheme() {
+            "file" => return directory::open(url.path()).map(|(floor, namespace)| (Some(floor), namespace)),
+            #[cfg(feature = "denokv")]
+            "denokv" | "denokvs" => denokv::open(url, namespace).await?,
+            "etcd" => etcd::open(url, namespace).await?,
+            #[cfg(feature = "mysql")]
+            "mysql" | "mariadb" => mysql::open(url, namespace).await?,
+            "postgres" | "postgresql" | "postgres+session" => postgres::open(url, namespace).await?,
+            "redis" | "redis+sentinel" | "redis+cluster" | "redlock" => redis::open(url, namespace).await?,
+            "zookeeper" => zookeeper::open(url, namespace).await?,
+            _ => return Ok((None, namespace.clone())),
+        };
+        Ok((Some(floor), namespace.clone()))
+    })
 }

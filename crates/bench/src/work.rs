@@ -20,6 +20,7 @@ use fencepost::{
 };
 
 use crate::{
+    floor::Measuring,
     plan::{Part, Plan, Work},
     report::Outcome,
     samples::now,
@@ -27,18 +28,25 @@ use crate::{
 };
 
 /// Measures one part for about `span`.
-pub(crate) async fn measure(target: &Target, plan: &Plan, part: &Part, span: Duration) -> Result<Outcome, Error> {
-    let outcome = Outcome::of(part.work, part.size);
-    match part.work {
-        Work::Alone | Work::Tasks => taking::measure(target, outcome, span).await,
-        Work::HandOver => handover::measure(target, outcome, span).await,
-        Work::Leases => leases::measure(target, outcome, span).await,
-        Work::Startup => startup::measure(target, plan, outcome, span),
-        Work::Primitives => primitives::measure(target, outcome, span).await,
-        Work::Crowds => crowds::measure(target, outcome, span).await,
-        Work::Fairness => fairness::measure(target, outcome, span).await,
-        Work::Transfers => transfers::measure(target, plan, outcome, span).await,
-    }
+pub(crate) fn measure<'a>(
+    target: &'a Target,
+    plan: &'a Plan,
+    part: &'a Part,
+    span: Duration,
+) -> Measuring<'a, Outcome> {
+    Box::pin(async move {
+        let outcome = Outcome::of(part.work, part.size);
+        match part.work {
+            Work::Alone | Work::Tasks => taking::measure(target, outcome, span).await,
+            Work::HandOver => handover::measure(target, outcome, span).await,
+            Work::Leases => leases::measure(target, outcome, span).await,
+            Work::Startup => startup::measure(target, plan, outcome, span),
+            Work::Primitives => primitives::measure(target, outcome, span).await,
+            Work::Crowds => crowds::measure(target, outcome, span).await,
+            Work::Fairness => fairness::measure(target, outcome, span).await,
+            Work::Transfers => transfers::measure(target, plan, outcome, span).await,
+        }
+    })
 }
 
 /// What was acquired. Nobody else uses our names.

@@ -414,8 +414,9 @@ impl Refusal {
             }
             _ => {
                 if let Some(verb) = left_out(error) {
-                    let said =
-                        format!("this build does not include `{verb}`; build fencepost without --no-default-features");
+                    let said = format!(
+                        "this build does not include `{verb}`; in a clone, `cargo install --path crates/cli` builds all verbs"
+                    );
                     return Refusal::Wrong(said);
                 }
                 // The first paragraph says what is wrong, at times over several lines; the rest is usage.

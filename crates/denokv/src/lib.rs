@@ -36,7 +36,11 @@ mod waiting;
 
 use std::sync::Arc;
 
-use fencepost_core::{scheme::Scheme, store::Store};
+use fencepost_core::{
+    error::Error,
+    scheme::{Opening, Scheme},
+    store::{BoxFuture, Store},
+};
 
 pub use crate::{
     config::{DenoKvConfig, Tls},
@@ -45,14 +49,12 @@ pub use crate::{
 };
 
 /// The entry of this store in the registry.
-pub const SCHEME: Scheme = Scheme {
-    names: &["denokv", "denokvs"],
-    capabilities,
-    open: |opening| {
-        Box::pin(async move {
-            let config = DenoKvConfig::from_url(opening.url)?;
-            let store = DenoKvStore::open_with_clock(&config, &opening.namespace, opening.clock).await?;
-            Ok(Arc::new(store) as Arc<dyn Store>)
-        })
-    },
-};
+pub const SCHEME: Scheme = Scheme { names: &["denokv", "denokvs"], capabilities, open };
+
+fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+    Box::pin(async move {
+        let config = DenoKvConfig::from_url(opening.url)?;
+        let store = DenoKvStore::open_with_clock(&config, &opening.namespace, opening.clock).await?;
+        Ok(Arc::new(store) as Arc<dyn Store>)
+    })
+}

@@ -19,6 +19,7 @@ use fencepost_core::{
     error::{Applied, Error},
     mutex::Mutex,
     single_flight::SingleFlight,
+    store::BoxFuture,
     url::settings,
 };
 use futures_util::future::join_all;
@@ -223,19 +224,21 @@ impl Connection {
     }
 
     /// Tries each member once, beginning with the one whose turn it is.
-    async fn connect_to_any(&self) -> Result<MemberChannel, Failure> {
-        let first = self.current.lock().member;
-        let mut worst = None;
-        for offset in 0..self.members.len() {
-            let member = (first + offset) % self.members.len();
-            match self.connect(member).await {
-                Ok((channel, token)) => return self.install(member, channel, token),
-                // The other members would refuse it too.
-                Err(failure) if failure.cause != Cause::Member => return Err(failure),
-                Err(failure) => worst = Some(worst.unwrap_or(failure)),
+    fn connect_to_any(&self) -> BoxFuture<'_, Result<MemberChannel, Failure>> {
+        Box::pin(async move {
+            let first = self.current.lock().member;
+            let mut worst = None;
+            for offset in 0..self.members.len() {
+                let member = (first + offset) % self.members.len();
+                match self.connect(member).await {
+                    Ok((channel, token)) => return self.install(member, channel, token),
+                    // The other members would refuse it too.
+                    Err(failure) if failure.cause != Cause::Member => return Err(failure),
+                    Err(failure) => worst = Some(worst.unwrap_or(failure)),
+                }
             }
-        }
-        Err(worst.unwrap_or_else(Failure::puzzling))
+            Err(worst.unwrap_or_else(Failure::puzzling))
+        })
     }
 
     fn install(

@@ -72,7 +72,11 @@ mod watch;
 
 use std::sync::Arc;
 
-use fencepost_core::{scheme::Scheme, store::Store};
+use fencepost_core::{
+    error::Error,
+    scheme::{Opening, Scheme},
+    store::{BoxFuture, Store},
+};
 
 pub use crate::{
     config::DirectoryConfig,
@@ -80,14 +84,12 @@ pub use crate::{
 };
 
 /// `file:` URLs.
-pub const SCHEME: Scheme = Scheme {
-    names: &["file"],
-    capabilities,
-    open: |opening| {
-        Box::pin(async move {
-            let config = DirectoryConfig::from_url(opening.url)?;
-            let store = DirectoryStore::open(config, &opening.namespace, opening.clock)?;
-            Ok(Arc::new(store) as Arc<dyn Store>)
-        })
-    },
-};
+pub const SCHEME: Scheme = Scheme { names: &["file"], capabilities, open };
+
+fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+    Box::pin(async move {
+        let config = DirectoryConfig::from_url(opening.url)?;
+        let store = DirectoryStore::open(config, &opening.namespace, opening.clock)?;
+        Ok(Arc::new(store) as Arc<dyn Store>)
+    })
+}

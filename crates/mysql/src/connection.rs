@@ -13,6 +13,7 @@ use fencepost_core::{
     error::{Applied, Error, ErrorKind},
     mutex::Mutex,
     single_flight::SingleFlight,
+    store::BoxFuture,
 };
 use mysql_async::Opts;
 
@@ -161,14 +162,16 @@ impl Connection {
         Ok(current.session.clone())
     }
 
-    async fn new_session(&self) -> Result<Arc<Session>, Failure> {
-        let session = Arc::new(self.dial().await.map_err(|failure| self.in_context(failure))?);
-        let mut current = self.current.lock();
-        if current.closed {
-            return Err(Failure::closed());
-        }
-        current.session = Some(session.clone());
-        Ok(session)
+    fn new_session(&self) -> BoxFuture<'_, Result<Arc<Session>, Failure>> {
+        Box::pin(async move {
+            let session = Arc::new(self.dial().await.map_err(|failure| self.in_context(failure))?);
+            let mut current = self.current.lock();
+            if current.closed {
+                return Err(Failure::closed());
+            }
+            current.session = Some(session.clone());
+            Ok(session)
+        })
     }
 
     /// Connects to the first server that takes writes, and begins with the last one that did. Each gets a part of the time

@@ -44,7 +44,11 @@ mod waiting;
 
 use std::sync::Arc;
 
-use fencepost_core::{scheme::Scheme, store::Store};
+use fencepost_core::{
+    error::Error,
+    scheme::{Opening, Scheme},
+    store::{BoxFuture, Store},
+};
 
 pub use crate::{
     config::{Mode, MysqlConfig, Tls},
@@ -52,17 +56,15 @@ pub use crate::{
 };
 
 /// The entry of this store in the registry.
-pub const SCHEME: Scheme = Scheme {
-    names: &["mysql", "mariadb"],
-    capabilities,
-    open: |opening| {
-        Box::pin(async move {
-            let config = MysqlConfig::from_url(opening.url)?;
-            let store = MysqlStore::open_with_clock(&config, &opening.namespace, opening.clock).await?;
-            Ok(Arc::new(store) as Arc<dyn Store>)
-        })
-    },
-};
+pub const SCHEME: Scheme = Scheme { names: &["mysql", "mariadb"], capabilities, open };
 
 /// The entry of `mode=session` in the registry.
 pub const SESSION_SCHEME: Scheme = Scheme { names: &[], capabilities: session_capabilities, ..SCHEME };
+
+fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+    Box::pin(async move {
+        let config = MysqlConfig::from_url(opening.url)?;
+        let store = MysqlStore::open_with_clock(&config, &opening.namespace, opening.clock).await?;
+        Ok(Arc::new(store) as Arc<dyn Store>)
+    })
+}

@@ -52,7 +52,7 @@ use std::sync::Arc;
 use fencepost_core::{
     error::Error,
     scheme::{Opening, Scheme},
-    store::Store,
+    store::{BoxFuture, Store},
     url::settings::fences_follow_clock,
 };
 
@@ -65,23 +65,25 @@ pub use crate::{
 
 /// The entry of this store in the registry.
 pub const SCHEME: Scheme =
-    Scheme { names: &["postgres", "postgresql"], capabilities, open: |opening| Box::pin(open(opening, None)) };
+    Scheme { names: &["postgres", "postgresql"], capabilities, open: |opening| open(opening, None) };
 
 /// The entry of `mode=session` in the registry, also as a scheme of its own.
 pub const SESSION_SCHEME: Scheme = Scheme {
     names: &["postgres+session"],
     capabilities: session_capabilities,
-    open: |opening| Box::pin(open(opening, Some(Mode::Session))),
+    open: |opening| open(opening, Some(Mode::Session)),
 };
 
-async fn open(opening: Opening, mode: Option<Mode>) -> Result<Arc<dyn Store>, Error> {
-    let mut url = opening.url;
-    let by_clock = fences_follow_clock(&mut url)?;
-    let mut config = PostgresConfig::from_url(url)?;
-    config.mode = mode.unwrap_or(config.mode);
-    let store = PostgresStore::open_with_clock(&config, &opening.namespace, opening.clock).await?;
-    if by_clock {
-        store.make_fences_follow_clock().await?;
-    }
-    Ok(Arc::new(store))
+fn open(opening: Opening, mode: Option<Mode>) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+    Box::pin(async move {
+        let mut url = opening.url;
+        let by_clock = fences_follow_clock(&mut url)?;
+        let mut config = PostgresConfig::from_url(url)?;
+        config.mode = mode.unwrap_or(config.mode);
+        let store = PostgresStore::open_with_clock(&config, &opening.namespace, opening.clock).await?;
+        if by_clock {
+            store.make_fences_follow_clock().await?;
+        }
+        Ok(Arc::new(store) as Arc<dyn Store>)
+    })
 }

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::backoff::Backoff;
+use fencepost_core::{backoff::Backoff, store::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{OnceCell, mpsc},
@@ -87,30 +87,32 @@ struct Prepared {
 impl Session {
     /// Connects to one host, and checks that it is PostgreSQL and no standby. `path` becomes the `search_path`. Without
     /// it, and behind a pooler, the role's own counts.
-    pub(crate) async fn connect(
-        config: &PostgresConfig,
-        host: &Host,
-        tls: Option<&Connector>,
-        path: Option<&str>,
+    pub(crate) fn connect<'a>(
+        config: &'a PostgresConfig,
+        host: &'a Host,
+        tls: Option<&'a Connector>,
+        path: Option<&'a str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
-    ) -> Result<Self, Failure> {
-        let mark = fencepost_core::owner::Owner::random().map_err(|_| Failure::closed())?.to_string();
-        let unconfirmed = Arc::new(AtomicU64::new(0));
-        let dial = async |settings: Config| match tls {
-            None => dial(&settings, NoTls, unconfirmed.clone(), messages.clone()).await,
-            Some(tls) => dial(&settings, tls.0.clone(), unconfirmed.clone(), messages.clone()).await,
-        };
-        let client = match dial(settings(config, host, Some((&mark, path)))).await {
-            Err(error) if refuses_settings(&error) => dial(settings(config, host, None)).await,
-            outcome => outcome,
-        };
-        let client = client.map_err(|error| Failure::connecting(&error, &host.to_string()))?;
-        let (pooled, read_only, prepared, timeouts, listens_for_cells) = Default::default();
-        let schema = config.schema.clone();
-        let mut session =
-            Self { client, schema, pooled, read_only, unconfirmed, prepared, timeouts, listens_for_cells };
-        session.check_server(&mark, &host.to_string()).await?;
-        Ok(session)
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Box::pin(async move {
+            let mark = fencepost_core::owner::Owner::random().map_err(|_| Failure::closed())?.to_string();
+            let unconfirmed = Arc::new(AtomicU64::new(0));
+            let dial = async |settings: Config| match tls {
+                None => dial(&settings, NoTls, unconfirmed.clone(), messages.clone()).await,
+                Some(tls) => dial(&settings, tls.0.clone(), unconfirmed.clone(), messages.clone()).await,
+            };
+            let client = match dial(settings(config, host, Some((&mark, path)))).await {
+                Err(error) if refuses_settings(&error) => dial(settings(config, host, None)).await,
+                outcome => outcome,
+            };
+            let client = client.map_err(|error| Failure::connecting(&error, &host.to_string()))?;
+            let (pooled, read_only, prepared, timeouts, listens_for_cells) = Default::default();
+            let schema = config.schema.clone();
+            let mut session =
+                Self { client, schema, pooled, read_only, unconfirmed, prepared, timeouts, listens_for_cells };
+            session.check_server(&mark, &host.to_string()).await?;
+            Ok(session)
+        })
     }
 
     /// Checks which server answers, and overrides settings of the role that would break locks.

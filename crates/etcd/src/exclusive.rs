@@ -31,10 +31,12 @@ use crate::{
 /// Takes a lock, or a place in its queue if the claim wants to wait. Sends one transaction if the lock is free, and
 /// also if this client knows that it is busy.
 pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
-    // Claims that wait for a new session do not know of each other yet.
-    client.sessions.get(claim.ttl).await?;
-    if patience == Patience::Queue && client.claims.is_claimed(claim.name()) {
-        return Box::pin(join_others(client, claim)).await;
+    if patience == Patience::Queue {
+        // Claims that wait for a new session do not know of each other yet.
+        client.sessions.get(claim.ttl).await?;
+        if client.claims.is_claimed(claim.name()) {
+            return Box::pin(join_others(client, claim)).await;
+        }
     }
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();

@@ -42,7 +42,7 @@ fn main() -> Result<()> {
 fn publish(part: &str, tables: &str) -> Result<()> {
     print!("{tables}");
     let page = fs::read_to_string(PAGE).context(PAGE)?;
-    let [begin, end] = ["begin", "end"].map(|edge| format!("<!-- {part}: {edge} -->\n"));
+    let [begin, end] = ["begin", "end"].map(|edge| format!("<!-- {edge} of {part}, by scripts/compare -->\n"));
     let (before, rest) = page.split_once(&begin).with_context(|| format!("{PAGE} lacks {begin}"))?;
     let (_, after) = rest.split_once(&end).with_context(|| format!("{PAGE} lacks {end}"))?;
     Ok(fs::write(PAGE, format!("{before}{begin}{tables}\n{end}{after}"))?)

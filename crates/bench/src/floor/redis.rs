@@ -111,13 +111,13 @@ fn round_trip(what: &'static str, masters: Masters, prefix: String) -> Measured 
 /// The lock of a shell script.
 fn redis_cli(config: &RedisConfig, key: &str) -> Beside {
     const LOCKED: &str =
-        r#"redis-cli "$@" SET "$KEY" $$ NX PX 30000 && true && redis-cli "$@" EVAL "$SCRIPT" 1 "$KEY" $$"#;
+        r#"redis-cli "$@" SET "$key" $$ NX PX 30000 && true && redis-cli "$@" EVAL "$script" 1 "$key" $$"#;
     let mut command = Command::new("sh");
     command.args(["-c", LOCKED, "sh", "-h", &config.host]);
     command.args(["-p", &config.port.to_string(), "-n", &config.database.to_string()]);
     command.args(config.user.iter().flat_map(|user| ["--user", user]));
     command.envs(config.password.iter().map(|password| ("REDISCLI_AUTH", password)));
-    command.env("KEY", key).env("SCRIPT", SCRIPT).stdout(Stdio::null()).stderr(Stdio::null());
+    command.env("key", key).env("script", SCRIPT).stdout(Stdio::null()).stderr(Stdio::null());
     Beside { what: "redis-cli with two commands", command, goal: None }
 }
 

@@ -1,4 +1,4 @@
-//! What one client waits for, in a store that keeps [records](super::records).
+//! What one client waits for, in a store that keeps [records].
 
 use std::{
     collections::{HashMap, HashSet},

@@ -70,6 +70,8 @@ pub const SUBJECTS: &[Subject] = &[
     Subject { store: StoreKind::Sentinel, client: Client::Library },
     Subject { store: StoreKind::Cluster, client: Client::Library },
     Subject { store: StoreKind::Redlock, client: Client::Library },
+    Subject { store: StoreKind::Mysql, client: Client::Library },
+    Subject { store: StoreKind::DenoKv, client: Client::Library },
     Subject { store: StoreKind::Redis, client: Client::RedisPy },
     Subject { store: StoreKind::Redis, client: Client::Naive },
     Subject { store: StoreKind::Etcd, client: Client::Etcdctl },
@@ -90,8 +92,6 @@ pub const SUBJECTS: &[Subject] = &[
     Subject { store: StoreKind::PostgresSynchronous, client: Client::Library },
     Subject { store: StoreKind::PgBouncer, client: Client::Library },
     Subject { store: StoreKind::PgBouncer, client: Client::Advisory },
-    Subject { store: StoreKind::Mysql, client: Client::Library },
-    Subject { store: StoreKind::DenoKv, client: Client::Library },
 ];
 
 impl StoreKind {
@@ -171,17 +171,15 @@ impl Subject {
 
     /// Whether it has shared locks and permits.
     pub fn shares(self) -> bool {
-        use StoreKind::{Cluster, Etcd, File, Postgres, PostgresSession, Redis, Sentinel, ZooKeeper};
-        let stores = [File, Postgres, PostgresSession, Etcd, ZooKeeper, Redis, Sentinel, Cluster];
+        use StoreKind::{Cluster, DenoKv, Etcd, File, Mysql, Postgres, PostgresSession, Redis, Sentinel, ZooKeeper};
+        let stores = [File, Postgres, PostgresSession, Etcd, ZooKeeper, Redis, Sentinel, Cluster, Mysql, DenoKv];
         self.client == Client::Library && stores.contains(&self.store)
     }
 
     /// Whether it is played in all scenarios that apply to its store. The others are only played in scenarios that are about them.
     pub fn everywhere(self) -> bool {
-        use StoreKind::{
-            DenoKv, EtcdCluster, Mysql, PgBouncer, PostgresStandby, PostgresSynchronous, ZooKeeperEnsemble,
-        };
-        let variants = [DenoKv, EtcdCluster, Mysql, PgBouncer, PostgresStandby, PostgresSynchronous, ZooKeeperEnsemble];
+        use StoreKind::{EtcdCluster, PgBouncer, PostgresStandby, PostgresSynchronous, ZooKeeperEnsemble};
+        let variants = [EtcdCluster, PgBouncer, PostgresStandby, PostgresSynchronous, ZooKeeperEnsemble];
         !variants.contains(&self.store)
             && !matches!(self.client, Client::Fenced | Client::Monotonic | Client::Counter | Client::Advisory)
     }
@@ -189,9 +187,7 @@ impl Subject {
     /// Why a subject that stands [apart](NotPlayed::Apart) is played in few scenarios. `None` for all other subjects, for which each
     /// scenario gives a reason.
     pub fn apart(self) -> Option<&'static str> {
-        use StoreKind::{
-            DenoKv, EtcdCluster, Mysql, PgBouncer, PostgresStandby, PostgresSynchronous, ZooKeeperEnsemble,
-        };
+        use StoreKind::{EtcdCluster, PgBouncer, PostgresStandby, PostgresSynchronous, ZooKeeperEnsemble};
         Some(match (self.store, self.client) {
             (EtcdCluster | ZooKeeperEnsemble, Client::Library) => {
                 "played where three servers matter; otherwise it behaves like one server"
@@ -201,12 +197,6 @@ impl Subject {
             }
             (PgBouncer, Client::Library) => {
                 "played where a shared session matters; otherwise it behaves like PostgreSQL alone"
-            }
-            (DenoKv, Client::Library) => {
-                "played where the server's clock or its data matter; otherwise it behaves like PostgreSQL"
-            }
-            (Mysql, Client::Library) => {
-                "played where the server's clock, its data or a lost reply matter; otherwise it behaves like PostgreSQL"
             }
             (_, Client::Library) => return None,
             (_, Client::Fenced) => {
@@ -240,6 +230,7 @@ impl Subject {
             StoreKind::PostgresSession => "no standby knows a session, which ends with its server: see `restart`",
             StoreKind::Etcd | StoreKind::ZooKeeper => "it has one server here: see the second table for three",
             StoreKind::Redis => "it has no replica here: see Redis Sentinel and Redis Cluster",
+            StoreKind::Mysql | StoreKind::DenoKv => "it has one server here",
             StoreKind::Redlock => "its servers do not know each other, and none replaces another",
             _ => "this is about other servers",
         })

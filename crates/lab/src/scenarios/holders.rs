@@ -240,6 +240,9 @@ pub(super) const DELETE_ANOTHERS_LOCK: Script = Script {
     expects: |subject| match subject.client {
         _ if !subject.everywhere() => Err(NotPlayed::Apart),
         Library if !subject.expires() => subject.not_here("a grant ends only with its release, so no release is late"),
+        Library if subject.store == DenoKv => {
+            expect(Verdict::Blocked, "A's lease ends up to 3 s late; its release removes nothing of B's (O2)")
+        }
         Library => expect(Verdict::Ok, "a release removes only the record of its own grant (O2)"),
         RedisPy => {
             expect(Verdict::Overlap, "redis-py deletes nothing of B's, but never reports to A that its lease has ended")

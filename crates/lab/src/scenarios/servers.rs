@@ -113,6 +113,7 @@ pub(super) const STORE_IS_FULL: Script = Script {
         ),
         (PostgresSession, _) => subject
             .not_here("the server is that of the column PostgreSQL, and a session that holds a lock writes nothing"),
+        (Mysql | DenoKv, _) => subject.not_here("the laboratory cannot start this server on a small disk"),
         (Sentinel | Cluster | Redlock, _) => {
             subject.not_here("its servers are Redis servers and behave as in the column Redis")
         }
@@ -159,7 +160,7 @@ pub(super) const RESTART: Script = Script {
         ),
         (Redlock, Library) => expect(Verdict::Ok, "the other four servers are a majority"),
         (_, Library) if subject.everywhere() => expect(Verdict::Ok, "the grant was on disk"),
-        (Mysql | DenoKv, Library) | (Redis, RedisPy | Naive) => expect(Verdict::Ok, "the grant was on disk"),
+        (Redis, RedisPy | Naive) => expect(Verdict::Ok, "the grant was on disk"),
         _ => Err(NotPlayed::Apart),
     },
     play: |stage| Box::pin(holds_through(stage, ServerFault::Restart, TTL * 4)),
@@ -185,6 +186,7 @@ pub(super) const RESTART_WITHOUT_DATA: Script = Script {
             Verdict::DoubleGrant,
             "the master is back before the others miss it, and the replicas copy its empty data",
         ),
+        (Mysql | DenoKv, _) => subject.not_here("`snapshot-restored` shows a server that has forgotten a grant"),
         (Redlock, Library) => expect(Verdict::Ok, "the other four servers are a majority"),
         (EtcdCluster | ZooKeeperEnsemble, Library) => {
             expect(Verdict::Ok, "the other two servers are a majority and have the grant")
@@ -226,11 +228,11 @@ pub(super) const SNAPSHOT_RESTORED: Script = Script {
     source: "the etcd documentation of disaster recovery; etcd issue 15555, revisions after a restore",
     setup: Setup::USUAL,
     expects: |subject| match subject.client {
-        Library if subject.everywhere() => expect(Verdict::DoubleGrant, "the backup does not have the grant"),
         Library if matches!(subject.store, Mysql | DenoKv) => expect(
             Verdict::DoubleGrant,
             "the backup does not have the grant; B's fence is higher all the same, since it contains the time",
         ),
+        Library if subject.everywhere() => expect(Verdict::DoubleGrant, "the backup does not have the grant"),
         Fenced if matches!(subject.store, Postgres | Redis) => {
             expect(Verdict::OverlapFenced, "the backup does not have the grant; the resource rejects the older fence")
         }

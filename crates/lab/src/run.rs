@@ -211,6 +211,9 @@ fn judge(
         Err(stop @ Stop::Ineffective(_)) => (Verdict::Vacuous, stop.to_string()),
         Err(Stop::Failed(why)) => (Verdict::Infrastructure, why),
         Ok(Reached::No(why)) => (Verdict::Vacuous, why),
+        Ok(Reached::Yes) if subject.leaves_it_to_the_resource() && only_believed(findings) => {
+            (Verdict::Vacuous, "the earlier holder learnt of its loss before it used the resource".to_owned())
+        }
         Ok(Reached::Yes) => {
             let limit = u64::try_from(idle_limit.as_nanos()).unwrap_or(u64::MAX);
             let verdict = match subject.leaves_it_to_the_resource() {
@@ -228,6 +231,12 @@ fn judge(
             (verdict, why)
         }
     }
+}
+
+/// Whether two clients believed that they held the lock, and the resource never had to tell them apart.
+fn only_believed(findings: &Findings) -> bool {
+    findings.has(Kind::BeliefOverlap)
+        && findings.list.iter().all(|finding| matches!(finding.kind, Kind::DoubleGrant | Kind::BeliefOverlap))
 }
 
 /// The verdict where a lock may be granted twice, since the resource tells the holders apart. If a clock was behind, the resource

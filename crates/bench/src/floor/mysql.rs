@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fencepost::{Error, ErrorKind, Namespace, error::Operation, url::StoreUrl};
 use fencepost_mysql::MysqlConfig;
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::Mutex;
 
 use crate::floor::{Commands, Floor, Measured};
@@ -34,7 +34,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     Ok(Floor { counted: ["updates", "statements"], ..Floor::new(cycles, message, commands) })
 }
 
-/// Two updates of a row such as a lock's.
+/// Two updates of a row such as a lock's. Fencepost has its turn first, and creates the table.
 async fn rows(config: &MysqlConfig, namespace: String) -> Result<Measured, Error> {
     let connection = Mutex::new(connect(config).await?);
     let rows = Measured::new("two updates, same kind of connection", async move |name, until, samples| {
@@ -60,16 +60,9 @@ async fn rows(config: &MysqlConfig, namespace: String) -> Result<Measured, Error
 }
 
 async fn connect(config: &MysqlConfig) -> Result<Conn, Error> {
-    let mut connection = Conn::new(config.driver_options()?).await.map_err(failed)?;
-    // The tables are there from the first lock on.
-    let _: Vec<Row> = connection.query("SELECT 1 FROM fencepost_locks LIMIT 0").await.map_err(failed)?;
-    Ok(connection)
+    Conn::new(config.driver_options()?).await.map_err(failed)
 }
 
 fn failed(source: mysql_async::Error) -> Error {
-    let error = Error::new(ErrorKind::Unavailable, Operation::Run, "the bare statements failed");
-    let lacks_tables = matches!(&source, mysql_async::Error::Server(answer) if answer.code == 1146);
-    let error =
-        if lacks_tables { error.advise("take a lock on this store first, which creates the tables") } else { error };
-    error.caused_by(source)
+    Error::new(ErrorKind::Unavailable, Operation::Run, "the bare statements failed").caused_by(source)
 }

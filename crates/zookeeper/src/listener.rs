@@ -19,8 +19,8 @@ use crate::{
     wire::{Change, Done, Event, Node, Request, Step},
 };
 
-/// Requests that are sent right after each other.
-const BATCH: usize = 500;
+/// Requests that are sent right after each other. Each needs some kilobytes until its answer comes.
+const BATCH: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Listener {

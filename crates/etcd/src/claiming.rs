@@ -105,7 +105,7 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, F
 }
 
 async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Failure> {
-    // A watch from the revision at which the claim got its place misses nothing.
+    // The listener misses nothing from the revision at which the claim got its place.
     let mut waiting = client.claims.take_place(claim.owner());
     let mut pauses = pauses();
     let mut outage = None;

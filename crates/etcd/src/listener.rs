@@ -6,6 +6,7 @@
 mod held_since;
 mod new_holders;
 mod task;
+mod waiter;
 
 use std::{
     ops::Range,
@@ -21,13 +22,14 @@ use fencepost_core::{
 };
 use tokio::sync::{Notify, mpsc};
 
-pub(crate) use crate::listener::task::Event;
+pub(crate) use crate::listener::waiter::Event;
 use crate::{
     claims::Claims,
     connection::Connection,
     listener::{
         new_holders::NewHolders,
-        task::{Command, Task, Waiter},
+        task::{Command, Task},
+        waiter::Waiter,
     },
 };
 

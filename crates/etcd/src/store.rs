@@ -17,8 +17,8 @@ use fencepost_core::{
 use futures_util::TryFutureExt;
 
 use crate::{
-    api::below, claiming, client::Client, config::EtcdConfig, detaching, diagnosis, failure::Failure, guard::EtcdGuard,
-    listing, permits, release, renewal,
+    api::exactly, claiming, client::Client, config::EtcdConfig, detaching, diagnosis, failure::Failure,
+    guard::EtcdGuard, listing, permits, release, renewal,
 };
 
 /// Locks in an etcd cluster. Of the class [`Correctness`]: the fence is the create revision of the holder's key.
@@ -56,7 +56,8 @@ impl EtcdStore {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
         let client = Arc::new(Client::new(config, namespace, clock)?);
-        let first_read = client.connection.range(below(&client.keys.all()).keys_only().limited(1)).await;
+        // One key: for a range, the server would go through every lock since its last compaction.
+        let first_read = client.connection.range(exactly(&client.keys.all())).await;
         first_read.map_err(|failure| failure.error(Operation::Open, None).not_applied())?;
         tokio::spawn(diagnosis::warn_of_other_recipe(client.clone()));
         Ok(Self { client, capabilities: crate::capabilities_of(config.recipe) })

@@ -196,6 +196,7 @@ pub(crate) struct WatchCreateRequest {
     pub(crate) watch_id: i64,
 }
 
+pub(crate) const FROM_NOW: i64 = 0;
 pub(crate) const NO_PUTS: i32 = 0;
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -206,6 +207,8 @@ pub(crate) struct WatchCancelRequest {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct WatchResponse {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub(crate) watch_id: i64,
     #[prost(bool, tag = "3")]

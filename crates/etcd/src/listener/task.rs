@@ -2,7 +2,7 @@
 //!
 //! A broken stream does not recover. When it breaks, or the client gives up its channel, a new one continues from the
 //! last revision that the old one saw, so it misses no deletion. If etcd has compacted that revision away, the task
-//! reads the key again.
+//! reads the key again. Waiters that wait for a deletion always do that, see `waiter`.
 //!
 //! The client numbers the watches of a stream itself, in the order of its requests. A member that gives out the next
 //! free number does the same, and so does `etcd grpc-proxy`, which ignores the requested numbers and confirms in any
@@ -22,13 +22,13 @@ use fencepost_core::{
     error::Applied,
     owner::Owner,
 };
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::{
     api::{
-        self, KeyValue, NO_PUTS, WATCH, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse, end_of,
-        exactly, revision,
+        self, FROM_NOW, KeyValue, NO_PUTS, WATCH, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+        end_of, exactly, revision,
     },
     claims::{Claims, ToWatch},
     config::Recipe,
@@ -37,6 +37,7 @@ use crate::{
     listener::{
         held_since::{self, Waited},
         new_holders::{NewHolders, WATCH_AFTER},
+        waiter::{Event, Waiter},
     },
     record::Record,
 };
@@ -61,26 +62,10 @@ pub(super) enum Command {
         id: u64,
         from: Option<i64>,
     },
-}
-
-/// A waiter, and the key that it watches.
-#[derive(Debug)]
-pub(super) struct Waiter {
-    pub(super) owner: Owner,
-    pub(super) key: Vec<u8>,
-    pub(super) event: Event,
-    pub(super) happened: Arc<Notify>,
-}
-
-/// What a waiter waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
-    /// Somebody deletes the key.
-    Deletion,
-    /// Somebody deletes the key or writes it again.
-    Change,
-    /// Somebody deletes or writes again any of the keys below this prefix.
-    ChangeBelow,
+    /// The key that a waiter watches was deleted before its watch began.
+    Missed {
+        id: u64,
+    },
 }
 
 pub(super) struct Task {
@@ -147,13 +132,12 @@ impl Watch {
             // Writes matter too: after a write without the session's lease, the key would stay for ever.
             Watcher::Holder { owner, lock } => (claims.key_at(owner, usize::from(*lock))?, Event::Change),
         };
-        let (filters, range_end) = match event {
-            Event::Deletion => (vec![NO_PUTS], Vec::new()),
-            Event::ChangeBelow => (Vec::new(), end_of(&key)),
-            Event::Change => (Vec::new(), Vec::new()),
+        let (filters, range_end, start_revision) = match event {
+            Event::Deletion => (vec![NO_PUTS], Vec::new(), FROM_NOW),
+            Event::ChangeBelow => (Vec::new(), end_of(&key), self.from),
+            Event::Change => (Vec::new(), Vec::new(), self.from),
         };
-        let (start_revision, watch_id) = (self.from, self.number);
-        let create = WatchCreateRequest { key, range_end, start_revision, filters, watch_id };
+        let create = WatchCreateRequest { key, range_end, start_revision, filters, watch_id: self.number };
         Some(WatchRequest { create: Some(create), cancel: None })
     }
 }
@@ -319,6 +303,11 @@ impl Task {
                 }
             }
             Command::Read { id, from: None } => self.read_soon(id),
+            Command::Missed { id } => {
+                if let Some(Watch { watcher: Watcher::Waiter(waiter), .. }) = self.watches.get(&id) {
+                    waiter.call(&self.claims, &*self.clock);
+                }
+            }
         }
     }
 
@@ -369,6 +358,8 @@ impl Task {
             let confirmed = stream.numbers.unconfirmed.pop_front();
             if let (true, Some(id)) = (answer.canceled, confirmed) {
                 self.watch_failed(id);
+            } else if let Some(id) = stream.numbers.watches.get(&answer.watch_id).copied() {
+                self.look_back(id, revision(&answer.header));
             }
             return;
         }
@@ -383,6 +374,23 @@ impl Task {
         }
     }
 
+    /// A watch reports the events after the revision `began`. This finds an earlier deletion.
+    fn look_back(&self, id: u64, began: i64) {
+        let Some(Watch { from, watcher: Watcher::Waiter(waiter), .. }) = self.watches.get(&id) else { return };
+        if waiter.event != Event::Deletion || began < *from {
+            return;
+        }
+        let (waiter, from) = (waiter.clone(), *from);
+        let (connection, commands) = (self.connection.clone(), self.commands.clone());
+        tokio::spawn(async move {
+            match (waiter.key_has_stayed(&connection, from).await, commands.upgrade()) {
+                (Ok(false), Some(commands)) => drop(commands.send(Command::Missed { id })),
+                (Err(_), _) => waiter.happened.notify_one(), // it looks for itself
+                _ => {}
+            }
+        });
+    }
+
     fn happened(&mut self, id: u64, deleted: bool, kv: &KeyValue) {
         let Some(watch) = self.watches.get_mut(&id) else { return };
         watch.from = watch.from.max(kv.mod_revision + 1);
@@ -391,9 +399,7 @@ impl Task {
             Watcher::Waiter(waiter) => {
                 // A new claim changes nothing for those before it, nor does a write that leaves a writer a writer.
                 if deleted || (waiter.event != Event::Deletion && kv.version > 1 && !is_writer(kv)) {
-                    // From now on, the waiter must take its turn.
-                    self.claims.set_unattended(&waiter.owner, Some(self.clock.now()));
-                    waiter.happened.notify_one();
+                    waiter.call(&self.claims, &*self.clock);
                 }
                 return;
             }

@@ -108,3 +108,24 @@ async fn a_claim_that_a_newer_version_wrote_is_refused_and_left_alone() {
     assert_eq!(store.inspect(None).await.unwrap(), []);
     assert_eq!(keys(&cluster, "fencepost/locks/x/"), [key]);
 }
+
+/// With a watch that begins in the past, each of these hand-overs would take most of 100 ms.
+#[tokio::test]
+async fn w1_a_release_before_the_watch_begins_is_noticed_at_once() {
+    let cluster = EtcdCluster::start(1);
+    let store = client(&cluster).await;
+    let mut holder = take(&store, "x", TTL).await;
+    let mut times = Vec::new();
+    for _ in 0..21 {
+        let waiter = claim("x", TTL);
+        queued(&store, &waiter).await;
+        release(&store, &holder).await;
+        let began = now();
+        within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
+        times.push(now().since(began));
+        holder = waiter;
+    }
+    times.sort();
+    // A busy machine only adds time, so the fastest quarter counts.
+    assert!(times[times.len() / 4] < ms(60), "{times:?}");
+}

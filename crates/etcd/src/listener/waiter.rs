@@ -1,0 +1,48 @@
+//! The watch of a waiter.
+//!
+//! # Design
+//!
+//! **A watch for a deletion begins in the present.** If anybody has written to the cluster since the waiter last looked, one read
+//! shows whether the key is still there. Rejected: a watch from the revision of that look. etcd serves watches that begin in the
+//! past only every 100 ms, so on a busy cluster each short hold would delay its successor by up to that time.
+
+use std::sync::Arc;
+
+use fencepost_core::{clock::Clock, owner::Owner};
+use tokio::sync::Notify;
+
+use crate::{api::exactly, claims::Claims, connection::Connection, failure::Failure};
+
+/// A waiter, and the key that it watches.
+#[derive(Clone, Debug)]
+pub(super) struct Waiter {
+    pub(super) owner: Owner,
+    pub(super) key: Vec<u8>,
+    pub(super) event: Event,
+    pub(super) happened: Arc<Notify>,
+}
+
+/// What a waiter waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// Somebody deletes the key.
+    Deletion,
+    /// Somebody deletes the key or writes it again.
+    Change,
+    /// Somebody deletes or writes again any of the keys below this prefix.
+    ChangeBelow,
+}
+
+impl Waiter {
+    /// Wakes the waiter. From now on, it must take its turn.
+    pub(super) fn call(&self, claims: &Claims, clock: &dyn Clock) {
+        claims.set_unattended(&self.owner, Some(clock.now()));
+        self.happened.notify_one();
+    }
+
+    /// Whether nobody has deleted the key from this revision on.
+    pub(super) async fn key_has_stayed(&self, connection: &Connection, from: i64) -> Result<bool, Failure> {
+        let read = connection.range(exactly(&self.key).keys_only()).await?;
+        Ok(read.kvs.first().is_some_and(|kv| kv.create_revision < from))
+    }
+}

@@ -37,7 +37,7 @@ const TIMES: u64 = 9;
 /// A TTL that needs no renewal during a test.
 const LONG: Duration = Duration::from_secs(600);
 /// Hash maps of so many entries are as full as those of 100,000.
-const LEASES: usize = 195;
+const LEASES: usize = 781;
 
 /// Round trips, bytes sent, allocations and system calls.
 type Cost = [u64; 4];
@@ -45,6 +45,8 @@ type Cost = [u64; 4];
 /// The limits for one store. Some bytes are to spare, since the names of hosts and users differ in length.
 struct Limits {
     take_and_release: Cost,
+    /// Of eight free locks at once, in all.
+    eight_tasks: Cost,
     /// Of a lock that two others wait for all the time: a place in the queue, the hand-over and the release.
     hand_over: Cost,
     /// `None` if leases do not expire.
@@ -58,6 +60,7 @@ fn redis_costs_no_more() {
     let server = RedisServer::start();
     let limits = Limits {
         take_and_release: [2, 670, 27, 2],
+        eight_tasks: [2, 4200, 184, 5],
         hand_over: [3, 1400, 94, 7],
         hundred_renewals: Some([1, 9500, 536, 1]),
         lease: 310,
@@ -74,6 +77,7 @@ fn postgres_costs_no_more() {
     runtime.block_on(fencepost_postgres::migrate(&config)).unwrap();
     let limits = Limits {
         take_and_release: [2, 480, 31, 2],
+        eight_tasks: [2, 3200, 150, 5],
         hand_over: [3, 770, 80, 7],
         hundred_renewals: Some([1, 5800, 136, 1]),
         lease: 430,
@@ -86,6 +90,7 @@ fn etcd_costs_no_more() {
     let server = EtcdCluster::start(1);
     let limits = Limits {
         take_and_release: [2, 820, 106, 8],
+        eight_tasks: [3, 6200, 560, 12],
         hand_over: [4, 1700, 245, 14],
         hundred_renewals: Some([1, 8700, 775, 5]),
         lease: 600,
@@ -98,6 +103,7 @@ fn zookeeper_costs_no_more() {
     let server = ZooKeeperServer::start();
     let limits = Limits {
         take_and_release: [2, 520, 41, 3],
+        eight_tasks: [8, 4200, 325, 12],
         hand_over: [3, 800, 90, 7],
         hundred_renewals: Some([1, 40, 20, 1]),
         lease: 600,
@@ -109,8 +115,13 @@ fn zookeeper_costs_no_more() {
 fn a_directory_costs_no_more() {
     // A lease keeps its path, so the path must not depend on `TMPDIR`.
     let directory = tempfile::tempdir_in("/tmp").unwrap();
-    let limits =
-        Limits { take_and_release: [0, 0, 11, 6], hand_over: [0, 0, 114, 82], hundred_renewals: None, lease: 540 };
+    let limits = Limits {
+        take_and_release: [0, 0, 11, 6],
+        eight_tasks: [0, 0, 88, 48],
+        hand_over: [0, 0, 114, 82],
+        hundred_renewals: None,
+        lease: 540,
+    };
     check(&format!("file:{}", directory.path().display()), &Counter::default(), limits);
 }
 
@@ -133,7 +144,11 @@ fn check(url: &str, counter: &Counter, limits: Limits) {
         println!("{store}, {what}: {cost:?}");
         assert!(is_within(cost, limit), "{what}: {cost:?} is more than {limit:?}");
     };
-    check("take and release", limits.take_and_release, &|| runtime.block_on(take_and_release(&locks)));
+    check("take and release", limits.take_and_release, &|| runtime.block_on(take_and_release(&locks, "costs/free")));
+    let eight: Vec<_> = (0..8).map(|number| format!("costs/{number}")).collect();
+    check("eight tasks", limits.eight_tasks, &|| {
+        runtime.block_on(join_all(eight.iter().map(|name| take_and_release(&locks, name))));
+    });
     check("hand-over", limits.hand_over, &|| runtime.block_on(hand_over(&locks)));
     if let Some(limit) = limits.hundred_renewals {
         let claims = runtime.block_on(claims(&locks));
@@ -186,11 +201,13 @@ fn memory_of_a_lease(runtime: &Runtime, url: &str) -> u64 {
     let take = async |number| locks.lock(format!("costs/held/{number}")).ttl(LONG).acquire().await.unwrap();
     // The client goes on in the background after it has taken a lock: it watches what it holds.
     let pause = |ms| runtime.block_on(async { tokio::time::sleep(Duration::from_millis(ms)).await });
-    let mut leases = runtime.block_on(join_all((0..LEASES).map(take)));
-    leases.reserve(LEASES);
+    // In a directory each lease needs an open file, and the usual limit is 1,024.
+    let half = if url.starts_with("file:") { LEASES / 4 } else { LEASES };
+    let mut leases = runtime.block_on(join_all((0..half).map(take)));
+    leases.reserve(half);
     pause(600);
     let added = measure(|| {
-        for number in LEASES..2 * LEASES {
+        for number in half..2 * half {
             leases.push(runtime.block_on(take(number)));
             pause(1);
         }
@@ -198,16 +215,16 @@ fn memory_of_a_lease(runtime: &Runtime, url: &str) -> u64 {
     });
     runtime.block_on(join_all(leases.into_iter().map(async |lease| lease.acquired().unwrap().release().await)));
     runtime.block_on(locks.close());
-    u64::try_from(added.bytes_current).map_or(u64::MAX, |bytes| bytes / LEASES as u64)
+    u64::try_from(added.bytes_current).map_or(u64::MAX, |bytes| bytes / half as u64)
 }
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-async fn take_and_release(locks: &Locks<Efficiency>) {
+async fn take_and_release(locks: &Locks<Efficiency>, name: &str) {
     for _ in 0..TIMES {
-        let Acquired(mut lease) = locks.lock("costs/free").acquire().await.unwrap() else { panic!("it is free") };
+        let Acquired(mut lease) = locks.lock(name).acquire().await.unwrap() else { panic!("it is free") };
         lease.release().await.unwrap();
     }
 }

@@ -1,6 +1,7 @@
 //! The rules. Each is named after its label and its promise, which is all that many of them have to say.
 #![allow(missing_docs)]
 
+pub mod batching;
 pub mod cancellation;
 pub mod dividing;
 pub mod errors;

@@ -14,12 +14,13 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batches`], [`fork`], [`invisible`], [`mutex`], [`particulars`], [`presence`], [`schedule`], [`single_flight`] |
+//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`mutex`], [`particulars`], [`presence`], [`schedule`], [`single_flight`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
 
 pub mod backoff;
+pub mod batcher;
 pub mod batches;
 pub mod capabilities;
 pub mod cells;

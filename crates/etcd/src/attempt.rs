@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    claim::{Claim, Contention},
+    claim::{Claim, Contention, Mode, Want},
     refusal::Refusal,
 };
 
@@ -70,7 +70,11 @@ pub(crate) async fn send(
         txn.compare.push(changed_by(&session.barrier, barrier));
         txn.failure.push(exactly(&session.barrier).keys_only().op());
         release_forgotten(client);
-        let answer = match client.connection.txn(txn).await {
+        let answer = match claim.holding.wants() {
+            [Want { name, mode: Mode::Exclusive }] => client.batches.txn(name, txn).await,
+            _ => client.connection.txn(txn).await,
+        };
+        let answer = match answer {
             Err(failure) if failure.cause == Cause::SessionGone => {
                 client.sessions.lose(&session);
                 continue;

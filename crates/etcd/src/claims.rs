@@ -46,6 +46,8 @@ struct State {
 #[derive(Clone, Debug)]
 pub(crate) struct Leaving {
     pub(crate) owner: Owner,
+    /// Of several locks, the first one.
+    pub(crate) lock: LockName,
     /// One for each lock of the claim.
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) session: Arc<Session>,
@@ -329,7 +331,7 @@ impl Claims {
         let keys: Vec<_> = state.keys_of(entry, &self.keys).collect();
         let (watches, session) = (entry.watches(), entry.session.clone());
         let (unclear, again) = (entry.unclear, entry.unclear_removal && !entry.lost);
-        Leaving { owner, keys, session, unclear, again, since, watches }
+        Leaving { owner, lock: entry.first.name.clone(), keys, session, unclear, again, since, watches }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -9,7 +9,8 @@ use fencepost_core::{clock::Clock, error::Error, name::Namespace};
 use tokio::sync::Semaphore;
 
 use crate::{
-    claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys, listener::Listener, sessions::Sessions,
+    batch::BatchSender, claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys, listener::Listener,
+    sessions::Sessions,
 };
 
 /// How many claims ask at once for a place behind other claims of this client.
@@ -17,6 +18,7 @@ const JOINING: usize = 16;
 
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
+    pub(crate) batches: BatchSender,
     pub(crate) keys: Keys,
     pub(crate) claims: Arc<Claims>,
     pub(crate) sessions: Arc<Sessions>,
@@ -36,7 +38,8 @@ impl Client {
         let sessions = Arc::new(Sessions::new(connection.clone(), keys.clone(), clock.clone(), claims.clone()));
         let listener = Listener::open(connection.clone(), claims.clone(), clock.clone());
         let (releases_forgotten, joining) = (AtomicBool::new(false), Semaphore::new(JOINING));
-        Ok(Self { connection, keys, claims, sessions, listener, clock, releases_forgotten, joining })
+        let batches = BatchSender::new(connection.clone(), config.recipe);
+        Ok(Self { connection, batches, keys, claims, sessions, listener, clock, releases_forgotten, joining })
     }
 }
 

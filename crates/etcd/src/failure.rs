@@ -171,7 +171,7 @@ impl Failure {
     fn named(said: &str, code: Code, address: &str) -> Self {
         let no = |kind, said: &str| Self::new(kind, Applied::No, said);
         match said {
-            "requested lease not found" => Self::session_lost(),
+            "requested lease not found" => Self { pending: false, ..Self::session_lost() },
             "permission denied" => {
                 no(ErrorKind::PermissionDenied, "etcd does not allow this user to use the keys of the namespace")
                     .advise("run `etcdctl role grant-permission ROLE --prefix=true readwrite NAMESPACE/`")

@@ -6,6 +6,7 @@
 //! # What to expect
 //!
 //! - *Free lock*: one transaction to take it, one delete to release it, and nothing else once the session is open.
+//!   Tasks that ask at the same moment share a transaction.
 //! - *Sessions*: a client has one etcd lease for each TTL, and all its claims with that TTL hang on it. etcd counts
 //!   TTLs in whole seconds and has a minimum (half as much again as its election timeout). The TTL that it granted
 //!   counts.
@@ -33,6 +34,7 @@
 mod api;
 mod attempt;
 mod bare;
+mod batch;
 mod cells;
 mod claiming;
 mod claims;

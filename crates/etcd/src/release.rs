@@ -102,9 +102,9 @@ async fn delete_and_bar(client: &Client, leaving: &Leaving) -> Result<Answer<boo
     }
 }
 
-async fn delete_keys(client: &Client, Leaving { keys, .. }: &Leaving) -> Result<Answer<bool>, Failure> {
+async fn delete_keys(client: &Client, Leaving { lock, keys, .. }: &Leaving) -> Result<Answer<bool>, Failure> {
     if let [key] = &**keys {
-        return client.connection.delete(key).await;
+        return client.batches.delete(lock, key).await;
     }
     let all = txn(keys.iter().map(|key| delete(key)).collect());
     let Answer { message, unclear } = client.connection.txn(all).await?;

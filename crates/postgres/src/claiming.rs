@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
+    batcher::Batched,
     claim::{Claim, Claimed, Contention, Grant, Mode, Patience, Want},
     clock::Sent,
     error::{Applied, Error, ErrorKind, Operation},
@@ -20,6 +21,7 @@ use fencepost_core::{
 use tokio_postgres::Row;
 
 use crate::{
+    batch::{Change, Take},
     client::Client,
     failure::{Failure, refused},
     record::{self, Answer, InTheWay, names_in_order, permits},
@@ -71,11 +73,7 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
 async fn request(client: &Arc<Client>, claim: &Claim, patience: Patience, announced: bool) -> Result<Claimed, Error> {
     let session = if client.in_session { Some(session(client).await.map_err(of(claim))?) } else { None };
     let counted_from = Sent::now(&*client.clock);
-    let rows = match claim.holding.wants() {
-        [want] => request_one(client, session.as_ref(), claim, want, patience, announced).await?,
-        _ => Box::pin(request_several(client, session.as_ref(), claim)).await?,
-    };
-    match Answer::read(&rows).ok_or_else(Failure::unexpected_answer).map_err(of(claim))? {
+    match send(client, session.as_ref(), claim, patience, announced).await? {
         Answer::Granted { issued, slots } => {
             let grant = Grant {
                 counted_from,
@@ -93,6 +91,33 @@ async fn request(client: &Arc<Client>, claim: &Claim, patience: Patience, announ
             Err(refused(Operation::Claim, refusal, nth_lock(claim, nth)?.unwrap_or(claim.name())))
         }
     }
+}
+
+/// Sends a claim, in a batch or alone.
+async fn send(
+    client: &Client,
+    session: Option<&Arc<Session>>,
+    claim: &Claim,
+    patience: Patience,
+    announced: bool,
+) -> Result<Answer, Error> {
+    let in_flight = client.batcher.begin();
+    let take = || {
+        let claimant = client.particulars.of(&claim.claimant, record::claimant_json);
+        let take = Take { ttl: record::ttl(claim.ttl), claimant, client: client.number() };
+        Change { name: claim.name().clone(), owner: *claim.owner(), take: Some(take) }
+    };
+    let batched = in_flight.try_batch(claim.name(), || client.fits_a_batch(&claim.holding).then(take)).await;
+    let unclear = match batched.map_err(of(claim))? {
+        Batched::Done(issued) => return Ok(Answer::Granted { issued, slots: None }),
+        Batched::Alone { unclear } => unclear,
+    };
+    let rows = match claim.holding.wants() {
+        [want] => request_one(client, session, claim, want, patience, announced).await,
+        _ => Box::pin(request_several(client, session, claim)).await,
+    };
+    let rows = rows.map_err(|error| if unclear { error.outcome_unknown() } else { error })?;
+    Answer::read(&rows).ok_or_else(Failure::unexpected_answer).map_err(of(claim))
 }
 
 async fn request_one(

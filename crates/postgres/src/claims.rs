@@ -118,6 +118,11 @@ impl Claims {
         }
     }
 
+    /// Whether this client has places in the queue of the lock.
+    pub(crate) fn is_awaited(&self, name: &LockName) -> bool {
+        self.state.lock().awaited.contains_key(name)
+    }
+
     pub(crate) fn add_grant(&self, holding: &Holding) {
         self.state.lock().held.insert(holding.owner, holding.clone());
     }

@@ -9,8 +9,9 @@ use std::{
 };
 
 use fencepost_core::{
+    batcher::Batcher,
     cells::bells::Bells,
-    claim::Claim,
+    claim::{self, Claim, Holding, Want},
     clock::{self, Clock},
     error::Error,
     name::Namespace,
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio_postgres::Row;
 
 use crate::{
+    batch::BatchSender,
     claims::Claims,
     config::{Mode, PostgresConfig},
     connection::Connection,
@@ -39,7 +41,8 @@ const FIRST_SESSION: i32 = 1 << 30;
 
 #[derive(Debug)]
 pub(crate) struct Client {
-    pub(crate) connection: Connection,
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) batcher: Batcher<BatchSender>,
     pub(crate) namespace: Namespace,
     /// Grants last as long as the connection for messages.
     pub(crate) in_session: bool,
@@ -85,8 +88,11 @@ impl Client {
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
+        let connection = Arc::new(Connection::new(config, clock.clone())?);
+        let sender = BatchSender { connection: connection.clone(), namespace: namespace.clone() };
         Ok(Arc::new(Self {
-            connection: Connection::new(config, clock.clone())?,
+            connection,
+            batcher: Batcher::start((config.mode != Mode::Session).then(|| Arc::new(sender))),
             namespace: namespace.clone(),
             in_session: config.mode == Mode::Session,
             claims: Claims::new(clock.clone()),
@@ -127,6 +133,11 @@ impl Client {
             (true, Some(session)) => self.connection.send(&session, statement, with).await,
             (true, None) => Err(Failure::session_ended()),
         }
+    }
+
+    /// Whether a batch may be able to take or release this.
+    pub(crate) fn fits_a_batch(&self, holding: &Holding) -> bool {
+        matches!(holding.wants(), [Want { name, mode: claim::Mode::Exclusive }] if !self.claims.is_awaited(name))
     }
 
     /// How long a grant is valid, from the moment when its request was sent.

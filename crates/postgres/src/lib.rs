@@ -5,7 +5,8 @@
 //!
 //! # What to expect
 //!
-//! - *Free to take*: one statement. Giving back: one more.
+//! - *Free to take*: one statement. Giving back: one more. Tasks that ask at the same moment share a statement; for a
+//!   lock that is busy or has waiters, a statement of its own follows.
 //! - *Busy to take*: one statement that writes nothing.
 //! - *Several to take*: one statement, all or none, with one fence for all of them.
 //! - *Order*: first come, first served, across processes. A waiter whose connection for messages is down at the release
@@ -26,6 +27,7 @@
 //! What asynchronous failover can still break, the settings of the URL, the rights that a user needs, and how to run it:
 //! `docs/stores/postgres.md`.
 
+mod batch;
 mod cells;
 mod claiming;
 mod claims;

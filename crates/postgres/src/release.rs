@@ -8,12 +8,14 @@
 //! in a crash notices and takes a new one, and a thousand waiters would otherwise queue for a thousand writes.
 
 use fencepost_core::{
+    batcher::Batched,
     claim::{Holding, Mode, Release, Want},
     error::{Error, Operation},
 };
 use tokio_postgres::Row;
 
 use crate::{
+    batch::Change,
     client::Client,
     failure::Failure,
     record::{names_in_order, one_value},
@@ -23,13 +25,18 @@ use crate::{
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     client.claims.remove(&holding.owner);
+    let failed = |failure: Failure| failure.error(Operation::Release, Some(holding.name()));
+    let in_flight = client.batcher.begin();
+    let release = || Change { name: holding.name().clone(), owner: holding.owner, take: None };
+    let batched = in_flight.try_batch(holding.name(), || client.fits_a_batch(holding).then(release)).await;
+    let Batched::Alone { unclear } = batched.map_err(failed)? else { return Ok(Release::Released) };
     let answer = request(client, holding).await.and_then(|rows| match one_value(&rows)? {
         "released" => Ok(Release::Released),
         "expired" => Ok(Release::AlreadyExpired),
         "other" => Ok(Release::HeldByOther),
         _ => Err(Failure::unexpected_answer()),
     });
-    answer.map_err(|failure| failure.error(Operation::Release, Some(holding.name())))
+    answer.map_err(failed).map_err(|error| if unclear { error.outcome_unknown() } else { error })
 }
 
 async fn request(client: &Client, holding: &Holding) -> Result<Vec<Row>, Failure> {

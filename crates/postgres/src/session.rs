@@ -68,6 +68,8 @@ pub(crate) struct Session {
     pub(crate) pooled: bool,
     /// The settings of the role, the database or the server forbid writes.
     pub(crate) read_only: bool,
+    /// The database has the function for batches. It is missing if an earlier program ran the last migration.
+    pub(crate) has_batches: bool,
     /// How many commits a synchronous standby did not confirm.
     unconfirmed: Arc<AtomicU64>,
     prepared: [Prepared; STATEMENTS],
@@ -106,10 +108,19 @@ impl Session {
                 outcome => outcome,
             };
             let client = client.map_err(|error| Failure::connecting(&error, &host.to_string()))?;
-            let (pooled, read_only, prepared, timeouts, listens_for_cells) = Default::default();
+            let (pooled, read_only, has_batches, prepared, timeouts, listens_for_cells) = Default::default();
             let schema = config.schema.clone();
-            let mut session =
-                Self { client, schema, pooled, read_only, unconfirmed, prepared, timeouts, listens_for_cells };
+            let mut session = Self {
+                client,
+                schema,
+                pooled,
+                read_only,
+                has_batches,
+                unconfirmed,
+                prepared,
+                timeouts,
+                listens_for_cells,
+            };
             session.check_server(&mark, &host.to_string()).await?;
             Ok(session)
         })
@@ -165,10 +176,11 @@ impl Session {
     pub(crate) async fn query(&self, statement: Statement, with: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {
         let unconfirmed = self.unconfirmed.load(Relaxed);
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
-        let mut tries = 1;
+        // The callers of a batch repeat their requests themselves, unless they have left (C1).
+        let (mut tries, most) = (1, if matches!(statement, Statement::Batch) { 1 } else { MAX_CONFLICTS });
         let rows = loop {
             match self.query_once(statement, with).await {
-                Err(error) if was_rolled_back(&error) && tries < MAX_CONFLICTS => tries += 1,
+                Err(error) if was_rolled_back(&error) && tries < most => tries += 1,
                 // No standby: the client does not connect to one.
                 Err(error) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
                     return Err(Failure::read_only());

@@ -65,11 +65,12 @@ const STEPS: [&str; VERSION as usize - 1] = [include_str!("sql/from_1.sql")];
 const COLUMNS: &str = include_str!("sql/columns.sql");
 
 /// They replace the functions of an older version.
-const FUNCTIONS: [&str; 8] = [
+const FUNCTIONS: [&str; 9] = [
     include_str!("sql/epoch.sql"),
     include_str!("sql/queue.sql"),
     include_str!("sql/claim.sql"),
     include_str!("sql/several.sql"),
+    include_str!("sql/batch.sql"),
     include_str!("sql/verbs.sql"),
     include_str!("sql/inspect.sql"),
     include_str!("sql/cells.sql"),
@@ -80,6 +81,7 @@ const FUNCTIONS: [&str; 8] = [
 /// depend on the `search_path`, which is the role's behind a pooler.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Statement {
+    /// Also finds out whether the database has the function for batches.
     Version,
     /// Draws a number for a session.
     SessionNumber,
@@ -96,6 +98,7 @@ pub(crate) enum Statement {
     /// As `Release`, for readers and permits.
     ReleaseShared,
     ReleaseSeveral,
+    Batch,
     Renew,
     Downgrade,
     /// Passes on a lock whose lease has ended.
@@ -119,6 +122,7 @@ const INT: Type = Type::INT4;
 const LONG: Type = Type::INT8;
 const TEXT: Type = Type::TEXT;
 const EACH_BYTES: Type = Type::BYTEA_ARRAY;
+const EACH_INT: Type = Type::INT4_ARRAY;
 const EACH_LONG: Type = Type::INT8_ARRAY;
 const EACH_TEXT: Type = Type::TEXT_ARRAY;
 
@@ -135,7 +139,10 @@ impl Statement {
 
     fn definition(self) -> (&'static str, &'static [Type]) {
         match self {
-            Self::Version => ("SELECT version, oldest FROM fencepost.state", &[]),
+            Self::Version => (
+                "SELECT version, oldest, pg_catalog.to_regproc('fencepost.batch') IS NOT NULL FROM fencepost.state",
+                &[],
+            ),
             Self::SessionNumber => ("SELECT fencepost.session_number()", &[]),
             Self::FollowClock => ("SELECT fencepost.follow_clock()", &[]),
             Self::RaiseFences => {
@@ -160,6 +167,10 @@ impl Statement {
             Self::Release => ("SELECT fencepost.release($1, $2, $3)", &[TEXT, TEXT, BYTES]),
             Self::ReleaseShared => ("SELECT fencepost.give_back($1, $2, $3)", &[TEXT, TEXT, BYTES]),
             Self::ReleaseSeveral => ("SELECT fencepost.release_several($1, $2, $3)", &[TEXT, EACH_TEXT, BYTES]),
+            Self::Batch => (
+                "SELECT place, issued FROM fencepost.batch($1, $2, $3, $4, $5, $6)",
+                &[TEXT, EACH_TEXT, EACH_BYTES, EACH_LONG, EACH_TEXT, EACH_INT],
+            ),
             Self::Renew => {
                 ("SELECT fencepost.renew($1, $2, $3, $4, $5, $6)", &[TEXT, EACH_TEXT, EACH_BYTES, EACH_LONG, INT, BOOL])
             }

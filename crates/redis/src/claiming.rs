@@ -23,10 +23,12 @@ use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
+    batcher::Batched,
     claim::{Claim, Claimed, Contention, Grant, Mode, Patience, Renewal, Want},
     clock::{self, Sent, wall_unix_ms},
     error::{Applied, Error, ErrorKind, Operation},
     fence::clock::Tag,
+    limits::Ttl,
     name::LockName,
     presence::Presence,
     refusal::Refusal,
@@ -34,6 +36,7 @@ use fencepost_core::{
 use redis::{Cmd, Value};
 
 use crate::{
+    batch::Change,
     claims::{Messages, Notice},
     client::Client,
     connection::request::{Delivery, Reply, Request, text},
@@ -57,7 +60,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     }
 }
 
-/// By a plain `SET NX`. Only if that fails, a script looks at the queue.
+/// By `SET NX`. Only if that fails, a script looks at the queue.
 async fn claim_exclusive(
     client: &Arc<Client>,
     claim: &Claim,
@@ -66,11 +69,8 @@ async fn claim_exclusive(
 ) -> Result<Claimed, Error> {
     let json = client.particulars(&claim.claimant);
     let value = record::unqueued(&claim.owner().to_string(), claim.ttl, wall_unix_ms(&*client.clock), &json);
-    let key = client.keys.lock(name);
-    let mut set = Cmd::with_capacity(6, 64 + value.len() + key.len());
-    set.arg("SET").arg(&key).arg(&value).arg("NX").arg("PX").arg(claim.ttl.millis());
     let counted_from = Sent::now(&*client.clock);
-    match client.servers.send(&key, Request::Command(&set), Delivery::Replicated).await {
+    match set_if_free(client, name, &value, claim.ttl).await {
         Ok(Reply { value: Value::Okay, unreplicated }) => {
             release_if_unreplicated(client, claim, unreplicated).await?;
             client.ifeq.remember(claim.owner(), &value);
@@ -84,6 +84,21 @@ async fn claim_exclusive(
         Patience::Once => Box::pin(call_claim(client, claim, "once", Wakeup::Counted)).await,
         Patience::Queue => Box::pin(join_queue(client, claim)).await,
     }
+}
+
+/// Sends `SET NX`, in a batch or alone.
+async fn set_if_free(client: &Client, name: &LockName, record: &str, ttl: Ttl) -> Result<Reply, Failure> {
+    let in_flight = client.batcher.begin();
+    let take = || Some(Change::Take { key: client.keys.lock(name), record: record.to_owned(), ttl });
+    let unclear = match in_flight.try_batch(name, take).await? {
+        Batched::Done(taken) => return Ok(Reply::from(if taken { Value::Okay } else { Value::Nil })),
+        Batched::Alone { unclear } => unclear,
+    };
+    let key = client.keys.lock(name);
+    let mut set = Cmd::with_capacity(6, 64 + record.len() + key.len());
+    set.arg("SET").arg(&key).arg(record).arg("NX").arg("PX").arg(ttl.millis());
+    let reply = client.servers.send(&key, Request::Command(&set), Delivery::Replicated).await;
+    reply.map_err(|failure| if unclear { failure.outcome_unknown() } else { failure })
 }
 
 /// Takes the part of a reader, permits, or a lock with a fence.

@@ -262,6 +262,11 @@ impl Claims {
         }
     }
 
+    /// Whether this client has waiters at the lock.
+    pub(crate) fn is_awaited(&self, name: &LockName) -> bool {
+        self.state.lock().locks.contains_key(name)
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().closed
     }

@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use fencepost_core::{
+    batcher::Batcher,
     claim::Claimant,
     clock::Clock,
     error::Error,
@@ -15,6 +16,7 @@ use fencepost_core::{
 };
 
 use crate::{
+    batch::BatchSender,
     claims::Claims,
     connection::request::{Delivery, Reply},
     failure::Failure,
@@ -29,6 +31,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) servers: Servers,
+    pub(crate) batcher: Batcher<BatchSender>,
     pub(crate) keys: Keys,
     /// The channel on which this client gets its messages.
     pub(crate) channel: String,
@@ -47,6 +50,7 @@ impl Client {
     pub(crate) fn new(servers: Servers, namespace: &Namespace, id: &str, clock: Arc<dyn Clock>) -> Arc<Self> {
         let keys = Keys::new(namespace);
         Arc::new(Self {
+            batcher: Batcher::start(BatchSender::to(&servers)),
             servers,
             channel: keys.channel(id),
             keys,

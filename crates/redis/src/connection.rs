@@ -220,6 +220,10 @@ impl Connection {
         self.had_a_master.store(true, Relaxed);
     }
 
+    pub(crate) fn had_a_master(&self) -> bool {
+        self.had_a_master.load(Relaxed)
+    }
+
     /// The number of connections made so far. It tells whether the server may have restarted since.
     pub(crate) fn generation(&self) -> u64 {
         self.current.lock().generation
@@ -351,9 +355,7 @@ impl Connection {
         match error {
             SendError::Unsent(failure) => failure,
             SendError::Failed(error) => match self.route.leads_elsewhere(&error) {
-                Some(failure) if failure.kind == ErrorKind::Misconfigured && self.had_a_master.load(Relaxed) => {
-                    Failure::deposed()
-                }
+                Some(failure) if failure.kind == ErrorKind::Misconfigured && self.had_a_master() => Failure::deposed(),
                 failure => failure.unwrap_or_else(|| Failure::answered(&error)),
             },
         }

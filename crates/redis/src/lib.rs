@@ -11,6 +11,7 @@
 //! # What to expect
 //!
 //! - *Free lock*: one `SET NX PX` to take it. If nobody waits, one script with a comparison and a `DEL` releases it.
+//!   Tasks that ask at the same moment share a script.
 //! - *Order*: first come, first served, across processes. A waiter whose process sent no heartbeat for 10 s loses its
 //!   place. A waiter whose connection for messages is down at the release is passed over and keeps its place. If
 //!   somebody deletes the record by hand, a newcomer can be first. The new holder confirms a hand-over within a second,
@@ -43,6 +44,7 @@
 //!
 //! The settings of the URL, the rights that a user needs, and how to run it: `docs/stores/redis.md`.
 
+mod batch;
 mod cells;
 mod claiming;
 mod claims;

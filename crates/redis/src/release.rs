@@ -1,7 +1,8 @@
 //! Releasing locks.
 
 use fencepost_core::{
-    claim::{Holding, Release, Want},
+    batcher::Batched,
+    claim::{Holding, Mode, Release, Want},
     error::{Error, ErrorKind, Operation},
     name::LockName,
     owner::Owner,
@@ -9,13 +10,15 @@ use fencepost_core::{
 use futures_util::future::join_all;
 use redis::Value;
 
-use crate::{client::Client, connection::request::Delivery, failure::Failure, record::UNQUEUED, scripts, waiting};
+use crate::{
+    batch::Change, client::Client, connection::request::Delivery, failure::Failure, record::UNQUEUED, scripts, waiting,
+};
 
 /// Releases all locks of a holding, or its places in the queues.
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     waiting::leave(client, &holding.owner);
     let release = async |want: &Want| {
-        let answer = release_one(client, &want.name, &holding.owner).await;
+        let answer = release_one(client, want, &holding.owner).await;
         answer.map_err(|failure| failure.error(Operation::Release, Some(&want.name)))
     };
     if let [want] = holding.wants() {
@@ -27,7 +30,27 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     Ok(answers.into_iter().find(|answer| *answer != Release::Released).unwrap_or(Release::Released))
 }
 
-async fn release_one(client: &Client, name: &LockName, owner: &Owner) -> Result<Release, Failure> {
+async fn release_one(client: &Client, Want { name, mode }: &Want, owner: &Owner) -> Result<Release, Failure> {
+    let in_flight = client.batcher.begin();
+    let release = || {
+        let may_be_unqueued = *mode == Mode::Exclusive && !client.claims.is_awaited(name);
+        may_be_unqueued.then(|| Change::Release { key: client.keys.lock(name), beginning: unqueued(owner) })
+    };
+    let batched = in_flight.try_batch(name, release).await;
+    if !matches!(batched, Ok(Batched::Alone { .. })) {
+        client.ifeq.forget(owner);
+    }
+    let unclear = match batched? {
+        Batched::Done(true) => return Ok(Release::Released),
+        Batched::Done(false) => false,
+        Batched::Alone { unclear } => unclear,
+    };
+    release_alone(client, name, owner)
+        .await
+        .map_err(|failure| if unclear { failure.outcome_unknown() } else { failure })
+}
+
+async fn release_alone(client: &Client, name: &LockName, owner: &Owner) -> Result<Release, Failure> {
     if let Some((key, command)) = client.ifeq.release(|| client.keys.lock(name), owner) {
         match client.servers.ask(&key, &command).await {
             Ok(Value::Int(1)) => return Ok(Release::Released),
@@ -40,8 +63,12 @@ async fn release_one(client: &Client, name: &LockName, owner: &Owner) -> Result<
 
 /// Deletes everything at the lock that has this owner value.
 pub(crate) async fn by_script(client: &Client, name: &LockName, owner: &Owner) -> Result<Release, Failure> {
-    let unqueued = format!("{UNQUEUED}{owner}");
-    read(&client.call(&scripts::RELEASE, name, &[unqueued], Delivery::Repeatable).await?.value)
+    read(&client.call(&scripts::RELEASE, name, &[unqueued(owner)], Delivery::Repeatable).await?.value)
+}
+
+/// How the record of a grant begins while nobody waits.
+fn unqueued(owner: &Owner) -> String {
+    format!("{UNQUEUED}{owner}")
 }
 
 /// Reads what `scripts/release.lua` answers.

@@ -52,6 +52,7 @@ scripts! {
     /// The same for clients with fences.
     CLAIM_FENCED = "fence" "claim_free" "record" "queue" "holders" "claim";
     CLAIM_SEVERAL = "record" "queue" "holders" "claim_several";
+    BATCH = "batch";
     RENEW = "record" "renew";
     RELEASE = "release_unqueued" "record" "queue" "holders" "release";
     HEARTBEAT = "record" "queue" "holders" "heartbeat";

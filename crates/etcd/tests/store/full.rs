@@ -43,6 +43,8 @@ async fn what_is_held_is_renewed_and_given_back_on_a_full_server() {
     let error = ours.claim(&claim("new", SOME), Patience::Once).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(error.to_string().contains("full") && error.to_string().contains("space exceeded"), "{error}");
+    let batch = ["a", "b", "c", "d"].map(|lock| claim(lock, SOME));
+    assert!(join_all(batch.iter().map(|claim| ours.claim(claim, Patience::Once))).await.iter().all(Result::is_err));
     assert_eq!(release(&ours, &held).await, Release::Released);
     cluster.clear();
     take(&ours, "unclear", SOME).await;

@@ -2,6 +2,7 @@
 //! etcd's own.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
 
+mod batches;
 mod diagnosis;
 mod faults;
 mod full;

@@ -6,6 +6,7 @@
 -- written in full instead: a setting is a twentieth of what a free lock costs. What they call when the lock is not free has it
 -- again.
 ALTER FUNCTION fencepost.take_several SET search_path = pg_catalog, pg_temp;
+ALTER FUNCTION fencepost.batch SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.claim SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.give_back SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.release_several SET search_path = pg_catalog, pg_temp;

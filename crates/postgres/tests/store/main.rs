@@ -2,6 +2,7 @@
 //! what is PostgreSQL's own.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
 
+mod batches;
 mod cells;
 mod connections;
 mod dead_holders;

@@ -156,3 +156,16 @@ async fn r1_full_redlock_servers_renew_hand_over_and_refuse_new_claims() {
     within(SOON, "the turn", b.turn(&wanted)).await.unwrap();
     assert_eq!(b.release(&wanted.holding).await.unwrap(), Release::Released);
 }
+
+/// One thread, so all requests but the first one meet in a batch.
+#[tokio::test]
+async fn a_release_in_the_same_batch_lets_no_claim_pass_a_full_server() {
+    let server = RedisServer::start();
+    let store = client(&server).await;
+    let (a, b, new) = (take(&store, "a", TTL).await, take(&store, "b", TTL).await, claim("new", TTL));
+    server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
+    let (a, b, new) =
+        tokio::join!(store.release(&a.holding), store.release(&b.holding), store.claim(&new, Patience::Once));
+    assert_eq!([a.unwrap(), b.unwrap()], [Release::Released; 2]);
+    assert!(new.unwrap_err().to_string().contains("`maxmemory`"));
+}

@@ -1,0 +1,227 @@
+//! Sends the claims and releases that tasks make at the same moment as one request, so that they share its cost and its commit.
+//!
+//! # Design
+//!
+//! **A batch waits only for tasks that are ready to run.** A request that is alone is sent by its own task. Rejected: a timer,
+//! or waiting for the answer to the last batch. Both make larger batches, but delay every lock on a distant server.
+//!
+//! **A batch is only a first try.** What it leaves undone, each task sends by itself. So one bad request does not make the others
+//! fail, and nobody repeats a claim that was cancelled meanwhile (C1).
+
+use std::{
+    fmt, iter,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::name::LockName;
+
+/// The most requests in one batch. The server works on one batch while the client reads the answers to another. It is well below
+/// etcd's limit of 128 operations in a transaction.
+const MAX_BATCH: usize = 32;
+
+/// A connection that can send several requests as one.
+pub trait SendBatch: Send + Sync + 'static {
+    /// A claim or a release.
+    type Request: Send;
+    /// What the server did with one request.
+    type Answer: Send;
+    /// Why a batch failed, if its requests would fail alone too.
+    type Failure: Clone + Send;
+
+    /// Sends requests for different locks. Answers for each of them, in their order.
+    fn send_batch(
+        &self,
+        requests: Vec<Self::Request>,
+    ) -> impl Future<Output = Result<Vec<Batched<Self::Answer>>, Self::Failure>> + Send;
+}
+
+/// What became of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Batched<A> {
+    /// The server has answered it.
+    Done(A),
+    /// The caller must send it alone.
+    Alone {
+        /// Whether the batch may have applied it, or may still do so.
+        unclear: bool,
+    },
+}
+
+impl<A> Batched<A> {
+    /// The request has had no effect.
+    pub const LEFT_OUT: Self = Self::Alone { unclear: false };
+}
+
+type Outcome<C> = Result<Batched<<C as SendBatch>::Answer>, <C as SendBatch>::Failure>;
+
+/// Makes batches for one connection.
+pub struct Batcher<C: SendBatch> {
+    entries: mpsc::UnboundedSender<Entry<C>>,
+    in_flight: AtomicUsize,
+}
+
+/// A request that is in flight, until this is dropped. Keep it while the task sends the request by itself.
+pub struct InFlight<'a, C: SendBatch>(&'a Batcher<C>);
+
+struct Entry<C: SendBatch> {
+    lock: LockName,
+    request: C::Request,
+    caller: oneshot::Sender<Outcome<C>>,
+}
+
+impl<C: SendBatch> Batcher<C> {
+    /// Starts a task on the current runtime, which must go on running it. The task ends when the batcher is dropped. Without a
+    /// connection, the batcher leaves out every request.
+    pub fn start(connection: Option<Arc<C>>) -> Self {
+        let (entries, received) = mpsc::unbounded_channel();
+        if let Some(connection) = connection {
+            tokio::spawn(gather(connection, received));
+        }
+        Self { entries, in_flight: AtomicUsize::new(0) }
+    }
+
+    /// Counts a request as in flight.
+    pub fn begin(&self) -> InFlight<'_, C> {
+        self.in_flight.fetch_add(1, Relaxed);
+        InFlight(self)
+    }
+}
+
+impl<C: SendBatch> InFlight<'_, C> {
+    /// Sends the request in a batch, if other tasks have requests too. `request` answers `None` if a batch cannot serve it.
+    ///
+    /// # Errors
+    /// The failure of the whole batch.
+    ///
+    /// # Cancel safety
+    /// As for a single request: the server may apply one that is on its way.
+    pub async fn try_batch(&self, lock: &LockName, request: impl FnOnce() -> Option<C::Request>) -> Outcome<C> {
+        let Batcher { entries, in_flight } = self.0;
+        if in_flight.load(Relaxed) == 1 || entries.is_closed() {
+            return Ok(Batched::LEFT_OUT);
+        }
+        let Some(request) = request() else { return Ok(Batched::LEFT_OUT) };
+        let (caller, outcome) = oneshot::channel();
+        // Both channels fail only if the batcher's runtime ends.
+        let _ = entries.send(Entry { lock: lock.clone(), request, caller });
+        outcome.await.unwrap_or(Ok(Batched::Alone { unclear: true }))
+    }
+}
+
+impl<C: SendBatch> Drop for InFlight<'_, C> {
+    fn drop(&mut self) {
+        self.0.in_flight.fetch_sub(1, Relaxed);
+    }
+}
+
+impl<C: SendBatch> fmt::Debug for Batcher<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batcher").field("in_flight", &self.in_flight).finish_non_exhaustive()
+    }
+}
+
+async fn gather<C: SendBatch>(connection: Arc<C>, mut entries: mpsc::UnboundedReceiver<Entry<C>>) {
+    while let Some(first) = entries.recv().await {
+        if entries.is_empty() {
+            tokio::task::yield_now().await; // the runtime may have put this task before others that are ready
+        }
+        let others = iter::from_fn(|| entries.try_recv().ok());
+        tokio::spawn(send(connection.clone(), iter::once(first).chain(others).take(MAX_BATCH).collect()));
+    }
+}
+
+async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>) {
+    let (mut batch, mut later) = (Vec::<Entry<C>>::with_capacity(entries.len()), Vec::new());
+    // A cancelled claim must not follow the release that undoes it (C1).
+    for entry in entries.into_iter().filter(|entry| !entry.caller.is_closed()) {
+        // A server may check all conditions before it changes anything, so two claims would both find one lock free.
+        if batch.iter().any(|other| other.lock == entry.lock) { later.push(entry.caller) } else { batch.push(entry) }
+    }
+    let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|entry| (entry.request, entry.caller)).unzip();
+    let answers = if requests.len() > 1 { connection.send_batch(requests).await } else { Ok(Vec::new()) };
+    let mut answers = answers.map(Vec::into_iter);
+    for caller in callers.into_iter().chain(later) {
+        // The caller may have left meanwhile.
+        let _ = caller.send(match &mut answers {
+            Ok(answers) => Ok(answers.next().unwrap_or(Batched::LEFT_OUT)),
+            Err(failure) => Err(failure.clone()),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::mutex::Mutex;
+
+    /// Answers each request with its text, and remembers the batches.
+    #[derive(Default)]
+    struct Echo(Mutex<Vec<Vec<String>>>);
+
+    impl SendBatch for Echo {
+        type Request = String;
+        type Answer = String;
+        type Failure = &'static str;
+
+        async fn send_batch(&self, requests: Vec<String>) -> Result<Vec<Batched<String>>, &'static str> {
+            self.0.lock().push(requests.clone());
+            match requests[0].as_str() {
+                "fails" => Err("failed"),
+                "panics" => panic!("the task of the batch ends"),
+                _ => Ok(requests.into_iter().map(Batched::Done).collect()),
+            }
+        }
+    }
+
+    fn started() -> (Arc<Echo>, Batcher<Echo>) {
+        let echo = Arc::new(Echo::default());
+        (echo.clone(), Batcher::start(Some(echo)))
+    }
+
+    async fn ask(batcher: &Batcher<Echo>, lock: &str) -> Outcome<Echo> {
+        batcher.begin().try_batch(&LockName::new(lock).unwrap(), || Some(lock.to_owned())).await
+    }
+
+    #[tokio::test]
+    async fn a_request_that_finds_no_other_is_left_to_its_task() {
+        let (echo, batcher) = started();
+        assert_eq!(ask(&batcher, "a").await, Ok(Batched::LEFT_OUT));
+        let _earlier = batcher.begin();
+        assert_eq!(ask(&batcher, "a").await, Ok(Batched::LEFT_OUT));
+        assert!(echo.0.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_batch_has_each_lock_once() {
+        let (echo, batcher) = started();
+        let _earlier = batcher.begin();
+        let answers = tokio::join!(ask(&batcher, "a"), ask(&batcher, "a"), ask(&batcher, "b"));
+        assert_eq!(answers, (Ok(Batched::Done("a".into())), Ok(Batched::LEFT_OUT), Ok(Batched::Done("b".into()))));
+        assert_eq!(*echo.0.lock(), [["a", "b"]]);
+    }
+
+    #[tokio::test]
+    async fn c1_a_cancelled_request_is_not_sent() {
+        let (echo, batcher) = started();
+        let _earlier = batcher.begin();
+        assert!(Box::pin(ask(&batcher, "a")).as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        tokio::try_join!(ask(&batcher, "b"), ask(&batcher, "c")).unwrap();
+        assert_eq!(*echo.0.lock(), [["b", "c"]]);
+    }
+
+    #[tokio::test]
+    async fn c2_every_caller_learns_that_its_batch_has_failed() {
+        let (_, batcher) = started();
+        let _earlier = batcher.begin();
+        for (first, outcome) in [("fails", Err("failed")), ("panics", Ok(Batched::Alone { unclear: true }))] {
+            assert_eq!(tokio::join!(ask(&batcher, first), ask(&batcher, "b")), (outcome.clone(), outcome));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Claims and releases of several tasks in one transaction. Each claim is a transaction inside it, with its own conditions.
+//! The locks that a batch grants have the same fence.
+//!
+//! The connection repeats a batch like any request. The session's barrier stops a claim that was cancelled meanwhile (C1).
+
+use std::sync::Arc;
+
+use fencepost_core::{
+    batcher::{Batched, Batcher, SendBatch},
+    name::LockName,
+};
+
+use crate::{
+    api::{RequestOp, ResponseOp, TxnRequest, TxnResponse, delete, inner, put},
+    config::Recipe,
+    connection::{Answer, Connection},
+    failure::{Cause, Failure},
+};
+
+/// Sends requests that change only the keys of one lock, in a batch or alone.
+pub(crate) struct BatchSender {
+    connection: Arc<Connection>,
+    batcher: Batcher<Connection>,
+}
+
+impl BatchSender {
+    pub(crate) fn new(connection: Arc<Connection>, recipe: Recipe) -> Self {
+        // With etcd's own recipe, the keys of one lock can lie among those of another.
+        Self { batcher: Batcher::start((recipe != Recipe::Etcd).then(|| connection.clone())), connection }
+    }
+
+    /// As [`Connection::txn`].
+    pub(crate) async fn txn(&self, lock: &LockName, txn: TxnRequest) -> Result<Answer<TxnResponse>, Failure> {
+        let in_flight = self.batcher.begin();
+        match in_flight.try_batch(lock, || Some(inner(txn.clone()))).await? {
+            Batched::Done(Answer { message, unclear }) => {
+                Ok(Answer { message: message.txn.ok_or_else(Failure::puzzling)?, unclear })
+            }
+            Batched::Alone { unclear } => after_batch(self.connection.txn(txn).await, unclear),
+        }
+    }
+
+    /// As [`Connection::delete`].
+    pub(crate) async fn delete(&self, lock: &LockName, key: &[u8]) -> Result<Answer<bool>, Failure> {
+        let in_flight = self.batcher.begin();
+        match in_flight.try_batch(lock, || Some(delete(key))).await? {
+            Batched::Done(Answer { message, unclear }) => {
+                Ok(Answer { message: message.delete_range.ok_or_else(Failure::puzzling)?.deleted > 0, unclear })
+            }
+            Batched::Alone { unclear } => after_batch(self.connection.delete(key).await, unclear),
+        }
+    }
+}
+
+fn after_batch<T>(alone: Result<Answer<T>, Failure>, unclear: bool) -> Result<Answer<T>, Failure> {
+    let answer = alone.map_err(|failure| failure.after_unclear(unclear))?;
+    Ok(Answer { unclear: answer.unclear || unclear, ..answer })
+}
+
+impl SendBatch for Connection {
+    type Request = RequestOp;
+    type Answer = Answer<ResponseOp>;
+    type Failure = Failure;
+
+    async fn send_batch(&self, operations: Vec<RequestOp>) -> Result<Vec<Batched<Self::Answer>>, Failure> {
+        let deletes: Vec<_> = operations.iter().map(|operation| operation.delete_range.is_some()).collect();
+        let batch = TxnRequest { compare: Vec::new(), failure: inner_puts(&operations), success: operations };
+        let Answer { message: TxnResponse { header, responses, .. }, unclear } = match self.txn(batch).await {
+            Ok(answer) if answer.message.responses.len() == deletes.len() => answer,
+            Ok(_) => return Err(Failure::puzzling()),
+            Err(failure) if failure.cause == Cause::Member => return Err(failure),
+            // The refusal may concern only one lock or one session. A full etcd can have applied what it refuses: a claim finds
+            // that out when it is repeated, a deletion does not.
+            Err(Failure { pending, cause, .. }) => {
+                let alone = |deletes| Batched::Alone { unclear: pending || (deletes && cause == Cause::Full) };
+                return Ok(deletes.into_iter().map(alone).collect());
+            }
+        };
+        let answers = responses.into_iter().map(|answer| {
+            let txn = answer.txn.map(|txn| TxnResponse { header, ..txn }); // only the outer one has the revision
+            Batched::Done(Answer { message: ResponseOp { txn, ..answer }, unclear })
+        });
+        Ok(answers.collect())
+    }
+}
+
+/// etcd 3.4 checks neither rights nor its quota for an inner transaction. So the outer one writes the same keys in the branch that
+/// never runs.
+fn inner_puts(operations: &[RequestOp]) -> Vec<RequestOp> {
+    let inner = operations.iter().flat_map(|operation| &operation.txn).flat_map(|txn| &txn.success);
+    inner.flat_map(|operation| &operation.put).map(|inner| put(&inner.key, b"", 0)).collect()
+}

@@ -1,0 +1,34 @@
+//! Claims of several tasks in one transaction. The tests have one thread, so all claims but the first one meet in a batch.
+
+use fencepost_core::{claim::Claimed, error::ErrorKind};
+use futures_util::future::join_all;
+
+use super::*;
+
+#[tokio::test]
+async fn o1_claims_at_the_same_moment_share_a_commit_unless_they_want_one_lock() {
+    let cluster = EtcdCluster::start(1);
+    let store = client(&cluster).await;
+    take(&store, "opens the session", TTL).await;
+    let claims = ["a", "b", "c", "twice", "twice"].map(|lock| claim(lock, TTL));
+    let fences = claims.iter().map(async |claim| match store.claim(claim, Patience::Once).await.unwrap() {
+        Claimed::Granted(grant) => grant.fence,
+        _ => None,
+    });
+    let fences = join_all(fences).await;
+    assert!(fences[1].is_some() && fences[1] == fences[2], "{fences:?}");
+    assert_ne!(fences[3].is_some(), fences[4].is_some(), "{fences:?}");
+}
+
+#[tokio::test]
+async fn c4_a_batch_needs_the_rights_of_each_claim() {
+    let cluster = EtcdCluster::start(1);
+    enable_logins(&cluster, "read");
+    let grant = "--user root:secret role grant-permission locks --prefix=true readwrite fencepost/locks/our";
+    cluster.etcdctl(&grant.split(' ').collect::<Vec<_>>());
+    let store = open(&format!("etcd://app:pass@{}", cluster.address(0))).await.unwrap();
+    take(&store, "our session", TTL).await;
+    let claims = ["our a", "our b", "theirs", "our c"].map(|lock| claim(lock, TTL));
+    let errors = claims.iter().map(async |claim| Some(store.claim(claim, Patience::Once).await.err()?.kind()));
+    assert_eq!(join_all(errors).await, [None, None, Some(ErrorKind::PermissionDenied), None]);
+}

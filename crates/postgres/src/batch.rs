@@ -1,0 +1,70 @@
+//! Claims and releases of several tasks in one transaction, `sql/batch.sql`. A connection commits one transaction at a
+//! time, so without batches the disk would limit all tasks of a client together.
+
+use std::sync::Arc;
+
+use fencepost_core::{
+    batcher::{Batched, SendBatch},
+    error::{Applied, ErrorKind},
+    name::{LockName, Namespace},
+    owner::Owner,
+};
+
+use crate::{connection::Connection, failure::Failure, session::Parameter, statements::Statement};
+
+/// Sends the batches of one client.
+pub(crate) struct BatchSender {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) namespace: Namespace,
+}
+
+/// What a batch does to one lock.
+pub(crate) struct Change {
+    pub(crate) name: LockName,
+    pub(crate) owner: Owner,
+    /// `None` releases the lock.
+    pub(crate) take: Option<Take>,
+}
+
+/// What the row of a lock says about its holder.
+pub(crate) struct Take {
+    pub(crate) ttl: i64,
+    pub(crate) claimant: Arc<str>,
+    pub(crate) client: Option<i32>,
+}
+
+impl SendBatch for BatchSender {
+    type Request = Change;
+    /// The fence.
+    type Answer = i64;
+    type Failure = Failure;
+
+    async fn send_batch(&self, changes: Vec<Change>) -> Result<Vec<Batched<i64>>, Failure> {
+        let mut fences = vec![Batched::LEFT_OUT; changes.len()];
+        let session = self.connection.session().await?;
+        if !session.has_batches {
+            return Ok(fences);
+        }
+        let takes = || changes.iter().map(|change| change.take.as_ref());
+        let names: Vec<_> = changes.iter().map(|change| change.name.as_str()).collect();
+        let owners: Vec<_> = changes.iter().map(|change| change.owner.as_bytes().as_slice()).collect();
+        let ttls: Vec<_> = takes().map(|take| Some(take?.ttl)).collect();
+        let claimants: Vec<_> = takes().map(|take| Some(&*take?.claimant)).collect();
+        let clients: Vec<_> = takes().map(|take| take?.client).collect();
+        let with: [Parameter<'_>; 6] = [&self.namespace.as_str(), &names, &owners, &ttls, &claimants, &clients];
+        let rows = match self.connection.send(&session, Statement::Batch, &with).await {
+            // The refusal may concern only one lock, such as a name that the database cannot encode.
+            Err(failure) if failure.applied == Applied::No => return Ok(fences),
+            Err(failure) if session.is_closed() || failure.kind != ErrorKind::Unavailable => {
+                return Ok(vec![Batched::Alone { unclear: true }; changes.len()]);
+            }
+            rows => rows?,
+        };
+        for row in rows {
+            let place = row.try_get(0).ok().and_then(|place: i64| usize::try_from(place - 1).ok());
+            let fence = place.and_then(|place| fences.get_mut(place)).ok_or_else(Failure::unexpected_answer)?;
+            *fence = Batched::Done(row.try_get(1).map_err(|_| Failure::unexpected_answer())?);
+        }
+        Ok(fences)
+    }
+}

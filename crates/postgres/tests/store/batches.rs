@@ -1,0 +1,66 @@
+//! Claims of several tasks in one transaction. The tests have one thread, so all claims but the first one meet in a batch.
+
+use fencepost_core::{claim::Patience, fence::Fence, store::Store};
+use fencepost_servers::PgBouncer;
+use futures_util::future::join_all;
+
+use super::*;
+
+/// Takes eight locks at once, and releases them. Answers their fences, and how many transactions granted them.
+async fn take_eight(server: &PostgresServer, store: &Arc<PostgresStore>) -> (Vec<Option<Fence>>, String) {
+    let claims: Vec<_> = (0..8).map(|number| claim(&format!("x{number}"), TTL)).collect();
+    let fences = join_all(claims.iter().map(async |claim| granted(store, claim).await.fence)).await;
+    let transactions = server.value("postgres", "SELECT count(DISTINCT xmin::text) FROM fencepost.locks");
+    join_all(claims.iter().map(|claim| release(store, claim))).await;
+    (fences, transactions)
+}
+
+#[tokio::test]
+async fn claims_at_the_same_moment_share_a_commit_also_behind_a_pooler() {
+    let server = migrated(&[]).await;
+    let pooler = PgBouncer::before(server.address(), 3, &[]);
+    for url in [server.url("postgres"), pooler.url("postgres")] {
+        assert_eq!(take_eight(&server, &open(&url).await.unwrap()).await.1, "2");
+    }
+}
+
+#[tokio::test]
+async fn the_functions_of_an_earlier_program_serve_each_claim_alone() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "DROP FUNCTION fencepost.batch");
+    assert_eq!(take_eight(&server, &client(&server).await).await.1, "8");
+    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
+    assert_eq!(take_eight(&server, &client(&server).await).await.1, "2");
+}
+
+#[tokio::test]
+async fn f4_the_fences_of_a_batch_rise_over_deleted_rows() {
+    let server = migrated(&[]).await;
+    let store = client(&server).await;
+    let (before, _) = take_eight(&server, &store).await;
+    server.sql("postgres", "DELETE FROM fencepost.locks");
+    let (after, _) = take_eight(&server, &store).await;
+    assert!(after.iter().min() > before.iter().max(), "{after:?} after {before:?}");
+}
+
+#[tokio::test]
+async fn f1_a_batch_grants_nothing_before_the_epoch_of_a_new_server_is_known() {
+    let server = migrated(&[]).await;
+    let batch =
+        "SELECT count(*) FROM fencepost.batch('n', '{x}', ARRAY[repeat('o', 20)::bytea], '{9000}', '{c}', '{1}')";
+    for (started, grants) in [("'epoch'", "0"), ("pg_postmaster_start_time()", "1")] {
+        server.sql("postgres", &format!("UPDATE fencepost.state SET started = {started}"));
+        assert_eq!(server.value("postgres", batch), grants);
+    }
+}
+
+#[tokio::test]
+async fn c2_a_claim_that_the_server_refuses_fails_alone() {
+    let server = PostgresServer::start();
+    server.sql("postgres", "CREATE DATABASE latin ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0");
+    fencepost_postgres::migrate(&config(&server.url("latin"))).await.unwrap();
+    let store = open(&server.url("latin")).await.unwrap();
+    let claims = ["a", "b", "자물쇠", "c"].map(|lock| claim(lock, TTL));
+    let answered = join_all(claims.iter().map(async |claim| store.claim(claim, Patience::Once).await.is_ok())).await;
+    assert_eq!(answered, [true, true, false, true]);
+}

@@ -16,7 +16,7 @@ const LOADS: [(&str, &str, usize); 4] = [
 ];
 const DOUBLINGS: usize = 4;
 /// A load is not doubled if the next step is likely to take longer.
-const STEP_SECONDS: f64 = 15.0;
+const STEP_SECONDS: f64 = 200.0;
 const COLUMNS: [&str; 9] = [
     "store",
     "reached",

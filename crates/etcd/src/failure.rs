@@ -134,7 +134,7 @@ impl Failure {
             )
         } else if text.contains("timed out") || text.contains("deadline") {
             unreachable(format!("{address} did not answer in time"))
-        } else if tls && text.contains("handshake") {
+        } else if tls && (text.contains("handshake") || text.contains("Connection reset")) {
             unreachable(format!("no TLS connection to {address}: {text}"))
                 .advise("wait if the server is starting; for etcd without TLS write `etcd:`")
         } else {

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(25);
+const ANSWER_WITHIN: Duration = Duration::from_secs(300);
 
 /// Dropping it ends the process.
 pub struct Worker {

@@ -23,6 +23,9 @@ use serde::{Deserialize, Serialize};
 /// The label of a claim with the name that its grant has in the history.
 pub(crate) const LABEL: &str = "grant";
 
+/// With this environment variable, the other clients count as on the host of a process. Otherwise they cannot see that it has ended.
+pub(crate) const SAME_HOST: &str = "FENCEPOST_LAB_SAME_HOST";
+
 /// An order to the process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
@@ -109,9 +112,6 @@ pub struct Role {
     /// The speed of its clock, in percent.
     #[serde(default = "Role::right_pace")]
     pub pace: u32,
-    /// Whether the other clients count as on its host. Otherwise they cannot see whether it has ended.
-    #[serde(default)]
-    pub same_host: bool,
 }
 
 impl Role {
@@ -126,8 +126,6 @@ impl Role {
 pub enum Client {
     /// This library.
     Library,
-    /// This library with fences from the store's clock, `?fence=clock`.
-    Fenced,
     /// The usual first attempt: `SET NX PX` to acquire, `DEL` to release, and no check of the time. The same on other stores.
     Naive,
     /// The naive client, but it compares its TTL with `CLOCK_MONOTONIC`, as most timers do.
@@ -142,6 +140,8 @@ pub enum Client {
     Kazoo,
     /// `etcdctl lock`, started by a Python process.
     Etcdctl,
+    /// This library with fences from the store's clock, `?fence=clock`.
+    Fenced,
 }
 
 /// Runs the process until its input ends.

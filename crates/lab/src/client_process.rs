@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    agent::{Client, Message, Order, Outcome, Role, Task, now},
+    agent::{Client, Message, Order, Outcome, Role, SAME_HOST, Task, now},
     deployment::{self, Route},
     fault::{signal_group, stands_still},
     recorder::Recorder,
@@ -81,10 +81,12 @@ impl ClientProcess {
         agent: &AgentCommand,
         clock: Option<&WallClock>,
         host: Option<Arc<Host>>,
+        on_one_host: bool,
         recorder: Recorder,
         resource: SocketAddr,
     ) -> Result<Self, Stop> {
         let mut command = command(role, agent)?;
+        command.envs(on_one_host.then_some((SAME_HOST, "yes")));
         if let Some(clock) = clock {
             clock.govern(command.as_std_mut());
         }

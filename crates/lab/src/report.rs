@@ -16,7 +16,8 @@ use std::{collections::BTreeMap, fs, io::BufReader, path::Path, time::Duration};
 use fencepost_history::{Options, check};
 use serde::{Deserialize, Serialize};
 
-pub use markdown::guarantees;
+#[allow(deprecated)] // the released name
+pub use markdown::{guarantees, short};
 pub use page::{history, page, picture};
 
 use crate::{

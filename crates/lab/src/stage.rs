@@ -211,9 +211,10 @@ impl Stage {
             Client::Fenced => format!("{url}{}fence=clock", if url.contains('?') { '&' } else { '?' }),
             _ => url,
         };
-        let role = Role { name: name.to_owned(), client: self.subject.client, url, pace, same_host: self.on_one_host };
+        let role = Role { name: name.to_owned(), client: self.subject.client, url, pace };
         let (recorder, resource) = (self.recorder.clone(), self.resource.address);
-        let mut client = ClientProcess::start(&role, &self.agent, clock, host, recorder, resource).await?;
+        let mut client =
+            ClientProcess::start(&role, &self.agent, clock, host, self.on_one_host, recorder, resource).await?;
         client.faults = self.faults;
         Ok(client)
     }

@@ -28,10 +28,6 @@ pub enum StoreKind {
     PostgresSynchronous,
     /// A PostgreSQL server behind PgBouncer, in transaction mode with one server connection.
     PgBouncer,
-    /// One MariaDB server.
-    Mysql,
-    /// One server of Deno KV.
-    DenoKv,
     /// One etcd member.
     Etcd,
     /// Three etcd members.
@@ -48,6 +44,10 @@ pub enum StoreKind {
     Cluster,
     /// Five independent Redis servers that keep append-only files.
     Redlock,
+    /// One MariaDB server.
+    Mysql,
+    /// One server of Deno KV.
+    DenoKv,
 }
 
 /// A store and a client: a column of the matrix.

@@ -50,7 +50,7 @@ pub use wall_clock::WallClock;
 pub use zookeeper::{Admin, Refused, TICK, ZooKeeperEnsemble, ZooKeeperServer};
 
 // Names from before this version.
-#[doc(hidden)]
+#[doc(no_inline)]
 pub use crate::{lan::Side as Shore, network::Condition as Weather};
 
 /// A directory for a server that waits for the disk at each write, which says nothing about a lock: in memory where there is such a

@@ -1,6 +1,9 @@
 //! The bare requests that a lock is made of, for benchmarks that compare them with the lock.
 
-use std::sync::Arc;
+use std::{
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
+};
 
 use fencepost_core::{
     clock::BootClock,
@@ -24,6 +27,10 @@ pub struct BareZooKeeper {
     chroot: String,
     access: Access,
 }
+
+// Released with these traits. The session runs no code of the caller, so a panic there leaves nothing half done.
+impl UnwindSafe for BareZooKeeper {}
+impl RefUnwindSafe for BareZooKeeper {}
 
 impl BareZooKeeper {
     /// Opens a session of the default TTL.

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    LABEL, Message, Order, Outcome, Role, Task, done,
+    LABEL, Message, Order, Outcome, Role, SAME_HOST, Task, done,
     paced::PacedClock,
     recording::{Grants, Recording, promised},
     resource_client::ResourceClient,
@@ -35,7 +35,7 @@ pub(super) async fn serve(role: Role) -> Result<(), Box<dyn std::error::Error>> 
     let grants = Grants::default();
     let store = Recording::around(store, &role.name, grants.clone(), clock.clone());
     let locks = Locks::with_store(Arc::new(store), clock.clone())?;
-    let locks = if role.same_host { locks } else { locks.without_takeover() };
+    let locks = if std::env::var_os(SAME_HOST).is_some() { locks } else { locks.without_takeover() };
     let actor =
         Actor { name: role.name, locks, grants, clock, held: Mutex::default(), resource: ResourceClient::default() };
     let actor = Arc::new(actor);

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::{Row, apart, grouped, not_played, table, titles};
-use crate::{run::Cell, subject::Subject, verdict::Verdict};
+use crate::{agent::Client, run::Cell, subject::Subject, verdict::Verdict};
 
 const HEAD: &str = "\
 # Behaviour under faults
@@ -29,6 +29,17 @@ pub fn guarantees(cells: &[Cell]) -> String {
     matrix(&mut text, cells);
     scenarios(&mut text, cells);
     text
+}
+
+/// The matrix of this library alone.
+#[deprecated(note = "`guarantees` has the same matrix")]
+pub fn short(cells: &[Cell]) -> String {
+    let mut text = String::new();
+    one_matrix(
+        &mut text,
+        cells.iter().filter(|cell| cell.subject.client == Client::Library && cell.subject.everywhere()),
+    );
+    text.replace("](#", "](docs/guarantees.md#")
 }
 
 fn verdicts(text: &mut String) {

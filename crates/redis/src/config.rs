@@ -9,7 +9,7 @@ use fencepost_core::{
         settings::{self, client_certificate, exactly_one, host_and_port, invalid, limit},
     },
 };
-use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo};
+use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo, io::tcp::TcpSettings};
 
 use crate::tls::Tls;
 
@@ -141,7 +141,9 @@ impl RedisConfig {
         let refused = |source: redis::RedisError| {
             invalid("the connection cannot be set up with these settings").caused_by(source)
         };
-        let info = address.into_connection_info().map_err(refused)?.set_redis_settings(login);
+        // With Nagle's algorithm, the request of one task would wait a round trip for that of another.
+        let tcp = TcpSettings::default().set_nodelay(true);
+        let info = address.into_connection_info().map_err(refused)?.set_redis_settings(login).set_tcp_settings(tcp);
         match &self.tls {
             None => Client::open(info).map_err(refused),
             Some(tls) => Client::build_with_tls(info, tls.certificates()?).map_err(refused),
@@ -241,6 +243,14 @@ mod tests {
 
     fn read(url: &str) -> Result<RedisConfig, Error> {
         RedisConfig::from_url(StoreUrl::parse(url).unwrap())
+    }
+
+    #[test]
+    fn a_request_does_not_wait_for_the_acknowledgement_of_another() {
+        for url in ["redis://db.example", "rediss://db.example"] {
+            let client = read(url).unwrap().client(ProtocolVersion::RESP2).unwrap();
+            assert!(client.get_connection_info().tcp_settings().nodelay(), "{url}");
+        }
     }
 
     #[test]

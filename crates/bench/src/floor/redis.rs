@@ -12,7 +12,7 @@ use fencepost::{Error, ErrorKind, Namespace, error::Operation, lock::Owner, url:
 use fencepost_redis::{ClusterConfig, RedisConfig, SentinelConfig, redlock::RedlockConfig};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo, RedisError,
-    aio::MultiplexedConnection, cmd,
+    aio::MultiplexedConnection, cmd, io::tcp::TcpSettings,
 };
 
 use self::masters::Masters;
@@ -158,7 +158,8 @@ fn client(config: &RedisConfig) -> Result<Client, RedisError> {
         login = login.set_password(password);
     }
     let address = ConnectionAddr::Tcp(config.host.clone(), config.port);
-    Client::open(address.into_connection_info()?.set_redis_settings(login))
+    let tcp = TcpSettings::default().set_nodelay(true);
+    Client::open(address.into_connection_info()?.set_redis_settings(login).set_tcp_settings(tcp))
 }
 
 /// Not where locks lie, so that no listing takes it for one.

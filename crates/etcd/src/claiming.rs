@@ -6,6 +6,9 @@
 //! reads only its own key and its neighbour's. Any other waiter has the cluster search all claims, since its neighbour
 //! may have left before its turn. So a hand-over within one client costs the same for one waiter and for a thousand.
 //! The ZooKeeper store does the same, where the search is a listing.
+//!
+//! **The waiters of a client join a few at a time.** The server reads the whole queue for each, and applies nothing else
+//! meanwhile. Rejected: sending a thousand at once. They pass their time limit, and their repeats overload the server.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,6 +19,7 @@ use fencepost_core::{
     error::{Applied, ErrorKind},
     refusal::Refusal,
 };
+use tokio::sync::SemaphorePermit;
 
 use crate::{
     attempt::Outcome,
@@ -59,6 +63,10 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
 /// A claim that does not want to wait may get a place too, if it needs one to find out whether it holds. The rarer
 /// kinds are boxed, so they do not enlarge the future of an exclusive lock.
 async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
+    let _joining = match patience {
+        Patience::Queue => turn_to_join(client, claim).await?,
+        Patience::Once => None,
+    };
     match claim.holding.wants() {
         [Want { mode: Mode::Exclusive, .. }] => exclusive::take(client, claim, patience).await,
         _ if client.keys.recipe == Recipe::Etcd => {
@@ -69,6 +77,19 @@ async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result
         [Want { mode: Mode::Permits { .. }, .. }] => Box::pin(permits::take(client, claim, patience)).await,
         _ => Box::pin(several::take(client, claim)).await,
     }
+}
+
+/// Waits until a claim may join others of this client at its lock. `None` if there are no others.
+async fn turn_to_join<'a>(client: &'a Client, claim: &Claim) -> Result<Option<SemaphorePermit<'a>>, Failure> {
+    // Claims that wait for a new session do not know of each other yet.
+    client.sessions.get(claim.ttl).await?;
+    if !client.claims.is_claimed(claim.name()) {
+        return Ok(None);
+    }
+    // In an outage, the time limits of all claims before this one must not add up.
+    let turn = tokio::time::timeout(client.connection.timeout * 5, client.joining.acquire()).await;
+    let said = "etcd did not answer the earlier requests of this client in time";
+    Ok(turn.map_err(|_| Failure::new(ErrorKind::Unavailable, Applied::No, said))?.ok())
 }
 
 /// The state of a claim in the cluster now.

@@ -6,15 +6,11 @@
 //! half as large again, and all of it goes through the log. A client that knows from a claim of its own that the lock
 //! is busy asks for a place at once. Rejected: one transaction for both. It saves the first waiter a request, but makes
 //! every free lock 4 % slower.
-//!
-//! **The waiters of a client join a few at a time.** The server reads the whole queue for each, and applies nothing else
-//! meanwhile. Rejected: sending a thousand at once. They pass their time limit, and their repeats overload the server.
 
 use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Contention, Patience},
-    error::{Applied, ErrorKind},
     name::LockName,
 };
 
@@ -31,12 +27,8 @@ use crate::{
 /// Takes a lock, or a place in its queue if the claim wants to wait. Sends one transaction if the lock is free, and
 /// also if this client knows that it is busy.
 pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
-    if patience == Patience::Queue {
-        // Claims that wait for a new session do not know of each other yet.
-        client.sessions.get(claim.ttl).await?;
-        if client.claims.is_claimed(claim.name()) {
-            return Box::pin(join_others(client, claim)).await;
-        }
+    if patience == Patience::Queue && client.claims.is_claimed(claim.name()) {
+        return Box::pin(take_place(client, claim)).await;
     }
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();
@@ -72,16 +64,6 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
         Some(refusal) => Box::pin(refuse(client, claim, answered.unclear, refusal)).await,
         None => Box::pin(busy(client, claim, answered, &oldest)).await,
     }
-}
-
-/// Takes a place behind other claims of this client.
-async fn join_others(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Failure> {
-    // In an outage, the time limits of all claims before this one must not add up.
-    let Ok(_joining) = tokio::time::timeout(client.connection.timeout * 5, client.joining.acquire()).await else {
-        let said = "etcd did not answer the earlier requests of this client in time";
-        return Err(Failure::new(ErrorKind::Unavailable, Applied::No, said));
-    };
-    take_place(client, claim).await
 }
 
 /// Takes a place in the queue, and so the lock if no other claim is there. A repeat finds the place that the first try

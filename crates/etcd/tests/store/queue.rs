@@ -1,12 +1,13 @@
 //! Order, strays, and what a waiter finds when it is called.
 
 use fencepost_core::{
-    claim::{Claimed, Patience},
+    claim::{Claimed, Mode, Patience},
     clock::{BootClock, sleep},
     error::ErrorKind,
     store::Store,
 };
-use fencepost_servers::EtcdCluster;
+use fencepost_servers::{Condition, EtcdCluster, Network};
+use futures_util::future::join_all;
 
 use super::*;
 
@@ -128,4 +129,21 @@ async fn w1_a_release_before_the_watch_begins_is_noticed_at_once() {
     times.sort();
     // A busy machine only adds time, so the fastest quarter counts.
     assert!(times[times.len() / 4] < ms(60), "{times:?}");
+}
+
+/// A thousand at once would pass their time limit, and their repeats would overload the server.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_claims_of_one_client_join_a_few_at_a_time() {
+    let cluster = EtcdCluster::start(1);
+    for (lock, mode) in [("writers", Mode::Exclusive), ("readers", Mode::Shared)] {
+        let network = Network::before(cluster.address(0)).await.unwrap();
+        let store = open(&format!("etcd://{}?timeout=60s", network.address)).await.unwrap();
+        take(&store, lock, TTL).await;
+        network.set(Condition::LostReplies);
+        let claims: Vec<_> = (0..50).map(|_| claim_as(lock, TTL, mode)).collect();
+        let joining = join_all(claims.iter().map(|claim| store.claim(claim, Patience::Queue)));
+        tokio::time::timeout(ms(500), joining).await.unwrap_err();
+        let joined = keys(&cluster, &format!("fencepost/locks/{lock}/")).len() - 1;
+        assert!((1..=16).contains(&joined), "{joined} {lock}");
+    }
 }

@@ -41,7 +41,7 @@ impl Target {
         // Two runs at once must not meet on a name.
         let prefix = format!("bench/{:.8}", Owner::random()?.to_string());
         let target = Self { urls, shown, namespace, floor, prefix, names: AtomicU64::new(0) };
-        // Makes the directory that the floor works in, and tells a store that is not there at once.
+        // Fails at once if the store is not there.
         target.client().await?.close().await;
         Ok(target)
     }

@@ -29,6 +29,8 @@ pub(super) fn measure(target: &Target, plan: &Plan, mut outcome: Outcome, span: 
     let name = target.name();
     let until = now().after(span);
     let (mut ours, mut theirs, mut differences) = (Samples::default(), Samples::default(), Vec::new());
+    // The first run creates what the store needs, and the directory for the file of `flock`.
+    timed(ours_with(fencepost, target, plan, &name).arg("true"))?;
     let mut beside = target.beside(&name);
     if beside.as_mut().is_some_and(|beside| timed(&mut beside.command).is_err()) {
         beside = None; // it is not installed

@@ -94,10 +94,7 @@ fn store_help() -> String {
     format!("URL of the store that keeps the locks: {urls} [default: a directory in the user's state directory]")
 }
 
-// Building the flags of all verbs would take a tenth of a short `run`. With `defer`, the doc comment of a struct of flags replaces
-// the help of its verb, so these structs have plain comments.
 #[derive(Debug, Subcommand)]
-#[command(defer = true)]
 pub(crate) enum Verb {
     /// Run a command while holding a lock, several locks, or permits of a semaphore
     ///

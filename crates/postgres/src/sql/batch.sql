@@ -5,11 +5,12 @@
 --
 -- Answers a row for each lock that it took or released: its place in the arrays, and its fence.
 --
--- The settings are for connections through a pooler. With them, no statement reads more rows than it was asked for.
+-- The first three settings are for connections through a pooler. With them, no statement reads more rows than it was asked for.
+-- The last one ends a batch that waits for an uncommitted row, so its other locks need not wait.
 CREATE OR REPLACE FUNCTION fencepost.batch(
     a_namespace text, a_names text[], a_owners bytea[], a_ttls bigint[], a_claimants text[], a_clients integer[]
 ) RETURNS TABLE (place bigint, issued bigint) LANGUAGE plpgsql
-SET enable_seqscan = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+SET enable_seqscan = off SET plan_cache_mode = force_generic_plan SET jit = off SET lock_timeout = '100ms' AS $$
 DECLARE
     locked tid[];
     lowest bigint;

@@ -6,6 +6,9 @@ use futures_util::future::join_all;
 
 use super::*;
 
+const TAKE_X: &str =
+    "SELECT count(*) FROM fencepost.batch('n', '{x}', ARRAY[repeat('o', 20)::bytea], '{9000}', '{c}', '{1}')";
+
 /// Takes eight locks at once, and releases them. Answers their fences, and how many transactions granted them.
 async fn take_eight(server: &PostgresServer, store: &Arc<PostgresStore>) -> (Vec<Option<Fence>>, String) {
     let claims: Vec<_> = (0..8).map(|number| claim(&format!("x{number}"), TTL)).collect();
@@ -46,11 +49,9 @@ async fn f4_the_fences_of_a_batch_rise_over_deleted_rows() {
 #[tokio::test]
 async fn f1_a_batch_grants_nothing_before_the_epoch_of_a_new_server_is_known() {
     let server = migrated(&[]).await;
-    let batch =
-        "SELECT count(*) FROM fencepost.batch('n', '{x}', ARRAY[repeat('o', 20)::bytea], '{9000}', '{c}', '{1}')";
     for (started, grants) in [("'epoch'", "0"), ("pg_postmaster_start_time()", "1")] {
         server.sql("postgres", &format!("UPDATE fencepost.state SET started = {started}"));
-        assert_eq!(server.value("postgres", batch), grants);
+        assert_eq!(server.value("postgres", TAKE_X), grants);
     }
 }
 
@@ -63,4 +64,13 @@ async fn c2_a_claim_that_the_server_refuses_fails_alone() {
     let claims = ["a", "b", "자물쇠", "c"].map(|lock| claim(lock, TTL));
     let answered = join_all(claims.iter().map(async |claim| store.claim(claim, Patience::Once).await.is_ok())).await;
     assert_eq!(answered, [true, true, false, true]);
+}
+
+#[tokio::test]
+async fn a_batch_does_not_wait_long_for_an_uncommitted_row() {
+    let server = migrated(&["max_prepared_transactions=1"]).await;
+    let insert = "INSERT INTO fencepost.locks (namespace, name, fence) VALUES ('n', 'x', 0)";
+    server.sql("postgres", &format!("BEGIN; {insert}; PREPARE TRANSACTION 'open'"));
+    let error = server.try_sql("postgres", &format!("SET statement_timeout = '5s'; {TAKE_X}")).unwrap_err();
+    assert!(format!("{error:?}").contains("lock timeout"), "{error:?}");
 }

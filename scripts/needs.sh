@@ -1,24 +1,30 @@
 # shellcheck shell=bash
 # What ./test, ./check and ./release need of the machine, told in one line where it is missing. Source this file.
 
-missing() {
+fail() {
     echo "$1" >&2
     exit 1
+}
+
+# Prints the comment at the top of the running script, and ends it.
+usage() {
+    sed -n '2,/^[^#]/s/^# \?//p' "$(basename "$0")"
+    exit 64
 }
 
 # As new as Cargo.toml says.
 need_rust() {
     local wanted present
     wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-    hash cargo rustc 2>/dev/null || missing "Rust is missing: install version $wanted or later as https://rustup.rs says"
+    hash cargo rustc 2>/dev/null || fail "Rust is missing: install version $wanted or later as https://rustup.rs says"
     present=$(rustc --version | cut -d' ' -f2)
     [ "$(printf '%s\n' "$wanted" "$present" | sort -V | head -1)" = "$wanted" ] ||
-        missing "Rust $present is too old: this needs $wanted or later; 'rustup update' gets it"
+        fail "Rust $present is too old: this needs $wanted or later; run 'rustup update', or install it as https://rustup.rs says"
 }
 
 # It links every Rust program.
 need_c_compiler() {
-    command -v cc >/dev/null || missing "a C compiler is missing: on Debian, install gcc and libc6-dev"
+    command -v cc >/dev/null || fail "a C compiler is missing: on Debian, install gcc and libc6-dev"
 }
 
 # From now on, clippy's compiler makes the programs, so that the lints need no pass of their own. These are the variables that
@@ -29,10 +35,14 @@ lint_while_building() {
 
 # Compilers, servers and tests each tell a full disk in their own words, and often far from the end.
 tell_full_disk() {
-    local free folder=${CARGO_TARGET_DIR:-.}
-    [ -e "$folder" ] || folder=.
-    free=$(df --output=avail -BM "$folder" | tail -1 | tr -dc 0-9)
-    [ "$free" -ge 200 ] || echo "the disk is full ($free MB left): make room, or set CARGO_TARGET_DIR to a folder on another one" >&2
+    local free folder
+    for folder in "${CARGO_TARGET_DIR:-target}" target "${TMPDIR:-/tmp}" /var; do
+        until [ -e "$folder" ]; do folder=$(dirname "$folder"); done
+        free=$(df --output=avail -BM "$folder" | tail -1 | tr -dc 0-9)
+        [ "$free" -lt 200 ] || continue
+        echo "the disk of $(realpath "$folder") is full ($free MB left): make room there" >&2
+        return
+    done
 }
 
 policy=/usr/sbin/policy-rc.d

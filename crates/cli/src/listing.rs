@@ -114,7 +114,7 @@ pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
 /// Each change of one lock's holders and waiters, until interrupted or nobody reads.
 pub(crate) fn watch(global: &Global, name: &LockName) -> Ending {
     let doubt = global.doubt();
-    crate::answer(global, async {
+    crate::answer_until_signal(global, async {
         let locks = take::browse(global).await?;
         let mut seen = LockState { name: name.clone(), holders: Vec::new(), waiters: Vec::new() };
         // For people, who would see nothing. Programs get events alone.

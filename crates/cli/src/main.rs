@@ -162,6 +162,20 @@ fn answer(global: &arguments::Global, work: impl Future<Output = Result<Ending, 
     block_on(work)
 }
 
+/// The same for work that only a signal ends. The kernel does not end process 1 of a container for a signal, so that one listens.
+fn answer_until_signal(global: &arguments::Global, work: impl Future<Output = Result<Ending, Ending>>) -> Ending {
+    answer(global, async {
+        let is_first = std::process::id() == 1;
+        let Some(Ok(signals)) = is_first.then(|| signals::hold().and_then(signals::Signals::of)) else {
+            return work.await;
+        };
+        tokio::select! {
+            ending = work => ending,
+            signal = signals.next_end() => Ok(Ending::interrupted(signal)),
+        }
+    })
+}
+
 /// Runs `work` on a runtime of this one thread.
 fn block_on(work: impl Future<Output = Result<Ending, Ending>>) -> Ending {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {

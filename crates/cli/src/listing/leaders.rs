@@ -36,7 +36,7 @@ struct Leading<'a> {
 
 /// Who leads, and each change, until interrupted or nobody reads.
 pub(crate) fn observe(global: &Global, named: &Named) -> Ending {
-    crate::answer(global, async {
+    crate::answer_until_signal(global, async {
         let locks = take::browse(global).await?.for_efficiency();
         let mut observer = locks.election(named.name.as_str())?.observe();
         loop {

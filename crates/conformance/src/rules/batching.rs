@@ -1,4 +1,4 @@
-//! Requests that tasks of one client make at the same moment. A store may send them as one.
+//! Requests that are made at the same moment. A store may send those of one client as one.
 
 use fencepost_core::{
     claim::{Claimed, Mode, Patience, Release},
@@ -8,7 +8,7 @@ use fencepost_servers::Condition;
 use futures_util::future::join_all;
 
 use crate::{
-    site::{Site, Verdict},
+    site::{DoesNotApply, Site, Verdict},
     steps::{
         LONG, SOON, claim, claim_as, fence_of, granted, has, issues_fences, ms, name, queue, release, store, store_at,
         within,
@@ -90,6 +90,22 @@ pub async fn c2_claims_whose_common_reply_is_lost_have_an_unknown_outcome(site: 
         let error = answer.expect_err("no reply arrives");
         let listed = theirs.inspect(Some(claim.name())).await.expect("the listing");
         assert!(error.applied() != Applied::No || listed.iter().all(|lock| lock.holders.is_empty()), "{error}");
+    }
+    Ok(())
+}
+
+/// In a store that reads first and then writes, all of them read that one permit is left.
+pub async fn o2_of_clients_that_race_for_the_last_permit_at_most_one_gets_it(site: &dyn Site) -> Verdict {
+    let one_of_two = Mode::Permits { count: 1, of: 2 };
+    has(site, one_of_two).then_some(()).ok_or(DoesNotApply("the store has no permits"))?;
+    let clients = join_all((0..4).map(|_| store(site))).await;
+    for round in 0..10 {
+        let permit = || claim_as(&format!("x{round}"), LONG, one_of_two);
+        granted(&clients[0], &permit()).await;
+        let tries =
+            clients.iter().map(async |client| client.claim(&permit(), Patience::Once).await.expect("an answer"));
+        let answers = join_all(tries).await;
+        assert!(answers.iter().filter(|answer| matches!(answer, Claimed::Granted(_))).count() <= 1, "{answers:?}");
     }
     Ok(())
 }

@@ -53,7 +53,10 @@ async fn nodes_without_a_host_name_are_found_by_their_addresses() {
         take(&store, lock, TTL).await;
     }
     set.fail_over(set.slot_of("x"));
-    take(&store, "x", TTL).await;
+    // A redirection to `?` names no node, and the node that the client asks may not know the new master yet.
+    let wanted = claim("x", TTL);
+    let granted = async || matches!(store.claim(&wanted, Patience::Once).await, Ok(Claimed::Granted(_)));
+    super::steps::eventually(SOON, "the new master grants", granted).await;
 }
 
 /// One key after another is at the old master, on its way, and at the new one, which the map of no client knows yet.

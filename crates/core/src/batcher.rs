@@ -93,6 +93,11 @@ impl<C: SendBatch> Batcher<C> {
 }
 
 impl<C: SendBatch> InFlight<'_, C> {
+    /// Whether no other task has a request in flight.
+    pub fn is_alone(&self) -> bool {
+        self.0.in_flight.load(Relaxed) == 1
+    }
+
     /// Sends the request in a batch, if other tasks have requests too. `request` answers `None` if a batch cannot serve it.
     ///
     /// # Errors
@@ -101,8 +106,8 @@ impl<C: SendBatch> InFlight<'_, C> {
     /// # Cancel safety
     /// As for a single request: the server may apply one that is on its way.
     pub async fn try_batch(&self, lock: &LockName, request: impl FnOnce() -> Option<C::Request>) -> Outcome<C> {
-        let Batcher { entries, in_flight } = self.0;
-        if in_flight.load(Relaxed) == 1 || entries.is_closed() {
+        let entries = &self.0.entries;
+        if self.is_alone() || entries.is_closed() {
             return Ok(Batched::LEFT_OUT);
         }
         let Some(request) = request() else { return Ok(Batched::LEFT_OUT) };

@@ -104,6 +104,9 @@ impl LeaseMachine {
         if now >= machine.deadline {
             return Err(Late { took: now.since(sent.moment()) });
         }
+        // A grant that counts from an older proof of its session is due at once. Most holds end within this pause.
+        let pause = machine.deadline.since(now) / 100;
+        machine.renew_at = machine.renew_at.max(now.after(pause));
         Ok(machine)
     }
 

@@ -270,7 +270,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         let until = self.deadline().map_or(most, |deadline| deadline.min(most));
         let answer = tokio::select! {
             biased; // a store that answers at once needs no alarm
-            answer = cleaner::release_with_retries(store, clock, &self.held.state.claim.holding, until) => answer,
+            answer = cleaner::release_with_retries(|| store.release(&self.held.state.claim.holding), clock, until) => answer,
             () = clock.sleep_until(most) => {
                 Err(self.held.error(ErrorKind::Unavailable, Operation::Release, "the store did not answer in time"))
             }

@@ -32,6 +32,8 @@ pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long before the end of the waiting time the client asks again who holds the lock.
 const REFRESH_BEFORE_END: Duration = Duration::from_millis(250);
+/// Only a claim that found fewer waiters asks, since the answer lists the whole queue.
+const REFRESH_BELOW: u64 = 32;
 
 /// A request for a lock. Made by [`Locks::lock`](crate::Locks::lock).
 #[derive(Debug)]
@@ -294,7 +296,7 @@ impl Acquire {
     /// Asks who holds the lock now. The holder may have changed since the claim was queued.
     async fn refresh_holder(&self) {
         let queued = self.with_progress(|progress| match &progress.last_answer {
-            Some((_, Ok(busy))) => Some(busy.clone()),
+            Some((_, Ok(busy))) if busy.ahead.unwrap_or(0) < REFRESH_BELOW => Some(busy.clone()),
             _ => None,
         });
         let Some(mut busy) = queued else { return };

@@ -11,18 +11,24 @@ use std::{
 
 use fencepost_core::{
     backoff::Backoff,
-    claim::{Claim, Holding, Release},
+    claim::{Claim, Release},
     clock::{self, Clock, Moment},
     error::{Applied, Error, Retry},
     store::Store,
 };
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, Semaphore},
+};
 
 /// The pause before a second release. A claim that the store received after the first release is applied by then.
 const SECOND_RELEASE_AFTER: Duration = Duration::from_millis(100);
 
 /// The cleaner tries for this long at least. A place in a queue can outlast a short TTL while the client has other waiters.
 const MIN_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Releases at once. With thousands, the client's renewals would time out behind them.
+const AT_ONCE: usize = 256;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cleaner(Arc<Shared>);
@@ -32,6 +38,7 @@ struct Shared {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
+    releasing: Semaphore,
     pending: AtomicUsize,
     finished: Notify,
 }
@@ -47,7 +54,14 @@ pub(crate) enum LastRequest {
 
 impl Cleaner {
     pub(crate) fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>, runtime: Handle) -> Self {
-        Self(Arc::new(Shared { store, clock, runtime, pending: AtomicUsize::new(0), finished: Notify::new() }))
+        Self(Arc::new(Shared {
+            store,
+            clock,
+            runtime,
+            releasing: Semaphore::new(AT_ONCE),
+            pending: AtomicUsize::new(0),
+            finished: Notify::new(),
+        }))
     }
 
     /// Releases `claim` as soon as the store answers. The cleaner tries until the TTL has passed, and for half a minute at
@@ -90,8 +104,12 @@ impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
         let patience = claim.ttl.get().max(MIN_PATIENCE);
         let until = self.clock.now().after(patience);
+        let release = || async {
+            let _releasing = self.releasing.acquire().await;
+            self.store.release(&claim.holding).await
+        };
         loop {
-            if let Err(error) = release_with_retries(&*self.store, &*self.clock, &claim.holding, until).await {
+            if let Err(error) = release_with_retries(release, &*self.clock, until).await {
                 let lock = claim.name();
                 tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires");
                 return;
@@ -105,17 +123,16 @@ impl Shared {
     }
 }
 
-/// Releases `holding`. Tries again until `until`, as long as a retry can help.
-pub(crate) async fn release_with_retries(
-    store: &dyn Store,
+/// Calls `release` again until `until`, as long as a retry can help.
+pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Error>>>(
+    release: impl Fn() -> F,
     clock: &dyn Clock,
-    holding: &Holding,
     until: Moment,
 ) -> Result<Release, Error> {
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let mut unclear = false;
     loop {
-        let error = match store.release(holding).await {
+        let error = match release().await {
             // The lease has not expired yet, so an earlier try has released it, and its answer was lost.
             Ok(_) if unclear && clock.now() < until => return Ok(Release::Released),
             Ok(answer) => return Ok(answer),

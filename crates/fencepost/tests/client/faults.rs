@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost::{
     Correctness, Error, ErrorKind, LockName, Locks, Namespace,
-    claim::{Claim, Claimed, Holding, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Holding, LockState, Patience, Release, Renewal},
     clock::{Clock, ManualClock},
     error::Operation,
     layer::StoreLayer,
@@ -21,6 +21,7 @@ pub(crate) enum Call<'a> {
     Claim(&'a Claim),
     Renew(&'a [Arc<Claim>]),
     Release,
+    Inspect,
     /// Of a cell.
     Change(&'a Change),
     /// Waiting for a change of a cell.
@@ -39,7 +40,7 @@ pub(crate) enum Fate {
     Unanswered,
 }
 
-/// A client of a memory space. `fate` decides what becomes of its claims, releases and cells, and hears of its renewals and its end.
+/// A client of a memory space. `fate` decides what becomes of its claims, releases and cells, and hears of its other calls.
 pub(crate) struct Faulty {
     store: Arc<dyn Store>,
     fate: Box<dyn Fn(Call<'_>) -> Fate + Send + Sync>,
@@ -110,6 +111,11 @@ impl StoreLayer for Faulty {
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         Box::pin(self.ended(Operation::Release, Call::Release, self.store.release(holding)))
+    }
+
+    fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
+        (self.fate)(Call::Inspect);
+        self.store.inspect(only)
     }
 
     fn cells(&self) -> Option<&dyn Cells> {

@@ -6,6 +6,7 @@
 mod barriers;
 mod blocking;
 mod cleaning;
+mod crowds;
 mod faults;
 mod fenced_by;
 mod floor_plan;

@@ -11,7 +11,7 @@ use fencepost_core::{
 
 use crate::{
     attempt::Attempt,
-    claims::{Granted, OwnNode},
+    claims::{Granted, OwnNode, path_bytes},
     client::{Client, on_another_connection},
     container::{self, Container},
     failure::Failure,
@@ -48,9 +48,12 @@ pub(crate) async fn claim(client: &Client, claim: &Claim, patience: Patience) ->
 }
 
 async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Claimed, Failure> {
-    let (session, lock) = (client.sessions.get(claim.ttl).await?, client.keys.lock(claim.name()));
+    let (claims, lock) = (&client.claims, client.keys.lock(claim.name()));
+    let session = match claims.get(claim.owner()) {
+        Some(earlier) if client.sessions.serves(claim.ttl, &earlier.session) => earlier.session,
+        _ => client.sessions.with_room(claim.ttl, path_bytes(&lock, claim.holding.wants()[0].mode)).await?,
+    };
     let attempt = Attempt { client, claim, session: &session, lock: &lock };
-    let claims = &client.claims;
     claims.until_settled(claim.owner()).await;
     if let Some((earlier, _attendance)) = claims.attend(claim.owner())
         && let Some(node) = earlier.node
@@ -90,11 +93,13 @@ async fn place(attempt: Attempt<'_>) -> Result<Placed, Failure> {
     let write = |claimant: &_| Record::new(claimant, session.timeout).to_json();
     let data = session.particulars.of(&claim.claimant, write);
     for _ in 0..TRIES {
+        let listing = session.turn_to_list(lock).await;
         let create = Request::create(&name, data.as_bytes(), client.access, Lifetime::EphemeralSequential);
         // Before the reader's node exists, a writer may come and go without a trace in the container.
         let container = (attempt.mode() == Mode::Shared).then(|| Request::get(lock, false));
         let all = session.ask_three::<Created, Children, Node>(create, Request::children(lock, false), container);
         let (created, children, container) = all.await?;
+        drop(listing);
         let created = match created {
             Err(failure) if failure.is(Code::NO_NODE) => {
                 client.create_containers(session, lock).await?;

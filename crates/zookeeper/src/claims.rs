@@ -2,7 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -110,6 +110,13 @@ impl OwnClaim {
             Stage::Waiting { .. } => Duration::ZERO,
         }
     }
+}
+
+/// About how long the paths of a claim's nodes are together.
+pub(crate) fn path_bytes(lock: &str, mode: Mode) -> usize {
+    const NAME_BYTES: usize = 64;
+    let slots = if let Mode::Permits { count, .. } = mode { count as usize } else { 0 };
+    (1 + slots) * (lock.len() + NAME_BYTES)
 }
 
 impl Claims {
@@ -305,6 +312,7 @@ impl State {
     }
 
     fn insert(&mut self, owner: Owner, claim: OwnClaim) {
+        claim.session.path_bytes.fetch_add(path_bytes(&claim.lock, claim.mode), Relaxed);
         if claim.ahead.is_some() {
             self.locks.entry(claim.lock.clone()).or_default().claims += 1;
         }
@@ -327,6 +335,7 @@ impl State {
     }
 
     fn removed(&mut self, claim: &OwnClaim) {
+        claim.session.path_bytes.fetch_sub(path_bytes(&claim.lock, claim.mode), Relaxed);
         if claim.ahead.is_some()
             && let Some(known) = self.locks.get_mut(&claim.lock)
         {

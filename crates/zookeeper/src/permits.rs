@@ -27,7 +27,7 @@ use crate::{
     record::Record,
     release::delete_node,
     session::Session,
-    wire::{Children, Code, Done, Lifetime, Node, Request, Stat, Step},
+    wire::{Change, Children, Code, Done, Lifetime, Node, Request, Stat, Step},
 };
 
 /// How often the client tries to change a limit while the users of the semaphore come and go.
@@ -169,7 +169,7 @@ pub(crate) async fn wait(
             Some(found) if !found.stat.is_ephemeral() => return Err(Failure::permanent(&ahead)),
             Some(found) if !Record::read(&found.data).slots.is_empty() => break,
             // An error says that the connection has ended, and the watch with it.
-            Some(_) => drop(changed.await),
+            Some(_) => known = (!matches!(changed.await, Ok(Change::Deleted))).then_some(ahead),
             None => {}
         }
     }

@@ -5,7 +5,8 @@ mod task;
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::Arc,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
 
@@ -18,7 +19,7 @@ use fencepost_core::{
     single_flight::SingleFlight,
 };
 use futures_util::future::join_all;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 
 pub(crate) use crate::session::task::{End, Events, State, Watcher};
 use crate::{
@@ -33,6 +34,8 @@ use crate::{
 
 /// The limit of batches that wait for the task.
 const QUEUE: usize = 256;
+/// Listings of one queue at once. Thousands of long answers would delay the heartbeat until the session ends.
+const LISTING: usize = 16;
 
 /// The handle of a session.
 #[derive(Debug)]
@@ -43,6 +46,10 @@ pub(crate) struct Session {
     pub(crate) timeout: Duration,
     /// The text about the claimant in this session's nodes.
     pub(crate) particulars: Particulars,
+    /// The length of the paths of its nodes, which `claims` counts.
+    pub(crate) path_bytes: AtomicUsize,
+    /// The locks share them by the hash of their paths.
+    listing: Box<[Semaphore; 64]>,
     answer_within: Duration,
     calls: mpsc::Sender<Batch>,
     state: watch::Receiver<State>,
@@ -104,6 +111,8 @@ impl Session {
             id: greeting.session,
             timeout,
             particulars: Particulars::default(),
+            path_bytes: AtomicUsize::new(0),
+            listing: Box::new(std::array::from_fn(|_| Semaphore::new(LISTING))),
             answer_within,
             calls,
             state,
@@ -149,6 +158,12 @@ impl Session {
             Ok(())
         };
         self.catching_up.run(|| Ok((*self.caught_up.lock() >= since).then_some(())), sync).await
+    }
+
+    /// Waits until the caller may list the queue of this lock.
+    pub(crate) async fn turn_to_list(&self, lock: &str) -> Option<SemaphorePermit<'_>> {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(lock);
+        self.listing[hash as usize % self.listing.len()].acquire().await.ok()
     }
 
     pub(crate) async fn ask<A: Answer>(&self, request: Request) -> Result<A, Failure> {

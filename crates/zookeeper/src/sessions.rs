@@ -1,8 +1,18 @@
 //! The sessions of one client: one for each TTL, which all locks with that TTL share.
 //!
 //! The TTL belongs to the session, so another TTL means another session and another connection.
+//!
+//! # Design
+//!
+//! **When a session is full, the client opens another one.** The transaction that ends a session lists all its nodes. A server
+//! writes it even if it is larger than `jute.maxbuffer`, and then cannot read its own log (ZOOKEEPER-4306). Rejected: refusing more
+//! locks; asking users to raise that setting, which they would learn from an ensemble that does not start.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use fencepost_core::{
     clock::{Clock, Moment},
@@ -20,6 +30,11 @@ use crate::{
 
 /// The client closes a session after this time without claims, unless it is the only one.
 const IDLE: Duration = Duration::from_secs(30);
+/// The room of a session for the paths of its nodes: half of the default of `jute.maxbuffer`.
+const MAX_PATH_BYTES: usize = 512 << 10;
+
+/// The TTL of a session, and its number among those with this TTL.
+type Key = (Ttl, usize);
 
 pub(crate) struct Sessions {
     servers: Servers,
@@ -27,12 +42,12 @@ pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,
     events: Events,
     on_end: OnEnd,
-    slots: Mutex<BTreeMap<Ttl, Slot>>,
+    slots: Mutex<BTreeMap<Key, Slot>>,
     /// Changes while `slots` is locked. After that, there are no slots.
     closed: watch::Sender<bool>,
 }
 
-/// The place of the session with one TTL.
+/// The place of one session.
 #[derive(Clone)]
 struct Slot {
     session: Option<Arc<Session>>,
@@ -74,29 +89,51 @@ impl Sessions {
         }
     }
 
-    /// The session for this TTL. Opens it if there is none.
+    /// The first session for this TTL. Opens it if there is none.
     ///
     /// # Cancel safety
     /// Safe: a task of its own goes on opening the session, for the next caller (C1).
     pub(crate) async fn get(self: &Arc<Self>, ttl: Ttl) -> Result<Arc<Session>, Failure> {
-        let slot = self.slot(ttl)?;
+        self.at((ttl, 0)).await
+    }
+
+    /// The first session for this TTL that has room for more nodes. Cancel safe.
+    pub(crate) async fn with_room(self: &Arc<Self>, ttl: Ttl, path_bytes: usize) -> Result<Arc<Session>, Failure> {
+        let mut number = 0;
+        loop {
+            let session = self.at((ttl, number)).await?;
+            if session.path_bytes.load(Relaxed) <= MAX_PATH_BYTES.saturating_sub(path_bytes) {
+                return Ok(session);
+            }
+            number += 1;
+        }
+    }
+
+    /// Whether this session lives and is one for this TTL.
+    pub(crate) fn serves(&self, ttl: Ttl, session: &Session) -> bool {
+        let slots = self.slots.lock();
+        slots.iter().any(|(key, slot)| key.0 == ttl && slot.live_session().is_some_and(|live| live.id == session.id))
+    }
+
+    async fn at(self: &Arc<Self>, key: Key) -> Result<Arc<Session>, Failure> {
+        let slot = self.slot(key)?;
         if let Some(session) = slot.live_session() {
             return Ok(session.clone());
         }
         let sessions = self.clone();
         let opened = tokio::spawn(async move {
-            let current = || Ok(sessions.slot(ttl)?.live_session().cloned());
-            slot.opening.run(current, sessions.open(ttl)).await
+            let current = || Ok(sessions.slot(key)?.live_session().cloned());
+            slot.opening.run(current, sessions.open(key)).await
         });
         opened.await.unwrap_or_else(|_| Err(Failure::closed())) // the runtime ends
     }
 
-    fn slot(&self, ttl: Ttl) -> Result<Slot, Failure> {
+    fn slot(&self, key: Key) -> Result<Slot, Failure> {
         let mut slots = self.slots.lock();
         if *self.closed.borrow() {
             return Err(Failure::closed());
         }
-        let slot = slots.entry(ttl).or_insert_with(|| Slot {
+        let slot = slots.entry(key).or_insert_with(|| Slot {
             session: None,
             opening: Arc::new(SingleFlight::reconnecting(self.clock.clone())),
             idle_since: None,
@@ -105,14 +142,14 @@ impl Sessions {
         Ok(slot.clone())
     }
 
-    async fn open(&self, ttl: Ttl) -> Result<Arc<Session>, Failure> {
+    async fn open(&self, key @ (ttl, _): Key) -> Result<Arc<Session>, Failure> {
         let (servers, events) = (self.servers.clone(), self.events.clone());
         let session = Session::open(servers, ttl, self.answer_within, self.clock.clone(), events).await?;
         let session = Arc::new(session);
         let (id, over, on_end) = (session.id, session.over(), self.on_end.clone());
         tokio::spawn(async move { on_end(id, over.await) });
         // A slot stays while a task opens its session, unless the store is closed.
-        let kept = self.slots.lock().get_mut(&ttl).map(|slot| slot.session = Some(session.clone()));
+        let kept = self.slots.lock().get_mut(&key).map(|slot| slot.session = Some(session.clone()));
         if kept.is_none() {
             session.close().await;
             return Err(Failure::closed());

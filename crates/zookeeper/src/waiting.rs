@@ -51,6 +51,8 @@ impl Waiting<'_> {
                 }
             }
         };
+        // After a new connection, the waiter watches the same node. Otherwise all waiters would list the queue at once.
+        self.ahead = Some(ahead.clone());
         let (watcher, changed) = oneshot::channel();
         if let Some(found) = session.watch(&attempt.path(&ahead), watcher).await? {
             if !found.stat.is_ephemeral() {
@@ -61,17 +63,12 @@ impl Waiting<'_> {
             if attempt.can_join(&found) {
                 return Ok(Ahead::Nobody);
             }
-            match changed.await {
-                Ok(Change::Deleted) => {}
-                // The writer has become a reader, or its client has written the time of the grant.
-                Ok(Change::Other) => {
-                    self.ahead = Some(ahead);
-                    return Ok(Ahead::Changed);
-                }
-                // The connection has ended, and the watch with it.
-                Err(_) => return Ok(Ahead::Changed),
+            // Else the writer has become a reader, its client has written the time of the grant, or the connection has ended.
+            if !matches!(changed.await, Ok(Change::Deleted)) {
+                return Ok(Ahead::Changed);
             }
         }
+        self.ahead = None;
         // If the node ahead was the first one, nobody else is ahead. Any other may have left before its turn.
         if !client.claims.was_first(lock, &ahead) {
             return Ok(Ahead::Changed);

@@ -1,0 +1,43 @@
+//! Many leases or waiters of one client.
+
+use fencepost_core::clock::ManualClock;
+use futures_util::future::join_all;
+
+use super::*;
+
+/// The paths of these locks have 1.5 MB. Source: ZOOKEEPER-4306.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_restarts_after_a_client_has_ended_with_many_locks() {
+    let server = ZooKeeperServer::start();
+    let url = format!("{}?connect_timeout=20s&timeout=20s", server.url());
+    // On this clock the client sends no heartbeats, so the server ends its sessions.
+    let store = open_on(&url, Arc::new(ManualClock::new())).await.unwrap();
+    let claims: Vec<_> = (0..1000).map(|number| claim(&format!("{number:%>500}"), SOON)).collect();
+    let grants = join_all(claims.iter().map(|claim| granted(&store, claim))).await;
+    release(&store, &claims[0]).await;
+    assert_eq!(granted(&store, &claims[999]).await.fence, grants[999].fence, "a repeated claim keeps its session");
+    eventually(SOON * 4, "the sessions end", async || server.figure("zk_ephemerals_count") == Some(0.0)).await;
+    server.kill();
+    server.launch();
+    take(&open(&url).await.unwrap(), claims[999].name().as_str(), LONG).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w2_waiters_do_not_list_their_queue_after_a_new_connection() {
+    let server = ZooKeeperServer::start();
+    let network = Network::before(server.address()).await.unwrap();
+    let store = open(&format!("zookeeper://{}?connect_timeout=20s", network.address)).await.unwrap();
+    take(&store, "x", LONG).await;
+    for _ in 0..100 {
+        queue(&store, &claim("x", LONG)).await;
+    }
+    let all_watch = async || server.figure("zk_watch_count") == Some(100.0);
+    eventually(SOON, "all wait", all_watch).await;
+    let before = network.arrived();
+    network.break_connections();
+    let one_watch = ("/tests/x/-x-0000000000".len() + 40 + 17) as u64;
+    eventually(SOON * 2, "all wait again", async || network.arrived() - before >= 100 * one_watch && all_watch().await)
+        .await;
+    let sent = network.arrived() - before;
+    assert!(sent < 115 * one_watch, "{sent} bytes");
+}

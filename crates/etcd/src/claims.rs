@@ -219,6 +219,13 @@ impl Claims {
         });
     }
 
+    pub(crate) fn last_seen(&self, owner: &Owner) -> Option<i64> {
+        match self.state.lock().entries.get(owner)?.stage {
+            Stage::Held { seen, .. } => Some(seen),
+            _ => None,
+        }
+    }
+
     pub(crate) fn renewed(&self, owner: &Owner, new_until: Moment) {
         self.change(owner, |entry| {
             if let Stage::Held { until, .. } = &mut entry.stage {
@@ -291,7 +298,7 @@ impl Claims {
         let entry = entries.get(owner).filter(|entry| matches!(entry.stage, Stage::Held { .. }))?;
         let watches = entry.watches();
         // Nobody tells this client when the keys are free.
-        entry.locks().for_each(|lock| pool.leave(&lock.name));
+        entry.locks().for_each(|lock| pool.give_up(&lock.name));
         entries.remove(owner);
         Some(watches)
     }
@@ -348,7 +355,7 @@ impl Claims {
         let State { entries, pool } = &mut *self.state.lock();
         let Some(entry) = entries.remove(owner) else { return };
         if entry.unclear || entry.unclear_removal {
-            pool.give_up();
+            entry.locks().for_each(|lock| pool.give_up(&lock.name));
         } else {
             entry.locks().for_each(|lock| pool.give_back(&lock.name, lock.key));
         }

@@ -15,6 +15,8 @@ use crate::{
 
 /// How many claims ask at once for a place behind other claims of this client.
 const JOINING: usize = 16;
+/// Batches of renewals at once. All leases of a session are due together, and the last batches would pass their time limit.
+const RENEWING: usize = 8;
 
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
@@ -27,6 +29,7 @@ pub(crate) struct Client {
     /// Whether the task runs that releases forgotten claims.
     pub(crate) releases_forgotten: AtomicBool,
     pub(crate) joining: Semaphore,
+    pub(crate) renewing: Semaphore,
 }
 
 impl Client {
@@ -38,8 +41,9 @@ impl Client {
         let sessions = Arc::new(Sessions::new(connection.clone(), keys.clone(), clock.clone(), claims.clone()));
         let listener = Listener::open(connection.clone(), claims.clone(), clock.clone());
         let (releases_forgotten, joining) = (AtomicBool::new(false), Semaphore::new(JOINING));
+        let renewing = Semaphore::new(RENEWING);
         let batches = BatchSender::new(connection.clone(), config.recipe);
-        Ok(Self { connection, batches, keys, claims, sessions, listener, clock, releases_forgotten, joining })
+        Ok(Self { connection, batches, keys, claims, sessions, listener, clock, releases_forgotten, joining, renewing })
     }
 }
 

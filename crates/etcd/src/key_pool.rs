@@ -5,7 +5,7 @@
 //! a lock use a few keys in turn. Each claim gets the free key with the lowest number.
 //!
 //! A key becomes free only when no request for its last claim can take effect any more. Otherwise a late deletion would
-//! remove the next claim. If the client does not know that, it gives up all its keys and uses new ones.
+//! remove the next claim. If the client does not know that, it never uses that key again.
 //!
 //! # Design
 //!
@@ -25,7 +25,7 @@ use crate::keys::KeyId;
 /// A key that a claim has taken from the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PooledKey {
-    /// How often the client has given up its keys.
+    /// How many keys the client had given up when it began to use the lock.
     round: u32,
     number: u32,
 }
@@ -37,17 +37,24 @@ pub(crate) struct KeyPool {
     client: u128,
     round: u32,
     locks: HashMap<LockName, LockKeys>,
-    /// The free numbers of these locks, the lowest first. Only locks that had several claims at once have any.
-    free: HashMap<LockName, BinaryHeap<Reverse<u32>>>,
+    /// Only locks that had several claims at once have any.
+    unused: HashMap<LockName, UnusedKeys>,
+}
+
+#[derive(Debug, Default)]
+struct UnusedKeys {
+    /// The lowest number first.
+    free: BinaryHeap<Reverse<u32>>,
+    given_up: usize,
 }
 
 /// The keys at one lock, while a claim uses any of them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct LockKeys {
     /// The revision of the claim that was last seen as the first one. All claims before it are gone for good.
     first: i64,
     round: u32,
-    /// The keys in use and the free ones have the numbers below this.
+    /// The keys in use and the unused ones have the numbers below this.
     numbers: u32,
 }
 
@@ -57,14 +64,11 @@ impl KeyPool {
             // The first claim's randomness is as good as any.
             self.client = owner.as_bytes()[..12].iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte));
         }
-        let keys = self.locks.entry(lock.clone()).or_default();
-        if keys.round != self.round {
-            *keys = LockKeys { round: self.round, first: keys.first, numbers: 0 };
-            self.free.remove(lock);
-        }
-        let number = self.free.get_mut(lock).and_then(BinaryHeap::pop).map_or(keys.numbers, |Reverse(number)| number);
+        let keys = self.locks.entry(lock.clone()).or_insert(LockKeys { first: 0, round: self.round, numbers: 0 });
+        let free = self.unused.get_mut(lock).and_then(|unused| unused.free.pop());
+        let number = free.map_or(keys.numbers, |Reverse(number)| number);
         keys.numbers = keys.numbers.max(number + 1);
-        PooledKey { round: self.round, number }
+        PooledKey { round: keys.round, number }
     }
 
     pub(crate) fn id(&self, key: PooledKey) -> KeyId {
@@ -73,28 +77,24 @@ impl KeyPool {
 
     /// Frees a key. Nothing that was sent for its claim can take effect any more.
     pub(crate) fn give_back(&mut self, lock: &LockName, key: PooledKey) {
-        let Some(keys) = self.locks.get_mut(lock).filter(|keys| keys.round == key.round) else { return };
-        if self.free.get(lock).map_or(0, BinaryHeap::len) + 1 == keys.numbers as usize {
-            self.forget(lock);
-        } else {
-            self.free.entry(lock.clone()).or_default().push(Reverse(key.number));
-        }
+        self.end_use(lock, |unused| unused.free.push(Reverse(key.number)));
     }
 
-    /// Uses new keys from now on, because a request that was sent for a claim may still take effect.
-    pub(crate) fn give_up(&mut self) {
+    /// Never uses a key again, because a request for its claim may still take effect, or the claim lives on without the client.
+    pub(crate) fn give_up(&mut self, lock: &LockName) {
         self.round = self.round.wrapping_add(1);
+        self.end_use(lock, |unused| unused.given_up += 1);
     }
 
-    /// Uses new keys from now on, because a claim on this lock lives on without the client.
-    pub(crate) fn leave(&mut self, lock: &LockName) {
-        self.give_up();
-        self.forget(lock);
-    }
-
-    fn forget(&mut self, lock: &LockName) {
-        self.locks.remove(lock);
-        self.free.remove(lock);
+    /// Forgets a lock with its last claim. Otherwise it lets `note` say what becomes of the key.
+    fn end_use(&mut self, lock: &LockName, note: impl FnOnce(&mut UnusedKeys)) {
+        let unused = self.unused.get(lock).map_or(0, |unused| unused.free.len() + unused.given_up);
+        if self.locks.get(lock).is_some_and(|keys| keys.numbers as usize > unused + 1) {
+            note(self.unused.entry(lock.clone()).or_default());
+        } else {
+            self.locks.remove(lock);
+            self.unused.remove(lock);
+        }
     }
 
     /// Whether the client has a claim on this lock.
@@ -144,7 +144,7 @@ mod tests {
         let lock = LockName::new("a").unwrap();
         let owner = Owner::random().unwrap();
         let (left, other) = (pool.take(&lock, &owner), pool.take(&lock, &owner));
-        pool.leave(&lock);
+        pool.give_up(&lock);
         pool.give_back(&lock, other);
         assert!(pool.locks.is_empty(), "it costs no memory");
         assert_ne!(pool.take(&lock, &owner), left);
@@ -156,17 +156,19 @@ mod tests {
         let lock = LockName::new("a").unwrap();
         let owner = Owner::random().unwrap();
         let (doubted, sound) = (pool.take(&lock, &owner), pool.take(&lock, &owner));
-        pool.give_up();
+        pool.give_up(&lock);
         let mut later = Vec::new();
         for _ in 0..3 {
             later.push(pool.take(&lock, &owner));
         }
-        pool.give_back(&lock, sound); // of a round that is over
-        later.push(pool.take(&lock, &owner));
         for key in later.drain(..) {
             assert!(key != doubted && key != sound, "{key:?}");
             pool.give_back(&lock, key);
         }
+        assert!(pool.is_used(&lock), "the older claim is still there");
+        pool.give_back(&lock, sound);
         assert!(pool.take(&lock, &owner) != doubted);
+        pool.give_up(&lock);
+        assert!(pool.locks.is_empty() && pool.unused.is_empty(), "a name costs no memory after its last claim");
     }
 }

@@ -32,7 +32,11 @@ const AT_ONCE: usize = MAX_TXN_OPS - 3;
 
 /// One answer for each claim, in order.
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Failure>> {
-    let renewed = join_all(batches(claims, AT_ONCE).map(|batch| renew_batch(client, batch))).await;
+    let renew = |batch| async move {
+        let _renewing = client.renewing.acquire().await;
+        Box::pin(renew_batch(client, batch)).await // a batch that waits needs no room for its requests
+    };
+    let renewed = join_all(batches(claims, AT_ONCE).map(renew)).await;
     renewed.into_iter().flatten().collect()
 }
 

@@ -22,7 +22,7 @@ use fencepost_core::{
     error::Applied,
     owner::Owner,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tonic::{Status, Streaming};
 
 use crate::{
@@ -44,6 +44,8 @@ use crate::{
 
 /// The pause before the task reads the key of a holder whose watch could not go on.
 const READ_AFTER: Duration = Duration::from_millis(200);
+/// Keys that are read at once. After a new connection, each of thousands of watches can need that.
+const READING: usize = 64;
 
 /// A message to the task.
 #[derive(Debug)]
@@ -80,6 +82,7 @@ pub(super) struct Task {
     next_look: Option<Moment>,
     next_holder: u64,
     stream: Option<Stream>,
+    reading: Arc<Semaphore>,
 }
 
 struct Watch {
@@ -178,6 +181,7 @@ impl Task {
             next_look: None,
             next_holder: 1,
             stream: None,
+            reading: Arc::new(Semaphore::new(READING)),
         }
     }
 
@@ -262,6 +266,12 @@ impl Task {
         // The server answers nothing before the first request.
         self.watches.retain(|id, watch| {
             watch.number = numbers.next;
+            // The revision of an old grant may be compacted away. That of its last renewal hardly is.
+            if let Watcher::Holder { owner, .. } = &watch.watcher
+                && let Some(seen) = self.claims.last_seen(owner)
+            {
+                watch.from = watch.from.max(seen + 1);
+            }
             let Some(create) = watch.create(&self.claims) else { return false };
             numbers.take(*id);
             let _ = requests.send(create); // the receiver is in this function
@@ -380,9 +390,10 @@ impl Task {
         if waiter.event != Event::Deletion || began < *from {
             return;
         }
-        let (waiter, from) = (waiter.clone(), *from);
+        let (waiter, from, reading) = (waiter.clone(), *from, self.reading.clone());
         let (connection, commands) = (self.connection.clone(), self.commands.clone());
         tokio::spawn(async move {
+            let _reading = reading.acquire().await;
             match (waiter.key_has_stayed(&connection, from).await, commands.upgrade()) {
                 (Ok(false), Some(commands)) => drop(commands.send(Command::Missed { id })),
                 (Err(_), _) => waiter.happened.notify_one(), // it looks for itself
@@ -439,9 +450,10 @@ impl Task {
         let (owner, key) = (*owner, self.claims.key_at(owner, usize::from(*lock)));
         let Some(key) = key else { return self.forget(id) };
         let (connection, claims) = (self.connection.clone(), self.claims.clone());
-        let (clock, commands) = (self.clock.clone(), self.commands.clone());
+        let (clock, commands, reading) = (self.clock.clone(), self.commands.clone(), self.reading.clone());
         tokio::spawn(async move {
             clock::sleep(&*clock, READ_AFTER).await;
+            let _reading = reading.acquire().await;
             let from = match connection.range(exactly(&key).keys_only()).await {
                 Ok(read) if read.kvs.is_empty() => return claims.lose(&owner, LossReason::Deleted),
                 Ok(read) => Some(revision(&read.header) + 1),

@@ -78,7 +78,8 @@ async fn c2_a_claim_whose_connection_breaks_is_of_unknown_outcome() {
             assert_eq!(broken.on("x").await, (0, 0));
         }
     }
-    let (holder, waiter) = (take(&broken.looks_on, "x", TTL).await, claim("x", TTL));
+    // Only a client that knows that the lock is busy takes a place with its first request.
+    let (holder, waiter) = (take(&broken.ours, "x", TTL).await, claim("x", TTL));
     let done = async || broken.on("x").await == (1, 1);
     broken.unanswered("a place in the queue", broken.ours.claim(&waiter, Patience::Queue), done).await;
     within(SOON * 2, "it is given back", async { while broken.ours.release(&waiter.holding).await.is_err() {} }).await;

@@ -21,7 +21,7 @@ use fencepost_core::{
 use tokio_postgres::Row;
 
 use crate::{
-    batch::{Change, Take},
+    batch::Take,
     client::Client,
     failure::{Failure, refused},
     record::{self, Answer, InTheWay, names_in_order, permits},
@@ -102,13 +102,9 @@ async fn send(
     announced: bool,
 ) -> Result<Answer, Error> {
     let in_flight = client.batcher.begin();
-    let take = || {
-        let claimant = client.particulars.of(&claim.claimant, record::claimant_json);
-        let take = Take { ttl: record::ttl(claim.ttl), claimant, client: client.number() };
-        Change { name: claim.name().clone(), owner: *claim.owner(), take: Some(take) }
-    };
-    let batched = in_flight.try_batch(claim.name(), || client.fits_a_batch(&claim.holding).then(take)).await;
-    let unclear = match batched.map_err(of(claim))? {
+    let claimant = client.particulars.of(&claim.claimant, record::claimant_json);
+    let take = Take { ttl: record::ttl(claim.ttl), claimant, client: client.number() };
+    let unclear = match client.try_cheaply(&in_flight, &claim.holding, Some(take)).await.map_err(of(claim))? {
         Batched::Done(issued) => return Ok(Answer::Granted { issued, slots: None }),
         Batched::Alone { unclear } => unclear,
     };

@@ -145,7 +145,7 @@ impl Claims {
     pub(crate) fn held(&self) -> Vec<(Owner, LockName)> {
         let state = self.state.lock();
         let locks = |holding: &Holding| holding.wants().iter().map(|want| want.name.clone()).collect::<Vec<_>>();
-        state.held.iter().flat_map(|(owner, holding)| locks(holding).into_iter().map(|name| (*owner, name))).collect()
+        by_name(state.held.iter().flat_map(|(owner, holding)| locks(holding).into_iter().map(|name| (*owner, name))))
     }
 
     /// The grant whose owner value begins with these bytes.
@@ -157,7 +157,7 @@ impl Claims {
     pub(crate) fn queued(&self) -> Vec<(Owner, LockName)> {
         let state = self.state.lock();
         let queued = state.waiters.iter().filter(|(_, waiter)| waiter.queued);
-        queued.map(|(owner, waiter)| (*owner, waiter.name.clone())).collect()
+        by_name(queued.map(|(owner, waiter)| (*owner, waiter.name.clone())))
     }
 
     /// The queued waiters whose channel the store does not know. From now on they count as announced.
@@ -220,4 +220,11 @@ impl Claims {
         // The sender lives in `self`, so that the wait cannot fail.
         let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
     }
+}
+
+/// The function `look` reads the holders of a lock only once for claims that stand together.
+fn by_name(claims: impl Iterator<Item = (Owner, LockName)>) -> Vec<(Owner, LockName)> {
+    let mut claims: Vec<_> = claims.collect();
+    claims.sort_unstable_by(|(_, one), (_, other)| one.cmp(other));
+    claims
 }

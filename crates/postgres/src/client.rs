@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencepost_core::{
-    batcher::Batcher,
+    batcher::{Batched, Batcher, InFlight},
     cells::bells::Bells,
     claim::{self, Claim, Holding, Want},
     clock::{self, Clock},
@@ -18,15 +18,16 @@ use fencepost_core::{
     particulars::Particulars,
     store::Losses,
 };
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_postgres::Row;
 
 use crate::{
-    batch::BatchSender,
+    batch::{BatchSender, Change, Take},
     claims::Claims,
     config::{Mode, PostgresConfig},
     connection::Connection,
     failure::Failure,
+    plain_updates::PlainUpdates,
     session::{Parameter, Session},
     statements::Statement,
 };
@@ -39,10 +40,15 @@ const SESSION_LASTS: Duration = Duration::from_secs(15);
 /// Numbers of clients without a session are below this one, and those of sessions start with it.
 const FIRST_SESSION: i32 = 1 << 30;
 
+/// Batches of renewals at once. After an outage all leases are due, and the last batches would pass their time limit.
+const RENEWING: usize = 4;
+
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
     pub(crate) batcher: Batcher<BatchSender>,
+    plain_updates: PlainUpdates,
+    pub(crate) renewing: Semaphore,
     pub(crate) namespace: Namespace,
     /// Grants last as long as the connection for messages.
     pub(crate) in_session: bool,
@@ -93,6 +99,8 @@ impl Client {
         Ok(Arc::new(Self {
             connection,
             batcher: Batcher::start((config.mode != Mode::Session).then(|| Arc::new(sender))),
+            plain_updates: PlainUpdates::default(),
+            renewing: Semaphore::new(RENEWING),
             namespace: namespace.clone(),
             in_session: config.mode == Mode::Session,
             claims: Claims::new(clock.clone()),
@@ -135,9 +143,22 @@ impl Client {
         }
     }
 
-    /// Whether a batch may be able to take or release this.
-    pub(crate) fn fits_a_batch(&self, holding: &Holding) -> bool {
-        matches!(holding.wants(), [Want { name, mode: claim::Mode::Exclusive }] if !self.claims.is_awaited(name))
+    /// Tries to take a lock, or without `take` to release it, in a batch or by a plain update. Answers the fence.
+    pub(crate) async fn try_cheaply(
+        &self,
+        in_flight: &InFlight<'_, BatchSender>,
+        holding: &Holding,
+        take: Option<Take>,
+    ) -> Result<Batched<i64>, Failure> {
+        let [Want { name, mode: claim::Mode::Exclusive }] = holding.wants() else { return Ok(Batched::LEFT_OUT) };
+        if self.in_session || self.claims.is_awaited(name) {
+            return Ok(Batched::LEFT_OUT);
+        }
+        let change = Change { name: name.clone(), owner: holding.owner, take };
+        if in_flight.is_alone() && self.plain_updates.admit() {
+            return self.plain_updates.send(&self.connection, &self.namespace, change).await;
+        }
+        in_flight.try_batch(name, || Some(change)).await
     }
 
     /// How long a grant is valid, from the moment when its request was sent.

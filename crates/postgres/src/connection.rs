@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio_postgres::Row;
 
 use crate::{
+    abandoned::AbandonedSessions,
     config::PostgresConfig,
     failure::Failure,
     session::{Message, PATH, Parameter, Session},
@@ -34,6 +35,7 @@ pub(crate) struct Connection {
     config: PostgresConfig,
     tls: Option<Connector>,
     current: Mutex<Current>,
+    pub(crate) abandoned: AbandonedSessions,
     /// The last host that took writes.
     host: AtomicUsize,
     connecting: SingleFlight<Failure>,
@@ -56,6 +58,7 @@ impl Connection {
             tls: config.tls.as_ref().map(|tls| tls.connector()).transpose()?,
             config: config.clone(),
             current: Mutex::default(),
+            abandoned: AbandonedSessions::default(),
             host: AtomicUsize::new(0),
             connecting: SingleFlight::reconnecting(clock),
             took_writes: AtomicBool::new(false),
@@ -131,6 +134,7 @@ impl Connection {
     fn forget(&self, session: &Arc<Session>) {
         let mut current = self.current.lock();
         if current.session.as_ref().is_some_and(|known| Arc::ptr_eq(known, session)) {
+            self.abandoned.add(session.clone());
             current.session = None;
         }
     }

@@ -27,6 +27,7 @@
 //! What asynchronous failover can still break, the settings of the URL, the rights that a user needs, and how to run it:
 //! `docs/stores/postgres.md`.
 
+mod abandoned;
 mod batch;
 mod cells;
 mod claiming;
@@ -39,6 +40,7 @@ mod failure;
 pub mod fenced;
 mod listing;
 mod migrate;
+mod plain_updates;
 mod record;
 mod release;
 mod renewal;

@@ -15,7 +15,6 @@ use fencepost_core::{
 use tokio_postgres::Row;
 
 use crate::{
-    batch::Change,
     client::Client,
     failure::Failure,
     record::{names_in_order, one_value},
@@ -26,11 +25,18 @@ use crate::{
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     client.claims.remove(&holding.owner);
     let failed = |failure: Failure| failure.error(Operation::Release, Some(holding.name()));
+    let (namespace, name) = (client.namespace.as_str(), holding.name().as_str());
+    let (statement, locks): (_, Parameter<'_>) = match holding.wants() {
+        [Want { mode: Mode::Exclusive, .. }] => (Statement::Release, &name),
+        [_] => (Statement::ReleaseShared, &name),
+        _ => (Statement::ReleaseSeveral, &names_in_order(holding)),
+    };
+    let with = [&namespace, locks, &holding.owner.as_bytes().as_slice()];
+    client.connection.abandoned.send(statement, &with);
     let in_flight = client.batcher.begin();
-    let release = || Change { name: holding.name().clone(), owner: holding.owner, take: None };
-    let batched = in_flight.try_batch(holding.name(), || client.fits_a_batch(holding).then(release)).await;
-    let Batched::Alone { unclear } = batched.map_err(failed)? else { return Ok(Release::Released) };
-    let answer = request(client, holding).await.and_then(|rows| match one_value(&rows)? {
+    let tried = client.try_cheaply(&in_flight, holding, None).await.map_err(failed)?;
+    let Batched::Alone { unclear } = tried else { return Ok(Release::Released) };
+    let answer = request(client, statement, &with).await.and_then(|rows| match one_value(&rows)? {
         "released" => Ok(Release::Released),
         "expired" => Ok(Release::AlreadyExpired),
         "other" => Ok(Release::HeldByOther),
@@ -39,17 +45,8 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     answer.map_err(failed).map_err(|error| if unclear { error.outcome_unknown() } else { error })
 }
 
-async fn request(client: &Client, holding: &Holding) -> Result<Vec<Row>, Failure> {
+async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {
     let connection = &client.connection;
-    let (namespace, names) = (client.namespace.as_str(), names_in_order(holding));
-    let (owner, first) = (holding.owner.as_bytes().as_slice(), names[0]);
-    let one: [Parameter<'_>; 3] = [&namespace, &first, &owner];
-    let several: [Parameter<'_>; 3] = [&namespace, &names, &owner];
-    let (statement, with) = match holding.wants() {
-        [Want { mode: Mode::Exclusive, .. }] => (Statement::Release, &one),
-        [_] => (Statement::ReleaseShared, &one),
-        _ => (Statement::ReleaseSeveral, &several),
-    };
     // On the session that carried the claim, if there was one. So the server never applies a claim that was dropped
     // half way after its release.
     match client.session().filter(|_| client.in_session) {

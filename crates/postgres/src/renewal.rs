@@ -33,6 +33,7 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
 }
 
 async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    let _renewing = client.renewing.acquire().await;
     let locks = claims.iter().flat_map(|claim| claim.holding.wants().iter().map(move |want| (claim, want)));
     let (mut names, mut owners, mut ttls) = (Vec::new(), Vec::new(), Vec::new());
     for (claim, want) in locks {

@@ -11,8 +11,8 @@
 //! **A free lock is one update.** The statement calls a function without composite variables, which returns one text.
 //! Only when the update finds nothing, it calls a second function that does the rest. Rejected: one function for
 //! everything, which takes the server a fifth longer; the update inside a query that calls the function otherwise,
-//! which takes twice as long, since PostgreSQL prepares such a query anew each time; a second statement from the
-//! client, which would cost each busy try and each hand-over a second round trip.
+//! which takes twice as long, since PostgreSQL prepares such a query anew each time. While locks are mostly free, the
+//! client sends the update itself: see `plain_updates.rs`.
 //!
 //! **The functions do not depend on the caller's `search_path`.** PostgreSQL searches the whole path for the operator
 //! whose types fit best. An operator `public.*(bigint, interval)` of another user would win over the server's own, run
@@ -99,6 +99,10 @@ pub(crate) enum Statement {
     ReleaseShared,
     ReleaseSeveral,
     Batch,
+    /// Never behind a pooler, since it relies on the `search_path`.
+    TakeFree,
+    /// The same.
+    ReleaseUnqueued,
     Renew,
     Downgrade,
     /// Passes on a lock whose lease has ended.
@@ -171,6 +175,8 @@ impl Statement {
                 "SELECT place, issued FROM fencepost.batch($1, $2, $3, $4, $5, $6)",
                 &[TEXT, EACH_TEXT, EACH_BYTES, EACH_LONG, EACH_TEXT, EACH_INT],
             ),
+            Self::TakeFree => (include_str!("sql/take_free.sql"), &[TEXT, TEXT, BYTES, LONG, TEXT, INT]),
+            Self::ReleaseUnqueued => (include_str!("sql/release_unqueued.sql"), &[TEXT, TEXT, BYTES]),
             Self::Renew => {
                 ("SELECT fencepost.renew($1, $2, $3, $4, $5, $6)", &[TEXT, EACH_TEXT, EACH_BYTES, EACH_LONG, INT, BOOL])
             }

@@ -1,6 +1,8 @@
 -- Who holds and who waits: holders first, then waiters, first come first. Nobody who died.
 --
 -- a_name  one name, or null for all
+--
+-- The names are a range. `a_name IS NULL OR name = a_name` cannot use the index, and would read every name that was ever locked.
 CREATE OR REPLACE FUNCTION fencepost.inspect(
     a_namespace text, a_name text,
     OUT name text, OUT waits boolean, OUT owner bytea, OUT claimant text, OUT fence bigint, OUT since_ms bigint,
@@ -13,14 +15,18 @@ CREATE OR REPLACE FUNCTION fencepost.inspect(
                    (extract(epoch FROM least(l.expires_at, clock_timestamp() + l.ttl * interval '1 millisecond') - clock_timestamp()) * 1000)::bigint
                END AS left_ms, false AS shared, NULL::integer AS permits, NULL::integer AS of, NULL::integer[] AS slots
         FROM fencepost.locks AS l
-        WHERE l.namespace = a_namespace AND (a_name IS NULL OR l.name = a_name) AND fencepost.is_held_alone(l)
+        WHERE l.namespace = a_namespace AND l.name >= coalesce(a_name, '')
+          AND l.name <= coalesce(a_name, (SELECT max(k.name) FROM fencepost.locks AS k WHERE k.namespace = a_namespace))
+          AND fencepost.is_held_alone(l)
         UNION ALL
         SELECT c.name, NOT c.holds, c.owner, c.claimant, c.fence, c.ticket, (extract(epoch FROM c.since) * 1000)::bigint,
                CASE WHEN NOT c.in_session THEN
                    (extract(epoch FROM least(c.expires_at, clock_timestamp() + c.ttl * interval '1 millisecond') - clock_timestamp()) * 1000)::bigint
                END, c.shared, c.permits, l.permits, c.slots
-        FROM fencepost.claims AS c JOIN fencepost.locks AS l USING (namespace, name)
-        WHERE c.namespace = a_namespace AND (a_name IS NULL OR c.name = a_name)
+        FROM fencepost.claims AS c,
+             LATERAL (SELECT k.permits FROM fencepost.locks AS k WHERE k.namespace = c.namespace AND k.name = c.name LIMIT 1) AS l
+        WHERE c.namespace = a_namespace AND c.name >= coalesce(a_name, '')
+          AND c.name <= coalesce(a_name, (SELECT max(k.name) FROM fencepost.claims AS k WHERE k.namespace = a_namespace))
           AND CASE WHEN c.holds THEN fencepost.is_live(c) ELSE fencepost.in_reach(c) END
     ) AS everybody
     ORDER BY name COLLATE "C", waits, ticket

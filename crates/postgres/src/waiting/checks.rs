@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Claims in one statement.
-const CHUNK: usize = 500;
+pub(super) const CHUNK: usize = 500;
 /// Locks that are passed on at the same time.
 const PASSED_ON_AT_ONCE: usize = 16;
 
@@ -64,8 +64,8 @@ pub(super) async fn check_waiters(client: &Client, session: &Arc<Session>) -> Re
 }
 
 /// Reports the grants that were lost without a message.
-pub(super) async fn check_holders(client: &Client, session: &Arc<Session>) -> Result<(), Failure> {
-    for some in client.claims.held().chunks(CHUNK) {
+pub(super) async fn check_holders(client: &Client, session: &Arc<Session>, held: &Claims) -> Result<(), Failure> {
+    for some in held.chunks(CHUNK) {
         for (place, became, _) in look(client, session, some).await? {
             let Some((owner, _)) = some.get(place) else { continue };
             match &*became {

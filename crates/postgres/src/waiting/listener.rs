@@ -14,7 +14,7 @@ use fencepost_core::{
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::checks::{announce, check_holders, check_waiters, pass_on_ended};
+use super::checks::{CHUNK, announce, check_holders, check_waiters, pass_on_ended};
 use crate::{
     client::{Client, Messages, random_number},
     failure::Failure,
@@ -239,7 +239,7 @@ async fn check(client: &Client, session: &Arc<Session>, checked_at: &mut Option<
     }
     if checked_at.is_none() {
         // Finds what was lost while there was no connection.
-        check_holders(client, session).await?;
+        check_holders(client, session, &client.claims.held()).await?;
     }
     announce(client, session, &unannounced).await?;
     // A waiter's turn may have come before it was announced.
@@ -265,6 +265,7 @@ fn check_every(client: &Client) -> Duration {
 /// Works without messages, until the store is closed.
 async fn poll(client: &Arc<Client>) -> ! {
     let mut passing_on = JoinSet::new();
+    let mut unchecked = Vec::new();
     let mut announce_at = Moment::default();
     // The store may still count a waiter as reachable by messages. Its next claim corrects that.
     client.claims.wake_queued();
@@ -274,9 +275,14 @@ async fn poll(client: &Arc<Client>) -> ! {
             if is_due && announce(client, &session, &client.claims.queued()).await.is_ok() {
                 announce_at = client.clock.now().after(CHECK_EVERY);
             }
+            if unchecked.is_empty() {
+                unchecked = client.claims.held();
+            }
+            // Only some of many holders, or waiters would miss their turn meanwhile.
+            let holders = unchecked.split_off(unchecked.len().saturating_sub(CHUNK));
             let checked = async {
                 check_waiters(client, &session).await?;
-                check_holders(client, &session).await
+                check_holders(client, &session, &holders).await
             };
             if let Err(failure) = checked.await {
                 tracing::debug!(?failure, "a regular check failed");

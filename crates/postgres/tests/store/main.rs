@@ -12,6 +12,7 @@ mod faults;
 mod fenced;
 mod holding;
 mod opening;
+mod plain_updates;
 mod planted;
 mod pooler;
 mod restored;

@@ -8,10 +8,11 @@ use fencepost_core::{
     store::Store,
 };
 use fencepost_servers::PostgresServer;
+use futures_util::future::join_all;
 
 use super::{
-    SOON, TTL, claim, claim_all, claim_as, client, eventually, granted, migrated, ms, name, open, queued, renewed,
-    within,
+    SOON, TTL, claim, claim_all, claim_as, client, eventually, granted, migrated, ms, name, open, queued, release,
+    renewed, take, within,
 };
 
 /// Bytes of the write-ahead log so far.
@@ -166,6 +167,24 @@ async fn c2_a_row_that_stays_locked_is_unavailable_and_not_busy() {
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
     granted(&store, &claim("y", TTL)).await;
     holding.join().unwrap();
+}
+
+/// The server works on each claim of the locked row for 0.75 s. So the client gives the connection up after a second, and the
+/// server reaches the last claim two seconds later.
+#[tokio::test(flavor = "multi_thread")]
+async fn c1_a_claim_that_the_server_reaches_after_its_release_leaves_nothing() {
+    let server = migrated(&[]).await;
+    let store = open(&format!("{}?timeout=1s", server.url("postgres"))).await.unwrap();
+    release(&store, &*take(&store, "x", TTL).await).await;
+    let holding = lock_row(&server, "x", 4.0);
+    row_is_locked(&server).await;
+    let claims = ["x", "x", "x", "x", "y"].map(|lock| claim_as(lock, TTL, Mode::Shared));
+    let answers = join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
+    assert_eq!(answers[4].as_ref().unwrap_err().applied(), Applied::Unknown);
+    release(&store, &claims[4]).await;
+    holding.join().unwrap();
+    let free = "SELECT count(*) FROM fencepost.locks WHERE name = 'y' AND readers = 0";
+    eventually(SOON, "the lock was granted and released", async || server.value("postgres", free) == "1").await;
 }
 
 /// An hour back and an expiry taken off look the same: the lease lasts one TTL from the next look at it.
@@ -353,4 +372,18 @@ async fn a_hand_over_does_not_read_the_whole_queue() {
                    SELECT idx_tup_fetch + seq_tup_read FROM pg_stat_xact_user_tables WHERE relname = 'claims'";
     let read: u32 = server.value("postgres", release).parse().unwrap();
     assert!((1..50).contains(&read), "it has read {read} rows");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_look_at_one_lock_reads_no_other_names() {
+    let server = migrated(&[]).await;
+    let store = client(&server).await;
+    granted(&store, &claim_as("x", TTL, Mode::Shared)).await;
+    server.sql(
+        "postgres",
+        "INSERT INTO fencepost.locks SELECT 'fencepost', n, 1 FROM generate_series(1, 20000) AS n; ANALYZE",
+    );
+    let read = "SELECT pg_stat_get_xact_tuples_returned('fencepost.locks'::regclass) \
+                + pg_stat_get_xact_tuples_returned('fencepost.locks_pkey'::regclass) FROM fencepost.inspect('fencepost', 'x')";
+    assert_eq!(server.value("postgres", read), "2");
 }

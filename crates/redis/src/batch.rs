@@ -37,12 +37,11 @@ pub(crate) enum Change {
 }
 
 impl BatchSender {
-    /// `None` in a cluster, where a script has one slot. `None` with `replicas`, since releases would wait for them too. `None`
-    /// unless the server has said that it is a master, since a proxy may send a script to the shard of its first key.
+    /// `None` in a cluster, where a script has one slot. `None` with `replicas`, since releases would wait for them too.
     pub(crate) fn to(servers: &Servers) -> Option<Arc<Self>> {
         let Servers::One { connection, .. } = servers else { return None };
         let sender = Self { connection: connection.clone(), refused: AtomicBool::new(false) };
-        (connection.replicas() == 0 && connection.had_a_master()).then(|| Arc::new(sender))
+        (connection.replicas() == 0).then(|| Arc::new(sender))
     }
 }
 
@@ -53,7 +52,8 @@ impl SendBatch for BatchSender {
     type Failure = Failure;
 
     async fn send_batch(&self, changes: Vec<Change>) -> Result<Vec<Batched<bool>>, Failure> {
-        if self.refused.load(Relaxed) {
+        // Only a master gets batches, since a proxy may send a script to the shard of its first key.
+        if self.refused.load(Relaxed) || !self.connection.had_a_master() {
             return Ok(vec![Batched::LEFT_OUT; changes.len()]);
         }
         let (keys, arguments): (Vec<_>, Vec<_>) = changes.into_iter().map(key_and_arguments).unzip();

@@ -39,7 +39,7 @@ use crate::{
     batch::Change,
     claims::{Messages, Notice},
     client::Client,
-    connection::request::{Delivery, Reply, Request, text},
+    connection::request::{Delivery, Reply, Request, after_unclear, text},
     failure::{Failure, STORE},
     record,
     release::release,
@@ -70,20 +70,23 @@ async fn claim_exclusive(
     let json = client.particulars(&claim.claimant);
     let value = record::unqueued(&claim.owner().to_string(), claim.ttl, wall_unix_ms(&*client.clock), &json);
     let counted_from = Sent::now(&*client.clock);
-    match set_if_free(client, name, &value, claim.ttl).await {
-        Ok(Reply { value: Value::Okay, unreplicated }) => {
+    let may_be_ours = match set_if_free(client, name, &value, claim.ttl).await {
+        Ok(Reply { value: Value::Okay, unreplicated, .. }) => {
             release_if_unreplicated(client, claim, unreplicated).await?;
             client.ifeq.remember(claim.owner(), &value);
             return Ok(Claimed::Granted(granted(client, claim, counted_from)));
         }
         // A full server refuses the command without a look at the lock. The script looks first.
         Err(failure) if !failure.full => return Err(failure.error(Operation::Claim, Some(name))),
-        Ok(_) | Err(_) => {}
-    }
-    match patience {
+        Err(failure) => failure.applied != Applied::No,
+        Ok(reply) => reply.repeated,
+    };
+    let claimed = match patience {
         Patience::Once => Box::pin(call_claim(client, claim, "once", Wakeup::Counted)).await,
         Patience::Queue => Box::pin(join_queue(client, claim)).await,
-    }
+    };
+    // The record in the way may be our own, if the client has repeated `SET NX` after a lost reply.
+    claimed.map_err(|error| if may_be_ours { error.outcome_unknown() } else { error })
 }
 
 /// Sends `SET NX`, in a batch or alone.
@@ -98,7 +101,7 @@ async fn set_if_free(client: &Client, name: &LockName, record: &str, ttl: Ttl) -
     let mut set = Cmd::with_capacity(6, 64 + record.len() + key.len());
     set.arg("SET").arg(&key).arg(record).arg("NX").arg("PX").arg(ttl.millis());
     let reply = client.servers.send(&key, Request::Command(&set), Delivery::Replicated).await;
-    reply.map_err(|failure| if unclear { failure.outcome_unknown() } else { failure })
+    after_unclear(unclear, reply)
 }
 
 /// Takes the part of a reader, permits, or a lock with a fence.

@@ -241,25 +241,20 @@ impl Claims {
         owners.filter(|owner| state.waiters.get(owner).is_some_and(|entry| entry.queued)).collect()
     }
 
-    /// Wakes the waiters that a lost message should have woken. `before` are those that had a place before the heartbeat.
-    pub(crate) fn compare(&self, name: &LockName, before: &HashSet<Owner>, reply: &HeartbeatReply) {
+    /// Wakes a waiter that got the lock without a message. `before` are those that had a place before the heartbeat. Answers
+    /// those that still count on their places.
+    pub(crate) fn compare(&self, name: &LockName, before: &HashSet<Owner>, reply: &HeartbeatReply) -> HashSet<Owner> {
         // Some may have left since, or have the lock.
-        let waiting: HashSet<_> = self.queued_at(name).intersection(before).copied().collect();
-        let served = reply.holder.filter(|owner| waiting.contains(owner));
-        if let Some(owner) = served {
-            self.wake(&owner, Notice::HandedOver);
-        }
-        if reply.queued + usize::from(served.is_some()) < waiting.len() {
-            waiting
-                .iter()
-                .filter(|owner| Some(**owner) != served)
-                .for_each(|owner| self.wake(owner, Notice::ClaimAgain));
+        let mut waiting: HashSet<_> = self.queued_at(name).intersection(before).copied().collect();
+        if let Some(served) = reply.holder.and_then(|owner| waiting.take(&owner)) {
+            self.wake(&served, Notice::HandedOver);
         }
         if let Some(left) = reply.left
             && self.state.lock().heartbeats.bring_forward(name, self.clock.now().after(left + AFTER_THE_END))
         {
             self.changed.notify_one();
         }
+        waiting
     }
 
     /// Whether this client has waiters at the lock.

@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 use self::{
     replicas::Replication,
-    request::{Delivery, Reply, Request, SendError},
+    request::{Delivery, Reply, Request, SendError, after_unclear},
     route::Route,
     server::{Server, is_unexplained},
 };
@@ -130,7 +130,7 @@ impl Connection {
             let commands = asking.then(|| cmd("ASKING")).into_iter().chain([command]).collect();
             let (values, unreplicated) = self.send_all(commands, delivery).await?;
             let value = values.into_iter().next_back().unwrap_or(Value::Nil);
-            Ok(Reply { value: value.extract_error().map_err(SendError::Failed)?, unreplicated })
+            Ok(Reply { unreplicated, ..value.extract_error().map_err(SendError::Failed)?.into() })
         };
         match request {
             Request::Command(command) => send(command.clone()).await,
@@ -182,9 +182,10 @@ impl Connection {
         let attempt = || async move {
             let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
             let answer = reads.query_async::<Vec<Value>>(&mut connection).await;
-            self.judge(answer, generation).map_err(SendError::Failed)
+            self.judge(answer, generation).map(|all| Value::Array(all).into()).map_err(SendError::Failed)
         };
-        self.repeatedly(attempt).await.map_err(Failure::not_applied)
+        let reply = self.repeatedly(attempt).await.map_err(Failure::not_applied)?;
+        reply.value.into_sequence().map_err(|_| Failure::unexpected_answer())
     }
 
     /// Opens a connection for messages, to the server that commands go to.
@@ -305,9 +306,9 @@ impl Connection {
     }
 
     /// Tries once, and once more if the connection turned out to be broken or to lead to the wrong server.
-    async fn repeatedly<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, Failure>
+    async fn repeatedly<F>(&self, mut attempt: impl FnMut() -> F) -> Result<Reply, Failure>
     where
-        F: Future<Output = Result<T, SendError>>,
+        F: Future<Output = Result<Reply, SendError>>,
     {
         match attempt().await {
             Ok(answer) => Ok(answer),
@@ -315,9 +316,9 @@ impl Connection {
         }
     }
 
-    async fn after_failure<T, F>(&self, first: SendError, mut attempt: impl FnMut() -> F) -> Result<T, Failure>
+    async fn after_failure<F>(&self, first: SendError, mut attempt: impl FnMut() -> F) -> Result<Reply, Failure>
     where
-        F: Future<Output = Result<T, SendError>>,
+        F: Future<Output = Result<Reply, SendError>>,
     {
         let error = match first {
             SendError::Failed(error)
@@ -332,14 +333,11 @@ impl Connection {
                 return Err(if garbage { failure.outcome_unknown() } else { failure });
             }
         };
-        match attempt().await {
-            Ok(answer) => Ok(answer),
-            Err(second) => {
-                let failure = self.explained(second).await;
-                // The server may have applied the first copy before the connection broke.
-                Err(if error.is_connection_dropped() { failure.outcome_unknown() } else { failure })
-            }
-        }
+        let outcome = match attempt().await {
+            Ok(reply) => Ok(reply),
+            Err(second) => Err(self.explained(second).await),
+        };
+        after_unclear(error.is_connection_dropped(), outcome)
     }
 
     /// As [`failure`](Connection::failure). If the connection broke or carried garbage, a new one finds out why.

@@ -18,7 +18,7 @@ use crate::{
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     waiting::leave(client, &holding.owner);
     let release = async |want: &Want| {
-        let answer = release_one(client, want, &holding.owner).await;
+        let answer = release_one(client, &want.name, want.mode, &holding.owner).await;
         answer.map_err(|failure| failure.error(Operation::Release, Some(&want.name)))
     };
     if let [want] = holding.wants() {
@@ -30,10 +30,16 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     Ok(answers.into_iter().find(|answer| *answer != Release::Released).unwrap_or(Release::Released))
 }
 
-async fn release_one(client: &Client, Want { name, mode }: &Want, owner: &Owner) -> Result<Release, Failure> {
+/// Deletes everything at the lock that has this owner value.
+pub(crate) async fn release_one(
+    client: &Client,
+    name: &LockName,
+    mode: Mode,
+    owner: &Owner,
+) -> Result<Release, Failure> {
     let in_flight = client.batcher.begin();
     let release = || {
-        let may_be_unqueued = *mode == Mode::Exclusive && !client.claims.is_awaited(name);
+        let may_be_unqueued = mode == Mode::Exclusive && !client.claims.is_awaited(name);
         may_be_unqueued.then(|| Change::Release { key: client.keys.lock(name), beginning: unqueued(owner) })
     };
     let batched = in_flight.try_batch(name, release).await;
@@ -58,11 +64,6 @@ async fn release_alone(client: &Client, name: &LockName, owner: &Owner) -> Resul
             Ok(_) | Err(_) => {} // there are waiters, or another client holds the lock
         }
     }
-    by_script(client, name, owner).await
-}
-
-/// Deletes everything at the lock that has this owner value.
-pub(crate) async fn by_script(client: &Client, name: &LockName, owner: &Owner) -> Result<Release, Failure> {
     read(&client.call(&scripts::RELEASE, name, &[unqueued(owner)], Delivery::Repeatable).await?.value)
 }
 

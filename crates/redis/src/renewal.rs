@@ -64,7 +64,7 @@ async fn without_script(client: &Client, claim: &Claim) -> Option<Result<Renewal
         client.servers.send(&key, Request::Command(&renew), Delivery::Replicated)
     );
     match renewed {
-        Ok(Reply { value: Value::Okay, unreplicated }) => {
+        Ok(Reply { value: Value::Okay, unreplicated, .. }) => {
             let word = if matches!(left, Ok(Value::Int(-1))) { "persisted" } else { "renewed" };
             Some(read(claim, claim.name(), word, counted_from, unreplicated.as_ref()))
         }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     connection::{
         Connection,
-        request::{Delivery, Reply, Request},
+        request::{Delivery, Reply, Request, after_unclear},
     },
     failure::Failure,
     scripts::Script,
@@ -37,8 +37,7 @@ impl Cluster {
     pub(crate) async fn send(&self, key: &str, request: Request<'_>, delivery: Delivery) -> Result<Reply, Failure> {
         let mut unanswered = false;
         let answer = self.send_and_follow(key, request, delivery, &mut unanswered).await;
-        // A master may have applied an earlier copy, whatever became of the last one.
-        answer.map_err(|failure| if unanswered { failure.outcome_unknown() } else { failure })
+        after_unclear(unanswered, answer)
     }
 
     /// Notes in `unanswered` whether a copy that may have arrived got no answer.
@@ -180,7 +179,7 @@ impl Cluster {
         let each = batch.into_iter().map(|(keys, arguments)| (values.next(), unreplicated.clone(), keys, arguments));
         let each = each.map(|(value, unreplicated, keys, arguments)| async move {
             match value {
-                Some(value) if !matches!(value, Value::ServerError(_)) => Ok(Reply { value, unreplicated }),
+                Some(value) if !matches!(value, Value::ServerError(_)) => Ok(Reply { unreplicated, ..value.into() }),
                 _ => {
                     let arguments: Vec<_> = arguments.iter().map(String::as_bytes).collect();
                     let request = Request::Script { script, keys, arguments: &arguments };

@@ -26,7 +26,7 @@ use redis::{
     aio::{MultiplexedConnection, SendError},
     cmd,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::{nodes::Cluster, slots::slot};
 use crate::{
@@ -62,8 +62,6 @@ pub(crate) enum ShardMessage {
 pub(crate) struct Subscriptions {
     this: Weak<Self>,
     state: Mutex<State>,
-    /// The task that subscribes or unsubscribes holds it, so that an `SUNSUBSCRIBE` cannot overtake the next `SSUBSCRIBE`.
-    changing: tokio::sync::Mutex<()>,
     support: AtomicU8,
     /// Unbounded, since there is at most one message for each hand-over to this client.
     sender: mpsc::UnboundedSender<ShardMessage>,
@@ -74,11 +72,23 @@ pub(crate) struct Subscriptions {
 struct State {
     /// A connection for messages to each master that has a slot with waiters, by its address.
     connections: HashMap<String, PushConnection>,
+    /// The task that subscribes or unsubscribes holds that of the master's address, so that an `SUNSUBSCRIBE` cannot overtake the
+    /// next `SSUBSCRIBE`. A silent master blocks only its own.
+    changing: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// The channels, and the number of the connection that is subscribed.
     channels: HashMap<String, u64>,
     /// Channels that no waiter needs any more.
     unused: HashSet<String>,
     last_number: u64,
+}
+
+impl State {
+    /// The connection that is subscribed to a channel, with its address.
+    fn connection_of(&self, channel: &str) -> Option<(String, PushConnection)> {
+        let number = self.channels.get(channel)?;
+        let (address, connection) = self.connections.iter().find(|(_, connection)| connection.number == *number)?;
+        Some((address.clone(), connection.clone()))
+    }
 }
 
 /// A connection on which messages arrive between answers (RESP3).
@@ -94,7 +104,6 @@ impl Subscriptions {
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             state: Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
             support: AtomicU8::new(UNKNOWN),
             sender,
             receiver: tokio::sync::Mutex::new(receiver),
@@ -110,12 +119,12 @@ impl Subscriptions {
         if self.is_subscribed(channel) {
             return Ok(true);
         }
-        let _changing = self.changing.lock().await;
-        if self.is_subscribed(channel) {
-            return Ok(true); // another waiter for the same lock was quicker
-        }
         for _ in 0..TRIES {
             let master = cluster.master_of(slot(channel)).await?;
+            let _changing = self.turn_at(master.destination()).await;
+            if self.is_subscribed(channel) {
+                return Ok(true); // another waiter for the same lock was quicker
+            }
             let PushConnection { number, mut connection } = self.connection_to(cluster, &master).await?;
             match cmd("SSUBSCRIBE").arg(channel).query_async::<Value>(&mut connection).await {
                 Ok(Value::Push { kind: PushKind::SSubscribe, .. }) => {
@@ -153,19 +162,32 @@ impl Subscriptions {
     }
 
     async fn unsubscribe_if_unused(&self, channel: &str) {
-        let _changing = self.changing.lock().await;
-        let subscribed = {
+        let subscribed = self.state.lock().connection_of(channel);
+        let Some((address, PushConnection { number, mut connection })) = subscribed else {
+            self.state.lock().unused.remove(channel);
+            return;
+        };
+        let _changing = self.turn_at(address).await;
+        {
             let mut state = self.state.lock();
-            if !state.unused.remove(channel) {
+            if !state.unused.remove(channel) || state.channels.remove(channel) != Some(number) {
                 return;
             }
-            let number = state.channels.remove(channel);
-            state.connections.values().find(|connection| Some(connection.number) == number).cloned()
-        };
-        if let Some(PushConnection { mut connection, .. }) = subscribed {
-            // If that fails, the client gets messages that it ignores.
-            let _ = cmd("SUNSUBSCRIBE").arg(channel).query_async::<Value>(&mut connection).await;
         }
+        // Each of the next commands would wait for the time limit too.
+        if cmd("SUNSUBSCRIBE")
+            .arg(channel)
+            .query_async::<Value>(&mut connection)
+            .await
+            .is_err_and(|error| error.is_timeout())
+        {
+            self.lose(number);
+        }
+    }
+
+    async fn turn_at(&self, address: String) -> OwnedMutexGuard<()> {
+        let changing = self.state.lock().changing.entry(address).or_default().clone();
+        changing.lock_owned().await
     }
 
     fn is_subscribed(&self, channel: &str) -> bool {

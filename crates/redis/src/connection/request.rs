@@ -28,12 +28,22 @@ pub(crate) struct Reply {
     pub(crate) value: Value,
     /// Why the change does not count: too few replicas have it.
     pub(crate) unreplicated: Option<Failure>,
+    /// The server may have applied an earlier copy of the request.
+    pub(crate) repeated: bool,
 }
 
 impl From<Value> for Reply {
     fn from(value: Value) -> Self {
-        Self { value, unreplicated: None }
+        Self { value, unreplicated: None, repeated: false }
     }
+}
+
+/// Notes in the outcome of a request whether an earlier copy of it got no answer.
+pub(crate) fn after_unclear(unclear: bool, outcome: Result<Reply, Failure>) -> Result<Reply, Failure> {
+    if !unclear {
+        return outcome;
+    }
+    outcome.map(|reply| Reply { repeated: true, ..reply }).map_err(Failure::outcome_unknown)
 }
 
 /// Why there is no answer, or none of use.

@@ -6,7 +6,7 @@
 //!
 //! # Design
 //!
-//! **Thirty-two claims run at once.** As many releases run beside them, and renewals run in sixteen batches at a time.
+//! **Thirty-two claims run at once.** As many releases run beside them, and renewals run in four batches at a time.
 //! Rejected: a longer limit for answers, since each dead server costs that limit; a limit that counts from when the
 //! server begins with the request, which no client can know.
 
@@ -18,18 +18,19 @@ const CLAIMS: usize = 32;
 const RELEASES: usize = 32;
 /// Waiters that ask one server for their places at once. They all do so after the server lost the queue.
 pub(super) const PLACES: usize = 32;
-/// Batches of renewals, of many leases each: ten thousand leases are four of these rounds.
-pub(super) const RENEWALS: usize = 16;
+/// Batches of renewals at once. A server needs a few milliseconds for each.
+const RENEWALS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Admission {
     claims: Semaphore,
     releases: Semaphore,
+    renewals: Semaphore,
 }
 
 impl Default for Admission {
     fn default() -> Self {
-        Self { claims: Semaphore::new(CLAIMS), releases: Semaphore::new(RELEASES) }
+        Self { claims: Semaphore::new(CLAIMS), releases: Semaphore::new(RELEASES), renewals: Semaphore::new(RENEWALS) }
     }
 }
 
@@ -42,6 +43,11 @@ impl Admission {
     /// The same for a release.
     pub(super) async fn release(&self) -> Option<SemaphorePermit<'_>> {
         admitted(&self.releases).await
+    }
+
+    /// The same for a batch of renewals.
+    pub(super) async fn renewal(&self) -> Option<SemaphorePermit<'_>> {
+        admitted(&self.renewals).await
     }
 }
 

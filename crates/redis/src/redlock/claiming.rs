@@ -25,13 +25,13 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
         client.listen(); // a waiter needs messages, and connecting takes as long as the round
     }
     let admitted = client.admission.claim().await;
-    let round = client.next_round();
+    let round = client.rounds.next(claim.owner());
     if client.is_fenced() {
         // The plain SET NX does not tell the time.
         let (asked, verdict, answers) = ask_once(client, claim, round).await;
+        drop(admitted);
         return match (verdict, patience) {
             (Verdict::Lost(Defeat::Outvoted), Patience::Queue) => {
-                drop(admitted);
                 Box::pin(voting::join_queues(client, claim, round)).await
             }
             _ => answered_once(client, claim, round, asked, verdict, answers).await,
@@ -49,6 +49,7 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
         }
         (Verdict::Lost(Defeat::Outvoted), Patience::Once) => {
             let (sent, verdict, answers) = Box::pin(ask_once(client, claim, round)).await;
+            drop(admitted); // the next step waits for a server that is silent
             Box::pin(answered_once(client, claim, round, sent, verdict, answers)).await
         }
         (Verdict::Lost(Defeat::Outvoted), Patience::Queue) => {

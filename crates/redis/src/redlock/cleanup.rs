@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp};
+use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp};
 
 use super::{
     node::Node,
@@ -12,6 +12,8 @@ use super::{
 
 /// For how long the client repeats a release at least. A server that was stopped applies old requests when it continues.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The pause after a failure. Thousands of releases can be due at a server that refuses each at once.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// Releases until the server has confirmed it or the record has expired. `unclear` says that an earlier request may still
 /// arrive.
@@ -54,6 +56,9 @@ async fn work_off(node: Arc<Node>) {
             answer => {
                 release.work.answered(node.now(), answer.is_ok());
                 node.pending.add(release);
+                if answer.is_err() {
+                    clock::sleep(&*node.client.clock, PAUSE).await;
+                }
             }
         }
     }

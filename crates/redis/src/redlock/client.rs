@@ -2,15 +2,12 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, MutexGuard,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, MutexGuard},
 };
 
 use fencepost_core::{
     claim::{Holding, Mode},
-    clock::{Clock, wall_unix_ms},
+    clock::Clock,
     error::{Error, ErrorKind, Operation},
     mutex::Mutex,
     name::LockName,
@@ -24,6 +21,7 @@ use super::{
     node::Node,
     places::Places,
     restoring::Renewals,
+    stamps::Stamps,
 };
 use crate::{failure::Failure, waiting};
 
@@ -36,8 +34,10 @@ pub(super) struct QuorumClient {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) admission: Admission,
     pub(super) renewals: Arc<Renewals>,
-    /// The number of the last round. Numbers only rise, so that a late request cannot undo a newer round.
-    last_round: AtomicU64,
+    /// By owner value, so that a late request cannot undo a newer round. The number also stands as "held since" in the record.
+    pub(super) rounds: Stamps,
+    /// By lock. They order its queue.
+    pub(super) tickets: Stamps,
     /// The round in which each lease was won, until its release.
     won: Mutex<HashMap<Owner, u64>>,
     places: Mutex<HashMap<Owner, Places>>,
@@ -49,10 +49,11 @@ impl QuorumClient {
             nodes,
             quorum,
             guard,
+            rounds: Stamps::new(clock.clone()),
+            tickets: Stamps::new(clock.clone()),
             clock,
             admission: Admission::default(),
             renewals: Arc::default(),
-            last_round: AtomicU64::default(),
             won: Mutex::default(),
             places: Mutex::default(),
         }
@@ -63,20 +64,13 @@ impl QuorumClient {
         self.nodes.first().is_some_and(|node| node.client.is_fenced())
     }
 
-    /// The number for a new round: the time, so that it can also stand as "held since" in the record.
-    pub(super) fn next_round(&self) -> u64 {
-        let now = wall_unix_ms(&*self.clock);
-        let last = self.last_round.fetch_update(Relaxed, Relaxed, |last| Some(now.max(last + 1)));
-        now.max(last.unwrap_or_else(|last| last) + 1)
-    }
-
     pub(super) fn note_won(&self, owner: &Owner, round: u64) {
         self.won.lock().insert(*owner, round);
     }
 
-    /// 0 for a lease that another process took.
-    pub(super) fn round_won(&self, owner: &Owner) -> u64 {
-        self.won.lock().get(owner).copied().unwrap_or(0)
+    /// `None` for a lease that another process took.
+    pub(super) fn round_won(&self, owner: &Owner) -> Option<u64> {
+        self.won.lock().get(owner).copied()
     }
 
     /// The places of the waiters that are not asking for them now.

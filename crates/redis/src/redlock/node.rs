@@ -7,7 +7,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claim, Contention, Release},
+    claim::{Claim, Contention, Mode, Release},
     clock::Moment,
     fence::{Fence, clock::TICK_US},
     mutex::Mutex,
@@ -175,7 +175,7 @@ impl Node {
 
     /// Deletes everything that has this owner value.
     pub(super) async fn release(&self, name: &LockName, owner: &Owner) -> Result<Release, Failure> {
-        release::by_script(&self.client, name, owner).await
+        release::release_one(&self.client, name, Mode::Exclusive, owner).await
     }
 
     /// Renews many leases. Returns a word of `scripts/quorum_renew.lua` for each.

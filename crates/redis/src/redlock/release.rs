@@ -7,13 +7,13 @@ use fencepost_core::{
     error::{Applied, Error, ErrorKind, Operation},
     limits::Ttl,
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::{
     cleanup::release_later,
     client::{QuorumClient, only_exclusive},
     node::Node,
     pending::What,
+    requests::Requests,
 };
 use crate::failure::Failure;
 
@@ -42,7 +42,8 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
         }
     };
     let needed = client.quorum.needed();
-    let mut asked: FuturesUnordered<_> = client.nodes.iter().map(|node| ask(node, 1)).collect();
+    let mut asked = Requests::new();
+    client.nodes.iter().for_each(|node| asked.push(ask(node, 1)));
     let limit = tokio::time::sleep(client.quorum.node_limit * TRIES);
     tokio::pin!(limit);
     let mut outcome = Outcome::default();
@@ -60,9 +61,7 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
             else => break,
         }
     }
-    if !asked.is_empty() {
-        tokio::spawn(async move { while asked.next().await.is_some() {} });
-    }
+    asked.finish_in_background();
     let release = outcome.agreed(needed).or_else(|| outcome.mixed(needed));
     release.ok_or_else(|| client.failed(Operation::Release, Some(name), &outcome.failures))
 }

@@ -4,33 +4,34 @@ use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, LossReason, Renewal},
-    clock::{Moment, Sent},
+    clock::{Moment, Sent, wall_unix_ms},
     error::{Error, Operation},
     quorum::{Action, Event, Round, Verdict, Vote},
 };
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
-use super::{admission::RENEWALS, client::QuorumClient, node::Node};
+use super::{client::QuorumClient, node::Node};
 use crate::{failure::Failure, renewal::BATCH};
 
 /// Renews claims.
 pub(super) async fn renew(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    let mut answers = Vec::with_capacity(claims.len());
-    for few in claims.chunks(BATCH * RENEWALS) {
-        let batches = join_all(few.chunks(BATCH).map(|batch| renew_batch(client, batch)));
-        answers.extend(batches.await.into_iter().flatten());
-    }
-    answers
+    let batches = join_all(claims.chunks(BATCH).map(|batch| renew_batch(client, batch)));
+    batches.await.into_iter().flatten().collect()
 }
 
 async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
     let Some(first) = client.nodes.first() else { return Vec::new() };
+    let renewing = client.renewals.begin(claims);
+    let _admitted = client.admission.renewal().await;
     let keys: Arc<[String]> = claims.iter().map(|claim| first.client.keys.lock(claim.name())).collect();
     let arguments = claims.iter().flat_map(|claim| {
-        [claim.owner().to_string(), claim.ttl.millis().to_string(), client.round_won(claim.owner()).to_string()]
+        [
+            claim.owner().to_string(),
+            claim.ttl.millis().to_string(),
+            client.round_won(claim.owner()).unwrap_or(0).to_string(),
+        ]
     });
     let arguments: Arc<[String]> = arguments.collect();
-    let renewing = client.renewals.begin(claims);
     let sent = Sent::now(&*client.clock);
     let mut leases: Vec<_> = claims.iter().map(|_| Lease::new(Round::begin(client.quorum, sent))).collect();
     let asked = client.nodes.iter().map(|node| {
@@ -79,12 +80,13 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
             None => leases.iter_mut().for_each(|lease| lease.feed(now.max(lease.round.limit()), Event::Tick)),
         }
     }
-    let (won, round) = (leases.iter().map(Lease::is_won).collect::<Vec<_>>(), client.next_round());
+    let round = |claim: &Claim| client.round_won(claim.owner()).unwrap_or_else(|| wall_unix_ms(&*client.clock));
+    let won = leases.iter().enumerate().filter(|(_, lease)| lease.is_won());
+    let won: Vec<_> = won.map(|(place, _)| (place, round(&claims[place]))).collect();
     let restore = async move |(node, words): (Arc<Node>, Vec<String>)| {
         // "taken" may mean the vote of a waiter that asked the server first after it lost its data.
-        let missing = |place: &usize| matches!(&*words[*place], "deleted" | "taken");
-        let missing = (0..won.len()).filter(|place| won[*place] && missing(place));
-        renewing.restore(&node, &missing.collect::<Vec<_>>(), round).await;
+        let missing = won.iter().copied().filter(|(place, _)| matches!(&*words[*place], "deleted" | "taken"));
+        renewing.restore(&node, missing.collect()).await;
     };
     tokio::spawn(async move {
         for answer in answered {

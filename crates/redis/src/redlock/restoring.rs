@@ -67,9 +67,10 @@ impl Renewals {
 
 impl Renewing {
     /// Writes the records that a server lacks, one after the other: there may be thousands, and the server has just started.
-    /// `places` are the indexes of the claims, all of which a quorum renewed.
-    pub(super) async fn restore(&self, node: &Arc<Node>, places: &[usize], round: u64) {
-        for claim in places.iter().map(|place| &self.claims[*place]) {
+    /// `missing` has the index and the round of claims that a quorum renewed.
+    pub(super) async fn restore(&self, node: &Arc<Node>, missing: Vec<(usize, u64)>) {
+        for (place, round) in missing {
+            let claim = &self.claims[place];
             if self.was_released(claim) {
                 continue;
             }

@@ -23,7 +23,7 @@ use fencepost_core::{
     },
     quorum::{Action, Defeat, Event, Round, Verdict, Vote},
 };
-use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
+use futures_util::{FutureExt, future::join_all};
 
 use super::{
     cleanup::release_later,
@@ -31,6 +31,7 @@ use super::{
     config::STORE,
     node::{Answer, Known, Node},
     pending::What,
+    requests::Requests,
 };
 use crate::failure::Failure;
 
@@ -55,7 +56,7 @@ where
     let (ttl, longest) = (claim.ttl.get(), client.guard.span(claim.ttl.get()));
     let sent = Sent::now(&*client.clock);
     let mut round = Round::begin(client.quorum, sent);
-    let mut asked = FuturesUnordered::new();
+    let mut asked = Requests::new();
     for node in &client.nodes {
         match ask(node.clone()) {
             Some(request) => {
@@ -94,9 +95,7 @@ where
             break verdict;
         }
     };
-    if !asked.is_empty() {
-        tokio::spawn(async move { while asked.next().await.is_some() {} });
-    }
+    asked.finish_in_background();
     (sent, verdict, answers)
 }
 

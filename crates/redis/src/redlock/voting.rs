@@ -103,14 +103,14 @@ async fn until_quorum_sends_messages(client: &QuorumClient) {
 /// No places yet. A repeated claim keeps its ticket.
 pub(super) fn new_places(client: &QuorumClient, claim: &Claim, lost_round: u64) -> Places {
     let ticket = client.places().get(claim.owner()).map(|places| places.ticket);
-    let ticket = ticket.unwrap_or_else(|| client.next_round());
+    let ticket = ticket.unwrap_or_else(|| client.tickets.next(claim.name()));
     Places::new(client.nodes.len(), ticket, lost_round)
 }
 
 /// Turns votes into a grant by a round that counts from before its first request (T1). `None` if the round was lost. Then
 /// the client asks every server for a place again, which deletes what this round left.
 pub(super) async fn confirm(client: &QuorumClient, claim: &Claim, places: &mut Places) -> Result<Option<Grant>, Error> {
-    let (shared, number, lost_before) = (Arc::new(claim.clone()), client.next_round(), places.lost_round);
+    let (shared, number, lost_before) = (Arc::new(claim.clone()), client.rounds.next(claim.owner()), places.lost_round);
     let now = client.clock.now();
     let ask = |node: Arc<Node>| {
         let claim = shared.clone();

@@ -1,14 +1,14 @@
 //! The heartbeat of the waiters at one lock.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use fencepost_core::{error::ErrorKind, name::LockName};
-use redis::FromRedisValue;
+use fencepost_core::{error::ErrorKind, name::LockName, owner::Owner};
+use redis::{FromRedisValue, cmd};
 
 use crate::{
     claims::{HeartbeatReply, Messages, Notice},
     client::Client,
-    connection::request::Delivery,
+    connection::request::{Delivery, text},
     failure::Failure,
     scripts,
 };
@@ -20,12 +20,31 @@ pub(super) async fn heartbeat(client: Arc<Client>, name: LockName) {
     match send(&client, &name).await {
         Ok(reply) => {
             claims.set_unanswered(&name, false);
-            claims.compare(&name, &before, &reply);
+            let waiting = claims.compare(&name, &before, &reply);
+            if waiting.len() > reply.queued {
+                let missing = without_a_place(&client, &name, &waiting, reply.queued).await;
+                missing.unwrap_or(waiting).iter().for_each(|owner| claims.wake(owner, Notice::ClaimAgain));
+            }
         }
         // The waiters ignore a short outage. In a longer one each of them claims again, and its claim reports the failure.
         Err(failure) if failure.kind == ErrorKind::Unavailable && !claims.set_unanswered(&name, true) => {}
         Err(_) => before.iter().for_each(|owner| claims.wake(owner, Notice::ClaimAgain)),
     }
+}
+
+/// Finds the waiters that the queue lacks, so that thousands need not claim again because one got a permit (W2). `None` if the
+/// queue cannot be read, or has more of them than the heartbeat has `counted`.
+async fn without_a_place(
+    client: &Client,
+    name: &LockName,
+    waiting: &HashSet<Owner>,
+    counted: usize,
+) -> Option<HashSet<Owner>> {
+    let [_, queue, _] = client.keys.all(name);
+    let owners = client.servers.ask(&queue, cmd("ZRANGE").arg(&queue).arg(0).arg(-1)).await.ok()?;
+    let queued: HashSet<Owner> = owners.as_sequence()?.iter().filter_map(|owner| text(owner)?.parse().ok()).collect();
+    let missing = waiting - &queued;
+    (waiting.len() - missing.len() <= counted).then_some(missing)
 }
 
 async fn send(client: &Client, name: &LockName) -> Result<HeartbeatReply, Failure> {

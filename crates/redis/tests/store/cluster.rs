@@ -282,16 +282,9 @@ async fn w2_a_hand_over_is_told_within_its_slot() {
         within(SOON, "the turn", turn).await.unwrap().unwrap();
         mine = back;
     }
-    let stats: Vec<_> = set.masters().map(|master| master.cli(&["INFO", "commandstats"])).collect();
-    let calls = |command: &str| -> u32 {
-        let of = |stats: &String| -> Option<u32> {
-            let line = stats.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:calls=")))?;
-            line.split(',').next()?.parse().ok()
-        };
-        stats.iter().filter_map(of).sum()
-    };
-    assert!((10..=14).contains(&calls("spublish")), "one for each hand-over, and greetings: {stats:?}");
-    assert!(calls("publish") <= 2, "each client's greeting: {stats:?}");
+    let calls = |command| set.masters().map(|master| master.calls(command)).sum::<u32>();
+    assert!((10..=14).contains(&calls("spublish")), "one for each hand-over, and greetings: {}", calls("spublish"));
+    assert!(calls("publish") <= 2, "each client's greeting");
     eventually(SOON, "who waits no longer listens no longer", || {
         set.masters().all(|master| master.cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty())
     })
@@ -366,6 +359,21 @@ async fn r1_a_silent_master_keeps_no_other_lease_from_its_renewal() {
     let answers = within(ms(1000), "all answers, within a third of the TTL", store.renew(&held)).await;
     assert_eq!(answers[0].as_ref().unwrap_err().kind(), ErrorKind::Unavailable);
     assert!(matches!(answers[1], Ok(Renewal::Renewed { .. })), "{answers:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_silent_master_delays_no_waiter_at_another_one() {
+    let set = ClusterSet::start();
+    let store = open(&format!("{}?timeout=20s", set.url())).await.unwrap();
+    let (slot, waiter) = (set.slot_of("x"), claim("x", TTL));
+    let (master, elsewhere) = (set.master_of(slot), name_elsewhere(&set, slot));
+    take(&store, "x", TTL).await;
+    take(&store, elsewhere, TTL).await;
+    queue(&store, &waiter).await.abort();
+    release(&store, &waiter).await;
+    master.cli(&["CLIENT", "PAUSE", "10000", "ALL"]);
+    sleep(&BootClock, ms(1500)).await; // the client unsubscribes after a second
+    within(SOON, "a place in the other queue", queue(&store, &claim(elsewhere, TTL))).await.abort();
 }
 
 /// With every node silent a crowd is told at once, not one after another.

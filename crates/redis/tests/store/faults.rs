@@ -95,6 +95,23 @@ async fn c2_a_claim_that_was_carried_out_before_the_connection_broke_is_not_call
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::Unknown), "{error}");
 }
 
+/// The repeated `SET NX` finds its own record. Then the server refuses the script that would say so.
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_claim_that_finds_its_own_record_and_then_fails_is_not_called_not_applied() {
+    let server = RedisServer::start();
+    let network = Network::before(server.address()).await.unwrap();
+    let store = open(&format!("redis://{}", network.address)).await.unwrap();
+    server.cli(&["ACL", "SETUSER", "default", "-@scripting"]);
+    network.set(Condition::LostReplies);
+    let claiming = tokio::spawn(async move { store.claim(&claim("x", TTL), Patience::Once).await });
+    super::eventually(SOON, "the claim is carried out", || server.cli(&["EXISTS", "fencepost:{x}"]) == "1").await;
+    tokio::time::sleep(ms(200)).await; // until the network has lost the reply
+    network.set(Condition::Fair);
+    network.break_connections();
+    let error = within(SOON, "the refusal", claiming).await.unwrap().unwrap_err();
+    assert_eq!((error.kind(), error.applied()), (ErrorKind::PermissionDenied, Applied::Unknown), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_waiter_hears_of_an_outage() {
     let server = RedisServer::start();

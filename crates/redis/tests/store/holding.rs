@@ -56,12 +56,8 @@ async fn r1_one_bad_key_disturbs_no_other_lease() {
         }
     }
     // 450 leases in three commands.
-    let stats = server.cli(&["INFO", "commandstats"]);
-    let of = |command: &str| {
-        let line = stats.lines().find(|line| line.starts_with(&format!("cmdstat_{command}:")));
-        line.map_or(0, |line| line.split_once("calls=").unwrap().1.split_once(',').unwrap().0.parse().unwrap())
-    };
-    assert!(of("evalsha") + of("eval") <= 6, "{stats}");
+    let scripts = server.calls("evalsha") + server.calls("eval");
+    assert!(scripts <= 6, "{scripts} scripts");
 }
 
 /// Source: redis-py 818.
@@ -115,14 +111,7 @@ async fn several_locks_are_one_script_and_one_that_is_held_is_named() {
     assert_eq!(server.cli(&["KEYS", "*"]), "fencepost:{y}", "nothing was taken");
     assert_eq!(release(&b, &held).await, Release::Released);
 
-    let calls = || {
-        let stats = server.cli(&["INFO", "commandstats"]);
-        let calls = |name: &str| {
-            let line = stats.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:")));
-            line.and_then(|line| line.split(['=', ',']).nth(1)?.parse::<u32>().ok()).unwrap_or(0)
-        };
-        calls("evalsha") + calls("eval")
-    };
+    let calls = || server.calls("evalsha") + server.calls("eval");
     let all = several(&["x", "y", "z"]);
     let before = calls();
     assert!(matches!(a.claim(&all, Patience::Once).await.unwrap(), Claimed::Granted(_)));

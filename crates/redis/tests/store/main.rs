@@ -35,6 +35,13 @@ const SOON: Duration = Duration::from_secs(5);
 trait Administered {
     /// Sends a command and answers what the server said, as lines of text.
     fn cli(&self, words: &[&str]) -> String;
+
+    /// How often the server has run a command.
+    fn calls(&self, command: &str) -> u32 {
+        let stats = self.cli(&["INFO", "commandstats"]);
+        let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
+        rest.map_or(0, |(_, rest)| rest.split_once(',').unwrap().0.parse().unwrap())
+    }
 }
 
 impl Administered for RedisServer {

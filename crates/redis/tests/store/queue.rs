@@ -109,11 +109,9 @@ async fn w2_many_waiters_cost_as_few_commands_as_one() {
     eventually(SOON, "one waiter's turn", || turns.iter().any(JoinHandle::is_finished)).await;
     sleep(&BootClock, ms(300)).await;
     assert_eq!(turns.iter().filter(|turn| turn.is_finished()).count(), 1);
-    let stats = server.cli(&["INFO", "commandstats"]);
-    let line = stats.lines().find(|line| line.starts_with("cmdstat_evalsha:")).unwrap();
     // The release, the confirmation, a heartbeat or two.
-    let calls: u32 = line.split_once("calls=").unwrap().1.split_once(',').unwrap().0.parse().unwrap();
-    assert!(calls <= 6, "{line}");
+    let scripts = server.calls("evalsha");
+    assert!((1..=6).contains(&scripts), "{scripts} scripts");
     turns.iter().for_each(JoinHandle::abort);
 }
 
@@ -141,4 +139,22 @@ async fn w1_a_lock_deleted_by_hand_goes_to_the_one_who_waits() {
     served(turn).await;
     let renewed = a.renew(&[first]).await.pop().unwrap().unwrap();
     assert!(matches!(renewed, Renewal::Lost(_)), "{renewed:?}");
+}
+
+/// The first waiter does not confirm, so the next heartbeat finds one waiter fewer than the client has.
+#[tokio::test(flavor = "multi_thread")]
+async fn w2_a_waiter_without_a_place_does_not_make_the_others_claim_again() {
+    let server = RedisServer::start();
+    let store = client(&server).await;
+    let held = take(&store, "x", TTL).await;
+    queue(&store, &claim("x", TTL)).await.abort();
+    let second = queue(&store, &claim("x", TTL)).await;
+    for _ in 0..50 {
+        queue(&store, &claim("x", TTL)).await;
+    }
+    server.cli(&["CONFIG", "RESETSTAT"]);
+    release(&store, &held).await;
+    served(second).await;
+    sleep(&BootClock, ms(300)).await;
+    assert!(server.calls("evalsha") < 25, "{} scripts", server.calls("evalsha"));
 }

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use fencepost::Error;
 use fencepost_redis::{ClusterConfig, RedisConfig, SentinelConfig};
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::future::select_all;
 use redis::{Cmd, FromRedisValue, Value, aio::MultiplexedConnection, cmd};
 
 use super::{connect, failed};
@@ -78,11 +78,12 @@ impl Servers {
             return command.query_async(&mut only.clone()).await.map_err(failed);
         }
         let ask = async |mut server: MultiplexedConnection| command.query_async::<Value>(&mut server).await;
-        let mut asked: FuturesUnordered<_> = self.0.iter().cloned().map(ask).collect();
+        // With `FuturesUnordered`, the commands of several tasks would not share a write.
+        let mut asked: Vec<_> = self.0.iter().cloned().map(ask).map(Box::pin).collect();
         for _ in 0..=self.0.len() / 2 {
-            if let Some(answer) = asked.next().await {
-                answer.map_err(failed)?;
-            }
+            let (answer, _, others) = select_all(asked).await;
+            answer.map_err(failed)?;
+            asked = others;
         }
         Ok(())
     }

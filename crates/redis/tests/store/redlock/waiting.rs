@@ -1,6 +1,9 @@
 //! Who waits, and how a lock passes on.
 
+use fencepost_core::clock::{ManualClock, wall_unix_ms};
+
 use super::*;
+use crate::{queue, release, take};
 
 /// All come at once, so that the votes are split among many; nobody waits for a TTL, and nobody overlaps.
 #[tokio::test(flavor = "multi_thread")]
@@ -166,4 +169,24 @@ fn scripts_run(servers: &[RedisServer]) -> u64 {
         calls.sum::<u64>()
     });
     calls.sum()
+}
+
+/// The clock stands still, so the busy client makes all its claims in one millisecond.
+#[tokio::test(flavor = "multi_thread")]
+async fn w3_a_client_that_takes_many_locks_does_not_queue_behind_later_waiters() {
+    let (servers, clock) = (servers(3), Arc::new(ManualClock::new()));
+    let config = RedlockConfig::from_url(StoreUrl::parse(&url(&servers, HEALTHY)).unwrap()).unwrap();
+    let open = async || RedlockStore::open_with_clock(&config, &Namespace::default(), clock.clone()).await.unwrap();
+    let (busy, idle) = (Arc::new(open().await), Arc::new(open().await));
+    for number in 0..100 {
+        take(&busy, &number.to_string(), LONG).await;
+    }
+    let (held, first, second) = (take(&busy, "x", LONG).await, claim("x", LONG), claim("x", LONG));
+    let turn = queue(&busy, &first).await;
+    clock.advance(ms(50));
+    let _later = queue(&idle, &second).await;
+    let since = idle.inspect(Some(held.name())).await.unwrap()[0].holders[0].since_unix_ms.unwrap();
+    assert!(since <= wall_unix_ms(&*clock), "the lock is held since the future");
+    release(&busy, &held).await;
+    within(SOON, "the first waiter gets the lock", turn).await.unwrap().unwrap();
 }

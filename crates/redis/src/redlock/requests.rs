@@ -1,0 +1,41 @@
+//! Requests to several servers at once.
+//!
+//! # Design
+//!
+//! Rejected: `FuturesUnordered`, which wakes its task once more after it has sent all requests. A `join_all` of many claims takes
+//! that for a wish to yield, so the connections write each command by itself.
+
+use std::{future::poll_fn, pin::Pin, task::Poll};
+
+/// The requests that have no answer yet.
+pub(super) struct Requests<F>(Vec<Pin<Box<F>>>);
+
+impl<F: Future + Send + 'static> Requests<F> {
+    pub(super) fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    pub(super) fn push(&mut self, request: F) {
+        self.0.push(Box::pin(request));
+    }
+
+    /// The next answer. `None` if no request is left. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<F::Output> {
+        poll_fn(|context| {
+            for place in 0..self.0.len() {
+                if let Poll::Ready(answer) = self.0[place].as_mut().poll(context) {
+                    self.0.swap_remove(place);
+                    return Poll::Ready(Some(answer));
+                }
+            }
+            if self.0.is_empty() { Poll::Ready(None) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    pub(super) fn finish_in_background(mut self) {
+        if !self.0.is_empty() {
+            tokio::spawn(async move { while self.next().await.is_some() {} });
+        }
+    }
+}

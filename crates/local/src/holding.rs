@@ -59,6 +59,7 @@ fn enter(client: &Arc<Client>, state: &mut State, claim: &Claim, mut held: Held,
     }
     if state.watch.is_some() && matches!(held.by, HeldBy::Seat(_)) {
         watch_seats(client, state, &held.paths, *claim.owner());
+        client.claims.check(claim.owner(), &mut held);
     }
     state.held.insert(*claim.owner(), Box::new(held));
 }
@@ -72,19 +73,20 @@ pub(crate) fn watch_seats(client: &Arc<Client>, state: &mut State, paths: &LockP
         return;
     }
     let (client, path) = (Arc::downgrade(client), seats.clone());
-    let watch = DirectoryWatch::of_seats(&seats, move || {
-        if let Some(client) = client.upgrade() {
-            let State { held, seat_watches, .. } = &mut *client.claims.state();
-            for owner in seat_watches.get(&path).into_iter().flat_map(|watched| &watched.owners) {
-                if let Some(held) = held.get_mut(owner) {
-                    client.claims.check(owner, held);
-                }
+    watched.watch = DirectoryWatch::of_seats(&seats, move |file_name| {
+        let Some(client) = client.upgrade() else { return };
+        let State { held, seat_watches, .. } = &mut *client.claims.state();
+        // A seat has the name of its owner value.
+        let owners: Vec<Owner> = match file_name {
+            Some(name) => String::from_utf8_lossy(name).parse().into_iter().collect(),
+            None => seat_watches.get(&path).into_iter().flat_map(|watched| &watched.owners).copied().collect(),
+        };
+        for owner in &owners {
+            if let Some(held) = held.get_mut(owner) {
+                client.claims.check(owner, held);
             }
         }
     });
-    if let Some(watch) = watch {
-        watched.watch = Some(watch);
-    }
 }
 
 /// Ends that watch, unless the client still has a seat there.

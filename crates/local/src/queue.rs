@@ -57,6 +57,7 @@ pub(crate) struct EmptyQueue(PathBuf);
 /// The waiter before another one.
 #[derive(Debug)]
 pub(crate) struct Ahead {
+    pub(crate) number: u64,
     pub(crate) ticket: PathBuf,
     /// Unknown if it has just left.
     pub(crate) owner: Option<Owner>,
@@ -129,7 +130,7 @@ pub(crate) fn before(paths: &LockPaths, number: u64) -> Result<Option<Ahead>, Fa
         let ticket = ticket_path(&paths.queue(), earlier);
         if lives(&ticket)? {
             let owner = written(&ticket).and_then(|written| written.owner.parse().ok());
-            return Ok(Some(Ahead { ticket, owner }));
+            return Ok(Some(Ahead { number: earlier, ticket, owner }));
         }
         next = highest_below(&paths.queue(), earlier)?;
     }

@@ -61,7 +61,10 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
 /// `None` if the claim is no longer in the queue.
 async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<Option<Grant>, Failure> {
     let mut watched = None;
+    // The waiters from this number up to ours have left. To find that out again, each regular look would list the queue.
+    let mut gap = None;
     while let Some(number) = client.claims.ticket_number(claim.owner()) {
+        let number = gap.take().unwrap_or(number);
         let ahead = if has_had_the_lock(paths, watched.take())? { None } else { queue::before(paths, number)? };
         match ahead {
             None => {
@@ -71,7 +74,7 @@ async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<
             }
             Some(ahead) => {
                 let watch = FileWatch::new(&ahead.ticket);
-                watched = ahead.owner;
+                (watched, gap) = (ahead.owner, Some(ahead.number + 1));
                 if queue::lives(&ahead.ticket)? {
                     tokio::select! {
                         () = watch.event() => {}

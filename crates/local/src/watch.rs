@@ -67,8 +67,8 @@ impl DirectoryWatch {
     }
 
     /// The same for a directory of seats. It also calls `callback` after other events.
-    pub(crate) fn of_seats(path: &Path, callback: impl Fn() + Send + Sync + 'static) -> Option<Self> {
-        Self::on(path, kernel::Target::Seats, Arc::new(move |_| callback()))
+    pub(crate) fn of_seats(path: &Path, callback: impl Fn(Option<&[u8]>) + Send + Sync + 'static) -> Option<Self> {
+        Self::on(path, kernel::Target::Seats, Arc::new(callback))
     }
 
     fn on(path: &Path, target: kernel::Target, callback: kernel::Callback) -> Option<Self> {

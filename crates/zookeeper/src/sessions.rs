@@ -5,8 +5,8 @@
 //! # Design
 //!
 //! **When a session is full, the client opens another one.** The transaction that ends a session lists all its nodes. A server
-//! writes it even if it is larger than `jute.maxbuffer`, and then cannot read its own log (ZOOKEEPER-4306). Rejected: refusing more
-//! locks; asking users to raise that setting, which they would learn from an ensemble that does not start.
+//! writes it even if it is too large to read again, and then cannot restart (ZOOKEEPER-4306). Rejected: refusing more
+//! locks; asking users to raise `jute.maxbuffer`, which they would learn from an ensemble that does not start.
 
 use std::{
     collections::BTreeMap,

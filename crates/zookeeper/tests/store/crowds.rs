@@ -5,21 +5,21 @@ use futures_util::future::join_all;
 
 use super::*;
 
-/// The paths of these locks have 1.5 MB. Source: ZOOKEEPER-4306.
+/// The paths of these locks have 2.3 MB. The server reads no transaction of more than 2 MiB. Source: ZOOKEEPER-4306.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_server_restarts_after_a_client_has_ended_with_many_locks() {
     let server = ZooKeeperServer::start();
     let url = format!("{}?connect_timeout=20s&timeout=20s", server.url());
     // On this clock the client sends no heartbeats, so the server ends its sessions.
     let store = open_on(&url, Arc::new(ManualClock::new())).await.unwrap();
-    let claims: Vec<_> = (0..1000).map(|number| claim(&format!("{number:%>500}"), SOON)).collect();
+    let claims: Vec<_> = (0..1500).map(|number| claim(&format!("{number:%>500}"), SOON)).collect();
     let grants = join_all(claims.iter().map(|claim| granted(&store, claim))).await;
     release(&store, &claims[0]).await;
-    assert_eq!(granted(&store, &claims[999]).await.fence, grants[999].fence, "a repeated claim keeps its session");
+    assert_eq!(granted(&store, &claims[1499]).await.fence, grants[1499].fence, "a repeated claim keeps its session");
     eventually(SOON * 4, "the sessions end", async || server.figure("zk_ephemerals_count") == Some(0.0)).await;
     server.kill();
     server.launch();
-    take(&open(&url).await.unwrap(), claims[999].name().as_str(), LONG).await;
+    take(&open(&url).await.unwrap(), claims[1499].name().as_str(), LONG).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,13 +7,14 @@
 //! synchronous standby has not confirmed.
 
 use std::{
+    collections::HashSet,
     pin::pin,
     sync::{Arc, Weak},
     task::{Context, Waker},
     time::Duration,
 };
 
-use fencepost_core::mutex::Mutex;
+use fencepost_core::{mutex::Mutex, owner::Owner};
 
 use crate::{
     session::{Parameter, Session},
@@ -23,23 +24,46 @@ use crate::{
 /// A session gets copies for this long at most. The client tries to release a cancelled claim within this time.
 const FOLLOWED_FOR: Duration = Duration::from_secs(30);
 
+/// A task keeps each of them until the server has answered everything on it, or the connection has ended.
 #[derive(Debug, Default)]
-pub(crate) struct AbandonedSessions(Mutex<Vec<Weak<Session>>>);
+pub(crate) struct AbandonedSessions(Mutex<Vec<Weak<Mutex<Abandoned>>>>);
+
+#[derive(Debug)]
+struct Abandoned {
+    /// `None` once it gets no more copies.
+    session: Option<Arc<Session>>,
+    /// The owner values of the copies.
+    released: HashSet<Owner>,
+}
 
 impl AbandonedSessions {
-    /// Keeps a session until the server has answered everything on it.
     pub(crate) fn add(&self, session: Arc<Session>) {
-        let mut sessions = self.0.lock();
-        sessions.retain(|session| session.strong_count() > 0);
-        sessions.push(Arc::downgrade(&session));
-        tokio::spawn(async move { tokio::time::timeout(FOLLOWED_FOR, session.script("")).await });
+        let abandoned = Arc::new(Mutex::new(Abandoned { session: Some(session.clone()), released: HashSet::new() }));
+        let mut all = self.0.lock();
+        all.retain(|earlier| earlier.strong_count() > 0);
+        all.push(Arc::downgrade(&abandoned));
+        // The server answers an empty script after everything before it: first the claims, then the copies.
+        tokio::spawn(async move {
+            let _ = tokio::time::timeout(FOLLOWED_FOR, session.script("")).await;
+            abandoned.lock().session = None;
+            session.script("").await
+        });
     }
 
-    /// Sends a statement on each of them, and waits for no answer.
-    pub(crate) fn send(&self, statement: Statement, with: &[Parameter<'_>]) {
-        for session in self.0.lock().iter().filter_map(Weak::upgrade) {
-            // The first poll hands the statement to the session's task.
-            let _ = pin!(session.query(statement, with)).poll(&mut Context::from_waker(Waker::noop()));
+    /// Sends a release on each of them, and waits for no answer.
+    pub(crate) fn copy_release(&self, owner: Owner, statement: Statement, with: &[Parameter<'_>]) {
+        for abandoned in self.0.lock().iter().filter_map(Weak::upgrade) {
+            if let Abandoned { session: Some(session), released } = &mut *abandoned.lock()
+                && released.insert(owner)
+            {
+                // The first poll hands the statement to the session's task.
+                let _ = pin!(session.query(statement, with)).poll(&mut Context::from_waker(Waker::noop()));
+            }
         }
+    }
+
+    /// Whether a copy is on its way that would release a new grant with this owner value (O2).
+    pub(crate) fn may_release(&self, owner: &Owner) -> bool {
+        self.0.lock().iter().filter_map(Weak::upgrade).any(|abandoned| abandoned.lock().released.contains(owner))
     }
 }

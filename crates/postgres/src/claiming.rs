@@ -101,6 +101,10 @@ async fn send(
     patience: Patience,
     announced: bool,
 ) -> Result<Answer, Error> {
+    if client.connection.abandoned.may_release(claim.owner()) {
+        let said = "PostgreSQL has not answered an earlier release with the same owner value";
+        return Err(of(claim)(Failure::new(ErrorKind::Unavailable, Applied::No, said)));
+    }
     let in_flight = client.batcher.begin();
     let claimant = client.particulars.of(&claim.claimant, record::claimant_json);
     let take = Take { ttl: record::ttl(claim.ttl), claimant, client: client.number() };

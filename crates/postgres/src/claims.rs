@@ -137,6 +137,10 @@ impl Claims {
         self.state.lock().held.drain().map(|(owner, _)| owner).collect()
     }
 
+    pub(crate) fn holds(&self, owner: &Owner) -> bool {
+        self.state.lock().held.contains_key(owner)
+    }
+
     pub(crate) fn holds_anything(&self) -> bool {
         !self.state.lock().held.is_empty()
     }

@@ -24,7 +24,6 @@ use crate::{
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     client.claims.remove(&holding.owner);
-    let failed = |failure: Failure| failure.error(Operation::Release, Some(holding.name()));
     let (namespace, name) = (client.namespace.as_str(), holding.name().as_str());
     let (statement, locks): (_, Parameter<'_>) = match holding.wants() {
         [Want { mode: Mode::Exclusive, .. }] => (Statement::Release, &name),
@@ -32,11 +31,23 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
         _ => (Statement::ReleaseSeveral, &names_in_order(holding)),
     };
     let with = [&namespace, locks, &holding.owner.as_bytes().as_slice()];
-    client.connection.abandoned.send(statement, &with);
+    let answer = send(client, holding, statement, &with).await;
+    // Afterwards, so that the answer does not say "expired" because the copy was quicker.
+    client.connection.abandoned.copy_release(holding.owner, statement, &with);
+    answer
+}
+
+async fn send(
+    client: &Client,
+    holding: &Holding,
+    statement: Statement,
+    with: &[Parameter<'_>],
+) -> Result<Release, Error> {
+    let failed = |failure: Failure| failure.error(Operation::Release, Some(holding.name()));
     let in_flight = client.batcher.begin();
     let tried = client.try_cheaply(&in_flight, holding, None).await.map_err(failed)?;
     let Batched::Alone { unclear } = tried else { return Ok(Release::Released) };
-    let answer = request(client, statement, &with).await.and_then(|rows| match one_value(&rows)? {
+    let answer = request(client, statement, with).await.and_then(|rows| match one_value(&rows)? {
         "released" => Ok(Release::Released),
         "expired" => Ok(Release::AlreadyExpired),
         "other" => Ok(Release::HeldByOther),

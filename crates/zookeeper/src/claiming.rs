@@ -93,7 +93,7 @@ async fn place(attempt: Attempt<'_>) -> Result<Placed, Failure> {
     let write = |claimant: &_| Record::new(claimant, session.timeout).to_json();
     let data = session.particulars.of(&claim.claimant, write);
     for _ in 0..TRIES {
-        let listing = session.turn_to_list(lock).await;
+        let listing = session.turn_to_list(lock).await?;
         let create = Request::create(&name, data.as_bytes(), client.access, Lifetime::EphemeralSequential);
         // Before the reader's node exists, a writer may come and go without a trace in the container.
         let container = (attempt.mode() == Mode::Shared).then(|| Request::get(lock, false));

@@ -37,7 +37,7 @@ pub(crate) struct Queue {
 impl Queue {
     /// Reads the queue in this container. If there is no container, the queue is empty.
     pub(crate) async fn read(keys: &Keys, session: &Session, path: &str) -> Result<Self, Failure> {
-        let _listing = session.turn_to_list(path).await;
+        let _listing = session.turn_to_list(path).await?;
         match session.find::<Children>(Request::children(path, false)).await? {
             Some(children) => Self::of(keys, session, path, children).await,
             None => Ok(Self { claims: Vec::new(), version: 0 }),

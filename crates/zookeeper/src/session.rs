@@ -6,7 +6,11 @@ mod task;
 use std::{
     collections::{HashMap, VecDeque},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-    sync::{Arc, atomic::AtomicUsize},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -36,6 +40,8 @@ use crate::{
 const QUEUE: usize = 256;
 /// Listings of one queue at once. Thousands of long answers would delay the heartbeat until the session ends.
 const LISTING: usize = 16;
+/// With so many, different locks seldom wait for each other.
+const SEMAPHORES: usize = 64;
 
 /// The handle of a session.
 #[derive(Debug)]
@@ -48,8 +54,10 @@ pub(crate) struct Session {
     pub(crate) particulars: Particulars,
     /// The length of the paths of its nodes, which `claims` counts.
     pub(crate) path_bytes: AtomicUsize,
-    /// The locks share them by the hash of their paths.
-    listing: Box<[Semaphore; 64]>,
+    /// Limits the listings of each queue. A hash of the lock's path chooses the semaphore.
+    listing: Box<[Semaphore; SEMAPHORES]>,
+    /// How many requests have succeeded.
+    answers: AtomicUsize,
     answer_within: Duration,
     calls: mpsc::Sender<Batch>,
     state: watch::Receiver<State>,
@@ -112,6 +120,7 @@ impl Session {
             timeout,
             particulars: Particulars::default(),
             path_bytes: AtomicUsize::new(0),
+            answers: AtomicUsize::new(0),
             listing: Box::new(std::array::from_fn(|_| Semaphore::new(LISTING))),
             answer_within,
             calls,
@@ -160,10 +169,18 @@ impl Session {
         self.catching_up.run(|| Ok((*self.caught_up.lock() >= since).then_some(())), sync).await
     }
 
-    /// Waits until the caller may list the queue of this lock.
-    pub(crate) async fn turn_to_list(&self, lock: &str) -> Option<SemaphorePermit<'_>> {
+    /// Waits until the caller may list the queue of this lock, as long as the server answers others.
+    pub(crate) async fn turn_to_list(&self, lock: &str) -> Result<SemaphorePermit<'_>, Failure> {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(lock);
-        self.listing[hash as usize % self.listing.len()].acquire().await.ok()
+        let mut turn = pin!(self.listing[hash as usize % SEMAPHORES].acquire());
+        loop {
+            let answers = self.answers.load(Relaxed);
+            match tokio::time::timeout(self.answer_within, &mut turn).await {
+                Ok(turn) => return turn.map_err(|_| Failure::closed()),
+                Err(_) if self.answers.load(Relaxed) == answers => return Err(Failure::no_answer()),
+                Err(_) => {}
+            }
+        }
     }
 
     pub(crate) async fn ask<A: Answer>(&self, request: Request) -> Result<A, Failure> {
@@ -261,6 +278,7 @@ impl Session {
 
     fn read<A: Answer>(&self, answer: Answered) -> Result<A, Failure> {
         let body = answer.unwrap_or_else(|_| Err(self.why_over()))?;
+        self.answers.fetch_add(1, Relaxed);
         A::read(&mut Reader::new(&body)).ok_or_else(Failure::puzzling)
     }
 

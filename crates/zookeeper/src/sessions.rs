@@ -1,4 +1,4 @@
-//! The sessions of one client: one for each TTL, which all locks with that TTL share.
+//! The sessions of one client: the locks with one TTL share a session, until it is full.
 //!
 //! The TTL belongs to the session, so another TTL means another session and another connection.
 //!

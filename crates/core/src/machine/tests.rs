@@ -61,12 +61,12 @@ fn t1_an_older_answer_never_moves_the_deadline_back() {
     assert_eq!(lease.deadline(), deadline);
 }
 
-/// A look sends nothing: nobody would answer a renewal that it asks for, and there would be no further one.
 #[test]
 fn r1_a_grant_that_is_due_on_arrival_waits_a_hundredth_of_its_rest() {
     assert_eq!(held(1_000, 5_898).wake_at(), Some(at(5_948)));
 }
 
+/// A look sends nothing: nobody would answer a renewal that it asks for, and there would be no further one.
 #[test]
 fn r1_a_look_asks_for_no_renewal() {
     let mut lease = held(0, 0);

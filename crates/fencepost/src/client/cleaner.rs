@@ -38,7 +38,9 @@ struct Shared {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
-    releasing: Semaphore,
+    first_tries: Semaphore,
+    /// Apart from the first tries, so that one silent server of a cluster does not stop the releases at the others.
+    retries: Semaphore,
     pending: AtomicUsize,
     finished: Notify,
 }
@@ -58,7 +60,8 @@ impl Cleaner {
             store,
             clock,
             runtime,
-            releasing: Semaphore::new(AT_ONCE),
+            first_tries: Semaphore::new(AT_ONCE),
+            retries: Semaphore::new(AT_ONCE),
             pending: AtomicUsize::new(0),
             finished: Notify::new(),
         }))
@@ -104,11 +107,15 @@ impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
         let patience = claim.ttl.get().max(MIN_PATIENCE);
         let until = self.clock.now().after(patience);
-        let release = || async {
-            let _releasing = self.releasing.acquire().await;
-            self.store.release(&claim.holding).await
-        };
         loop {
+            let mut first_try = Some(&self.first_tries);
+            let release = || {
+                let turn = first_try.take().unwrap_or(&self.retries);
+                async move {
+                    let _turn = turn.acquire().await;
+                    self.store.release(&claim.holding).await
+                }
+            };
             if let Err(error) = release_with_retries(release, &*self.clock, until).await {
                 let lock = claim.name();
                 tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires");
@@ -125,7 +132,7 @@ impl Shared {
 
 /// Calls `release` again until `until`, as long as a retry can help.
 pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Error>>>(
-    release: impl Fn() -> F,
+    mut release: impl FnMut() -> F,
     clock: &dyn Clock,
     until: Moment,
 ) -> Result<Release, Error> {

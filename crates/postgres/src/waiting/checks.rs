@@ -67,7 +67,7 @@ pub(super) async fn check_waiters(client: &Client, session: &Arc<Session>) -> Re
 pub(super) async fn check_holders(client: &Client, session: &Arc<Session>, held: &Claims) -> Result<(), Failure> {
     for some in held.chunks(CHUNK) {
         for (place, became, _) in look(client, session, some).await? {
-            let Some((owner, _)) = some.get(place) else { continue };
+            let Some((owner, _)) = some.get(place).filter(|(owner, _)| client.claims.holds(owner)) else { continue };
             match &*became {
                 "taken" => client.losses.lost(*owner, LossReason::TakenOver),
                 "gone" => client.losses.lost(*owner, LossReason::Deleted),

@@ -182,9 +182,12 @@ async fn c1_a_claim_that_the_server_reaches_after_its_release_leaves_nothing() {
     let answers = join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
     assert_eq!(answers[4].as_ref().unwrap_err().applied(), Applied::Unknown);
     release(&store, &claims[4]).await;
+    store.claim(&claims[4], Patience::Once).await.expect_err("the late release would end this grant");
     holding.join().unwrap();
     let free = "SELECT count(*) FROM fencepost.locks WHERE name = 'y' AND readers = 0";
     eventually(SOON, "the lock was granted and released", async || server.value("postgres", free) == "1").await;
+    eventually(SOON, "the owner value serves again", async || store.claim(&claims[4], Patience::Once).await.is_ok())
+        .await;
 }
 
 /// An hour back and an expiry taken off look the same: the lease lasts one TTL from the next look at it.

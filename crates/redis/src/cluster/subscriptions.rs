@@ -72,8 +72,8 @@ pub(crate) struct Subscriptions {
 struct State {
     /// A connection for messages to each master that has a slot with waiters, by its address.
     connections: HashMap<String, PushConnection>,
-    /// The task that subscribes or unsubscribes holds that of the master's address, so that an `SUNSUBSCRIBE` cannot overtake the
-    /// next `SSUBSCRIBE`. A silent master blocks only its own.
+    /// A mutex for each master. A task holds it while it subscribes or unsubscribes, so that an `SUNSUBSCRIBE` cannot overtake
+    /// the next `SSUBSCRIBE`.
     changing: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// The channels, and the number of the connection that is subscribed.
     channels: HashMap<String, u64>,
@@ -83,6 +83,13 @@ struct State {
 }
 
 impl State {
+    /// Forgets a channel that no waiter needs, unless another connection has it by now. Answers whether it was subscribed.
+    fn remove_unused(&mut self, channel: &str, number: u64) -> bool {
+        self.channels.get(channel).is_none_or(|subscribed| *subscribed == number)
+            && self.unused.remove(channel)
+            && self.channels.remove(channel).is_some()
+    }
+
     /// The connection that is subscribed to a channel, with its address.
     fn connection_of(&self, channel: &str) -> Option<(String, PushConnection)> {
         let number = self.channels.get(channel)?;
@@ -124,6 +131,9 @@ impl Subscriptions {
             let _changing = self.turn_at(master.destination()).await;
             if self.is_subscribed(channel) {
                 return Ok(true); // another waiter for the same lock was quicker
+            }
+            if !Arc::ptr_eq(&cluster.master_of(slot(channel)).await?, &master) {
+                continue; // it was replaced meanwhile
             }
             let PushConnection { number, mut connection } = self.connection_to(cluster, &master).await?;
             match cmd("SSUBSCRIBE").arg(channel).query_async::<Value>(&mut connection).await {
@@ -168,19 +178,12 @@ impl Subscriptions {
             return;
         };
         let _changing = self.turn_at(address).await;
-        {
-            let mut state = self.state.lock();
-            if !state.unused.remove(channel) || state.channels.remove(channel) != Some(number) {
-                return;
-            }
+        if !self.state.lock().remove_unused(channel, number) {
+            return;
         }
-        // Each of the next commands would wait for the time limit too.
-        if cmd("SUNSUBSCRIBE")
-            .arg(channel)
-            .query_async::<Value>(&mut connection)
-            .await
-            .is_err_and(|error| error.is_timeout())
-        {
+        let answer = cmd("SUNSUBSCRIBE").arg(channel).query_async::<Value>(&mut connection).await;
+        // After another failure, the client only gets messages that it ignores.
+        if answer.is_err_and(|error| error.is_timeout()) {
             self.lose(number);
         }
     }

@@ -1,6 +1,7 @@
 //! Many leases or waiters of one client.
 
 use fencepost_core::clock::ManualClock;
+use fencepost_servers::Condition;
 use futures_util::future::join_all;
 
 use super::*;
@@ -40,4 +41,15 @@ async fn w2_waiters_do_not_list_their_queue_after_a_new_connection() {
         .await;
     let sent = network.arrived() - before;
     assert!(sent < 115 * one_watch, "{sent} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_the_time_limits_of_a_crowd_at_a_silent_server_do_not_add_up() {
+    let place = Place::new();
+    let (network, url) = place.network().await;
+    let store = open(&format!("{url}?connect_timeout=20s&timeout=1s")).await.unwrap();
+    take(&store, "x", LONG).await;
+    network.set(Condition::Silence);
+    let crowd = join_all((0..500).map(async |_| store.claim(&claim("x", LONG), Patience::Once).await));
+    assert!(within(SOON * 2, "every claim ends", crowd).await.iter().all(Result::is_err));
 }

@@ -1,12 +1,14 @@
 //! etcd's API: short functions that build requests, and the calls. `messages` has what is sent.
 
+mod encoded;
 mod messages;
 
 use futures_util::Stream;
-use prost::Message;
+use prost::{Message, bytes::Bytes};
 use tonic::{Request, Response, Status, Streaming, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use tonic_prost::ProstCodec;
 
+use crate::api::encoded::Encoded;
 pub(crate) use crate::api::messages::*;
 
 /// The size limit of an answer. A listing of all locks can be long.
@@ -169,16 +171,12 @@ impl TxnResponse {
 }
 
 /// Calls a method that has one answer.
-pub(crate) async fn call<Q, A>(
+pub(crate) async fn call(
     channel: Channel,
     method: &'static str,
-    request: Request<Q>,
-) -> Result<Response<A>, Status>
-where
-    Q: Message + 'static,
-    A: Message + Default + 'static,
-{
-    ready(channel).await?.unary(request, PathAndQuery::from_static(method), ProstCodec::default()).await
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>, Status> {
+    ready(channel).await?.unary(request, PathAndQuery::from_static(method), Encoded).await
 }
 
 /// Calls a method whose requests and answers are on streams.

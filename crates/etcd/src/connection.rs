@@ -23,6 +23,7 @@ use fencepost_core::{
     url::settings,
 };
 use futures_util::future::join_all;
+use prost::Message;
 use tokio::sync::watch;
 use tonic::{
     Request, Response, Status,
@@ -269,10 +270,10 @@ impl Connection {
             Err(_) => return Err(Failure::no_answer(address, Applied::No)),
         };
         let Some((name, password)) = &self.login else { return Ok((channel, None)) };
-        let login = Request::new(AuthenticateRequest { name: name.clone(), password: password.clone() });
-        let authenticate = api::call(channel.clone(), "/etcdserverpb.Auth/Authenticate", login);
-        let answer: AuthenticateResponse = match tokio::time::timeout(self.timeout, authenticate).await {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let login = AuthenticateRequest { name: name.clone(), password: password.clone() }.encode_to_vec();
+        let authenticate = api::call(channel.clone(), "/etcdserverpb.Auth/Authenticate", Request::new(login.into()));
+        let answer = match tokio::time::timeout(self.timeout, authenticate).await {
+            Ok(Ok(answer)) => AuthenticateResponse::decode(answer.into_inner()).map_err(|_| Failure::puzzling())?,
             Ok(Err(status)) => {
                 return Err(Failure::answered(&status, address).before_any_answer(&status, address, self.tls));
             }

@@ -3,7 +3,9 @@
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
-use fencepost::{Error, ErrorKind, LockName, Namespace, error::Operation, lock::Owner, url::StoreUrl};
+use fencepost::{
+    Error, ErrorKind, LockName, Namespace, error::Operation, lock::Owner, store::BoxFuture, url::StoreUrl,
+};
 use fencepost_postgres::{Host, Mode, PostgresConfig, transaction::advisory_key};
 use tokio::sync::Notify;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, error::SqlState};
@@ -175,32 +177,34 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Client, Error> {
 }
 
 /// A connection, and what tells of each message on it.
-async fn listening(config: &PostgresConfig) -> Result<(Client, Arc<Notify>), Error> {
-    if config.tls.is_some() {
-        let said = "the bare statements are measured on plain connections only";
-        return Err(Error::new(ErrorKind::Unsupported, Operation::Run, said).not_applied());
-    }
-    let mut settings = Config::new();
-    settings.user(&config.user).dbname(&config.database).connect_timeout(config.connect_timeout);
-    match config.hosts.first() {
-        Some(Host::Tcp(host, port)) => settings.host(host).port(*port),
-        Some(Host::Socket(directory, port)) => settings.host_path(directory).port(*port),
-        None => &mut settings,
-    };
-    if let Some(password) = &config.password {
-        settings.password(password);
-    }
-    let (client, mut connection) = settings.connect(NoTls).await.map_err(failed)?;
-    let messages = Arc::new(Notify::new());
-    let arrived = messages.clone();
-    tokio::spawn(async move {
-        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
-            if let AsyncMessage::Notification(_) = message {
-                arrived.notify_one();
-            }
+fn listening(config: &PostgresConfig) -> BoxFuture<'_, Result<(Client, Arc<Notify>), Error>> {
+    Box::pin(async move {
+        if config.tls.is_some() {
+            let said = "the bare statements are measured on plain connections only";
+            return Err(Error::new(ErrorKind::Unsupported, Operation::Run, said).not_applied());
         }
-    });
-    Ok((client, messages))
+        let mut settings = Config::new();
+        settings.user(&config.user).dbname(&config.database).connect_timeout(config.connect_timeout);
+        match config.hosts.first() {
+            Some(Host::Tcp(host, port)) => settings.host(host).port(*port),
+            Some(Host::Socket(directory, port)) => settings.host_path(directory).port(*port),
+            None => &mut settings,
+        };
+        if let Some(password) = &config.password {
+            settings.password(password);
+        }
+        let (client, mut connection) = settings.connect(NoTls).await.map_err(failed)?;
+        let messages = Arc::new(Notify::new());
+        let arrived = messages.clone();
+        tokio::spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+                if let AsyncMessage::Notification(_) = message {
+                    arrived.notify_one();
+                }
+            }
+        });
+        Ok((client, messages))
+    })
 }
 
 pub(crate) fn failed(source: tokio_postgres::Error) -> Error {

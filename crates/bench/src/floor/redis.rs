@@ -8,7 +8,7 @@ mod socket;
 
 use std::process::{Command, Stdio};
 
-use fencepost::{Error, ErrorKind, Namespace, error::Operation, lock::Owner, url::StoreUrl};
+use fencepost::{Error, ErrorKind, Namespace, error::Operation, lock::Owner, store::BoxFuture, url::StoreUrl};
 use fencepost_redis::{ClusterConfig, RedisConfig, SentinelConfig, redlock::RedlockConfig};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo, RedisError,
@@ -142,11 +142,13 @@ fn read_commands(text: &str) -> Commands {
     })
 }
 
-pub(crate) async fn connect(config: &RedisConfig) -> Result<MultiplexedConnection, RedisError> {
-    let settings = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(config.connect_timeout))
-        .set_response_timeout(Some(config.timeout));
-    client(config)?.get_multiplexed_async_connection_with_config(&settings).await
+pub(crate) fn connect(config: &RedisConfig) -> BoxFuture<'_, Result<MultiplexedConnection, RedisError>> {
+    Box::pin(async move {
+        let settings = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(config.connect_timeout))
+            .set_response_timeout(Some(config.timeout));
+        client(config)?.get_multiplexed_async_connection_with_config(&settings).await
+    })
 }
 
 fn client(config: &RedisConfig) -> Result<Client, RedisError> {

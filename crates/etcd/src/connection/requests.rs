@@ -2,9 +2,9 @@
 
 use std::{time::Duration, vec};
 
-use fencepost_core::clock::Sent;
+use fencepost_core::{clock::Sent, store::BoxFuture};
 use futures_util::{Stream, StreamExt, stream};
-use prost::Message;
+use prost::{Message, bytes::Bytes};
 
 use crate::{
     api::{
@@ -18,16 +18,20 @@ use crate::{
 
 impl Connection {
     /// Calls a method that has one answer, at any member.
-    async fn call<Q, A>(&self, method: &'static str, request: Q) -> Result<Answer<A>, Failure>
-    where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
-    {
-        let send = |member: MemberChannel| {
+    async fn call<A: Message + Default>(
+        &self,
+        method: &'static str,
+        request: impl Message,
+    ) -> Result<Answer<A>, Failure> {
+        let Answer { message, unclear } = self.call_encoded(method, request.encode_to_vec().into()).await?;
+        Ok(Answer { message: A::decode(message).map_err(|_| Failure::puzzling())?, unclear })
+    }
+
+    fn call_encoded(&self, method: &'static str, request: Bytes) -> BoxFuture<'_, Result<Answer<Bytes>, Failure>> {
+        Box::pin(self.ask(move |member: MemberChannel| {
             let request = member.request(request.clone());
             api::call(member.channel, method, request)
-        };
-        self.ask(send).await
+        }))
     }
 
     pub(crate) async fn txn(&self, txn: TxnRequest) -> Result<Answer<TxnResponse>, Failure> {

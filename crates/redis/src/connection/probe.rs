@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use fencepost_core::store::BoxFuture;
 use redis::{AsyncConnectionConfig, ProtocolVersion};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -40,16 +41,18 @@ enum Reply {
 }
 
 /// Connects once more, without a login, and finds the reason. `None` if a Redis answers, or if there is no answer.
-pub(crate) async fn cause(config: &RedisConfig) -> Option<Failure> {
-    let address = config.address();
-    match (reply(config).await?, &config.tls) {
-        (Reply::Redis | Reply::Rejected(..), Some(_)) => Some(Failure::without_tls(&address)),
-        (Reply::Redis, None) => None,
-        (Reply::Rejected(code, text), None) => Some(Failure::refused(&code, &text).at(&address)),
-        (Reply::Foreign(said), _) => Some(Failure::not_redis(&address, &said)),
-        (Reply::HungUp, tls) if speaks_tls(config).await => tls.is_none().then(|| Failure::with_tls(&address)),
-        (Reply::HungUp, _) => Some(Failure::hung_up(&address)),
-    }
+pub(crate) fn cause(config: &RedisConfig) -> BoxFuture<'_, Option<Failure>> {
+    Box::pin(async move {
+        let address = config.address();
+        match (reply(config).await?, &config.tls) {
+            (Reply::Redis | Reply::Rejected(..), Some(_)) => Some(Failure::without_tls(&address)),
+            (Reply::Redis, None) => None,
+            (Reply::Rejected(code, text), None) => Some(Failure::refused(&code, &text).at(&address)),
+            (Reply::Foreign(said), _) => Some(Failure::not_redis(&address, &said)),
+            (Reply::HungUp, tls) if speaks_tls(config).await => tls.is_none().then(|| Failure::with_tls(&address)),
+            (Reply::HungUp, _) => Some(Failure::hung_up(&address)),
+        }
+    })
 }
 
 /// Completes if the server does not speak TLS. A Redis without TLS takes the first message of the handshake for half a line and

@@ -5,6 +5,7 @@ use std::time::Duration;
 use fencepost_core::{
     clock::{self, Clock},
     error::Error,
+    store::BoxFuture,
 };
 use redis::{
     AsyncConnectionConfig, Client, ProtocolVersion, RedisError, Value,
@@ -38,19 +39,24 @@ impl Server {
     }
 
     /// A connection for commands.
-    pub(crate) async fn connect(&self, settings: &AsyncConnectionConfig) -> Result<MultiplexedConnection, Failure> {
-        let connecting = self.client.get_multiplexed_async_connection_with_config(settings);
-        let connection = match self.config.tls {
-            None => connecting.await,
-            Some(_) => tokio::select! {
-                connection = connecting => connection,
-                failure = probe::until_known_without_tls(&self.config) => return Err(failure),
-            },
-        };
-        match connection {
-            Ok(connection) => Ok(connection),
-            Err(error) => Err(self.why_not_connected(error).await),
-        }
+    pub(crate) fn connect<'a>(
+        &'a self,
+        settings: &'a AsyncConnectionConfig,
+    ) -> BoxFuture<'a, Result<MultiplexedConnection, Failure>> {
+        Box::pin(async move {
+            let connecting = self.client.get_multiplexed_async_connection_with_config(settings);
+            let connection = match self.config.tls {
+                None => connecting.await,
+                Some(_) => tokio::select! {
+                    connection = connecting => connection,
+                    failure = probe::until_known_without_tls(&self.config) => return Err(failure),
+                },
+            };
+            match connection {
+                Ok(connection) => Ok(connection),
+                Err(error) => Err(self.why_not_connected(error).await),
+            }
+        })
     }
 
     /// A connection for messages.

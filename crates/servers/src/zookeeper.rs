@@ -232,6 +232,7 @@ impl ZooKeeperServer {
         java
             // Short lived: little heap, little compiling, what is shared between virtual machines is.
             .args(["-Xmx192m", "-Xss512k", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"])
+            .args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-XX:-UsePerfData"])
             // A killed process loses nothing that was written.
             .args(["-Dzookeeper.forceSync=no", "-Dzookeeper.preAllocSize=64"])
             // An election waits neither for a server that does not answer nor for a vote that went astray.

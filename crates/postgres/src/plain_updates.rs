@@ -39,7 +39,8 @@ impl PlainUpdates {
         Change { name, owner, take }: Change,
     ) -> Result<Batched<i64>, Failure> {
         let session = connection.session().await?;
-        // Behind a pooler, the server would plan each update anew, with the role's `search_path`.
+        // Behind a pooler, the server would plan each update anew, with the role's `search_path`. A database without batches
+        // may lack the column `table_oid` too.
         if session.pooled || !session.has_batches {
             return Ok(Batched::LEFT_OUT);
         }

@@ -2,6 +2,8 @@
 
 use std::{iter, sync::Arc};
 
+use tokio::sync::{Semaphore, SemaphorePermit};
+
 use crate::claim::Claim;
 
 /// Splits claims into batches of at most `most` locks, in order. A claim with more locks than that is a batch of its
@@ -19,8 +21,38 @@ pub fn batches(mut claims: &[Arc<Claim>], most: usize) -> impl Iterator<Item = &
     })
 }
 
+/// Limits the renewals that a client has under way. After an outage all leases are due, and the last batches would pass their time
+/// limit. A batch counts by its size, so that leases which are renewed one by one do not wait for each other's round trips.
+#[derive(Debug)]
+pub struct RenewalLimit {
+    shares: Semaphore,
+    locks_in_a_batch: usize,
+}
+
+/// A full batch has so many shares of the limit, and the smallest one has one.
+const SHARES: usize = 16;
+
+impl RenewalLimit {
+    /// Room for so many full batches.
+    pub fn new(batches: usize, locks_in_a_batch: usize) -> Self {
+        Self { shares: Semaphore::new(batches * SHARES), locks_in_a_batch }
+    }
+
+    /// Waits until there is room for a batch, first come, first served. The batch has it until the answer is dropped. Cancel safe.
+    pub async fn admit(&self, batch: &[Arc<Claim>]) -> Option<SemaphorePermit<'_>> {
+        let locks: usize = batch.iter().map(|claim| claim.holding.wants().len()).sum();
+        let shares = (locks * SHARES).div_ceil(self.locks_in_a_batch).min(SHARES);
+        self.shares.acquire_many(shares as u32).await.ok() // nobody closes it
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Poll, Waker},
+    };
+
     use super::*;
     use crate::{
         claim::{Claimant, Holding, Mode, Want},
@@ -29,13 +61,28 @@ mod tests {
         owner::Owner,
     };
 
+    fn claim(locks: usize) -> Arc<Claim> {
+        let want = |number| Want { name: LockName::new(format!("{number}")).unwrap(), mode: Mode::Exclusive };
+        let holding = Holding::several((0..locks).map(want).collect(), Owner::random().unwrap()).unwrap();
+        Arc::new(Claim { holding, ttl: Ttl::default(), claimant: Arc::new(Claimant::default()) })
+    }
+
+    #[test]
+    fn r1_more_small_renewals_than_large_ones_are_under_way() {
+        let at_once = |locks: usize| {
+            let (limit, batch) = (RenewalLimit::new(4, 100), [claim(locks)]);
+            let admitted =
+                iter::from_fn(|| match pin!(limit.admit(&batch)).poll(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(room) => room,
+                    Poll::Pending => None,
+                });
+            admitted.collect::<Vec<_>>().len()
+        };
+        assert_eq!([1, 50, 100, 500].map(at_once), [64, 8, 4, 4]);
+    }
+
     #[test]
     fn locks_are_counted_and_no_claim_is_divided() {
-        let claim = |locks: usize| {
-            let want = |number| Want { name: LockName::new(format!("{number}")).unwrap(), mode: Mode::Exclusive };
-            let holding = Holding::several((0..locks).map(want).collect(), Owner::random().unwrap()).unwrap();
-            Arc::new(Claim { holding, ttl: Ttl::default(), claimant: Arc::new(Claimant::default()) })
-        };
         let sizes = |locks: &[usize]| {
             let claims: Vec<_> = locks.iter().map(|locks| claim(*locks)).collect();
             let together: Vec<_> = batches(&claims, 3).flatten().map(|claim| *claim.owner()).collect();

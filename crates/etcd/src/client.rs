@@ -5,17 +5,19 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use fencepost_core::{clock::Clock, error::Error, name::Namespace};
+use fencepost_core::{batches::RenewalLimit, clock::Clock, error::Error, name::Namespace};
 use tokio::sync::Semaphore;
 
 use crate::{
-    batch::BatchSender, claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys, listener::Listener,
-    sessions::Sessions,
+    api::MAX_TXN_OPS, batch::BatchSender, claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys,
+    listener::Listener, sessions::Sessions,
 };
 
 /// How many claims ask at once for a place behind other claims of this client.
 const JOINING: usize = 16;
-/// Batches of renewals at once. All leases of a session are due together, and the last batches would pass their time limit.
+/// Keys that a renewal reads in one transaction.
+pub(crate) const RENEWED_TOGETHER: usize = MAX_TXN_OPS - 3;
+/// Full batches of renewals at once.
 const RENEWING: usize = 8;
 
 pub(crate) struct Client {
@@ -29,7 +31,7 @@ pub(crate) struct Client {
     /// Whether the task runs that releases forgotten claims.
     pub(crate) releases_forgotten: AtomicBool,
     pub(crate) joining: Semaphore,
-    pub(crate) renewing: Semaphore,
+    pub(crate) renewing: RenewalLimit,
 }
 
 impl Client {
@@ -41,7 +43,7 @@ impl Client {
         let sessions = Arc::new(Sessions::new(connection.clone(), keys.clone(), clock.clone(), claims.clone()));
         let listener = Listener::open(connection.clone(), claims.clone(), clock.clone());
         let (releases_forgotten, joining) = (AtomicBool::new(false), Semaphore::new(JOINING));
-        let renewing = Semaphore::new(RENEWING);
+        let renewing = RenewalLimit::new(RENEWING, RENEWED_TOGETHER);
         let batches = BatchSender::new(connection.clone(), config.recipe);
         Ok(Self { connection, batches, keys, claims, sessions, listener, clock, releases_forgotten, joining, renewing })
     }

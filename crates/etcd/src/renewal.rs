@@ -19,24 +19,21 @@ use fencepost_core::{
 use futures_util::future::join_all;
 
 use crate::{
-    api::{KeyValue, MAX_TXN_OPS, created_by, exactly, put, txn_if},
-    client::Client,
+    api::{KeyValue, created_by, exactly, put, txn_if},
+    client::{Client, RENEWED_TOGETHER},
     failure::{Cause, Failure},
     queue::{Queue, why_lost},
     record::Record,
     session::Session,
 };
 
-/// Keys that are read in one transaction. The client renews twice as many claims at once.
-const AT_ONCE: usize = MAX_TXN_OPS - 3;
-
 /// One answer for each claim, in order.
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Failure>> {
     let renew = |batch| async move {
-        let _renewing = client.renewing.acquire().await;
+        let _renewing = client.renewing.admit(batch).await;
         Box::pin(renew_batch(client, batch)).await // a batch that waits needs no room for its requests
     };
-    let renewed = join_all(batches(claims, AT_ONCE).map(renew)).await;
+    let renewed = join_all(batches(claims, RENEWED_TOGETHER).map(renew)).await;
     renewed.into_iter().flatten().collect()
 }
 

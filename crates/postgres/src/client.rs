@@ -10,6 +10,7 @@ use std::{
 
 use fencepost_core::{
     batcher::{Batched, Batcher, InFlight},
+    batches::RenewalLimit,
     cells::bells::Bells,
     claim::{self, Claim, Holding, Want},
     clock::{self, Clock},
@@ -18,7 +19,7 @@ use fencepost_core::{
     particulars::Particulars,
     store::Losses,
 };
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_postgres::Row;
 
 use crate::{
@@ -40,7 +41,9 @@ const SESSION_LASTS: Duration = Duration::from_secs(15);
 /// Numbers of clients without a session are below this one, and those of sessions start with it.
 const FIRST_SESSION: i32 = 1 << 30;
 
-/// Batches of renewals at once. After an outage all leases are due, and the last batches would pass their time limit.
+/// Locks renewed by one statement. Their rows stay locked until it commits, so a larger batch would delay releases.
+pub(crate) const RENEWED_TOGETHER: usize = 250;
+/// Full batches of renewals at once.
 const RENEWING: usize = 4;
 
 #[derive(Debug)]
@@ -48,7 +51,7 @@ pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
     pub(crate) batcher: Batcher<BatchSender>,
     plain_updates: PlainUpdates,
-    pub(crate) renewing: Semaphore,
+    pub(crate) renewing: RenewalLimit,
     pub(crate) namespace: Namespace,
     /// Grants last as long as the connection for messages.
     pub(crate) in_session: bool,
@@ -100,7 +103,7 @@ impl Client {
             connection,
             batcher: Batcher::start((config.mode != Mode::Session).then(|| Arc::new(sender))),
             plain_updates: PlainUpdates::default(),
-            renewing: Semaphore::new(RENEWING),
+            renewing: RenewalLimit::new(RENEWING, RENEWED_TOGETHER),
             namespace: namespace.clone(),
             in_session: config.mode == Mode::Session,
             claims: Claims::new(clock.clone()),

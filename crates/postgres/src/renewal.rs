@@ -14,26 +14,23 @@ use fencepost_core::{
 };
 
 use crate::{
-    client::Client,
+    client::{Client, RENEWED_TOGETHER},
     failure::Failure,
     record::{self, one_value},
     session::Parameter,
     statements::Statement,
 };
 
-/// Locks renewed by one statement. Their rows stay locked until it commits, so a larger batch would delay releases.
-const BATCH: usize = 250;
-
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
     let mut answers = Vec::with_capacity(claims.len());
-    for batch in batches(claims, BATCH) {
+    for batch in batches(claims, RENEWED_TOGETHER) {
         answers.extend(renew_batch(client, batch).await);
     }
     answers
 }
 
 async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    let _renewing = client.renewing.acquire().await;
+    let _renewing = client.renewing.admit(claims).await;
     let locks = claims.iter().flat_map(|claim| claim.holding.wants().iter().map(move |want| (claim, want)));
     let (mut names, mut owners, mut ttls) = (Vec::new(), Vec::new(), Vec::new());
     for (claim, want) in locks {

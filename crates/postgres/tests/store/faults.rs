@@ -19,10 +19,13 @@ use fencepost_postgres::{
     fenced::{FencedTable, Refused, fence_table},
 };
 use fencepost_servers::{Condition, Network, PostgresServer};
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio_postgres::NoTls;
 
-use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, ms, now, open, queued, renewed, within};
+use super::{
+    SOON, TTL, claim, client, config, eventually, granted, migrated, ms, now, open, queued, renewed, take, within,
+};
 
 /// The server's processes for our connections for statements.
 const STATEMENTS: &str = "SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'fencepost %' \
@@ -253,4 +256,19 @@ async fn carried_out_unanswered(server: &PostgresServer, mode: &str, verb: Verb)
     network.vanish().await;
     let error = within(SOON, "the refusal", doing).await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::Unknown), "{mode}: {error}");
+}
+
+/// Four at a time would need twelve round trips.
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_renewals_by_hand_do_not_wait_for_each_other() {
+    let server = migrated(&[]).await;
+    let network = Network::before(server.address()).await.unwrap();
+    let store = open(&format!("postgres://postgres@{}/postgres?timeout=20s", network.address)).await.unwrap();
+    let mut held = Vec::new();
+    for number in 0..48 {
+        held.push(take(&store, &number.to_string(), TTL).await);
+    }
+    network.set(Condition::SlowReplies(ms(600)));
+    let answers = within(SOON, "all answers", join_all(held.iter().map(|claim| renewed(&store, claim)))).await;
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
 }

@@ -6,11 +6,14 @@
 //!
 //! # Design
 //!
-//! **Thirty-two claims run at once.** As many releases run beside them, and renewals run in four batches at a time.
+//! **Thirty-two claims run at once.** As many releases run beside them, and renewals run in four full batches at a time.
 //! Rejected: a longer limit for answers, since each dead server costs that limit; a limit that counts from when the
 //! server begins with the request, which no client can know.
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use fencepost_core::batches::RenewalLimit;
+use tokio::sync::Semaphore;
+
+use crate::renewal::BATCH;
 
 /// Claims at once: enough to keep the servers busy at any distance, and few enough for an answer within the limit.
 const CLAIMS: usize = 32;
@@ -18,40 +21,20 @@ const CLAIMS: usize = 32;
 const RELEASES: usize = 32;
 /// Waiters that ask one server for their places at once. They all do so after the server lost the queue.
 pub(super) const PLACES: usize = 32;
-/// Batches of renewals at once. A server needs a few milliseconds for each.
+/// Full batches of renewals at once. A server needs a few milliseconds for each.
 const RENEWALS: usize = 4;
 
+/// Each request waits for a permit, first come, first served, and keeps it until it ends. Nobody closes the semaphores.
 #[derive(Debug)]
 pub(super) struct Admission {
-    claims: Semaphore,
-    releases: Semaphore,
-    renewals: Semaphore,
+    pub(super) claims: Semaphore,
+    pub(super) releases: Semaphore,
+    pub(super) renewals: RenewalLimit,
 }
 
 impl Default for Admission {
     fn default() -> Self {
-        Self { claims: Semaphore::new(CLAIMS), releases: Semaphore::new(RELEASES), renewals: Semaphore::new(RENEWALS) }
+        let renewals = RenewalLimit::new(RENEWALS, BATCH);
+        Self { claims: Semaphore::new(CLAIMS), releases: Semaphore::new(RELEASES), renewals }
     }
-}
-
-impl Admission {
-    /// Waits until a claim may begin. It ends when the permit is dropped.
-    pub(super) async fn claim(&self) -> Option<SemaphorePermit<'_>> {
-        admitted(&self.claims).await
-    }
-
-    /// The same for a release.
-    pub(super) async fn release(&self) -> Option<SemaphorePermit<'_>> {
-        admitted(&self.releases).await
-    }
-
-    /// The same for a batch of renewals.
-    pub(super) async fn renewal(&self) -> Option<SemaphorePermit<'_>> {
-        admitted(&self.renewals).await
-    }
-}
-
-/// First come, first served. The result is never `None`, since nobody closes the semaphore.
-pub(super) async fn admitted(semaphore: &Semaphore) -> Option<SemaphorePermit<'_>> {
-    semaphore.acquire().await.ok()
 }

@@ -24,7 +24,7 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
     if patience == Patience::Queue {
         client.listen(); // a waiter needs messages, and connecting takes as long as the round
     }
-    let admitted = client.admission.claim().await;
+    let admitted = client.admission.claims.acquire().await;
     let round = client.rounds.next(claim.owner());
     if client.is_fenced() {
         // The plain SET NX does not tell the time.

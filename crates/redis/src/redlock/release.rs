@@ -25,7 +25,7 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
     let name = only_exclusive(holding)?;
     client.forget(&holding.owner);
     client.renewals.note_release(&holding.owner);
-    let _admitted = client.admission.release().await;
+    let _admitted = client.admission.releases.acquire().await;
     let owner = holding.owner;
     let ask = |node: &Arc<Node>, tries: u32| {
         let (node, name) = (node.clone(), name.clone());

@@ -22,7 +22,7 @@ pub(super) async fn renew(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<R
 async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
     let Some(first) = client.nodes.first() else { return Vec::new() };
     let renewing = client.renewals.begin(claims);
-    let _admitted = client.admission.renewal().await;
+    let _admitted = client.admission.renewals.admit(claims).await;
     let keys: Arc<[String]> = claims.iter().map(|claim| first.client.keys.lock(claim.name())).collect();
     let arguments = claims.iter().flat_map(|claim| {
         [

@@ -22,7 +22,6 @@ use fencepost_core::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::{
-    admission::admitted,
     cleanup::release_later,
     client::QuorumClient,
     node::{Answer, Node},
@@ -47,7 +46,7 @@ pub(super) async fn join_queues(client: &QuorumClient, claim: &Claim, round: u64
     let leave = || client.nodes.iter().for_each(|node| waiting::leave(&node.client, claim.owner()));
     let presence = Presence::until(leave);
     until_quorum_sends_messages(client).await;
-    let _admitted = client.admission.claim().await;
+    let _admitted = client.admission.claims.acquire().await;
     let mut asked: FuturesUnordered<_> =
         (0..client.nodes.len()).map(|node| ask_for_place(client, node, claim, &places)).collect();
     let mut answers: Answers<Answer> = client.nodes.iter().map(|_| None).collect();
@@ -142,7 +141,7 @@ pub(super) fn ask_for_place<'a>(client: &'a QuorumClient, node: usize, claim: &'
 /// Adds the waiter before it sends the request, so that it misses no hand-over (W1).
 async fn send_for_place(node: &Node, claim: &Claim, round: u64, ticket: u64) -> Result<Answer, Failure> {
     let messages = waiting::messages(&node.client).await?;
-    let admitted = admitted(&node.places).await;
+    let admitted = node.places.acquire().await;
     let claims = &node.client.claims;
     claims.add_waiter(*claim.owner(), claim.name());
     let answer = node.claim(claim, "queue", round, ticket, messages).await?;

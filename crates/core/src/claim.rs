@@ -329,7 +329,7 @@ pub struct Contention {
     pub lock: Option<LockName>,
     /// The holder, if the store still knows it.
     pub holder: Option<Holder>,
-    /// How many clients wait before this one, if the store knows.
+    /// How many clients wait before this one, if the store knows. Beyond 1,000, it can be an estimate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ahead: Option<u64>,
 }

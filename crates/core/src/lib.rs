@@ -14,7 +14,7 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`mutex`], [`particulars`], [`presence`], [`schedule`], [`single_flight`] |
+//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`presence`], [`schedule`], [`single_flight`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
@@ -31,6 +31,7 @@ pub mod error;
 pub mod fence;
 pub mod fork;
 pub mod invisible;
+pub mod known_queue;
 pub mod layer;
 pub mod limits;
 pub mod machine;

@@ -5,10 +5,10 @@
 //! **A client remembers which claim of a lock was the first when it last looked.** A waiter right behind that claim
 //! reads only its own key and its neighbour's. Any other waiter has the cluster search all claims, since its neighbour
 //! may have left before its turn. So a hand-over within one client costs the same for one waiter and for a thousand.
-//! The ZooKeeper store does the same, where the search is a listing.
+//! The ZooKeeper store does the same, where the search is a listing. A client with many waiters remembers more, see `long_queue`.
 //!
-//! **The waiters of a client join a few at a time.** The server reads the whole queue for each, and applies nothing else
-//! meanwhile. Rejected: sending a thousand at once. They pass their time limit, and their repeats overload the server.
+//! **The waiters of a client join a few at a time.** The server may have to read the whole queue for each, and applies
+//! nothing else meanwhile. Rejected: sending a thousand at once. They pass their time limit, and their repeats overload the server.
 
 use std::{sync::Arc, time::Duration};
 

@@ -2,11 +2,17 @@
 
 mod entry;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    ops::Range,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use fencepost_core::{
     claim::{Claim, LossReason},
     clock::Moment,
+    known_queue::{KnownQueue, LONG},
     mutex::Mutex,
     name::LockName,
     owner::{Owner, OwnerMap},
@@ -18,7 +24,7 @@ use crate::{
     failure::Failure,
     key_pool::KeyPool,
     keys::{Keys, Kind},
-    place::Place,
+    place::{ClaimKey, Place},
     session::Session,
 };
 
@@ -32,6 +38,8 @@ const UNATTENDED: Duration = Duration::from_secs(3);
 pub(crate) struct Claims {
     keys: Keys,
     state: Mutex<State>,
+    /// The waiters' places own these queues, so a queue ends with its last waiter.
+    long_queues: Mutex<HashMap<LockName, Weak<KnownQueue<ClaimKey>>>>,
     pub(crate) losses: Losses,
 }
 
@@ -115,7 +123,7 @@ impl State {
 
 impl Claims {
     pub(crate) fn new(keys: Keys) -> Self {
-        Self { keys, state: Mutex::default(), losses: Losses::default() }
+        Self { keys, state: Mutex::default(), long_queues: Mutex::default(), losses: Losses::default() }
     }
 
     /// Records that a request for this claim is about to be sent. Fails while the client removes an earlier claim of
@@ -162,7 +170,21 @@ impl Claims {
 
     /// Whether this client holds the lock or waits for it.
     pub(crate) fn is_claimed(&self, name: &LockName) -> bool {
-        self.state.lock().pool.is_used(name)
+        self.state.lock().pool.in_use(name) > 0
+    }
+
+    /// What the client knows of the queue of a lock, if it has many claims there.
+    pub(crate) fn long_queue(&self, name: &LockName) -> Option<Arc<KnownQueue<ClaimKey>>> {
+        if self.state.lock().pool.in_use(name) < LONG {
+            return None;
+        }
+        let mut queues = self.long_queues.lock();
+        queues.get(name).and_then(Weak::upgrade).or_else(|| {
+            let known = Arc::default();
+            queues.retain(|_, known| known.strong_count() > 0);
+            queues.insert(name.clone(), Arc::downgrade(&known));
+            Some(known)
+        })
     }
 
     /// Records the first claim of a lock, by the revision that created it. No older claim will ever come.

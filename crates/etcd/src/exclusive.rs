@@ -15,12 +15,13 @@ use fencepost_core::{
 };
 
 use crate::{
-    api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put, revision},
+    api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put},
     attempt::{Answered, Outcome, busy, contention, misfit, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
     failure::Failure,
-    place::{Ahead, ClaimState, HeldKey, Place, WaitsFor},
-    queue::first,
+    long_queue,
+    place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
+    queue::{first, keys_by_age},
     record::Record,
 };
 
@@ -28,7 +29,7 @@ use crate::{
 /// also if this client knows that it is busy.
 pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
     if patience == Patience::Queue && client.claims.is_claimed(claim.name()) {
-        return Box::pin(take_place(client, claim)).await;
+        return Box::pin(queue_behind_own(client, claim)).await;
     }
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();
@@ -64,6 +65,16 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
         Some(refusal) => Box::pin(refuse(client, claim, answered.unclear, refusal)).await,
         None => Box::pin(busy(client, claim, answered, &oldest)).await,
     }
+}
+
+/// Takes a place at a lock at which this client has other claims.
+async fn queue_behind_own(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Failure> {
+    if let Some(known) = client.claims.long_queue(claim.name())
+        && let Some(outcome) = long_queue::join(client, claim, known).await?
+    {
+        return Ok(outcome);
+    }
+    take_place(client, claim).await
 }
 
 /// Takes a place in the queue, and so the lock if no other claim is there. A repeat finds the place that the first try
@@ -128,13 +139,13 @@ fn new_place(client: &Client, prefix: &[u8], answered: &Answered, youngest: Vec<
     let (created, seen) = (own.create_revision, answered.seen);
     Some(match youngest.next() {
         None => ClaimState::Holds(HeldKey::new(own, seen)),
-        Some(before) if client.keys.is_claim(prefix, &before.key) => waits(created, Ahead::new(before), seen),
+        Some(before) if client.keys.is_claim(prefix, &before.key) => waits(created, ClaimKey::new(before), seen),
         Some(_) => return None,
     })
 }
 
-fn waits(created: i64, ahead: Ahead, seen: i64) -> ClaimState {
-    ClaimState::Waits(Place { created, ahead, seen, waits_for: WaitsFor::Deletion })
+fn waits(created: i64, ahead: ClaimKey, seen: i64) -> ClaimState {
+    ClaimState::Waits(Place::new(created, ahead, seen, WaitsFor::Deletion))
 }
 
 /// The state of a claim now. If its place is known, this reads two keys instead of the queue.
@@ -142,8 +153,11 @@ pub(crate) async fn look(client: &Client, claim: &Claim, place: Option<&Place>) 
     let Some(key) = client.claims.key(claim.owner()) else { return Ok(ClaimState::Gone) };
     let name = claim.name();
     let Some(place) = place else { return look_at_queue(client, name, &key).await };
-    let prefix = client.keys.lock(name);
     let created = place.created;
+    if let Some(known) = &place.long_queue {
+        return Box::pin(long_queue::look(client, name, ClaimKey { created, key }, known)).await;
+    }
+    let prefix = client.keys.lock(name);
     // If the claim ahead was the first one, only that claim can be in the way. Any other may have left before its turn.
     // Then the cluster has to find the nearest of all earlier claims.
     let before = if client.claims.was_first(name, place.ahead.created) {
@@ -162,18 +176,16 @@ pub(crate) async fn look(client: &Client, claim: &Claim, place: Option<&Place>) 
             Ok(ClaimState::Holds(HeldKey::new(own, seen)))
         }
         (Some(own), Some(before)) if own.create_revision == created && client.keys.is_claim(&prefix, &before.key) => {
-            Ok(waits(created, Ahead::new(before), seen))
+            Ok(waits(created, ClaimKey::new(before), seen))
         }
         _ => look_at_queue(client, name, &key).await, // our key was created anew, or the other one is foreign
     }
 }
 
 async fn look_at_queue(client: &Client, name: &LockName, key: &[u8]) -> Result<ClaimState, Failure> {
-    let prefix = client.keys.lock(name);
-    let all = client.connection.range(below(&prefix).oldest(0).keys_only()).await?;
-    let seen = revision(&all.header);
+    let (seen, claims) = keys_by_age(client, name).await?;
     let mut before = None;
-    for kv in all.kvs.into_iter().filter(|kv| client.keys.is_claim(&prefix, &kv.key)) {
+    for kv in claims {
         let created = kv.create_revision;
         let is_ours = kv.key == key;
         match before {
@@ -186,7 +198,7 @@ async fn look_at_queue(client: &Client, name: &LockName, key: &[u8]) -> Result<C
             Some(before) if is_ours => return Ok(waits(created, before, seen)),
             Some(_) => {}
         }
-        before = Some(Ahead::new(kv));
+        before = Some(ClaimKey::new(kv));
     }
     Ok(ClaimState::Gone)
 }

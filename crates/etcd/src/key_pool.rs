@@ -88,8 +88,7 @@ impl KeyPool {
 
     /// Forgets a lock with its last claim. Otherwise it lets `note` say what becomes of the key.
     fn end_use(&mut self, lock: &LockName, note: impl FnOnce(&mut UnusedKeys)) {
-        let unused = self.unused.get(lock).map_or(0, |unused| unused.free.len() + unused.given_up);
-        if self.locks.get(lock).is_some_and(|keys| keys.numbers as usize > unused + 1) {
+        if self.in_use(lock) > 1 {
             note(self.unused.entry(lock.clone()).or_default());
         } else {
             self.locks.remove(lock);
@@ -97,9 +96,10 @@ impl KeyPool {
         }
     }
 
-    /// Whether the client has a claim on this lock.
-    pub(crate) fn is_used(&self, lock: &LockName) -> bool {
-        self.locks.contains_key(lock)
+    /// How many claims the client has on this lock.
+    pub(crate) fn in_use(&self, lock: &LockName) -> usize {
+        let unused = || self.unused.get(lock).map_or(0, |unused| unused.free.len() + unused.given_up);
+        self.locks.get(lock).map_or(0, |keys| (keys.numbers as usize).saturating_sub(unused()))
     }
 
     /// Notes the first claim of a lock, by the revision that created it.
@@ -165,7 +165,7 @@ mod tests {
             assert!(key != doubted && key != sound, "{key:?}");
             pool.give_back(&lock, key);
         }
-        assert!(pool.is_used(&lock), "the older claim is still there");
+        assert_eq!(pool.in_use(&lock), 1, "the older claim is still there");
         pool.give_back(&lock, sound);
         assert!(pool.take(&lock, &owner) != doubted);
         pool.give_up(&lock);

@@ -50,6 +50,7 @@ mod key_pool;
 mod keys;
 mod listener;
 mod listing;
+mod long_queue;
 mod permits;
 mod place;
 mod queue;

@@ -34,7 +34,7 @@ use crate::{
     client::Client,
     failure::Failure,
     keys::Kind,
-    place::{Ahead, ClaimState, HeldKey, Place, WaitsFor},
+    place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
     queue::first,
     record::Record,
     release::leave_queue,
@@ -276,8 +276,8 @@ pub(crate) async fn look(client: &Client, claim: &Claim, place: Option<&Place>) 
             && waits
             && before.waits()
         {
-            let (ahead, waits_for) = (Ahead::new(before.kv), WaitsFor::NextForPermits);
-            return Ok(ClaimState::Waits(Place { created, ahead, seen, waits_for }));
+            let (ahead, waits_for) = (ClaimKey::new(before.kv), WaitsFor::NextForPermits);
+            return Ok(ClaimState::Waits(Place::new(created, ahead, seen, waits_for)));
         }
     }
     loop {
@@ -330,8 +330,8 @@ async fn state_among(
         }
         (None, Some(before)) => {
             let waits_for = if before.waits() { WaitsFor::NextForPermits } else { WaitsFor::Permits };
-            let ahead = Ahead::new(before.kv.clone());
-            Ok(Some(ClaimState::Waits(Place { created, ahead, seen, waits_for })))
+            let ahead = ClaimKey::new(before.kv.clone());
+            Ok(Some(ClaimState::Waits(Place::new(created, ahead, seen, waits_for))))
         }
         (None, None) => Err(Failure::puzzling()), // all permits are free, and the claim wants no more than there are
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use fencepost_core::fence::Fence;
+use fencepost_core::{fence::Fence, known_queue::KnownQueue};
 
 use crate::api::KeyValue;
 
 /// The state of a claim, as the cluster has it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) enum ClaimState {
     /// It holds the lock.
     Holds(HeldKey),
@@ -41,15 +41,23 @@ impl HeldKey {
 }
 
 /// A place behind others.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Place {
     /// The revision that created the claim's own key.
     pub(crate) created: i64,
     /// The claim that this one waits for.
-    pub(crate) ahead: Ahead,
-    /// The revision as of which that was so.
+    pub(crate) ahead: ClaimKey,
+    /// A revision at which `ahead` existed.
     pub(crate) seen: i64,
     pub(crate) waits_for: WaitsFor,
+    /// The queue, if the claim has joined it as a long one. Other claims can then stand between this one and `ahead`.
+    pub(crate) long_queue: Option<Arc<KnownQueue<ClaimKey>>>,
+}
+
+impl Place {
+    pub(crate) fn new(created: i64, ahead: ClaimKey, seen: i64, waits_for: WaitsFor) -> Self {
+        Self { created, ahead, seen, waits_for, long_queue: None }
+    }
 }
 
 /// What the claim waits for.
@@ -66,15 +74,15 @@ pub(crate) enum WaitsFor {
     Permits,
 }
 
-/// A claim ahead of another. The client uses keys again, so only the key and the revision that created it together name
-/// a claim.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Ahead {
-    pub(crate) key: Vec<u8>,
+/// The name of a claim. The client uses keys again, so only the key and the revision that created it together name
+/// a claim. Older claims sort first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClaimKey {
     pub(crate) created: i64,
+    pub(crate) key: Vec<u8>,
 }
 
-impl Ahead {
+impl ClaimKey {
     pub(crate) fn new(kv: KeyValue) -> Self {
         Self { key: kv.key, created: kv.create_revision }
     }

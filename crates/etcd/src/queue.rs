@@ -6,7 +6,7 @@
 //!
 //! | kind | holds when | waits for | file |
 //! |---|---|---|---|
-//! | exclusive | no claim is before it | the claim just before it to go | `exclusive` |
+//! | exclusive | no claim is before it | the claim just before it to go; in a long queue, the nearest one that its client knows | `exclusive`, `long_queue` |
 //! | shared | no writer is before it | the last writer before it to go, or to become a reader | `shared` |
 //! | permits | it and the claims before it want no more permits than there are | the claim before it to have its permits, then for any to come back | `permits` |
 //! | several | all its locks were free | nothing: such a claim has no place in a queue | `several` |
@@ -87,6 +87,14 @@ pub(crate) async fn claims_on(client: &Client, name: &LockName) -> Result<Vec<Ke
     let mut claims = all_below(client, &client.keys.lock(name)).await?;
     claims.retain(|kv| client.keys.parsed(&kv.key).is_some_and(|(parsed, _)| parsed == *name));
     Ok(claims)
+}
+
+/// The claims on a lock without their records, the oldest first, and the revision as of which they are.
+pub(crate) async fn keys_by_age(client: &Client, name: &LockName) -> Result<(i64, Vec<KeyValue>), Failure> {
+    let prefix = client.keys.lock(name);
+    let mut all = client.connection.range(below(&prefix).oldest(0).keys_only()).await?;
+    all.kvs.retain(|kv| client.keys.is_claim(&prefix, &kv.key));
+    Ok((revision(&all.header), all.kvs))
 }
 
 /// All keys below a prefix, read in pages as of one revision.

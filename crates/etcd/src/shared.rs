@@ -25,7 +25,7 @@ use crate::{
     attempt::{Outcome, busy, contention, misfit, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
     failure::Failure,
-    place::{Ahead, ClaimState, HeldKey, Place, WaitsFor},
+    place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
     record::Record,
 };
 
@@ -174,7 +174,7 @@ async fn state_behind(
     match writer {
         Some(writer) if !is_reader(client, &writer)? => {
             let waits_for = WaitsFor::NoWriter { written };
-            Ok(ClaimState::Waits(Place { created, ahead: Ahead::new(writer), seen, waits_for }))
+            Ok(ClaimState::Waits(Place::new(created, ClaimKey::new(writer), seen, waits_for)))
         }
         _ => {
             let fence = if written > 0 { written } else { created };

@@ -5,7 +5,13 @@ use std::sync::Arc;
 use fencepost_core::claim::{Claim, Grant, Mode};
 
 use crate::{
-    claims::Granted, client::Client, failure::Failure, record::Record, release::Leaving, session::Session, wire::Node,
+    claims::Granted,
+    client::Client,
+    failure::Failure,
+    record::Record,
+    release::Leaving,
+    session::Session,
+    wire::{Lifetime, Node, Request},
 };
 
 #[derive(Clone, Copy)]
@@ -25,6 +31,14 @@ impl<'a> Attempt<'a> {
     /// The path of a node in the lock's queue.
     pub(crate) fn path(self, node: &str) -> String {
         format!("{}/{node}", self.lock)
+    }
+
+    /// The request that adds a node for the claim to the queue.
+    pub(crate) fn create_node(self) -> Request {
+        let Self { client, claim, session, .. } = self;
+        let path = self.path(&client.keys.node_name(claim.owner(), self.mode()));
+        let data = session.particulars.of(&claim.claimant, |claimant| Record::new(claimant, session.timeout).to_json());
+        Request::create(&path, data.as_bytes(), client.access, Lifetime::EphemeralSequential)
     }
 
     /// The claim, as it leaves the queue with this node.

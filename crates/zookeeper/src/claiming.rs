@@ -8,6 +8,7 @@ use fencepost_core::{
     error::ErrorKind,
     refusal::Refusal,
 };
+use tokio::sync::SemaphorePermit;
 
 use crate::{
     attempt::Attempt,
@@ -15,12 +16,11 @@ use crate::{
     client::{Client, on_another_connection},
     container::{self, Container},
     failure::Failure,
-    permits,
+    long_queue, permits,
     queue::{self, Queue},
-    record::Record,
     shared,
     waiting::{Ahead, Waiting},
-    wire::{Children, Code, Created, Lifetime, Node, Request, Stat},
+    wire::{Children, Code, Created, Node, Request, Stat},
 };
 
 /// How often the client begins a claim again because the lock's container is gone: the servers delete empty ones.
@@ -55,7 +55,10 @@ async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Clai
     };
     let attempt = Attempt { client, claim, session: &session, lock: &lock };
     claims.until_settled(claim.owner()).await;
-    if let Some((earlier, _attendance)) = claims.attend(claim.owner())
+    let earlier = claims.attend(claim.owner());
+    // Only a listing shows whether an earlier try has created a node.
+    let may_join_long_queue = earlier.is_none() && patience == Patience::Queue && attempt.mode() == Mode::Exclusive;
+    if let Some((earlier, _attendance)) = earlier
         && let Some(node) = earlier.node
         && Arc::ptr_eq(&earlier.session, &session)
     {
@@ -73,7 +76,15 @@ async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Clai
         claims.remove(claim.owner());
     }
     let _attendance = claims.add(*claim.owner(), &session, &lock, attempt.mode());
-    let placed = place(attempt).await?;
+    // The claim waits for this first, since the queue can become long meanwhile.
+    let listing = session.turn_to_list(&lock).await?;
+    if may_join_long_queue
+        && let Some(long) = claims.long_queue(&lock)
+        && let Some(busy) = Box::pin(long_queue::join(attempt, &long)).await?
+    {
+        return Ok(Claimed::Queued(busy));
+    }
+    let placed = place(attempt, listing).await?;
     claims.set_node(claim.owner(), placed.node.clone());
     answer(attempt, placed, patience).await
 }
@@ -87,14 +98,15 @@ struct Placed {
 }
 
 /// Creates the claim's node and reads the queue right after that. Creates the container if it is missing.
-async fn place(attempt: Attempt<'_>) -> Result<Placed, Failure> {
-    let Attempt { client, claim, session, lock } = attempt;
-    let name = attempt.path(&client.keys.node_name(claim.owner(), attempt.mode()));
-    let write = |claimant: &_| Record::new(claimant, session.timeout).to_json();
-    let data = session.particulars.of(&claim.claimant, write);
+async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>) -> Result<Placed, Failure> {
+    let Attempt { client, session, lock, .. } = attempt;
+    let mut first_listing = Some(listing);
     for _ in 0..TRIES {
-        let listing = session.turn_to_list(lock).await?;
-        let create = Request::create(&name, data.as_bytes(), client.access, Lifetime::EphemeralSequential);
+        let listing = match first_listing.take() {
+            Some(listing) => listing,
+            None => session.turn_to_list(lock).await?,
+        };
+        let create = attempt.create_node();
         // Before the reader's node exists, a writer may come and go without a trace in the container.
         let container = (attempt.mode() == Mode::Shared).then(|| Request::get(lock, false));
         let all = session.ask_three::<Created, Children, Node>(create, Request::children(lock, false), container);
@@ -129,7 +141,7 @@ async fn place(attempt: Attempt<'_>) -> Result<Placed, Failure> {
 /// its place if it is of this session. Nodes of earlier sessions go.
 async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue) -> Result<(OwnNode, Queue), Failure> {
     let Attempt { claim, session, .. } = attempt;
-    let name = created.path.rsplit('/').next().unwrap_or_default();
+    let name = created.name();
     let mut ours = (name.to_owned(), created.stat);
     let others = queue.claims.iter().filter(|c| c.owner.as_ref() == Some(claim.owner()) && c.name != name);
     let others: Vec<_> = others.map(|claim| claim.name.clone()).collect();
@@ -144,7 +156,7 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
         queue.claims.retain(|claim| claim.name != doomed);
     }
     let (name, created, has_data) = (ours.0.into(), container::fence(ours.1.created)?, queue.version != 0);
-    Ok((OwnNode { name, created, has_data }, queue))
+    Ok((OwnNode { name, created, has_data, joined_long_queue: false }, queue))
 }
 
 /// The answer to a claim that has a node in the queue.
@@ -185,7 +197,7 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
         let queued = patience == Patience::Queue && holder.stat.is_ephemeral();
         if queued {
             client.claims.set_ahead(claim.owner(), &queue.claims[ahead].name);
-            client.claims.set_first(lock, first);
+            client.claims.listed(lock, &queue);
         } else {
             attempt.leave(&node.name).await?;
         }

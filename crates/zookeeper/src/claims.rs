@@ -10,12 +10,13 @@ use fencepost_core::{
     claim::Mode,
     clock::{Clock, Moment, Sent},
     fence::Fence,
+    known_queue::{KnownQueue, LONG},
     mutex::Mutex,
     owner::{Owner, OwnerMap},
 };
 use tokio::sync::Notify;
 
-use crate::session::Session;
+use crate::{keys::ClaimNode, queue::Queue, session::Session};
 
 #[derive(Debug)]
 pub(crate) struct Claims {
@@ -42,6 +43,16 @@ struct KnownLock {
     claims: usize,
     /// The node that was last seen as the first one. All nodes before it are gone for good.
     first: Option<Arc<str>>,
+    /// Set once the client has [`LONG`] such claims, unless the queue has claims that an exclusive one must not wait for.
+    long: Option<Arc<LongQueue>>,
+}
+
+/// What the client knows of a long queue.
+#[derive(Debug)]
+pub(crate) struct LongQueue {
+    /// The transaction that created the lock's container.
+    pub(crate) container: i64,
+    pub(crate) claims: KnownQueue<ClaimNode>,
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +77,8 @@ pub(crate) struct OwnNode {
     pub(crate) created: Fence,
     /// Whether the lock's container had data by then, because readers may use the lock.
     pub(crate) has_data: bool,
+    /// Whether it joined without a listing. Other claims can then stand between it and the one that it waits for.
+    pub(crate) joined_long_queue: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -199,13 +212,29 @@ impl Claims {
         }
     }
 
-    /// Records the first node in the queue of a lock that a claim waits for.
-    pub(crate) fn set_first(&self, lock: &str, node: &str) {
-        if let Some(known) = self.state.lock().locks.get_mut(lock)
-            && known.first.as_deref() != Some(node)
-        {
-            known.first = Some(node.into());
+    /// Records the queue of a lock that a claim waits for: its first node, and all of it if the client has many claims there.
+    pub(crate) fn listed(&self, lock: &str, queue: &Queue) {
+        let mut state = self.state.lock();
+        let (Some(known), Some(first)) = (state.locks.get_mut(lock), queue.claims.first()) else { return };
+        if known.first.as_deref() != Some(&first.name) {
+            known.first = Some(first.name.as_str().into());
         }
+        let is_a_lock = || queue.claims.iter().all(|claim| matches!(claim.mode, Some(Mode::Exclusive | Mode::Shared)));
+        let container = queue.container_if_ordered.filter(|_| is_a_lock());
+        known.long.take_if(|long| Some(long.container) != container);
+        if known.long.is_none() && known.claims >= LONG {
+            known.long = container.map(|container| Arc::new(LongQueue { container, claims: KnownQueue::default() }));
+        }
+        let long = known.long.clone();
+        drop(state);
+        if let Some(long) = long {
+            long.claims.listed(queue.claims.iter().cloned());
+        }
+    }
+
+    /// What the client knows of the queue of a lock, if it has had many claims there.
+    pub(crate) fn long_queue(&self, lock: &str) -> Option<Arc<LongQueue>> {
+        self.state.lock().locks.get(lock)?.long.clone()
     }
 
     /// Whether the client saw this node as the first one when it last looked.

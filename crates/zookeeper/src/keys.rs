@@ -10,6 +10,8 @@
 //! `CHROOT/NAMESPACE/%cells/NAME` is a cell, with one node below it that is named after the change that wrote it. No
 //! lock can have such a name: after a percent sign, lock names have two hexadecimal digits in capitals.
 
+use std::cmp::Ordering;
+
 use fencepost_core::{
     claim::Mode,
     name::{LockName, Namespace},
@@ -41,6 +43,19 @@ pub(crate) struct ClaimNode {
     pub(crate) owner: Option<Owner>,
     /// `None` for a kind of claim that only a later version of this program knows.
     pub(crate) mode: Option<Mode>,
+}
+
+/// By their numbers, which is not always the order of the queue: see `queue`.
+impl Ord for ClaimNode {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.number, &self.name).cmp(&(other.number, &other.name))
+    }
+}
+
+impl PartialOrd for ClaimNode {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Keys {

@@ -48,6 +48,7 @@ mod guard;
 mod keys;
 mod listener;
 mod listing;
+mod long_queue;
 mod permits;
 mod queue;
 mod record;

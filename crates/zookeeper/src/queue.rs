@@ -32,6 +32,8 @@ pub(crate) struct Queue {
     pub(crate) claims: Vec<ClaimNode>,
     /// How often the data of the lock's container were written. Not 0 if readers use the lock, or a limit was changed.
     pub(crate) version: i32,
+    /// The transaction that created the container, if the numbers of the claims show their order. A new container counts from 0.
+    pub(crate) container_if_ordered: Option<i64>,
 }
 
 impl Queue {
@@ -40,18 +42,16 @@ impl Queue {
         let _listing = session.turn_to_list(path).await?;
         match session.find::<Children>(Request::children(path, false)).await? {
             Some(children) => Self::of(keys, session, path, children).await,
-            None => Ok(Self { claims: Vec::new(), version: 0 }),
+            None => Ok(Self { claims: Vec::new(), version: 0, container_if_ordered: None }),
         }
     }
 
     pub(crate) async fn of(keys: &Keys, session: &Session, path: &str, children: Children) -> Result<Self, Failure> {
-        let (counted, version) = (children.parent.children_version, children.parent.version);
+        let version = children.parent.version;
         let mut queue: Vec<_> = children.names.into_iter().filter_map(|name| keys.claim(name)).collect();
-        let numbers_tell = (0..NUMBERS_END).contains(&counted)
-            && queue.iter().all(|claim| (0..i64::from(NUMBERS_END)).contains(&claim.number));
-        if numbers_tell {
+        if numbers_show_order(&children.parent, &queue) {
             queue.sort_unstable_by_key(|claim| claim.number);
-            return Ok(Self { claims: queue, version });
+            return Ok(Self { claims: queue, version, container_if_ordered: Some(children.parent.created) });
         }
         // The transaction that made a node has 64 bits.
         let asked = queue.iter().map(|claim| Request::exists(&format!("{path}/{}", claim.name))).collect();
@@ -60,7 +60,7 @@ impl Queue {
             dated.extend(if_exists(stat)?.map(|stat| (stat.created, claim)));
         }
         dated.sort_unstable_by_key(|(created, _)| *created);
-        Ok(Self { claims: dated.into_iter().map(|(_, claim)| claim).collect(), version })
+        Ok(Self { claims: dated.into_iter().map(|(_, claim)| claim).collect(), version, container_if_ordered: None })
     }
 
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
@@ -89,6 +89,12 @@ impl Queue {
         };
         position - self.claims[..position].iter().enumerate().take_while(|one| holds(*one)).count()
     }
+}
+
+/// Whether the numbers of these claims show their order.
+pub(crate) fn numbers_show_order<'a>(container: &Stat, claims: impl IntoIterator<Item = &'a ClaimNode>) -> bool {
+    (0..NUMBERS_END).contains(&container.children_version)
+        && claims.into_iter().all(|claim| (0..i64::from(NUMBERS_END)).contains(&claim.number))
 }
 
 /// A holder, as its node shows it. `carried` is the fence that readers carry.
@@ -138,7 +144,7 @@ mod tests {
             owner: None,
             mode: Some(*mode),
         };
-        Queue { claims: modes.iter().enumerate().map(claim).collect(), version: 0 }
+        Queue { claims: modes.iter().enumerate().map(claim).collect(), version: 0, container_if_ordered: None }
     }
 
     fn ways(modes: &[Mode]) -> Vec<Option<usize>> {

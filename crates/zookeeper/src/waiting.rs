@@ -1,8 +1,8 @@
 //! Waits for the claim ahead, with one watch on its node.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
-use fencepost_core::fence::Fence;
+use fencepost_core::{fence::Fence, known_queue::Nearest};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
     claims::OwnNode,
     container,
     failure::Failure,
+    long_queue,
     queue::Queue,
     wire::{Change, Request, Stat},
 };
@@ -41,15 +42,10 @@ impl Waiting<'_> {
         let attempt @ Attempt { client, session, lock, .. } = self.attempt;
         let ahead = match self.ahead.take() {
             Some(ahead) => ahead,
-            None => {
-                let queue = Queue::read(&client.keys, session, lock).await?;
-                let Some(position) = queue.position(&self.node.name) else { return Ok(Ahead::PlaceLost) };
-                client.claims.set_first(lock, &queue.claims[0].name);
-                match queue.in_the_way(position, attempt.mode(), None) {
-                    None => return Ok(Ahead::Nobody),
-                    Some(ahead) => queue.claims[ahead].name.as_str().into(),
-                }
-            }
+            None => match Box::pin(self.find_ahead()).await? {
+                ControlFlow::Continue(ahead) => ahead,
+                ControlFlow::Break(ended) => return Ok(ended),
+            },
         };
         // After a new connection, the waiter watches the same node. Otherwise all waiters would list the queue at once.
         self.ahead = Some(ahead.clone());
@@ -70,12 +66,31 @@ impl Waiting<'_> {
         }
         self.ahead = None;
         // If the node ahead was the first one, nobody else is ahead. Any other may have left before its turn.
-        if !client.claims.was_first(lock, &ahead) {
+        if self.node.joined_long_queue || !client.claims.was_first(lock, &ahead) {
             return Ok(Ahead::Changed);
         }
         match session.find::<Stat>(Request::exists(&attempt.path(&self.node.name))).await? {
             Some(own) if own.session == session.id => Ok(Ahead::Nobody),
             _ => Ok(Ahead::PlaceLost),
         }
+    }
+
+    /// The node to wait for, or the reason why there is none.
+    async fn find_ahead(&self) -> Result<ControlFlow<Ahead, Arc<str>>, Failure> {
+        let attempt @ Attempt { client, session, lock, .. } = self.attempt;
+        if self.node.joined_long_queue {
+            match long_queue::nearest(attempt, self.node).await? {
+                Nearest::Claim(ahead) => return Ok(ControlFlow::Continue(ahead.name.into())),
+                Nearest::Nobody => return Ok(ControlFlow::Break(Ahead::Nobody)),
+                Nearest::Unknown => {}
+            }
+        }
+        let queue = Queue::read(&client.keys, session, lock).await?;
+        let Some(position) = queue.position(&self.node.name) else { return Ok(ControlFlow::Break(Ahead::PlaceLost)) };
+        client.claims.listed(lock, &queue);
+        Ok(match queue.in_the_way(position, attempt.mode(), None) {
+            Some(ahead) => ControlFlow::Continue(queue.claims[ahead].name.as_str().into()),
+            None => ControlFlow::Break(Ahead::Nobody),
+        })
     }
 }

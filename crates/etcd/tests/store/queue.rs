@@ -147,3 +147,26 @@ async fn the_claims_of_one_client_join_a_few_at_a_time() {
         assert!((1..=16).contains(&joined), "{joined} {lock}");
     }
 }
+
+/// After 1,010 waiters, the client loses the right to read the whole queue. Later waiters must still join.
+#[tokio::test(flavor = "multi_thread")]
+async fn waiters_join_a_long_queue_without_reading_it() {
+    let cluster = EtcdCluster::start(1);
+    enable_logins(&cluster, "readwrite");
+    let store = open(&format!("etcd://app:pass@{}?timeout=20s", cluster.address(0))).await.unwrap();
+    let root = |step: &str| cluster.etcdctl(&format!("--user root:secret {step}").split(' ').collect::<Vec<_>>());
+    let holder = take(&store, "x", TTL).await;
+    let first_key = root("get --prefix fencepost/locks/x/ --keys-only");
+    let own = &first_key[.."fencepost/locks/x/".len() + 24];
+    join_all((0..1010).map(async |_| queue(&store, &claim("x", TTL)).await)).await;
+    for prefix in [own, "fencepost/locks/x/permits/", "fencepost/sessions/"] {
+        root(&format!("role grant-permission locks --prefix=true readwrite {prefix}"));
+    }
+    root("role revoke-permission locks --prefix=true fencepost/");
+    assert_eq!(store.inspect(Some(&name("x"))).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
+    for ahead in 1010..1020 {
+        let claim = claim("x", TTL);
+        let Claimed::Queued(busy) = store.claim(&claim, Patience::Queue).await.unwrap() else { panic!("it is held") };
+        assert_eq!((busy.ahead, busy.holder.unwrap().owner), (Some(ahead), Some(*holder.owner())));
+    }
+}

@@ -103,6 +103,8 @@ pub(crate) struct Stat {
     pub(crate) children_version: i32,
     /// The session whose end removes it. Zero if it outlives all sessions.
     pub(crate) session: i64,
+    /// How many children it has.
+    pub(crate) children: i32,
 }
 
 impl Stat {
@@ -118,8 +120,17 @@ impl Answer for Stat {
         let (created_unix_ms, modified_unix_ms) = (body.long()?, body.long()?);
         let (version, children_version, _acl_version) = (body.int()?, body.int()?, body.int()?);
         let session = body.long()?;
-        let (_length, _children, _last_child_change) = (body.int()?, body.int()?, body.long()?);
-        Some(Self { created, created_unix_ms, modified, modified_unix_ms, version, children_version, session })
+        let (_length, children, _last_child_change) = (body.int()?, body.int()?, body.long()?);
+        Some(Self {
+            created,
+            created_unix_ms,
+            modified,
+            modified_unix_ms,
+            version,
+            children_version,
+            session,
+            children,
+        })
     }
 }
 
@@ -128,6 +139,12 @@ impl Answer for Stat {
 pub(crate) struct Created {
     pub(crate) path: String,
     pub(crate) stat: Stat,
+}
+
+impl Created {
+    pub(crate) fn name(&self) -> &str {
+        self.path.rsplit('/').next().unwrap_or_default()
+    }
 }
 
 impl Answer for Created {

@@ -1,10 +1,11 @@
 //! Many leases or waiters of one client.
 
-use fencepost_core::clock::ManualClock;
+use fencepost_core::{claim::Mode, clock::ManualClock, error::ErrorKind};
 use fencepost_servers::Condition;
 use futures_util::future::join_all;
 
 use super::*;
+use crate::tap::{CHILDREN, Tap};
 
 /// The paths of these locks have 2.3 MB. The server reads no transaction of more than 2 MiB. Source: ZOOKEEPER-4306.
 #[tokio::test(flavor = "multi_thread")]
@@ -52,4 +53,44 @@ async fn c2_the_time_limits_of_a_crowd_at_a_silent_server_do_not_add_up() {
     network.set(Condition::Silence);
     let crowd = join_all((0..500).map(async |_| store.claim(&claim("x", LONG), Patience::Once).await));
     assert!(within(SOON * 2, "every claim ends", crowd).await.iter().all(Result::is_err));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_queue_is_listed_for_few_of_its_waiters() {
+    let place = Place::new();
+    let tap = Tap::before(place.server.address()).await;
+    let store = open(&format!("zookeeper://{}{}?connect_timeout=20s&timeout=20s", tap.address, place.chroot)).await;
+    let store = store.unwrap();
+    let listings = || tap.said().iter().filter(|said| said.is(CHILDREN, "/x")).count();
+    let mut holder = take(&store, "x", LONG).await;
+    let mut waiting = Vec::new();
+    for ahead in 0..300 {
+        let claim = claim("x", LONG);
+        let Claimed::Queued(busy) = store.claim(&claim, Patience::Queue).await.unwrap() else { panic!("it is held") };
+        assert_eq!((busy.ahead, busy.holder.unwrap().owner), (Some(ahead), Some(*holder.owner())));
+        let (store, waiter) = (store.clone(), claim.clone());
+        waiting.push((claim, tokio::spawn(async move { store.turn(&waiter).await })));
+    }
+    let joined = listings();
+    assert!(joined < 40, "{joined} listings");
+    for (claim, turn) in waiting {
+        release(&store, &holder).await;
+        within(SOON, "the turn", turn).await.unwrap().unwrap();
+        holder = claim;
+    }
+    let served = listings() - joined;
+    assert!(served < 5, "{served} listings");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_queue_for_permits_takes_no_exclusive_claim() {
+    let place = Place::new();
+    let store = place.store().await;
+    let permit = || claim_as("x", LONG, Mode::Permits { count: 1, of: 1 });
+    granted(&store, &permit()).await;
+    for _ in 0..40 {
+        queue(&store, &permit()).await;
+    }
+    let refused = store.claim(&claim("x", LONG), Patience::Queue).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
 }

@@ -1,0 +1,112 @@
+//! Exclusive claims of a client that has many claims at one lock. They join the queue and wait without making the server read all
+//! of it. [`fencepost_core::known_queue`] has the rules.
+
+use std::sync::Arc;
+
+use fencepost_core::{
+    claim::{Claim, Contention},
+    known_queue::{KnownQueue, Nearest},
+    name::LockName,
+};
+
+use crate::{
+    api::{KeyValue, TxnRequest, below, created_by, exactly, put},
+    attempt::{Outcome, contention, send},
+    client::Client,
+    failure::Failure,
+    place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
+    queue::keys_by_age,
+    record::Record,
+};
+
+type Known = Arc<KnownQueue<ClaimKey>>;
+
+/// The server counts the claims before a new one up to about this number. Beyond it, the client estimates them.
+const COUNTED: usize = 1000;
+
+/// Takes a place at the end of the queue. `None` if the claim has a place already, or if there are claims for permits.
+pub(crate) async fn join(client: &Arc<Client>, claim: &Claim, known: Known) -> Result<Option<Outcome>, Failure> {
+    let (name, record) = (claim.name(), Record::new(claim, &*client.clock).to_json());
+    let count = (known.count() < COUNTED).then(|| below(&client.keys.lock(name)).count_only().op());
+    let answered = send(client, claim, |key, lease| TxnRequest {
+        compare: [vec![created_by(key, 0)], client.keys.no_permits(name)].concat(),
+        success: std::iter::once(put(key, &record, lease)).chain(count.clone()).collect(),
+        failure: Vec::new(),
+    });
+    let mut answered = answered.await?;
+    if !answered.response.succeeded {
+        return Ok(None);
+    }
+    let own = ClaimKey { created: answered.seen, key: answered.key.clone() };
+    let holder = first(client, name, &known).await?.filter(|kv| !own.is(kv));
+    let state = match known.joined(own.clone()) {
+        // The client has not read that claim again, so the watch must look back to its creation.
+        Some(before) if holder.is_some() => waits(&own, before.created, before, &known),
+        _ => look(client, name, own, &known).await?,
+    };
+    let counted = std::mem::take(&mut answered.response).ranges().next();
+    let ahead = u64::try_from(counted.map_or(known.count() as i64, |all| all.count) - 2).ok();
+    let busy = contention(client, claim, holder).await?;
+    Ok(Some(answered.outcome(state, Contention { ahead, ..busy })))
+}
+
+/// The first claim in the queue, with its record. Lists the queue if the oldest known claims have left.
+async fn first(client: &Client, name: &LockName, known: &Known) -> Result<Option<KeyValue>, Failure> {
+    loop {
+        let oldest = known.oldest();
+        let reads: Vec<_> = oldest.iter().map(|claim| exactly(&claim.key)).collect();
+        for (claim, read) in oldest.iter().zip(client.connection.firsts(reads).await?.1) {
+            match read {
+                Some(kv) if claim.is(&kv) => return Ok(Some(kv)),
+                _ => known.left(claim),
+            }
+        }
+        if list(client, name, known).await?.1.is_empty() {
+            return Ok(None);
+        }
+    }
+}
+
+/// The state of a claim that has joined without a listing.
+pub(crate) async fn look(
+    client: &Client,
+    name: &LockName,
+    own: ClaimKey,
+    known: &Known,
+) -> Result<ClaimState, Failure> {
+    let before = known.before(&own);
+    let reads = std::iter::once(&own).chain(&before.claims).map(|claim| exactly(&claim.key).keys_only());
+    let (seen, mut reads) = client.connection.firsts(reads.collect::<Vec<_>>()).await?;
+    let Some(own_key) = reads.next().flatten().filter(|kv| own.is(kv)) else { return Ok(ClaimState::Gone) };
+    let exists = |(claim, read): (&ClaimKey, Option<KeyValue>)| read.is_some_and(|kv| claim.is(&kv));
+    let exist: Vec<_> = before.claims.iter().zip(reads).map(exists).collect();
+    let (seen, ahead) = match known.nearest(before, &exist) {
+        Nearest::Claim(ahead) => (seen, Some(ahead)),
+        Nearest::Nobody => (seen, None),
+        Nearest::Unknown => {
+            let (seen, claims) = list(client, name, known).await?;
+            let Ok(place) = claims.binary_search(&own) else { return Ok(ClaimState::Gone) };
+            (seen, claims[..place].last().cloned())
+        }
+    };
+    Ok(match ahead {
+        Some(ahead) => waits(&own, seen, ahead, known),
+        None => {
+            client.claims.set_first(name, own.created);
+            ClaimState::Holds(HeldKey::new(own_key, seen))
+        }
+    })
+}
+
+/// The claims of the lock, the oldest first, and the revision as of which they are.
+async fn list(client: &Client, name: &LockName, known: &Known) -> Result<(i64, Vec<ClaimKey>), Failure> {
+    let (seen, keys) = keys_by_age(client, name).await?;
+    let claims: Vec<_> = keys.into_iter().map(ClaimKey::new).collect();
+    known.listed(claims.iter().cloned());
+    Ok((seen, claims))
+}
+
+fn waits(own: &ClaimKey, seen: i64, ahead: ClaimKey, known: &Known) -> ClaimState {
+    let long_queue = Some(known.clone());
+    ClaimState::Waits(Place { long_queue, ..Place::new(own.created, ahead, seen, WaitsFor::Deletion) })
+}

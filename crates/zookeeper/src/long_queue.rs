@@ -1,0 +1,65 @@
+//! Exclusive claims of a client that has many claims at one lock. They join the queue and wait without listing it.
+//! [`fencepost_core::known_queue`] has the rules.
+
+use fencepost_core::{
+    claim::{Contention, Holder},
+    known_queue::Nearest,
+};
+
+use crate::{
+    attempt::Attempt,
+    claims::{LongQueue, OwnNode},
+    container,
+    failure::{Failure, if_exists},
+    keys::ClaimNode,
+    queue,
+    wire::{Created, Node, Request, Stat},
+};
+
+/// Creates the claim's node behind the last one that the client knows. `None` if the client must list the queue after all. The
+/// node may exist then; the listing finds it, and the claim keeps it.
+pub(crate) async fn join(attempt: Attempt<'_>, long: &LongQueue) -> Result<Option<Contention>, Failure> {
+    let Attempt { client, claim, session, lock } = attempt;
+    let (created, container) = session.ask_both::<Created, Stat>(attempt.create_node(), Request::exists(lock)).await?;
+    let (Some(created), Some(container)) = (if_exists(created)?, if_exists(container)?) else { return Ok(None) };
+    let Some(own) = client.keys.claim(created.name().to_owned()) else { return Ok(None) };
+    if container.created != long.container || !queue::numbers_show_order(&container, [&own]) {
+        return Ok(None);
+    }
+    let Some(holder) = holder(attempt, long).await? else { return Ok(None) };
+    let (name, created) = (own.name.as_str().into(), container::fence(created.stat.created)?);
+    let Some(before) = long.claims.joined(own) else { return Ok(None) };
+    let node = OwnNode { name, created, has_data: container.version != 0, joined_long_queue: true };
+    client.claims.set_node(claim.owner(), node);
+    client.claims.set_ahead(claim.owner(), &before.name);
+    let ahead = u64::try_from(container.children - 2).ok();
+    Ok(Some(Contention { holder: Some(holder), ahead, ..Contention::default() }))
+}
+
+/// `None` if the oldest known claims have left, or if the first node belongs to no session.
+async fn holder(attempt: Attempt<'_>, long: &LongQueue) -> Result<Option<Holder>, Failure> {
+    for claim in long.claims.oldest() {
+        match attempt.session.find::<Node>(Request::get(&attempt.path(&claim.name), false)).await? {
+            Some(node) => return Ok(node.stat.is_ephemeral().then(|| queue::holder(&claim, &node, None))),
+            None => long.claims.left(&claim),
+        }
+    }
+    Ok(None)
+}
+
+/// What a claim that has joined without a listing must wait for. If its own node is gone, the answer is [`Nearest::Unknown`].
+pub(crate) async fn nearest(attempt: Attempt<'_>, node: &OwnNode) -> Result<Nearest<ClaimNode>, Failure> {
+    let Attempt { client, session, lock, .. } = attempt;
+    let (Some(long), Some(own)) = (client.claims.long_queue(lock), client.keys.claim(node.name.to_string())) else {
+        return Ok(Nearest::Unknown);
+    };
+    let before = long.claims.before(&own);
+    // The own node comes last, so it was still there after the others had left.
+    let asked = before.claims.iter().chain([&own]).map(|claim| Request::exists(&attempt.path(&claim.name)));
+    let answers = session.ask_all::<Stat>(asked.collect()).await;
+    let mut found = answers.into_iter().map(if_exists).collect::<Result<Vec<_>, _>>()?;
+    if found.pop().flatten().is_none_or(|own| own.session != session.id) {
+        return Ok(Nearest::Unknown);
+    }
+    Ok(long.claims.nearest(before, &found.iter().map(Option::is_some).collect::<Vec<_>>()))
+}

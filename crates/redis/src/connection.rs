@@ -326,12 +326,7 @@ impl Connection {
             {
                 error
             }
-            error => {
-                let garbage = matches!(&error, SendError::Failed(error) if error.kind() == redis::ErrorKind::Parse);
-                let failure = self.explained(error).await;
-                // The sender may have been Redis before it sent garbage.
-                return Err(if garbage { failure.outcome_unknown() } else { failure });
-            }
+            error => return Err(self.explained(error).await),
         };
         let outcome = match attempt().await {
             Ok(reply) => Ok(reply),
@@ -344,7 +339,9 @@ impl Connection {
     pub(crate) async fn explained(&self, error: SendError) -> Failure {
         let server = self.server.borrow().clone();
         match (&error, server) {
-            (SendError::Failed(error), Some(server)) if is_unexplained(error) => server.why_failed(error).await,
+            (SendError::Failed(error), Some(server)) if is_unexplained(error) => {
+                server.why_failed(error).await.outcome_unknown() // the server may have applied the request before
+            }
             _ => self.failure(error),
         }
     }

@@ -122,6 +122,12 @@ impl Servers {
         }
     }
 
+    /// The address of the master that has `key`, if there are several.
+    pub(crate) fn master_of(&self, key: &str) -> Option<String> {
+        let Self::Cluster { cluster, .. } = self else { return None };
+        cluster.address_of(slot(key))
+    }
+
     /// Whether one script can have the keys of several locks.
     pub(crate) fn is_one(&self) -> bool {
         matches!(self, Self::One { .. })

@@ -153,6 +153,11 @@ impl Cluster {
             .ok_or_else(|| Failure::unavailable(format!("no node of the cluster serves the slot {slot}")))
     }
 
+    /// The address of the master of a slot, as far as the client knows it without asking.
+    pub(crate) fn address_of(&self, slot: u16) -> Option<String> {
+        Some(self.known_master_of(slot).ok()??.destination())
+    }
+
     /// `None` if the map has no master for the slot.
     pub(super) fn known_master_of(&self, slot: u16) -> Result<Option<Arc<Connection>>, Failure> {
         let state = self.state.lock();

@@ -1,7 +1,7 @@
 //! Messages within a slot (`SSUBSCRIBE`, since Redis 7). Only the master of the slot gets them, so it can count the
 //! receivers. Plain messages go to every node of a cluster, and each node counts only its own receivers.
 //!
-//! A subscription ends with its connection, and when its slot moves. The client notices both, and subscribes again.
+//! A subscription ends with its connection, and when its slot gets another master. The client notices both, and subscribes again.
 //!
 //! # Design
 //!
@@ -123,13 +123,14 @@ impl Subscriptions {
         if self.support.load(Relaxed) == REFUSED {
             return Ok(false);
         }
-        if self.is_subscribed(channel) {
-            return Ok(true);
-        }
         for _ in 0..TRIES {
             let master = cluster.master_of(slot(channel)).await?;
-            let _changing = self.turn_at(master.destination()).await;
-            if self.is_subscribed(channel) {
+            let address = master.destination();
+            if self.is_subscribed(channel, &address) {
+                return Ok(true);
+            }
+            let _changing = self.turn_at(address.clone()).await;
+            if self.is_subscribed(channel, &address) {
                 return Ok(true); // another waiter for the same lock was quicker
             }
             if !Arc::ptr_eq(&cluster.master_of(slot(channel)).await?, &master) {
@@ -193,10 +194,11 @@ impl Subscriptions {
         changing.lock_owned().await
     }
 
-    fn is_subscribed(&self, channel: &str) -> bool {
+    /// A subscription at a former master does not count. If that one is silent, nothing has ended the connection.
+    fn is_subscribed(&self, channel: &str, master: &str) -> bool {
         let mut state = self.state.lock();
         state.unused.remove(channel);
-        state.channels.contains_key(channel)
+        state.connections.get(master).is_some_and(|connection| state.channels.get(channel) == Some(&connection.number))
     }
 
     /// Waits for the next message. Cancel safe.

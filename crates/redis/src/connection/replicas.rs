@@ -65,7 +65,9 @@ impl Replication {
             all.add_command(command);
         }
         all.cmd("WAIT").arg(self.wanted.count).arg(self.wanted.within.as_millis() as u64).ignore_errors();
-        let mut answers: Vec<Value> = all.query_async(&mut connection).await.map_err(SendError::Failed)?;
+        // What has ended this connection has probably ended the idle ones too, and the caller repeats a request only once.
+        let answers = all.query_async::<Vec<Value>>(&mut connection).await.inspect_err(|_| self.close());
+        let mut answers = answers.map_err(SendError::Failed)?;
         let acknowledged = answers.pop().unwrap_or(Value::Nil);
         self.idle.lock().push((server.clone(), connection));
         Ok((answers, self.too_few(acknowledged)))

@@ -8,7 +8,7 @@ use std::{
 use fencepost_core::{
     claim::{Holding, Mode},
     clock::Clock,
-    error::{Error, ErrorKind, Operation},
+    error::{Applied, Error, ErrorKind, Operation},
     mutex::Mutex,
     name::LockName,
     owner::Owner,
@@ -94,7 +94,14 @@ impl QuorumClient {
     pub(super) fn failed(&self, operation: Operation, name: Option<&LockName>, failures: &[(usize, Failure)]) -> Error {
         let failures: Vec<_> = failures.iter().map(|(node, failure)| failure.at(&self.nodes[*node].address)).collect();
         if let Some(lasting) = failures.iter().find(|failure| failure.kind != ErrorKind::Unavailable) {
-            return lasting.error(operation, name).in_store(STORE);
+            let error = lasting.error(operation, name).in_store(STORE);
+            // The client undoes a claim that it has lost. Any other change may stand at the other servers.
+            let refused = failures.iter().filter(|failure| failure.applied == Applied::No).count();
+            return if operation == Operation::Claim || refused == self.nodes.len() {
+                error
+            } else {
+                error.outcome_unknown()
+            };
         }
         let reasons: Vec<_> = failures.iter().map(Failure::message).collect();
         let reasons = if reasons.is_empty() { "no answer in time".to_owned() } else { reasons.join("; ") };

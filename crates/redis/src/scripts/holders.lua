@@ -204,10 +204,12 @@ end
 
 -- The first waiter that can get a message, if there is room for it; nil and true if there is no room, and then everybody
 -- behind it waits too. This removes waiters without a heartbeat. It passes over a waiter that is alive but cannot get the
--- message; that one keeps its place. `caller` needs no message. `deaf` remembers the channels without a receiver.
-local function first_in_reach(caller, lock, deaf)
-  local skipped = 0
-  deaf = deaf or {}
+-- message; that one keeps its place. `caller` needs no message.
+-- `passed` spares the next call the same work: it has the channels without a receiver, and the number of readers that were passed
+-- over at the head of the queue.
+local function first_in_reach(caller, lock, passed)
+  passed = passed or {deaf = {}, readers = 0}
+  local deaf, skipped = passed.deaf, passed.readers
   while true do
     local owners = redis.call('ZRANGE', QUEUE, skipped, skipped + 15)
     if #owners == 0 then return nil end
@@ -224,6 +226,7 @@ local function first_in_reach(caller, lock, deaf)
         return owner, waiter
       else
         deaf[waiter.channel] = true
+        if waiter.want.kind == 'r' and skipped == passed.readers then passed.readers = skipped + 1 end
         skipped = skipped + 1
       end
     end
@@ -241,9 +244,9 @@ end
 -- Hands the lock to the first waiters that there is room for: a writer, all readers before the next writer, or as many as
 -- there are permits for. Returns the new lock, and whether the next waiter must wait.
 local function serve(lock, caller)
-  local deaf = {}
+  local passed = {deaf = {}, readers = 0}
   while true do
-    local owner, waiter = first_in_reach(caller, lock, deaf)
+    local owner, waiter = first_in_reach(caller, lock, passed)
     if not owner then return lock, waiter end
     lock = hand_to(owner, waiter, lock)
     if not lock.shared then return lock, true end

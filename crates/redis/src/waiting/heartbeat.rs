@@ -1,9 +1,17 @@
-//! The heartbeat of the waiters at one lock.
+//! The heartbeats of the waiters: one for each lock, at regular times.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use fencepost_core::{error::ErrorKind, name::LockName, owner::Owner};
+use fencepost_core::{error::ErrorKind, mutex::Mutex, name::LockName, owner::Owner};
 use redis::{FromRedisValue, cmd};
+use tokio::{
+    sync::{Notify, Semaphore},
+    task::JoinSet,
+};
 
 use crate::{
     claims::{HeartbeatReply, Messages, Notice},
@@ -13,21 +21,54 @@ use crate::{
     scripts,
 };
 
+/// Heartbeats under way at once to one master. So a silent master of a cluster delays only its own.
+const AT_ONCE: usize = 64;
+
+/// Sends each heartbeat when it is due, and all of them after a gap in the messages.
+pub(super) async fn keep_sending_heartbeats(client: &Arc<Client>, gap: &Notify) -> ! {
+    let (mut tasks, mut masters) = (JoinSet::new(), HashMap::new());
+    // The locks whose heartbeats wait for their turn. They need no second one.
+    let in_line = Arc::new(Mutex::new(HashSet::new()));
+    loop {
+        let all = tokio::select! {
+            biased;
+            () = gap.notified() => true,
+            () = client.claims.changed.notified() => false,
+            () = client.clock.sleep_until(client.claims.next_heartbeat()) => false,
+        };
+        while tasks.try_join_next().is_some() {}
+        for name in client.claims.take_due(all).into_iter().filter(|name| in_line.lock().insert(name.clone())) {
+            let key = client.keys.lock(&name);
+            let turns =
+                masters.entry(client.servers.master_of(&key)).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
+            let (client, turns, in_line) = (client.clone(), turns.clone(), in_line.clone());
+            tasks.spawn(async move {
+                let _turn = turns.acquire().await;
+                in_line.lock().remove(&name);
+                Box::pin(heartbeat(&client, &name)).await; // one that waits needs no room for its requests
+                if !client.claims.is_awaited(&name) {
+                    client.servers.unsubscribe(&key, &client.channel); // the heartbeat has subscribed after the last waiter left
+                }
+            });
+        }
+    }
+}
+
 /// Shows that the waiters at a lock are alive, and finds out what they missed.
-pub(super) async fn heartbeat(client: Arc<Client>, name: LockName) {
+async fn heartbeat(client: &Client, name: &LockName) {
     let claims = &client.claims;
-    let before = claims.queued_at(&name);
-    match send(&client, &name).await {
+    let before = claims.queued_at(name);
+    match send(client, name).await {
         Ok(reply) => {
-            claims.set_unanswered(&name, false);
-            let waiting = claims.compare(&name, &before, &reply);
+            claims.set_unanswered(name, false);
+            let waiting = claims.compare(name, &before, &reply);
             if waiting.len() > reply.queued {
-                let missing = without_a_place(&client, &name, &waiting, reply.queued).await;
+                let missing = without_a_place(client, name, &waiting, reply.queued).await;
                 missing.unwrap_or(waiting).iter().for_each(|owner| claims.wake(owner, Notice::ClaimAgain));
             }
         }
         // The waiters ignore a short outage. In a longer one each of them claims again, and its claim reports the failure.
-        Err(failure) if failure.kind == ErrorKind::Unavailable && !claims.set_unanswered(&name, true) => {}
+        Err(failure) if failure.kind == ErrorKind::Unavailable && !claims.set_unanswered(name, true) => {}
         Err(_) => before.iter().for_each(|owner| claims.wake(owner, Notice::ClaimAgain)),
     }
 }

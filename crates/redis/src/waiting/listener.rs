@@ -6,7 +6,7 @@
 //! broken, and the new connection may lead to a server that never had a grant. Rejected: waiting for each lease's next
 //! renewal. That is up to a third of its TTL, in which two clients may hold the lock.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
@@ -14,15 +14,14 @@ use fencepost_core::{
     diagnosis::{Finding, Severity},
     error::{ErrorKind, Operation},
 };
-use futures_util::{Stream, StreamExt};
+use futures_util::StreamExt;
 use redis::{
-    Msg,
     aio::{PubSubSink, PubSubStream},
     cmd,
 };
-use tokio::{sync::Notify, task::JoinSet};
+use tokio::sync::Notify;
 
-use super::heartbeat::heartbeat;
+use super::heartbeat::keep_sending_heartbeats;
 use crate::{
     claims::{Messages, POLL_EVERY},
     client::Client,
@@ -35,32 +34,30 @@ use crate::{
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// Waiters ignore an outage as short as this.
 const SHORT_OUTAGE: Duration = Duration::from_secs(1);
-/// Heartbeats under way at once.
-const HEARTBEATS: usize = 64;
 
-/// Runs until the store is closed, whatever it awaits.
+/// Runs until the store is closed, whatever it awaits. No part waits for another: a waiter has only a second to confirm a
+/// hand-over, and in a cluster most masters still answer while the client connects to a silent one.
 pub(super) async fn run(client: Arc<Client>) {
+    let gap = Notify::new();
     tokio::select! {
         () = client.claims.until_closed() => {}
-        () = listen(&client) => {}
+        () = listen(&client, &gap) => {}
+        never = receive_from_shards(&client, &gap) => never,
+        never = keep_sending_heartbeats(&client, &gap) => never,
     }
 }
 
-async fn listen(client: &Arc<Client>) {
+async fn listen(client: &Client, gap: &Notify) {
     let claims = &client.claims;
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
     let mut disconnected_since = None;
     let mut connected_before = false;
     let mut polls = false;
     loop {
-        let connected = match polls {
-            false => connect(client).await,
-            true => tokio::select! {
-                connected = connect_later(client) => connected,
-                never = poll(client) => never,
-            },
-        };
-        match connected {
+        if polls {
+            clock::sleep(&*client.clock, TRY_AGAIN).await; // the heartbeats come often enough to replace the messages
+        }
+        match connect(client).await {
             Ok((sink, stream, server)) => {
                 disconnected_since = None;
                 backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
@@ -71,6 +68,7 @@ async fn listen(client: &Arc<Client>) {
                 if std::mem::replace(&mut connected_before, true) {
                     claims.doubt();
                 }
+                gap.notify_one(); // without a connection, the client may have missed a message about any lock
                 tokio::select! {
                     () = receive(client, stream) => {}
                     () = until_dead(sink, &*client.clock, client.servers.connect_timeout()) => {}
@@ -106,11 +104,6 @@ pub(crate) fn forbidden() -> Finding {
         .change("allow SUBSCRIBE, PUBLISH and the channels of the namespace")
 }
 
-async fn connect_later(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Server>), Failure> {
-    clock::sleep(&*client.clock, TRY_AGAIN).await;
-    connect(client).await
-}
-
 /// Subscribes, and checks that this user may also publish: its scripts do.
 async fn connect(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Server>), Failure> {
     let (pubsub, server) = client.servers.open_pubsub().await?;
@@ -126,54 +119,19 @@ async fn connect(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Serve
     }
 }
 
-/// Receives messages and sends heartbeats until the connection breaks. A message does not wait for the heartbeats: those of
-/// thousands of locks can take longer than a waiter has to confirm a hand-over.
-async fn receive(client: &Arc<Client>, mut stream: impl Stream<Item = Msg> + Unpin) {
-    let (claims, gap) = (&client.claims, Notify::new());
-    // While there was no connection, the client may have missed a message about any lock.
-    gap.notify_one();
-    let mut heartbeats = pin!(keep_sending_heartbeats(client, &gap));
-    loop {
-        tokio::select! {
-            never = &mut heartbeats => never,
-            message = stream.next() => match message {
-                Some(message) => claims.receive(message.get_payload_bytes()),
-                None => return,
-            },
-            message = client.servers.next_shard_message() => match message {
-                ShardMessage::Message(message) => claims.receive(&message),
-                ShardMessage::Gap => gap.notify_one(),
-            },
-        }
+/// Receives messages until the connection breaks.
+async fn receive(client: &Client, mut stream: PubSubStream) {
+    while let Some(message) = stream.next().await {
+        client.claims.receive(message.get_payload_bytes());
     }
 }
 
-/// Sends heartbeats only. They come often enough to replace the messages.
-async fn poll(client: &Arc<Client>) -> ! {
-    keep_sending_heartbeats(client, &Notify::new()).await
-}
-
-/// Sends each heartbeat when it is due, and all of them after a gap in the messages.
-async fn keep_sending_heartbeats(client: &Arc<Client>, gap: &Notify) -> ! {
-    let mut heartbeats = JoinSet::new();
+/// Receives the messages that the masters of a cluster send on connections of their own.
+async fn receive_from_shards(client: &Client, gap: &Notify) -> ! {
     loop {
-        let all = tokio::select! {
-            biased;
-            () = gap.notified() => true,
-            () = client.claims.changed.notified() => false,
-            () = client.clock.sleep_until(client.claims.next_heartbeat()) => false,
-        };
-        send_heartbeats(client, &mut heartbeats, all).await;
-    }
-}
-
-/// Sends the heartbeats that are due, or all.
-async fn send_heartbeats(client: &Arc<Client>, under_way: &mut JoinSet<()>, all: bool) {
-    while under_way.try_join_next().is_some() {}
-    for name in client.claims.take_due(all) {
-        if under_way.len() >= HEARTBEATS {
-            under_way.join_next().await;
+        match client.servers.next_shard_message().await {
+            ShardMessage::Message(message) => client.claims.receive(&message),
+            ShardMessage::Gap => gap.notify_one(),
         }
-        under_way.spawn(heartbeat(client.clone(), name));
     }
 }

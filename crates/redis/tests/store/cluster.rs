@@ -32,7 +32,7 @@ fn another(set: &ClusterSet, slot: u16) -> &RedisServer {
 }
 
 /// A lock whose slot another master has.
-fn name_elsewhere(set: &ClusterSet, slot: u16) -> &'static str {
+pub(super) fn name_elsewhere(set: &ClusterSet, slot: u16) -> &'static str {
     let here = set.master_of(slot).address();
     let elsewhere = |name: &&str| set.master_of(set.slot_of(name)).address() != here;
     ["a", "b", "c", "d", "e"].into_iter().find(elsewhere).expect("five names spread over three masters")

@@ -16,6 +16,7 @@ mod redlock;
 mod rights;
 mod scriptless;
 mod sentinel;
+mod silent_master;
 #[path = "../../../conformance/src/steps/bare.rs"]
 mod steps;
 mod tls;

@@ -11,7 +11,8 @@ use fencepost_servers::RedisServer;
 use tokio::task::JoinHandle;
 
 use super::{
-    Administered, SOON, claim, claim_as, client, eventually, ms, open, queue, release, rights::with_user, take, within,
+    Administered, SOON, claim, claim_as, client, eventually, ms, open, queue, queued, release, rights::with_user, take,
+    within,
 };
 
 const TTL: Duration = Duration::from_secs(30);
@@ -157,4 +158,23 @@ async fn w2_a_waiter_without_a_place_does_not_make_the_others_claim_again() {
     served(second).await;
     sleep(&BootClock, ms(300)).await;
     assert!(server.calls("evalsha") < 25, "{} scripts", server.calls("evalsha"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w2_readers_of_a_dead_client_are_passed_over_once_for_all_behind_them() {
+    let server = RedisServer::start();
+    let (alive, dead) = (client(&server).await, client(&server).await);
+    let holder = take(&alive, "x", TTL).await;
+    let readers = || (0..100).map(|_| claim_as("x", TTL, Mode::Shared));
+    for reader in readers() {
+        queued(&dead, &reader).await;
+    }
+    for reader in readers() {
+        queued(&alive, &reader).await;
+    }
+    dead.close().await;
+    eventually(SOON, "one client listens", || server.cli(&["PUBSUB", "CHANNELS"]).lines().count() == 1).await;
+    server.cli(&["CONFIG", "RESETSTAT"]);
+    release(&alive, &holder).await;
+    assert!((200..2000).contains(&server.calls("hget")), "{}", server.calls("hget"));
 }

@@ -9,7 +9,7 @@ use std::{sync::Arc, thread, time::Duration};
 use fencepost_core::{
     claim::{Claim, Claimed, Patience, Release, Renewal},
     clock::{BootClock, Clock},
-    error::{Error, ErrorKind},
+    error::{Applied, Error, ErrorKind},
     name::Namespace,
     store::Store,
     url::StoreUrl,
@@ -307,4 +307,15 @@ async fn o2_nobody_overlaps_when_answers_come_too_late() {
     println!("{grants} grants");
     assert!(grants > 0, "nothing was tested");
     eventually(SOON * 4, "nothing is left", || keys(&servers).is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_refusal_of_one_server_does_not_say_what_the_others_did() {
+    let servers = servers(3);
+    let store = client(&servers).await;
+    let held = super::take(&store, "x", LONG).await;
+    servers[1].cli(&["ACL", "SETUSER", "default", "-@scripting"]);
+    servers[2].freeze();
+    let error = store.release(&held.holding).await.unwrap_err();
+    assert_eq!((error.kind(), error.applied()), (ErrorKind::PermissionDenied, Applied::Unknown), "{error}");
 }

@@ -12,6 +12,7 @@ use fencepost_core::{
 };
 use fencepost_redis::{RedisStore, SentinelConfig};
 use fencepost_servers::{RedisServer, SERVICE, SentinelSet, sentinel_naming};
+use futures_util::future::join_all;
 
 use super::{Administered, SOON, claim, eventually, ms, open as open_single, queue, release, take, within};
 
@@ -251,4 +252,13 @@ async fn an_undo_that_failed_leaves_the_lock_to_its_ttl() {
     let busy = other.claim(&claim("x", TTL), Patience::Once).await.unwrap();
     assert!(matches!(busy, Claimed::Busy(_)), "{busy:?}");
     eventually(SOON, "it ends by itself", || set.master().cli(&["EXISTS", "fencepost:{x}"]) == "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_that_waits_for_replicas_outlasts_closed_connections() {
+    let set = SentinelSet::start();
+    let store = open_single(&format!("{}?replicas=1&replicas_timeout=5s", set.master().url())).await.unwrap();
+    join_all((0..8).map(async |number| take(&store, &number.to_string(), TTL).await)).await;
+    set.master().cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    take(&store, "x", TTL).await;
 }

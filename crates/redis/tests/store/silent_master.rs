@@ -1,0 +1,103 @@
+//! Waiters in a cluster while a master is silent, or the client cannot connect to it.
+
+use std::{sync::Arc, time::Duration};
+
+use fencepost_core::{
+    claim::{Claimed, Patience},
+    clock::{BootClock, ManualClock, sleep},
+    name::Namespace,
+    store::Store,
+    url::StoreUrl,
+};
+use fencepost_redis::{ClusterConfig, RedisStore};
+use fencepost_servers::{ClusterSet, RedisServer};
+use futures_util::future::join_all;
+
+use super::{
+    Administered, SOON, claim,
+    cluster::{name_elsewhere, open},
+    eventually, eventually_async, ms, queue, queued, release, take, within,
+};
+
+const TTL: Duration = Duration::from_secs(60);
+const FAILOVER: Duration = Duration::from_secs(20);
+
+fn subscriptions(master: &RedisServer) -> usize {
+    master.cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).lines().count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_waiter_subscribes_at_the_successor_of_a_silent_master() {
+    let set = ClusterSet::start();
+    let store = open(&format!("{}?timeout=500ms&connect_timeout=1s", set.url())).await.unwrap();
+    let (slot, waiter) = (set.slot_of("x"), claim("x", TTL));
+    let holder = take(&store, "x", TTL).await;
+    queued(&store, &waiter).await;
+    set.settle();
+    let (old, new) = (set.master_of(slot), set.replica_of(slot));
+    old.freeze();
+    eventually(FAILOVER, "the replica takes over", || new.cli(&["ROLE"]).starts_with("master")).await;
+    eventually(FAILOVER, "the waiter listens there", || subscriptions(new) == 1).await;
+    let waits = async || matches!(store.claim(&waiter, Patience::Queue).await, Ok(Claimed::Queued(_)));
+    eventually_async(FAILOVER, "the waiter has its place there", waits).await;
+    release(&store, &holder).await;
+    within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
+}
+
+/// Only a heartbeat passes on a lock whose lease has ended.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_heartbeats_to_a_silent_master_delay_none_to_another() {
+    let set = ClusterSet::start();
+    let store = open(&format!("{}?timeout=30s&connect_timeout=30s", set.url())).await.unwrap();
+    let (slot, mut waiters) = (set.slot_of("x"), Vec::new());
+    let (silent, elsewhere) = (set.master_of(slot), name_elsewhere(&set, slot));
+    let address = silent.address();
+    let names = (0..).map(|number| format!("lock{number}"));
+    for name in names.filter(|name| set.master_of(set.slot_of(name)).address() == address).take(70) {
+        take(&store, &name, TTL).await;
+        waiters.push(claim(&name, TTL));
+        queued(&store, &waiters[waiters.len() - 1]).await;
+    }
+    take(&store, elsewhere, ms(3500)).await;
+    let turn = queue(&store, &claim(elsewhere, TTL)).await;
+    silent.cli(&["CLIENT", "PAUSE", "30000", "WRITE"]);
+    within(ms(3500) + SOON, "the turn at the other master", turn).await.unwrap().unwrap();
+
+    // The heartbeats that wait in line are sent after their waiters have left.
+    let leaving = tokio::time::timeout(ms(1500), join_all(waiters.iter().map(|waiter| release(&store, waiter))));
+    leaving.await.unwrap_err();
+    silent.cli(&["CLIENT", "UNPAUSE"]);
+    sleep(&BootClock, ms(500)).await;
+    eventually(SOON, "no subscription stays", || subscriptions(silent) == 0).await;
+}
+
+/// The clock stands still, so the client tries only once to connect again.
+#[tokio::test(flavor = "multi_thread")]
+async fn w3_a_hand_over_arrives_while_the_client_has_no_connection_for_plain_messages() {
+    let set = ClusterSet::start();
+    let config = ClusterConfig::from_url(StoreUrl::parse(&set.url()).unwrap()).unwrap();
+    let store = RedisStore::open_cluster(&config, &Namespace::default(), Arc::new(ManualClock::new())).await;
+    let store = Arc::new(store.unwrap());
+    let holder = take(&store, "x", TTL).await;
+    let turn = queue(&store, &claim("x", TTL)).await;
+    let plain = |master: &RedisServer| {
+        let clients = master.cli(&["CLIENT", "LIST"]);
+        clients
+            .lines()
+            .find(|client| client.contains(" sub=1 "))?
+            .strip_prefix("id=")?
+            .split(' ')
+            .next()
+            .map(str::to_owned)
+    };
+    let mut masters: Vec<_> = set.masters().map(|master| (plain(master), master)).collect();
+    masters.sort_by_key(|(client, _)| client.is_some());
+    assert!(masters[2].0.is_some(), "the client listens");
+    for (client, master) in masters {
+        let client = client.unwrap_or_else(|| "999999".to_owned());
+        master.try_commands(&[&["CONFIG", "SET", "maxclients", "1"], &["CLIENT", "KILL", "ID", &client]]).unwrap();
+    }
+    sleep(&BootClock, ms(300)).await; // until the client has noticed
+    release(&store, &holder).await;
+    within(SOON, "the turn", turn).await.unwrap().unwrap();
+}

@@ -42,11 +42,12 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     }
     client.claims.add_waiter(*claim.owner(), claim.name());
     let presence = Presence::until(|| client.claims.remove_waiter(claim.owner()));
-    let announced = client.session().is_some();
+    let (number, announced) = (client.number(), client.session().is_some());
     let claimed = request(client, claim, patience, announced).await?;
     if let Claimed::Queued(busy) = &claimed {
         let left = busy.holder.as_ref().and_then(|holder| holder.expires_in);
-        client.claims.set_queued(claim.owner(), left, announced);
+        // The listener may have connected again meanwhile, with another number.
+        client.claims.set_queued(claim.owner(), left, || announced && client.number() == number);
         waiting::listen(client);
         presence.stay();
     }

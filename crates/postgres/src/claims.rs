@@ -36,8 +36,7 @@ pub(crate) struct Claims {
 #[derive(Debug, Default)]
 struct State {
     /// What is held, to find what was lost while the client received no messages (L4).
-    held: HashMap<Owner, Holding>,
-    /// In order, since a message has only the beginning of an owner value.
+    held: BTreeMap<Owner, Holding>,
     waiters: BTreeMap<Owner, Waiter>,
     /// Queued waiters whose channel the store does not know, because the connection for messages came after their claim.
     unannounced: BTreeSet<Owner>,
@@ -83,15 +82,15 @@ impl Claims {
     }
 
     /// The store has confirmed a waiter's place. The present lease ends in `left`; `None` if the holder has it by a
-    /// session.
-    pub(crate) fn set_queued(&self, owner: &Owner, left: Option<Duration>, announced: bool) {
+    /// session. `is_announced` runs under the mutex, so that [`announce_all_again`](Self::announce_all_again) misses no waiter.
+    pub(crate) fn set_queued(&self, owner: &Owner, left: Option<Duration>, is_announced: impl FnOnce() -> bool) {
         let mut state = self.state.lock();
         let Some(waiter) = state.waiters.get_mut(owner) else { return };
         let name = waiter.name.clone();
         if !std::mem::replace(&mut waiter.queued, true) {
             *state.awaited.entry(name.clone()).or_default() += 1;
         }
-        if announced {
+        if is_announced() {
             state.unannounced.remove(owner);
         } else {
             state.unannounced.insert(*owner);
@@ -134,7 +133,7 @@ impl Claims {
     }
 
     pub(crate) fn remove_grants(&self) -> Vec<Owner> {
-        self.state.lock().held.drain().map(|(owner, _)| owner).collect()
+        std::mem::take(&mut self.state.lock().held).into_keys().collect()
     }
 
     pub(crate) fn holds(&self, owner: &Owner) -> bool {
@@ -148,13 +147,12 @@ impl Claims {
     /// The locks that this client holds.
     pub(crate) fn held(&self) -> Vec<(Owner, LockName)> {
         let state = self.state.lock();
-        let locks = |holding: &Holding| holding.wants().iter().map(|want| want.name.clone()).collect::<Vec<_>>();
-        by_name(state.held.iter().flat_map(|(owner, holding)| locks(holding).into_iter().map(|name| (*owner, name))))
+        by_name(state.held.values().flat_map(|held| held.wants().iter().map(|want| (held.owner, want.name.clone()))))
     }
 
     /// The grant whose owner value begins with these bytes.
     pub(crate) fn held_by(&self, begins: &[u8]) -> Option<Owner> {
-        self.state.lock().held.keys().find(|owner| owner.as_bytes().starts_with(begins)).copied()
+        beginning_with(&self.state.lock().held, begins).next().map(|holding| holding.owner)
     }
 
     /// The waiters whose place the store has confirmed.
@@ -198,10 +196,7 @@ impl Claims {
 
     /// Wakes the waiters whose owner value begins with these bytes.
     pub(crate) fn wake(&self, begins: &[u8]) {
-        let state = self.state.lock();
-        let lowest = Owner::from_bytes(std::array::from_fn(|at| begins.get(at).copied().unwrap_or(0)));
-        let meant = state.waiters.range(lowest..).take_while(|(owner, _)| owner.as_bytes().starts_with(begins));
-        meant.for_each(|(_, waiter)| waiter.wake.notify_one());
+        beginning_with(&self.state.lock().waiters, begins).for_each(|waiter| waiter.wake.notify_one());
     }
 
     pub(crate) fn wake_queued(&self) {
@@ -226,9 +221,34 @@ impl Claims {
     }
 }
 
+/// A message has only the beginning of an owner value. The maps are in order, so that each message needs no search of all.
+fn beginning_with<'a, T>(map: &'a BTreeMap<Owner, T>, begins: &[u8]) -> impl Iterator<Item = &'a T> {
+    let lowest = Owner::from_bytes(std::array::from_fn(|at| begins.get(at).copied().unwrap_or(0)));
+    map.range(lowest..).take_while(|(owner, _)| owner.as_bytes().starts_with(begins)).map(|(_, value)| value)
+}
+
 /// The function `look` reads the holders of a lock only once for claims that stand together.
 fn by_name(claims: impl Iterator<Item = (Owner, LockName)>) -> Vec<(Owner, LockName)> {
     let mut claims: Vec<_> = claims.collect();
     claims.sort_unstable_by(|(_, one), (_, other)| one.cmp(other));
     claims
+}
+
+#[cfg(test)]
+mod tests {
+    use fencepost_core::clock::BootClock;
+
+    use super::*;
+
+    /// A search of all grants for each message would take minutes.
+    #[test]
+    fn l4_each_of_many_losses_finds_its_grant_at_once() {
+        let (claims, name, began) = (Claims::new(BootClock::shared()), LockName::new("x").unwrap(), BootClock.now());
+        let owners: Vec<_> = (0..50_000).map(|_| Owner::random().unwrap()).collect();
+        owners.iter().for_each(|owner| claims.add_grant(&Holding::exclusive(name.clone(), *owner)));
+        for owner in owners {
+            assert_eq!(claims.held_by(&owner.as_bytes()[..8]), Some(owner));
+            assert!(BootClock.now().since(began) < Duration::from_secs(20));
+        }
+    }
 }

@@ -227,8 +227,7 @@ impl Connection {
 
     async fn connect(&self, messages: Option<mpsc::UnboundedSender<Message>>) -> Result<Session, Failure> {
         let mut session = self.dial(Some(PATH), messages).await?;
-        let rows = tokio::time::timeout(self.config.timeout, session.query(Statement::Version, &[])).await;
-        let rows = rows.unwrap_or_else(|_| Err(Failure::no_answer("PostgreSQL")))?;
+        let rows = self.in_time(session.query(Statement::Version, &[])).await?;
         let versions = rows.first().and_then(|row| Some((row.try_get(0).ok()?, row.try_get(1).ok()?)));
         versions.ok_or_else(Failure::unexpected_answer).and_then(|(version, oldest)| is_ours(version, oldest))?;
         session.has_batches = rows.first().is_some_and(|row| row.try_get(2).unwrap_or(false));

@@ -190,6 +190,25 @@ async fn c1_a_claim_that_the_server_reaches_after_its_release_leaves_nothing() {
         .await;
 }
 
+/// As above, but the server takes no new connection, so only the copy on the old one releases the lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_release_whose_copy_is_on_its_way_may_be_applied() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "CREATE ROLE app LOGIN SUPERUSER");
+    let store = open(&format!("postgres://app@{}/postgres?timeout=1s", server.address())).await.unwrap();
+    release(&store, &*take(&store, "x", TTL).await).await;
+    let held = take(&store, "z", TTL).await;
+    server.sql("postgres", "ALTER ROLE app NOLOGIN");
+    let holding = lock_row(&server, "x", 4.0);
+    row_is_locked(&server).await;
+    let claims = ["x"; 5].map(|lock| claim_as(lock, TTL, Mode::Shared));
+    join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
+    assert_eq!(store.release(&held.holding).await.unwrap_err().applied(), Applied::Unknown);
+    holding.join().unwrap();
+    let free = "SELECT count(*) FROM fencepost.locks WHERE name = 'z' AND owner IS NULL";
+    eventually(SOON, "the copy has released it", async || server.value("postgres", free) == "1").await;
+}
+
 /// An hour back and an expiry taken off look the same: the lease lasts one TTL from the next look at it.
 #[tokio::test(flavor = "multi_thread")]
 async fn t2_a_clock_that_went_back_costs_one_ttl() {

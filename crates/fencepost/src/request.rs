@@ -321,6 +321,10 @@ impl Acquire {
                 }
                 Ok(Attempt::Busy(busy))
             }
+            // The store may apply a try that came after this answer.
+            Some((_, Err(error))) if self.with_progress(|progress| progress.last_request.is_some()) => {
+                Err(error.outcome_unknown())
+            }
             Some((_, Err(error))) => Err(error),
             None => {
                 let said = format!("the store did not answer within the waiting time of {span:?}");

@@ -13,7 +13,7 @@ use fencepost_core::{
     backoff::Backoff,
     claim::{Claim, Release},
     clock::{self, Clock, Moment},
-    error::{Applied, Error, Retry},
+    error::{Applied, Error, ErrorKind, Operation, Retry},
     store::Store,
 };
 use tokio::{
@@ -68,7 +68,8 @@ impl Cleaner {
     }
 
     /// Releases `claim` as soon as the store answers. The cleaner tries until the TTL has passed, and for half a minute at
-    /// least. After that the lock has expired in the store, as it does if the runtime has ended.
+    /// least. After that the lock has expired in the store, as it does if the runtime has ended. For a grant that does not expire,
+    /// the cleaner tries until the client is closed.
     pub(crate) fn release(&self, claim: Arc<Claim>, last_request: LastRequest) {
         let work = self.begin();
         self.0.runtime.spawn(async move { work.0.release(&claim, last_request).await });
@@ -92,9 +93,7 @@ impl Cleaner {
     /// Completes when no work is pending.
     pub(crate) async fn idle(&self) {
         loop {
-            let finished = self.0.finished.notified();
-            tokio::pin!(finished);
-            finished.as_mut().enable();
+            let finished = self.0.finished.notified(); // before the look, so it misses nothing
             if self.0.pending.load(Ordering::Acquire) == 0 {
                 return;
             }
@@ -105,14 +104,19 @@ impl Cleaner {
 
 impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
-        let patience = claim.ttl.get().max(MIN_PATIENCE);
-        let until = self.clock.now().after(patience);
+        let never_expires = last_request == LastRequest::Answered && !self.store.capabilities().expires;
+        let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
         loop {
             let mut first_try = Some(&self.first_tries);
             let release = || {
                 let turn = first_try.take().unwrap_or(&self.retries);
                 async move {
                     let _turn = turn.acquire().await;
+                    // Otherwise the line of releases would grow for as long as the store is silent.
+                    if self.clock.now() >= until {
+                        let said = "the store did not answer the earlier releases of this client in time";
+                        return Err(Error::new(ErrorKind::Unavailable, Operation::Release, said).not_applied());
+                    }
                     self.store.release(&claim.holding).await
                 }
             };

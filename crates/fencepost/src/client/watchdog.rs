@@ -14,7 +14,7 @@ mod state;
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet, VecDeque},
     hash::BuildHasherDefault,
-    sync::{Arc, MutexGuard},
+    sync::Arc,
 };
 
 use fencepost_core::{
@@ -81,7 +81,7 @@ impl Watchdog {
     pub(crate) fn add(&self, machine: LeaseMachine, claim: Arc<Claim>) -> Arc<LeaseState> {
         let state = LeaseState::of(claim, machine);
         let owner = *state.claim.owner();
-        let mut schedule = self.0.lock();
+        let mut schedule = self.0.schedule.lock();
         schedule.insert(&state, &self.0.changed);
         let early = schedule.early_losses.iter().find(|(lost, _)| *lost == owner).map(|(_, reason)| *reason);
         if let Some(reason) = early {
@@ -94,7 +94,7 @@ impl Watchdog {
 
     /// Renews the grant by another claim from now on. `None` if the lease is lost or released.
     pub(crate) fn replace_claim(&self, claim: Arc<Claim>) -> Option<Arc<LeaseState>> {
-        let mut schedule = self.0.lock();
+        let mut schedule = self.0.schedule.lock();
         let machine = schedule.remove(claim.owner())?.machine.lock().clone();
         let state = LeaseState::of(claim, machine);
         schedule.insert(&state, &self.0.changed);
@@ -103,26 +103,23 @@ impl Watchdog {
 
     /// Never renews this lease again (R2). Answers whether it was neither lost nor forgotten before.
     pub(crate) fn forget(&self, owner: &Owner) -> bool {
-        self.0.lock().remove(owner).is_some()
+        self.0.schedule.lock().remove(owner).is_some()
     }
 
     /// Finds out whether a lease has ended, without waiting for the task to run (L1).
     pub(crate) fn check_deadline(&self, owner: &Owner) {
-        self.0.advance(&mut self.0.lock(), *owner, Event::Looked);
+        self.0.advance(&mut self.0.schedule.lock(), *owner, Event::Looked);
     }
 
     /// Takes the answer to a renewal that the holder sent.
     pub(crate) fn renewed_by_hand(&self, owner: &Owner, answer: Renewal) {
-        self.0.advance(&mut self.0.lock(), *owner, Event::Answered(Some(answer)));
+        self.0.advance(&mut self.0.schedule.lock(), *owner, Event::Answered(Some(answer)));
     }
 
     pub(crate) fn lose_all(&self, reason: LossReason) {
-        let mut schedule = self.0.lock();
+        let mut schedule = self.0.schedule.lock();
         schedule.closed = true;
-        let owners: Vec<_> = schedule.leases.iter().map(|lease| *lease.owner()).collect();
-        for owner in owners {
-            self.0.advance(&mut schedule, owner, Event::Revoked(reason));
-        }
+        self.0.advance_all(&mut schedule, Event::Revoked(reason));
         drop(schedule);
         self.0.changed.notify_one();
     }
@@ -130,21 +127,16 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        self.0.lock().closed = true;
+        self.0.schedule.lock().closed = true;
         self.0.changed.notify_one();
     }
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Schedule> {
-        // No change panics half-way, so the schedule is valid after a panic.
-        self.schedule.lock()
-    }
-
     async fn watch(self: Arc<Self>, mut losses: mpsc::UnboundedReceiver<(Owner, LossReason)>, doubts: LossReporter) {
         loop {
             let (batches, alarm) = {
-                let mut schedule = self.lock();
+                let mut schedule = self.schedule.lock();
                 if schedule.closed {
                     return;
                 }
@@ -161,7 +153,8 @@ impl Shared {
                 () = self.changed.notified() => {}
                 () = self.clock.sleep_until(alarm.unwrap_or(Moment::END)) => {}
                 Some((owner, reason)) = losses.recv() => self.revoked(owner, reason),
-                () = doubts.doubted() => self.doubt_all(),
+                // The client renews all leases now. The answers show which ones are lost (L4).
+                () = doubts.doubted() => self.advance_all(&mut self.schedule.lock(), Event::Doubted),
             }
         }
     }
@@ -196,7 +189,7 @@ impl Shared {
             () = clock::sleep(&*self.clock, limit) => None,
         };
         let mut answers = answers.into_iter().flatten();
-        let mut schedule = self.lock();
+        let mut schedule = self.schedule.lock();
         for claim in &claims {
             let answer = match answers.next() {
                 Some(Ok(answer)) => Some(answer),
@@ -210,17 +203,15 @@ impl Shared {
         }
     }
 
-    /// Renews all leases now. The answers show which ones are lost (L4).
-    fn doubt_all(&self) {
-        let mut schedule = self.lock();
+    fn advance_all(&self, schedule: &mut Schedule, event: Event) {
         let owners: Vec<_> = schedule.leases.iter().map(|lease| *lease.owner()).collect();
         for owner in owners {
-            self.advance(&mut schedule, owner, Event::Doubted);
+            self.advance(schedule, owner, event);
         }
     }
 
     fn revoked(&self, owner: Owner, reason: LossReason) {
-        let mut schedule = self.lock();
+        let mut schedule = self.schedule.lock();
         if schedule.leases.contains(&owner) {
             self.advance(&mut schedule, owner, Event::Revoked(reason));
             return;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost::{Correctness, ErrorKind, Lease, Locks, clock::ManualClock};
+use fencepost::{Correctness, ErrorKind, Lease, Locks, clock::ManualClock, error::Applied};
 
 use crate::{
     faults::{Call, Fate, Faulty, pass, settle},
@@ -119,4 +119,31 @@ async fn a_store_that_takes_nothing_back_is_closed_all_the_same() {
     scene.pass(Duration::from_secs(2)).await;
     tokio::time::timeout(Duration::from_secs(20), closing).await.expect("the closing ends").unwrap();
     assert!(scene.store.closed.load(Relaxed));
+}
+
+#[tokio::test]
+async fn r2_a_dropped_lease_that_does_not_expire_is_released_after_a_long_outage() {
+    let clock = ManualClock::new();
+    let store = Arc::new(Store { refuses_releases: true.into(), ..Store::default() });
+    let theirs = store.clone();
+    let faulty = Faulty::new("r2-no-expiry", Arc::new(clock.clone()), move |call| theirs.fate(&call)).await;
+    let locks = faulty.without_expiry().locks(Arc::new(clock.clone()));
+    drop(held(locks.lock("a").ttl(TTL).acquire().await.unwrap()));
+    pass(&clock, Duration::from_secs(40)).await;
+    let tried = store.refused.load(Relaxed);
+    pass(&clock, Duration::from_secs(5)).await;
+    assert!(store.refused.load(Relaxed) > tried, "it goes on trying");
+}
+
+#[tokio::test]
+async fn c2_a_try_without_an_answer_outweighs_an_earlier_refusal() {
+    let (clock, refused) = (ManualClock::new(), AtomicBool::new(false));
+    let faulty = Faulty::new("c2-later-try", Arc::new(clock.clone()), move |call| match call {
+        Call::Claim(_) if !refused.swap(true, Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        Call::Claim(_) => Fate::AnsweredAfter(Box::pin(std::future::pending())),
+        _ => Fate::Answered,
+    });
+    let waiting = tokio::spawn(faulty.await.locks(Arc::new(clock.clone())).lock("a").wait(TTL).acquire());
+    pass(&clock, 2 * TTL).await;
+    assert_eq!(waiting.await.unwrap().unwrap_err().applied(), Applied::Unknown);
 }

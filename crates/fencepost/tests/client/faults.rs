@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost::{
     Correctness, Error, ErrorKind, LockName, Locks, Namespace,
+    capabilities::Capabilities,
     claim::{Claim, Claimed, Holding, LockState, Patience, Release, Renewal},
     clock::{Clock, ManualClock},
     error::Operation,
@@ -43,6 +44,7 @@ pub(crate) enum Fate {
 /// A client of a memory space. `fate` decides what becomes of its claims, releases and cells, and hears of its other calls.
 pub(crate) struct Faulty {
     store: Arc<dyn Store>,
+    capabilities: Capabilities,
     fate: Box<dyn Fn(Call<'_>) -> Fate + Send + Sync>,
 }
 
@@ -53,7 +55,13 @@ impl Faulty {
         fate: impl Fn(Call<'_>) -> Fate + Send + Sync + 'static,
     ) -> Self {
         let store = open_store(&format!("memory:{name}"), Namespace::default(), clock).await.unwrap();
-        Self { store, fate: Box::new(fate) }
+        Self { capabilities: store.capabilities().clone(), store, fate: Box::new(fate) }
+    }
+
+    /// Tells the client that grants do not expire.
+    pub(crate) fn without_expiry(mut self) -> Self {
+        self.capabilities.expires = false;
+        self
     }
 
     pub(crate) fn locks(self, clock: Arc<dyn Clock>) -> Locks<Correctness> {
@@ -98,6 +106,10 @@ impl TypedStore for Faulty {
 impl StoreLayer for Faulty {
     fn inner(&self) -> &dyn Store {
         &*self.store
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {

@@ -47,9 +47,7 @@ impl LeaseState {
     /// Completes when the lease is lost. Cancel safe.
     pub(crate) async fn lost(&self) -> LossReason {
         loop {
-            let reported = self.loss_reported.notified();
-            tokio::pin!(reported);
-            reported.as_mut().enable();
+            let reported = self.loss_reported.notified(); // before the look, so it misses nothing
             if let Some(reason) = self.loss() {
                 return reason;
             }

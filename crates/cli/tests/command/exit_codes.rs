@@ -192,6 +192,7 @@ fn there_is_a_manual_page_for_the_whole_and_for_every_verb() {
     let world = World::new();
     let whole = world.finish(&["man"]).stdout;
     assert!(whole.contains(".TH fencepost 1") && whole.contains(".SH EXIT CODES\n"), "{whole}");
+    assert_eq!(whole.lines().filter(|line| line.ends_with("(1)")).count(), VERBS.len(), "{whole}");
     for verb in VERBS {
         // The page that the whole's refers to.
         assert!(whole.contains(&format!("fencepost\\-{}(1)", verb.replace('-', "\\-"))), "{verb}");

@@ -7,6 +7,7 @@ pub mod dividing;
 pub mod errors;
 pub mod fences;
 pub mod leading;
+pub mod long_queues;
 pub mod loss;
 pub mod meeting;
 pub mod modelled;

@@ -1,6 +1,6 @@
 //! W1 to W3: how a waiter wakes, how many do, and in which order.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     capabilities::{FreedOnDeath, Order},
@@ -275,45 +275,6 @@ pub async fn w3_first_come_first_served_across_processes(site: &dyn Site) -> Ver
         process.acquired("x").await;
         eventually(SOON, "the rest waits", async || waiters(a.store(), "x").await == 3 - place).await;
         process.release("x").await;
-    }
-    Ok(())
-}
-
-/// One client has most of the waiters, so it may not know of the other client's between them. Some waiters leave early.
-pub async fn w3_a_long_queue_keeps_its_order(site: &dyn Site) -> Verdict {
-    first_come(site)?;
-    let (many, few) = (store(site).await, store(site).await);
-    let mut holder = (&few, claim("x", LONG));
-    granted(&few, &holder.1).await;
-    let mut waiting = VecDeque::new();
-    for number in 0..site.crowd() {
-        let (client, claim) = (if number % 5 == 4 { &few } else { &many }, claim("x", LONG));
-        let turn = queue(client, &claim).await;
-        if number % 7 == 6 {
-            turn.abort();
-            release(client, &claim).await;
-        } else {
-            waiting.push_back((client, claim, turn));
-        }
-    }
-    while let Some((client, claim, turn)) = waiting.pop_front() {
-        assert!(!turn.is_finished() && waiting.iter().all(|(.., later)| !later.is_finished()), "two hold the lock");
-        release(holder.0, &holder.1).await;
-        let grant = within(SOON, "the next in the queue has it", turn).await.expect("no panic").expect("a grant");
-        holder = (client, claim);
-        tokio::time::sleep(ms(5)).await; // for a waiter that the same release woke by mistake
-        if waiting.len() % 10 == 0 {
-            let newcomer = self::claim("x", LONG);
-            let Ok(Claimed::Queued(busy)) = many.claim(&newcomer, Patience::Queue).await else { panic!("it is held") };
-            assert_eq!(busy.holder.expect("the answer names the holder").fence, grant.fence);
-            assert!(
-                busy.ahead.is_none_or(|ahead| ahead == waiting.len() as u64),
-                "{:?} of {}",
-                busy.ahead,
-                waiting.len()
-            );
-            release(&many, &newcomer).await;
-        }
     }
     Ok(())
 }

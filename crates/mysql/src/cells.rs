@@ -10,6 +10,7 @@ use std::time::Duration;
 use fencepost_core::{
     backoff::Backoff,
     cells::{Cell, Change, Changed, Expected, Version},
+    clock,
     error::{Error, Operation},
     name::LockName,
     owner::{OWNER_BYTES, Owner},
@@ -18,7 +19,7 @@ use mysql_async::Row;
 
 use crate::{
     client::Client,
-    failure::{Cause, Failure},
+    failure::Failure,
     statements::{NOW, at, bytes, column, or_null},
 };
 
@@ -99,11 +100,7 @@ fn content(change: &Change) -> [(&'static str, String); 3] {
 }
 
 async fn changed(client: &Client, text: String) -> Result<Option<Version>, Failure> {
-    match client.connection.call_once(text).await {
-        Ok(answer) => Ok((answer.changed > 0).then_some(Version(answer.number))),
-        Err(failure) if failure.cause == Cause::Conflict => Ok(None),
-        Err(failure) => Err(failure),
-    }
+    Ok(client.change_once(text).await?.map(Version))
 }
 
 /// Completes when the cell may differ from the version `seen`.
@@ -116,7 +113,7 @@ pub(crate) async fn differs(client: &Client, key: &LockName, seen: Option<Versio
         if found.map(Version) != seen {
             return Ok(());
         }
-        client.sleep(backoff.pause()).await;
+        clock::sleep(&*client.clock, backoff.pause()).await;
     }
 }
 

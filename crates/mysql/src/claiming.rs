@@ -10,7 +10,13 @@ use fencepost_core::{
     record::{Record, records},
 };
 
-use crate::{client::Client, config, failure::Failure, sign::Sign, statements, waiting};
+use crate::{
+    client::Client,
+    config,
+    failure::{Failure, unless_conflict},
+    sign::Sign,
+    statements, waiting,
+};
 
 /// The statement that can grant an exclusive lock by itself.
 #[derive(Clone, Copy)]
@@ -85,15 +91,16 @@ async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> R
     if !matches!(claim.holding.wants(), [want] if want.mode == Mode::Exclusive) {
         return Ok(None);
     }
-    let claimant = client.particulars.of(&claim.claimant, statements::claimant);
+    let claimant = client.particulars.of(&claim.claimant, statements::json);
     let statement = match step {
         Step::Take if client.waiters.is_awaited(claim.name()) => return Ok(None),
         Step::Take => statements::take(&client.namespace, claim, &claimant),
         Step::Confirm => statements::confirm(&client.namespace, claim, &claimant),
     };
     let counted_from = Sent::now(&*client.clock);
-    let Some(number) = client.change_in_one_statement(statement).await.map_err(of(claim))? else { return Ok(None) };
-    let fence = Fence::new(number).ok_or_else(Failure::unexpected_answer).map_err(of(claim))?;
+    let answer = unless_conflict(client.connection.call(statement).await).map_err(of(claim))?;
+    let Some(answer) = answer.filter(|answer| answer.changed > 0) else { return Ok(None) };
+    let fence = Fence::new(answer.number).ok_or_else(Failure::unexpected_answer).map_err(of(claim))?;
     if let Step::Confirm = step {
         client.waiters.remove(claim.owner(), claim.name());
         client.waiters.set_wanted(claim.owner());

@@ -3,11 +3,10 @@
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
-    time::Duration,
 };
 
 use fencepost_core::{
-    clock::{self, Clock, Sent},
+    clock::{Clock, Sent},
     error::{Error, Operation},
     mutex::Mutex,
     name::{LockName, Namespace},
@@ -20,7 +19,7 @@ use fencepost_core::{
 use crate::{
     config::MysqlConfig,
     connection::Connection,
-    failure::{Cause, FENCE_ADVICE, Failure, STORE},
+    failure::{FENCE_ADVICE, Failure, STORE, unless_conflict},
     sign::Sign,
     statements::{self, Version},
     waiters::Waiters,
@@ -56,14 +55,10 @@ impl Client {
         }))
     }
 
-    /// Makes a change in one statement, and answers its number. `None` if its condition is not met; the caller then turns to
-    /// [`records`](fencepost_core::record::records).
-    pub(crate) async fn change_in_one_statement(&self, text: String) -> Result<Option<u64>, Failure> {
-        match self.connection.call(text).await {
-            Ok(answer) => Ok((answer.changed > 0).then_some(answer.number)),
-            Err(failure) if failure.cause == Cause::Conflict => Ok(None),
-            Err(failure) => Err(failure),
-        }
+    /// Sends a change that must not be applied twice, and answers its number. `None` if its condition is not met.
+    pub(crate) async fn change_once(&self, text: String) -> Result<Option<u64>, Failure> {
+        let answer = unless_conflict(self.connection.call_once(text).await)?;
+        Ok(answer.filter(|answer| answer.changed > 0).map(|answer| answer.number))
     }
 
     /// Whether this client got the grant in a session that has ended since.
@@ -100,10 +95,6 @@ impl Client {
         Ok(())
     }
 
-    pub(crate) async fn sleep(&self, span: Duration) {
-        clock::sleep(&*self.clock, span).await;
-    }
-
     /// Ends the connection and the background work.
     pub(crate) fn close(&self) {
         // The connection first: a waiter that wakes must find it closed.
@@ -133,12 +124,8 @@ impl Records for Client {
     async fn replace(&self, name: &LockName, seen: &Seen<Version>, next: &Record) -> Result<Option<Version>, Error> {
         let version = seen.version.map(|found| found.after(&seen.record, next));
         let versions = seen.version.zip(version).map(<[Version; 2]>::from);
-        match self.connection.call_once(statements::write(&self.namespace, name, versions, next)).await {
-            Ok(answer) if answer.changed > 0 => Ok(Some(version.unwrap_or_default())),
-            Ok(_) => Ok(None),
-            Err(failure) if failure.cause == Cause::Conflict => Ok(None),
-            Err(failure) => Err(failure.error(Operation::Claim, Some(name))),
-        }
+        let written = self.change_once(statements::write(&self.namespace, name, versions, next)).await;
+        Ok(written.map_err(|failure| failure.error(Operation::Claim, Some(name)))?.map(|_| version.unwrap_or_default()))
     }
 
     fn lines(&self) -> &Lines {

@@ -177,6 +177,14 @@ impl Failure {
     }
 }
 
+/// The answer to a change that has a condition. A conflict with another change counts as a condition that was not met.
+pub(crate) fn unless_conflict<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match answer {
+        Err(failure) if failure.cause == Cause::Conflict => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
 fn too_large() -> Failure {
     Failure::misconfigured("the server accepts no statement of this length")
         .advise("set `max_allowed_packet = 16M` or more")
@@ -221,6 +229,19 @@ fn answered(answer: &ServerError) -> Failure {
         1317 | 1969 | 3024 => Failure::unavailable("MySQL cancelled the statement, because of a time limit or an administrator"),
         // The server stops, or an administrator ended the connection.
         1053 | 1077 | 1079 | 1080 | 1152 | 1184 | 1927 | 3168 | 4031 => Failure::broken(),
+        // The commit has failed half-way, or a proxy has lost its connection to the server.
+        1180 | 2006 | 2013 => Failure::broken(),
         code => Failure::misconfigured(format!("MySQL refused the statement with the error {code} ({})", answer.state)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn c2_a_proxy_that_has_lost_the_server_does_not_know_the_outcome() {
+        let failure = answered(&ServerError { code: 2013, message: String::new(), state: "HY000".to_owned() });
+        assert_eq!((failure.kind, failure.applied), (ErrorKind::Unavailable, Applied::Unknown));
     }
 }

@@ -6,11 +6,7 @@ use fencepost_core::{
     record::records,
 };
 
-use crate::{
-    client::Client,
-    failure::{Cause, Failure},
-    statements,
-};
+use crate::{client::Client, failure::Failure, statements};
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let (name, owner) = (holding.name(), &holding.owner);
@@ -21,10 +17,8 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
         let hand_over = is_wanted.then(|| statements::hand_over(&client.namespace, name, owner));
         for statement in hand_over.into_iter().chain([statements::release(&client.namespace, name, owner)]) {
             // Not repeated: the next holder may have the lock by then, as if this one had lost it.
-            match client.connection.call_once(statement).await {
-                Ok(answer) if answer.changed > 0 => return Ok(Release::Released),
-                Err(failure) if failure.cause != Cause::Conflict => return Err(failed(failure)),
-                _ => {}
+            if client.change_once(statement).await.map_err(failed)?.is_some() {
+                return Ok(Release::Released);
             }
         }
     }

@@ -11,7 +11,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
-    failure::{Cause, Failure},
+    failure::{Cause, Failure, unless_conflict},
     statements,
 };
 
@@ -74,11 +74,8 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Result<Option<Re
     let ttl = claims[0].ttl;
     let text = statements::renew(&client.namespace, claims.iter().map(|claim| &**claim), ttl.millis());
     let counted_from = Sent::now(&*client.clock);
-    let all = match client.connection.call(text).await {
-        Ok(answer) => answer.changed == claims.len() as u64,
-        Err(failure) if failure.cause == Cause::Conflict => false,
-        Err(failure) => return Err(failure),
-    };
+    let answer = unless_conflict(client.connection.call(text).await)?;
+    let all = answer.is_some_and(|answer| answer.changed == claims.len() as u64);
     Ok(all.then_some(Renewal::Renewed { counted_from, ttl: ttl.get() }))
 }
 

@@ -12,11 +12,12 @@
 //! round trip, and proxies need to know no prepared statements.
 //!
 //! **The time is that of the statement's start,** `UTC_TIMESTAMP`. It depends on no time zone, and a statement that waited for a
-//! row sees a time that lies in the past: a lease then seems to last a little longer, which harms nobody. Rejected: `SYSDATE()`,
+//! row sees a time that lies in the past: a lease then seems to last a little longer, which harms nobody, and no statement moves the
+//! end of a lease back. Rejected: `SYSDATE()`,
 //! which replicas that repeat statements would evaluate again; `NOW()`, which jumps with daylight saving time.
 
 use fencepost_core::{
-    claim::{Claim, Claimant, Mode},
+    claim::{Claim, Mode},
     clock::Sent,
     fence::{
         Fence,
@@ -161,12 +162,19 @@ pub(crate) fn hand_over(namespace: &Namespace, name: &LockName, owner: &Owner) -
 /// Extends exclusive grants that have not ended. No other claim has the same owner value.
 pub(crate) fn renew<'a>(namespace: &Namespace, claims: impl Iterator<Item = &'a Claim> + Clone, ttl: u64) -> String {
     format!(
-        "UPDATE fencepost_locks SET version = version + 1, ttl = {ttl}, expires_at = {NOW} DIV 1000 + {ttl} \
+        "UPDATE fencepost_locks SET version = version + 1, {} \
          WHERE namespace = {} AND name IN ({}) AND owner IN ({}) AND expires_at > {NOW} DIV 1000",
+        extend(ttl),
         bytes(namespace.as_str()),
         list(claims.clone().map(|claim| bytes(claim.name().as_str()))),
         list(claims.map(|claim| bytes(claim.owner().as_bytes()))),
     )
+}
+
+/// Lets a lease last for `ttl` from now. A statement that has waited in the server must not undo a later one (T1).
+fn extend(ttl: u64) -> String {
+    let end = format!("{NOW} DIV 1000 + {ttl}");
+    format!("expires_at = IF(ttl = {ttl}, GREATEST(expires_at, {end}), {end}), ttl = {ttl}")
 }
 
 /// Reads one row. There is an answer with the time also if there is no row.
@@ -178,10 +186,10 @@ pub(crate) fn read(namespace: &Namespace, name: &LockName) -> String {
 /// Confirms a lock that was offered to a waiter. Its fence becomes the number of the answer. The claimant is written again,
 /// since the offer may name an earlier session.
 pub(crate) fn confirm(namespace: &Namespace, claim: &Claim, claimant: &str) -> String {
-    let ttl = claim.ttl.millis();
     format!(
-        "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), ttl = {ttl}, \
-         expires_at = {NOW} DIV 1000 + {ttl}, claimant = {claimant} WHERE {} AND owner = {} AND expires_at > {NOW} DIV 1000",
+        "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), {}, claimant = {claimant} \
+         WHERE {} AND owner = {} AND expires_at > {NOW} DIV 1000",
+        extend(claim.ttl.millis()),
         at(namespace, claim.name()),
         bytes(claim.owner().as_bytes()),
     )
@@ -262,13 +270,8 @@ pub(crate) fn write(namespace: &Namespace, name: &LockName, versions: Option<[Ve
     )
 }
 
-/// The claimant as JSON.
-pub(crate) fn claimant(claimant: &Claimant) -> String {
-    json(claimant)
-}
-
-/// Always possible: all keys are strings.
-fn json(value: &impl Serialize) -> String {
+/// JSON as a literal. Always possible: all keys are strings.
+pub(crate) fn json(value: &impl Serialize) -> String {
     bytes(serde_json::to_vec(value).unwrap_or_default())
 }
 

@@ -103,9 +103,11 @@ impl Waiters {
     /// Takes note that somebody holds a lock alone, and wakes it if it is a waiter of this client.
     pub(crate) fn note_holder(&self, name: &LockName, seen: &Seen<Version>, holder: &Owner) {
         let (now, Some(version)) = (self.clock.now(), seen.version) else { return };
+        let mut passed_over = false;
         let turn = self.with(name, |lock| {
             let before = lock.version().filter(|before| **before <= version)?.served;
             let served = u32::try_from(version.served.saturating_sub(before)).unwrap_or(u32::MAX);
+            passed_over = served > lock.own.ahead && !lock.is_ours(holder);
             lock.own.ahead = lock.own.ahead.saturating_sub(served);
             Some(now.since(lock.own.moved.replace(now)?) / served.max(1))
         });
@@ -114,6 +116,10 @@ impl Waiters {
             lately.turn = (lately.turn + turn) / 2;
         }
         self.common.note_holder(name, seen, holder);
+        // A waiter of this client may have missed its offer. Only the queue shows that (W1).
+        if passed_over {
+            self.look_soon(name);
+        }
         self.note_signs(name, seen);
     }
 
@@ -136,5 +142,38 @@ impl Deref for Waiters {
 
     fn deref(&self) -> &Common {
         &self.common
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fencepost_core::{
+        claim::{Claim, Claimant, Holding, Patience},
+        clock::{ManualClock, Sent},
+        limits::Ttl,
+        record::{Now, Record},
+    };
+
+    use super::*;
+
+    #[test]
+    fn w1_a_client_reads_the_queue_after_a_later_waiter_was_served() {
+        let (clock, name) = (Arc::new(ManualClock::new()), LockName::new("x").unwrap());
+        let [holder, ours, later] = [(); 3].map(|()| Owner::random().unwrap());
+        let (mut record, now) = (Record::default(), Now::exact(1_000_000));
+        for owner in [holder, ours] {
+            let holding = Holding::exclusive(name.clone(), owner);
+            let claim = Claim { holding, ttl: Ttl::default(), claimant: Arc::new(Claimant::default()) };
+            assert!(record.claim(now, &claim, Patience::Queue).is_ok());
+        }
+        let seen = |served| {
+            let version = Some(Version { number: served, served });
+            Seen { sent: Sent::now(&*clock), now, version, record: record.clone() }
+        };
+        let waiters = Waiters::new(clock.clone());
+        waiters.add(&ours, &name, &seen(0));
+        assert!(waiters.next_due() > clock.now());
+        waiters.note_holder(&name, &seen(2), &later);
+        assert!(waiters.next_due() <= clock.now());
     }
 }

@@ -9,7 +9,7 @@ use fencepost_core::{
 };
 use fencepost_servers::{Certificates, MysqlServer};
 
-use super::{SOON, TTL, claim, client, granted, ms, name, open, queue, release, within};
+use super::{SOON, TTL, claim, client, granted, ms, name, open, queue, release, take, within};
 
 /// Each of these settings breaks programs that depend on the default.
 #[tokio::test(flavor = "multi_thread")]
@@ -185,4 +185,17 @@ async fn the_doctor_sees_what_a_failover_can_lose() {
     let looks = open(&server.url().replace("root@", "looks@")).await.unwrap();
     let findings = looks.diagnose().await.unwrap();
     assert!(findings.iter().any(|finding| finding.check == "rights" && finding.severity == Severity::Unusable));
+}
+
+/// The rows are as a later renewal leaves them while this one waits in the server.
+#[tokio::test(flavor = "multi_thread")]
+async fn t1_a_late_renewal_does_not_shorten_a_lease() {
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    let claims = [take(&store, "a", TTL).await, take(&store, "b", TTL).await];
+    server.sql("UPDATE fencepost_locks SET expires_at = expires_at + 50000");
+    let ends = || server.sql("SELECT expires_at FROM fencepost_locks ORDER BY name");
+    let before = ends();
+    assert!(store.renew(&claims).await.iter().all(|answer| matches!(answer, Ok(Renewal::Renewed { .. }))));
+    assert_eq!(ends(), before);
 }

@@ -29,16 +29,16 @@ pub struct RenewalLimit {
     locks_in_a_batch: usize,
 }
 
-/// A full batch has so many shares of the limit, and the smallest one has one.
+/// A full batch takes this many shares of the limit. The smallest batch takes one.
 const SHARES: usize = 16;
 
 impl RenewalLimit {
-    /// Room for so many full batches.
+    /// Allows `batches` full batches at once.
     pub fn new(batches: usize, locks_in_a_batch: usize) -> Self {
         Self { shares: Semaphore::new(batches * SHARES), locks_in_a_batch }
     }
 
-    /// Waits until there is room for a batch, first come, first served. The batch has it until the answer is dropped. Cancel safe.
+    /// Waits until there is room for a batch, first come, first served. It has the room until you drop the permit. Cancel safe.
     pub async fn admit(&self, batch: &[Arc<Claim>]) -> Option<SemaphorePermit<'_>> {
         let locks: usize = batch.iter().map(|claim| claim.holding.wants().len()).sum();
         let shares = (locks * SHARES).div_ceil(self.locks_in_a_batch).min(SHARES);

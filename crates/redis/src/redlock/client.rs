@@ -97,7 +97,7 @@ impl QuorumClient {
             let error = lasting.error(operation, name).in_store(STORE);
             // The client undoes a claim that it has lost. Any other change may stand at the other servers.
             let refused = failures.iter().filter(|failure| failure.applied == Applied::No).count();
-            return if operation == Operation::Claim || refused == self.nodes.len() {
+            return if matches!(operation, Operation::Claim | Operation::Inspect) || refused == self.nodes.len() {
                 error
             } else {
                 error.outcome_unknown()

@@ -205,8 +205,8 @@ end
 -- The first waiter that can get a message, if there is room for it; nil and true if there is no room, and then everybody
 -- behind it waits too. This removes waiters without a heartbeat. It passes over a waiter that is alive but cannot get the
 -- message; that one keeps its place. `caller` needs no message.
--- `passed` spares the next call the same work: it has the channels without a receiver, and the number of readers that were passed
--- over at the head of the queue.
+-- `passed` carries over between calls: `deaf` has the channels without a receiver, and `readers` is the number of readers out of
+-- reach at the head of the queue.
 local function first_in_reach(caller, lock, passed)
   passed = passed or {deaf = {}, readers = 0}
   local deaf, skipped = passed.deaf, passed.readers

@@ -26,9 +26,7 @@ const AT_ONCE: usize = 64;
 
 /// Sends each heartbeat when it is due, and all of them after a gap in the messages.
 pub(super) async fn keep_sending_heartbeats(client: &Arc<Client>, gap: &Notify) -> ! {
-    let (mut tasks, mut masters) = (JoinSet::new(), HashMap::new());
-    // The locks whose heartbeats wait for their turn. They need no second one.
-    let in_line = Arc::new(Mutex::new(HashSet::new()));
+    let mut heartbeats = Heartbeats::default();
     loop {
         let all = tokio::select! {
             biased;
@@ -36,21 +34,42 @@ pub(super) async fn keep_sending_heartbeats(client: &Arc<Client>, gap: &Notify) 
             () = client.claims.changed.notified() => false,
             () = client.clock.sleep_until(client.claims.next_heartbeat()) => false,
         };
-        while tasks.try_join_next().is_some() {}
-        for name in client.claims.take_due(all).into_iter().filter(|name| in_line.lock().insert(name.clone())) {
-            let key = client.keys.lock(&name);
-            let turns =
-                masters.entry(client.servers.master_of(&key)).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
-            let (client, turns, in_line) = (client.clone(), turns.clone(), in_line.clone());
-            tasks.spawn(async move {
-                let _turn = turns.acquire().await;
-                in_line.lock().remove(&name);
-                Box::pin(heartbeat(&client, &name)).await; // one that waits needs no room for its requests
-                if !client.claims.is_awaited(&name) {
-                    client.servers.unsubscribe(&key, &client.channel); // the heartbeat has subscribed after the last waiter left
-                }
-            });
+        if all {
+            heartbeats = Heartbeats::default(); // the earlier ones may hang at a master that was replaced
         }
+        while heartbeats.tasks.try_join_next().is_some() {}
+        client.claims.take_due(all).into_iter().for_each(|name| heartbeats.start(client, name));
+    }
+}
+
+/// The heartbeats that are under way or wait for a slot. They end when this is dropped.
+#[derive(Default)]
+struct Heartbeats {
+    tasks: JoinSet<()>,
+    /// By the address of the master.
+    slots: HashMap<Option<String>, Arc<Semaphore>>,
+    /// The locks whose heartbeats wait for a slot. They need no second one.
+    pending: Arc<Mutex<HashSet<LockName>>>,
+}
+
+impl Heartbeats {
+    fn start(&mut self, client: &Arc<Client>, name: LockName) {
+        if !self.pending.lock().insert(name.clone()) {
+            return;
+        }
+        let key = client.keys.lock(&name);
+        let slots =
+            self.slots.entry(client.servers.master_of(&key)).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
+        let (client, slots, pending) = (client.clone(), slots.clone(), self.pending.clone());
+        self.tasks.spawn(async move {
+            let _slot = slots.acquire().await;
+            pending.lock().remove(&name);
+            Box::pin(heartbeat(&client, &name)).await; // boxed, so that a task that waits stays small
+            // The heartbeat may have subscribed again after the last waiter left.
+            if !client.claims.is_awaited(&name) {
+                client.servers.unsubscribe(&key, &client.channel);
+            }
+        });
     }
 }
 
@@ -89,7 +108,7 @@ async fn without_a_place(
 }
 
 async fn send(client: &Client, name: &LockName) -> Result<HeartbeatReply, Failure> {
-    if *client.claims.messages.borrow() == Messages::Received {
+    if *client.claims.messages.borrow() != Messages::Forbidden {
         // Before the question: the answer shows what the client missed until then (W1).
         client.servers.subscribe(&client.keys.lock(name), &client.channel).await?;
     }

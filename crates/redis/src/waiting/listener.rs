@@ -35,8 +35,8 @@ const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// Waiters ignore an outage as short as this.
 const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
-/// Runs until the store is closed, whatever it awaits. No part waits for another: a waiter has only a second to confirm a
-/// hand-over, and in a cluster most masters still answer while the client connects to a silent one.
+/// Runs until the store is closed. The three parts are independent, so a slow connection to one master delays no hand-over and
+/// no heartbeat at another.
 pub(super) async fn run(client: Arc<Client>) {
     let gap = Notify::new();
     tokio::select! {

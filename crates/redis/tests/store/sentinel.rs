@@ -262,3 +262,21 @@ async fn a_claim_that_waits_for_replicas_outlasts_closed_connections() {
     set.master().cli(&["CLIENT", "KILL", "TYPE", "normal"]);
     take(&store, "x", TTL).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_heartbeats_that_hang_at_a_former_master_delay_none_to_the_new_one() {
+    let set = SentinelSet::start();
+    let store = open(&format!("{}?timeout=60s", set.url())).await.unwrap();
+    let old = set.master();
+    for number in 0..70 {
+        take(&store, &number.to_string(), TTL).await;
+        super::queued(&store, &claim(&number.to_string(), TTL)).await;
+    }
+    set.settle();
+    old.cli(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    tokio::time::sleep(ms(2500)).await; // a heartbeat for each lock is due
+    old.freeze();
+    let has_heartbeats = |server: &RedisServer| server.calls("evalsha") + server.calls("eval") >= 70;
+    let others = || set.servers().iter().filter(|server| server.address() != old.address()).any(has_heartbeats);
+    eventually(FAILOVER, "the new master gets them", others).await;
+}

@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Claimed, Patience},
+    claim::{Claim, Claimed, Patience},
     clock::{BootClock, ManualClock, sleep},
+    limits::Ttl,
     name::Namespace,
     store::Store,
     url::StoreUrl,
@@ -16,7 +17,7 @@ use futures_util::future::join_all;
 use super::{
     Administered, SOON, claim,
     cluster::{name_elsewhere, open},
-    eventually, eventually_async, ms, queue, queued, release, take, within,
+    eventually, eventually_async, ms, queue, queued, release, renewed, take, within,
 };
 
 const TTL: Duration = Duration::from_secs(60);
@@ -29,7 +30,7 @@ fn subscriptions(master: &RedisServer) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_a_waiter_subscribes_at_the_successor_of_a_silent_master() {
     let set = ClusterSet::start();
-    let store = open(&format!("{}?timeout=500ms&connect_timeout=1s", set.url())).await.unwrap();
+    let store = open(&format!("{}?timeout=1500ms&connect_timeout=2s", set.url())).await.unwrap();
     let (slot, waiter) = (set.slot_of("x"), claim("x", TTL));
     let holder = take(&store, "x", TTL).await;
     queued(&store, &waiter).await;
@@ -58,9 +59,10 @@ async fn w1_heartbeats_to_a_silent_master_delay_none_to_another() {
         waiters.push(claim(&name, TTL));
         queued(&store, &waiters[waiters.len() - 1]).await;
     }
-    take(&store, elsewhere, ms(3500)).await;
+    let holder = take(&store, elsewhere, TTL).await;
     let turn = queue(&store, &claim(elsewhere, TTL)).await;
     silent.cli(&["CLIENT", "PAUSE", "30000", "WRITE"]);
+    renewed(&store, &Arc::new(Claim { ttl: Ttl::new(ms(3500)).unwrap(), ..(*holder).clone() })).await.unwrap();
     within(ms(3500) + SOON, "the turn at the other master", turn).await.unwrap().unwrap();
 
     // The heartbeats that wait in line are sent after their waiters have left.

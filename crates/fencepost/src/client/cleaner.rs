@@ -13,7 +13,7 @@ use fencepost_core::{
     backoff::Backoff,
     claim::{Claim, Release},
     clock::{self, Clock, Moment},
-    error::{Applied, Error, ErrorKind, Operation, Retry},
+    error::{Applied, Error, Retry},
     store::Store,
 };
 use tokio::{
@@ -111,18 +111,14 @@ impl Shared {
             let release = || {
                 let turn = first_try.take().unwrap_or(&self.retries);
                 async move {
+                    // Each release gets its first try, however late: only then does the store's client forget the claim.
                     let _turn = turn.acquire().await;
-                    // Otherwise the line of releases would grow for as long as the store is silent.
-                    if self.clock.now() >= until {
-                        let said = "the store did not answer the earlier releases of this client in time";
-                        return Err(Error::new(ErrorKind::Unavailable, Operation::Release, said).not_applied());
-                    }
                     self.store.release(&claim.holding).await
                 }
             };
             if let Err(error) = release_with_retries(release, &*self.clock, until).await {
                 let lock = claim.name();
-                tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires");
+                tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires or its session ends");
                 return;
             }
             if last_request == LastRequest::Answered {

@@ -14,7 +14,7 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`presence`], [`schedule`], [`single_flight`] |
+//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`per_lock`], [`presence`], [`schedule`], [`single_flight`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
@@ -40,6 +40,7 @@ pub mod mutex;
 pub mod name;
 pub mod owner;
 pub mod particulars;
+pub mod per_lock;
 pub mod presence;
 pub mod process;
 pub mod purpose;

@@ -2,12 +2,7 @@
 
 mod entry;
 
-use std::{
-    collections::HashMap,
-    ops::Range,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, LossReason},
@@ -16,6 +11,7 @@ use fencepost_core::{
     mutex::Mutex,
     name::LockName,
     owner::{Owner, OwnerMap},
+    per_lock::PerLock,
     store::Losses,
 };
 
@@ -39,7 +35,7 @@ pub(crate) struct Claims {
     keys: Keys,
     state: Mutex<State>,
     /// The waiters' places own these queues, so a queue ends with its last waiter.
-    long_queues: Mutex<HashMap<LockName, Weak<KnownQueue<ClaimKey>>>>,
+    long_queues: PerLock<KnownQueue<ClaimKey>>,
     pub(crate) losses: Losses,
 }
 
@@ -123,7 +119,7 @@ impl State {
 
 impl Claims {
     pub(crate) fn new(keys: Keys) -> Self {
-        Self { keys, state: Mutex::default(), long_queues: Mutex::default(), losses: Losses::default() }
+        Self { keys, state: Mutex::default(), long_queues: PerLock::default(), losses: Losses::default() }
     }
 
     /// Records that a request for this claim is about to be sent. Fails while the client removes an earlier claim of
@@ -175,16 +171,8 @@ impl Claims {
 
     /// What the client knows of the queue of a lock, if it has many claims there.
     pub(crate) fn long_queue(&self, name: &LockName) -> Option<Arc<KnownQueue<ClaimKey>>> {
-        if self.state.lock().pool.in_use(name) < LONG {
-            return None;
-        }
-        let mut queues = self.long_queues.lock();
-        queues.get(name).and_then(Weak::upgrade).or_else(|| {
-            let known = Arc::default();
-            queues.retain(|_, known| known.strong_count() > 0);
-            queues.insert(name.clone(), Arc::downgrade(&known));
-            Some(known)
-        })
+        let own = self.state.lock().pool.in_use(name);
+        (own >= LONG).then(|| self.long_queues.get(name))
     }
 
     /// Records the first claim of a lock, by the revision that created it. No older claim will ever come.

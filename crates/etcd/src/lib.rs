@@ -14,7 +14,7 @@
 //!   most) one transaction if all are free.
 //! - *Order*: first come, first served, across processes.
 //! - *Wake-up*: each waiter watches the claim that it waits for. A release wakes one waiter, or the readers behind the
-//!   last writer. A lost message costs 10 s.
+//!   last writer. A lost message costs 10 s. In a long queue, a waiter can also wake before its turn.
 //! - *Holder died*: the lock is free when the session ends, up to a second after the TTL. The same is true for the
 //!   place of a dead waiter. A waiter that lives but does not come within 3 s after its call is passed over.
 //! - *Deleted by hand, broken by force, lease revoked*: the holder learns at once, by a watch on its own key. That

@@ -45,7 +45,8 @@ pub(crate) async fn join(client: &Arc<Client>, claim: &Claim, known: Known) -> R
         _ => look(client, name, own, &known).await?,
     };
     let counted = std::mem::take(&mut answered.response).ranges().next();
-    let ahead = u64::try_from(counted.map_or(known.count() as i64, |all| all.count) - 2).ok();
+    let claims = counted.map_or(known.count() as i64, |all| all.count);
+    let ahead = u64::try_from(claims - 2).ok(); // without the holder and this claim
     let busy = contention(client, claim, holder).await?;
     Ok(Some(answered.outcome(state, Contention { ahead, ..busy })))
 }

@@ -16,6 +16,7 @@ use fencepost_core::{
     claim::{Claimant, LossReason},
     clock::{self, Clock},
     error::{Error, ErrorKind, Operation},
+    per_lock::PerLock,
     process::Process,
     store::{LossReporter, Store},
 };
@@ -40,6 +41,8 @@ pub(crate) struct Client {
     /// Whether locks stay held for their TTL after this process has ended.
     pub(crate) outlives_process: AtomicBool,
     pub(crate) neighbours: Neighbours,
+    /// The waiter that has a lock's mutex watches for dead holders, for all waiters that are far back there.
+    pub(crate) lookouts: PerLock<tokio::sync::Mutex<()>>,
     closed: AtomicBool,
     closing: Notify,
 }
@@ -66,6 +69,7 @@ impl Client {
             claimant: Arc::new(Claimant::here()),
             with_process: OnceLock::new(),
             neighbours: Neighbours::default(),
+            lookouts: PerLock::default(),
             closed: AtomicBool::new(false),
             closing: Notify::new(),
         }))

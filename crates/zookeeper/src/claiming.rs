@@ -76,7 +76,7 @@ async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Clai
         claims.remove(claim.owner());
     }
     let _attendance = claims.add(*claim.owner(), &session, &lock, attempt.mode());
-    // The claim waits for this first, since the queue can become long meanwhile.
+    // The claim waits for the permit to list first, since the queue can become long meanwhile.
     let listing = session.turn_to_list(&lock).await?;
     if may_join_long_queue
         && let Some(long) = claims.long_queue(&lock)

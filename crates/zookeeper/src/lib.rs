@@ -7,7 +7,8 @@
 //!
 //! - *Free lock*: the client creates a node, and reads the queue right behind it. A release deletes the node.
 //! - *Order*: first come, first served, across processes, in the order of the transactions that made the nodes.
-//! - *Wake-up*: each waiter watches the node before it. A release wakes one waiter.
+//! - *Wake-up*: each waiter watches the node before it. A release wakes one waiter. In a long queue, a waiter
+//!   can also wake before its turn.
 //! - *Readers*: all readers without a writer before them hold the lock together, and carry the last writer's fence. A
 //!   writer keeps its place when it becomes a reader.
 //! - *Permits*: a node for each permit that is held. One transaction makes the nodes of a claim, and its number is

@@ -32,7 +32,7 @@ pub(crate) async fn join(attempt: Attempt<'_>, long: &LongQueue) -> Result<Optio
     let node = OwnNode { name, created, has_data: container.version != 0, joined_long_queue: true };
     client.claims.set_node(claim.owner(), node);
     client.claims.set_ahead(claim.owner(), &before.name);
-    let ahead = u64::try_from(container.children - 2).ok();
+    let ahead = u64::try_from(container.children - 2).ok(); // without the holder and this claim
     Ok(Some(Contention { holder: Some(holder), ahead, ..Contention::default() }))
 }
 

@@ -67,6 +67,7 @@ impl LongQueue {
             let turn = queue(client, &claim).await;
             if number % 7 == 6 {
                 turn.abort();
+                turn.await.expect_err("it was aborted");
                 release(client, &claim).await;
             } else {
                 waiters.push_back(((client.clone(), claim), turn));

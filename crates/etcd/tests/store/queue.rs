@@ -155,17 +155,18 @@ async fn waiters_join_a_long_queue_without_reading_it() {
     enable_logins(&cluster, "readwrite");
     let store = open(&format!("etcd://app:pass@{}?timeout=20s", cluster.address(0))).await.unwrap();
     let root = |step: &str| cluster.etcdctl(&format!("--user root:secret {step}").split(' ').collect::<Vec<_>>());
-    let holder = take(&store, "x", TTL).await;
+    let ttl = TTL * 20; // nobody renews
+    let holder = take(&store, "x", ttl).await;
     let first_key = root("get --prefix fencepost/locks/x/ --keys-only");
     let own = &first_key[.."fencepost/locks/x/".len() + 24];
-    join_all((0..1010).map(async |_| queue(&store, &claim("x", TTL)).await)).await;
+    join_all((0..1010).map(async |_| queue(&store, &claim("x", ttl)).await)).await;
     for prefix in [own, "fencepost/locks/x/permits/", "fencepost/sessions/"] {
         root(&format!("role grant-permission locks --prefix=true readwrite {prefix}"));
     }
     root("role revoke-permission locks --prefix=true fencepost/");
     assert_eq!(store.inspect(Some(&name("x"))).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
     for ahead in 1010..1020 {
-        let claim = claim("x", TTL);
+        let claim = claim("x", ttl);
         let Claimed::Queued(busy) = store.claim(&claim, Patience::Queue).await.unwrap() else { panic!("it is held") };
         assert_eq!((busy.ahead, busy.holder.unwrap().owner), (Some(ahead), Some(*holder.owner())));
     }

@@ -11,6 +11,9 @@
 //! before it. After that, it asks again only when one of them has ended. Each waiter pauses by the square of its place before
 //! it asks: the first acts at once, and a thousand waiters ask no more than a few times a second. Rejected: asking the store
 //! regularly, which costs requests for as long as somebody waits.
+//!
+//! **Of a client's waiters far back in one queue, only the first watches.** They would all ask the same, and the answer lists the
+//! whole queue.
 
 use std::{collections::HashMap, convert::Infallible, future::pending, os::fd::OwnedFd, time::Duration};
 
@@ -36,6 +39,8 @@ const FIRST_LOOK_AFTER: Duration = Duration::from_millis(10);
 const SECOND_AFTER: Duration = Duration::from_millis(25);
 /// The pause before a waiter asks who is before it, and before it looks again at a dead one that is still in the queue.
 const ASK_AFTER: Duration = Duration::from_secs(1);
+/// A waiter with this many others before it is far back.
+const FAR_BACK: u64 = 8;
 /// The most processes that one waiter watches: the holders, and those right before it in the queue.
 const MAX_WATCHED: usize = 16;
 
@@ -56,6 +61,10 @@ pub(crate) async fn release_dead_while_waiting(client: &Client, claim: &Claim, b
     // After a release, the next in the queue can be dead too.
     let mut news = true;
     clock::sleep(&*client.clock, FIRST_LOOK_AFTER).await;
+    let _watches = match place {
+        FAR_BACK.. => Some(client.lookouts.get(claim.name()).lock_owned().await),
+        _ => None,
+    };
     loop {
         let (ends, some_dead) = client.neighbours.ends_of(&before);
         let ask = (some_dead || !knows_all)

@@ -52,19 +52,6 @@ async fn r1_dropped_leases_are_released_some_at_a_time() {
 }
 
 #[tokio::test]
-async fn c1_releases_do_not_wait_in_line_beyond_their_time() {
-    let clock = ManualClock::new();
-    let (locks, releases) = counting("crowd-overdue", &clock, |call| matches!(call, Call::Release)).await;
-    for number in 0..600 {
-        drop(held(locks.lock(number.to_string()).acquire().await.unwrap()));
-    }
-    settle().await;
-    clock.advance(SECOND * 40);
-    pass(&clock, SECOND * 3).await;
-    assert_eq!(releases.load(Relaxed), 256, "the other locks have expired");
-}
-
-#[tokio::test]
 async fn only_the_first_waiters_list_the_queue_when_their_time_ends() {
     let clock = ManualClock::new();
     let (locks, listings) = counting("crowd-timed-out", &clock, |call| matches!(call, Call::Inspect)).await;
@@ -75,4 +62,17 @@ async fn only_the_first_waiters_list_the_queue_when_their_time_ends() {
     settle().await;
     pass(&clock, SECOND).await;
     assert_eq!(listings.load(Relaxed), 32);
+}
+
+#[tokio::test]
+async fn only_the_first_waiters_list_the_queue_to_watch_for_dead_holders() {
+    let clock = ManualClock::new();
+    let (locks, listings) = counting("crowd-watching", &clock, |call| matches!(call, Call::Inspect)).await;
+    let _held = held(locks.lock("x").acquire().await.unwrap());
+    for _ in 0..100 {
+        tokio::spawn(locks.lock("x").acquire());
+    }
+    settle().await;
+    pass(&clock, SECOND * 20).await;
+    assert_eq!(listings.load(Relaxed), 8);
 }

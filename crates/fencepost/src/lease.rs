@@ -19,7 +19,7 @@ use crate::{
         cleaner::{self, LastRequest},
         watchdog::LeaseState,
     },
-    lock::{AnyMode, Counted, Exclusive, Hold, Shared},
+    lock::{AnyMode, Counted, Exclusive, Hold, Role, Shared},
 };
 
 /// A release fails with an unknown outcome if the store does not confirm it within this time (O3).
@@ -40,8 +40,8 @@ pub struct Lease<P, H = Exclusive> {
     fence: Option<Fence>,
     slots: Arc<[u32]>,
     release_state: ReleaseState,
-    /// Lets an [`RwLock`](crate::lock::RwLock) count its readers.
-    counted: Option<Arc<()>>,
+    /// Lets an [`RwLock`](crate::lock::RwLock) count its readers. Boxed, since most leases have none.
+    role: Option<Box<Role>>,
     kind: PhantomData<fn() -> (P, H)>,
 }
 
@@ -82,7 +82,7 @@ impl<P: Purpose> Lease<P> {
     ///
     /// # Cancel safety
     /// If you drop the future, the client releases the lock in the background, as writer or as reader.
-    pub async fn downgrade(self) -> Result<Lease<P, Shared>, Error> {
+    pub async fn downgrade(mut self) -> Result<Lease<P, Shared>, Error> {
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         let answer = self.run(async {
             loop {
@@ -104,6 +104,9 @@ impl<P: Purpose> Lease<P> {
         let state = self.held.client.watchdog.replace_claim(Arc::new(claim));
         let state = state.ok_or_else(|| self.held.loss_error(self.held.state.loss().unwrap_or(LossReason::Closed)))?;
         self.held.state.report_loss(LossReason::Closed);
+        if let Some(role) = &mut self.role {
+            role.downgrade();
+        }
         Ok(self.retyped(state))
     }
 }
@@ -130,7 +133,7 @@ impl Lease<Correctness, Counted> {
 impl<P: Purpose, H: Hold> Lease<P, H> {
     pub(crate) fn new(client: Arc<Client>, state: Arc<LeaseState>, grant: Grant) -> Self {
         let (held, Grant { fence, slots, .. }) = (LeaseWatcher { client, state }, grant);
-        Self { held, fence, slots, release_state: ReleaseState::NotStarted, counted: None, kind: PhantomData }
+        Self { held, fence, slots, release_state: ReleaseState::NotStarted, role: None, kind: PhantomData }
     }
 
     /// The fence, if the store issued one. Use it in code that takes locks of every purpose and kind; the methods
@@ -149,8 +152,8 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     }
 
     /// Keeps `token` alive as long as this lease.
-    pub(crate) fn counted_by(mut self, token: Arc<()>) -> Self {
-        self.counted = Some(token);
+    pub(crate) fn in_role(mut self, role: Role) -> Self {
+        self.role = Some(Box::new(role));
         self
     }
 
@@ -276,7 +279,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
             }
         };
         let answer = answer.map_err(|error| self.with_expiry(error))?;
-        self.release_state = ReleaseState::Done;
+        (self.release_state, self.role) = (ReleaseState::Done, None);
         Ok(answer)
     }
 
@@ -329,7 +332,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
             fence: self.fence,
             slots: self.slots.clone(),
             release_state: ReleaseState::NotStarted,
-            counted: self.counted.take(),
+            role: self.role.take(),
             kind: PhantomData,
         }
     }

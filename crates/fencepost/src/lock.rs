@@ -49,6 +49,7 @@ mod read_write;
 mod reentrant;
 mod several;
 
+pub(crate) use self::read_write::Role;
 pub use fencepost_core::owner::Owner;
 
 pub use self::{

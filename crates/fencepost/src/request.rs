@@ -24,7 +24,7 @@ use crate::{
         takeover::{release_dead, release_dead_while_waiting},
     },
     lease::Lease,
-    lock::{Exclusive, Hold},
+    lock::{Exclusive, Hold, Role},
 };
 
 /// A waiter without a time limit gives up if the store does not answer for this long.
@@ -43,7 +43,7 @@ pub struct LockRequest<P, H = Exclusive> {
     want: Result<Want, Error>,
     options: LeaseOptions,
     /// Lets an [`RwLock`](crate::lock::RwLock) count its readers.
-    token: Option<Arc<()>>,
+    role: Option<Role>,
     kind: PhantomData<fn() -> (P, H)>,
 }
 
@@ -95,7 +95,7 @@ pub(crate) use lease_options;
 impl<P: Purpose, H: Hold> LockRequest<P, H> {
     pub(crate) fn new(client: Arc<Client>, name: &str, mode: Mode) -> Self {
         let want = LockName::new(name).map(|name| Want { name, mode });
-        Self { client, want, options: LeaseOptions::default(), token: None, kind: PhantomData }
+        Self { client, want, options: LeaseOptions::default(), role: None, kind: PhantomData }
     }
 
     /// Makes [`acquire`](LockRequest::acquire) fail with `error`.
@@ -106,8 +106,8 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
         self
     }
 
-    pub(crate) fn counted_by(mut self, token: Arc<()>) -> Self {
-        self.token = Some(token);
+    pub(crate) fn in_role(mut self, role: Role) -> Self {
+        self.role = Some(role);
         self
     }
 
@@ -138,11 +138,11 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
     /// Safe. If you drop the future, the client gives up its place in the queue, and releases the lock if the store has
     /// granted it (C1). Both happen in the background, and after the TTL at the latest.
     pub async fn acquire(self) -> Result<Attempt<Lease<P, H>>, Error> {
-        let Self { client, want, options, token, .. } = self;
+        let Self { client, want, options, role, .. } = self;
         let want = want?;
         let attempt = acquire_lease(client, options, |owner| Holding::one(want, owner)).await?;
-        Ok(match (attempt, token) {
-            (Attempt::Acquired(lease), Some(token)) => Attempt::Acquired(lease.counted_by(token)),
+        Ok(match (attempt, role) {
+            (Attempt::Acquired(lease), Some(role)) => Attempt::Acquired(lease.in_role(role)),
             (attempt, _) => attempt,
         })
     }

@@ -149,8 +149,10 @@ pub async fn an_owner_that_reads_is_refused_as_writer(site: &dyn Site) -> Verdic
     let busy = other.write().wait(Duration::ZERO).acquire().await.expect("an answer");
     assert!(matches!(busy, Attempt::Busy(_)), "another owner is only busy");
     reader.release().await.expect("a release");
-    drop(reader);
-    drop(acquired(owner.write().wait(SOON).acquire().await));
+    let writer = acquired(owner.write().wait(SOON).acquire().await);
+    let _reader = writer.downgrade().await.expect("a downgrade");
+    let refused = owner.write().wait(SOON).acquire().await.expect_err("it reads again");
+    assert_eq!(refused.kind(), ErrorKind::InvalidInput, "{refused}");
     Ok(())
 }
 

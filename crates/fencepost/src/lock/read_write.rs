@@ -5,7 +5,7 @@
 //! **A reader cannot become a writer,** for the reason that [`RwLock`] gives. Rejected: an upgrade that succeeds for the only reader,
 //! which works in tests and fails under load.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use fencepost_core::{
     claim::Mode,
@@ -57,6 +57,25 @@ struct RwOwner {
     readers: Arc<()>,
 }
 
+/// The part that a request or a lease has in a read-write lock.
+#[derive(Debug)]
+pub(crate) enum Role {
+    /// It counts among the owner's readers while this exists.
+    Reader { _counted: Arc<()> },
+    /// It counts among them after a downgrade.
+    Writer { readers: Weak<()> },
+}
+
+impl Role {
+    pub(crate) fn downgrade(&mut self) {
+        if let Self::Writer { readers } = self
+            && let Some(_counted) = readers.upgrade()
+        {
+            *self = Self::Reader { _counted };
+        }
+    }
+}
+
 impl<P> RwLock<P> {
     pub(crate) fn new(locks: Locks<P>, name: &str) -> Self {
         Self { locks, owner: Arc::new(RwOwner { name: name.to_owned(), readers: Arc::default() }) }
@@ -77,12 +96,14 @@ impl<P: Decided> RwLock<P> {
     /// A request for a reader, which shares the lock with other readers.
     pub fn read(&self) -> LockRequest<P, Shared> {
         LockRequest::new(self.locks.client().clone(), &self.owner.name, Mode::Shared)
-            .counted_by(self.owner.readers.clone())
+            .in_role(Role::Reader { _counted: self.owner.readers.clone() })
     }
 
     /// A request for the writer, which holds the lock alone. [`acquire`](LockRequest::acquire) fails with
     /// [`ErrorKind::InvalidInput`] if this owner has a reader, or has asked for one, when you call `write`.
     pub fn write(&self) -> LockRequest<P, Exclusive> {
-        LockRequest::new(self.locks.client().clone(), &self.owner.name, Mode::Exclusive).fail_with(self.upgrade_error())
+        LockRequest::new(self.locks.client().clone(), &self.owner.name, Mode::Exclusive)
+            .fail_with(self.upgrade_error())
+            .in_role(Role::Writer { readers: Arc::downgrade(&self.owner.readers) })
     }
 }

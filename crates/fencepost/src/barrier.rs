@@ -163,7 +163,7 @@ pub struct Barrier {
 }
 
 /// The value in a barrier's cell.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Round {
     parties: u32,
     waiting: BTreeSet<String>,
@@ -207,10 +207,10 @@ impl Barrier {
     pub async fn wait(&self, wait: Wait) -> Result<Passage, Error> {
         // If this future is dropped during the first update, the place may be taken already.
         let started = self.cell.clock().now();
-        let mut place = Place { cell: self.cell.clone(), party: Owner::random()?.to_string(), taken: true };
+        let mut place = Place { barrier: self.clone(), party: Owner::random()?.to_string(), stage: Stage::Joining };
         let mut last = Ok(false);
         let update = self.cell.update(|found| {
-            let mut round = found.unwrap_or_else(|| Round { parties: self.parties, ..Round::default() });
+            let mut round = found.unwrap_or_else(|| self.new_round());
             if round.parties != self.parties {
                 last = Err(other_number(round.parties));
                 return Edit::Leave;
@@ -224,8 +224,9 @@ impl Barrier {
             Edit::Write(round)
         });
         update.await?.settled("it")?;
+        place.stage = Stage::Waiting;
         if last? {
-            place.taken = false;
+            place.stage = Stage::Left;
             return Ok(Passage::Open { last: true });
         }
         // Not by a number of the round, which would start again if the barrier is removed and made again.
@@ -233,8 +234,8 @@ impl Barrier {
         let left = wait.left_after(self.cell.clock().now().since(started));
         let open = until(&self.cell, left, |round| Ok(!round.is_some_and(waits))).await?;
         // The barrier can open before this party has left.
-        let timed_out = !open && leave(&self.cell, &place.party).await?;
-        place.taken = false;
+        let timed_out = !open && self.leave(&place.party, Stage::Waiting).await?;
+        place.stage = Stage::Left;
         Ok(if timed_out { Passage::TimedOut } else { Passage::Open { last: false } })
     }
 
@@ -248,38 +249,52 @@ impl Barrier {
     pub async fn remove(&self) -> Result<(), Error> {
         self.cell.update(|_| Edit::Remove).await?.settled("it")
     }
+
+    fn new_round(&self) -> Round {
+        Round { parties: self.parties, waiting: BTreeSet::new() }
+    }
+
+    /// Stops waiting. `false` if the barrier has opened before that.
+    async fn leave(&self, party: &str, stage: Stage) -> Result<bool, Error> {
+        let mut waited = false;
+        let left = self.cell.update(|found| {
+            let mut round = found.unwrap_or_else(|| self.new_round());
+            waited = round.waiting.remove(party);
+            // A change that is still on its way to the store fails after this one (C1).
+            if waited || stage == Stage::Joining { Edit::Write(round) } else { Edit::Leave }
+        });
+        left.await?.settled("it")?;
+        Ok(waited)
+    }
 }
 
 /// A party that waits at a barrier. When dropped, it stops waiting in the background.
 struct Place {
-    cell: Cell<Round>,
+    barrier: Barrier,
     party: String,
-    taken: bool,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The store has not answered the change that adds the party.
+    Joining,
+    Waiting,
+    Left,
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if self.taken {
-            let (cell, party) = (self.cell.while_closing(), std::mem::take(&mut self.party));
-            self.cell.in_background(async move {
-                if let Err(error) = leave(&cell, &party).await {
+        if self.stage != Stage::Left {
+            let barrier = Barrier { cell: self.barrier.cell.while_closing(), ..self.barrier };
+            let (party, stage) = (std::mem::take(&mut self.party), self.stage);
+            self.barrier.cell.in_background(async move {
+                if let Err(error) = barrier.leave(&party, stage).await {
                     tracing::warn!(%error, "a party could not leave the barrier, which still counts it");
                 }
             });
         }
     }
-}
-
-/// Stops waiting. `false` if the barrier has opened before that.
-async fn leave(cell: &Cell<Round>, party: &str) -> Result<bool, Error> {
-    let mut waited = false;
-    let left = cell.update(|found| {
-        let mut round = found.unwrap_or_default();
-        waited = round.waiting.remove(party);
-        if waited { Edit::Write(round) } else { Edit::Leave }
-    });
-    left.await?.settled("it")?;
-    Ok(waited)
 }
 
 /// Waits until `open` answers `true` for the value. `false` if the waiting time ended first.

@@ -154,6 +154,9 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
     /// [`Unavailable`](ErrorKind::Unavailable) with an [unknown](Applied::Unknown) outcome, the value may be changed or
     /// not.
     ///
+    /// If the store does not answer a change, the client repeats it. A cell that is empty again looks unchanged then. So a first
+    /// value can be written twice, if another client removes it between the two tries.
+    ///
     /// # Cancel safety
     /// If you drop the future, the value may be changed once or not.
     pub async fn update(&self, edit: impl FnMut(Option<T>) -> Edit<T> + Send) -> Result<Update<T>, Error>

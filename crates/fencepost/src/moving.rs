@@ -40,7 +40,7 @@ use fencepost_core::{
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Mode, Patience, Release, Renewal, Want},
     clock::{self, Clock, Moment, Sent},
     diagnosis::Finding,
-    error::{Error, ErrorKind, Operation},
+    error::{Applied, Error, ErrorKind, Operation},
     fence::{Fence, clock::issued_at},
     limits::Ttl,
     machine::drift_allowance,
@@ -313,7 +313,10 @@ impl MovingStore {
                 Forced::OtherFence(fence) => answer = Forced::OtherFence(fence),
                 Forced::Broken(holder) => {
                     for (owner, mode) in holders.filter_map(|holder| Some((holder.owner?, holder.mode))) {
-                        other.release(&Holding::one(Want { name: name.clone(), mode }, owner)).await?;
+                        other
+                            .release(&Holding::one(Want { name: name.clone(), mode }, owner))
+                            .await
+                            .map_err(Error::outcome_unknown)?;
                     }
                     return Ok(Forced::Broken(holder));
                 }
@@ -359,7 +362,11 @@ impl Store for MovingStore {
             let new = self.new.release(holding).await;
             let old = self.old.release(holding).await;
             let waited = self.waiting.lock().remove(&holding.owner);
-            Ok(match (old?, new?) {
+            // If only one store has released the lock, a repeat finds it gone there. That is no loss.
+            let is_untouched =
+                [&old, &new].iter().all(|answer| matches!(answer, Err(error) if error.applied() == Applied::No));
+            let failed = |error: Error| if is_untouched { error } else { error.outcome_unknown() };
+            Ok(match (old.map_err(failed)?, new.map_err(failed)?) {
                 (Release::Released, Release::Released) => Release::Released,
                 (Release::Released, _) if waited => Release::Released,
                 (Release::HeldByOther, _) | (_, Release::HeldByOther) => Release::HeldByOther,

@@ -1,6 +1,10 @@
 //! Locks that their owner can take again while it holds them (O4).
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use fencepost_core::{
     claim::{Contention, Release},
@@ -22,11 +26,25 @@ use crate::{lease::Lease, locks::Locks, request::Attempt};
 #[derive(Debug)]
 pub struct Reentrant<P> {
     locks: Locks<P>,
-    held: Arc<Mutex<HashMap<LockName, Slot<P>>>>,
+    held: Arc<Mutex<HashMap<LockName, Arc<Slot<P>>>>>,
 }
 
-/// The lease of one lock, if there is any. The mutex makes two simultaneous entries send one claim.
-type Slot<P> = Arc<tokio::sync::Mutex<std::sync::Weak<Lease<P>>>>;
+/// What an owner has of one lock.
+#[derive(Debug)]
+struct Slot<P> {
+    lease: Mutex<Weak<Lease<P>>>,
+    /// Makes two simultaneous entries send one claim.
+    claiming: tokio::sync::Mutex<()>,
+}
+
+impl<P: Purpose> Slot<P> {
+    /// Another entry, if the owner holds the lock.
+    fn enter_again(&self) -> Result<Option<Entry<P>>, Error> {
+        let Some(lease) = self.lease.lock().upgrade() else { return Ok(None) };
+        lease.check()?; // an entry into a lost lease would protect nothing
+        Ok(Some(Entry(lease)))
+    }
+}
 
 /// One entry into a lock.
 #[derive(Debug)]
@@ -51,39 +69,39 @@ impl<P: Decided> Reentrant<P> {
         let name = LockName::new(name)?;
         let started = self.locks.clock().now();
         let slot = self.slot(&name);
-        let mut inside = match wait {
-            Wait::AtMost(limit) => tokio::select! {
-                inside = slot.lock() => inside,
-                () = clock::sleep(&**self.locks.clock(), limit) => return Ok(Attempt::Busy(Contention::default())),
-            },
-            Wait::Once => match slot.try_lock() {
-                Ok(inside) => inside,
-                Err(_) => return Ok(Attempt::Busy(Contention::default())),
-            },
-            Wait::Forever => slot.lock().await,
-        };
-        if let Some(lease) = inside.upgrade() {
-            lease.check()?; // an entry into a lost lease would protect nothing
-            return Ok(Attempt::Acquired(Entry(lease)));
+        if let Some(entry) = slot.enter_again()? {
+            return Ok(Attempt::Acquired(entry));
         }
+        let claiming = match wait {
+            Wait::AtMost(limit) => tokio::select! {
+                claiming = slot.claiming.lock() => Some(claiming),
+                () = clock::sleep(&**self.locks.clock(), limit) => None,
+            },
+            Wait::Once => slot.claiming.try_lock().ok(),
+            Wait::Forever => Some(slot.claiming.lock().await),
+        };
+        // Another entry may have got the lock meanwhile.
+        if let Some(entry) = slot.enter_again()? {
+            return Ok(Attempt::Acquired(entry));
+        }
+        let Some(_claiming) = claiming else { return Ok(Attempt::Busy(Contention::default())) };
         let left = wait.left_after(self.locks.clock().now().since(started));
         match self.locks.lock(name.as_str()).ttl(ttl).wait(left).acquire().await? {
             Attempt::Acquired(lease) => {
                 let lease = Arc::new(lease);
-                *inside = Arc::downgrade(&lease);
+                *slot.lease.lock() = Arc::downgrade(&lease);
                 Ok(Attempt::Acquired(Entry(lease)))
             }
             Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
         }
     }
 
-    fn slot(&self, name: &LockName) -> Slot<P> {
+    fn slot(&self, name: &LockName) -> Arc<Slot<P>> {
         let mut held = self.held.lock();
         // If only the map has a slot, no task is about to enter. If its lease is gone too, the slot is unused.
-        held.retain(|_, slot| {
-            Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|inside| inside.strong_count() > 0)
-        });
-        held.entry(name.clone()).or_default().clone()
+        held.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.lease.lock().strong_count() > 0);
+        let unused = || Arc::new(Slot { lease: Mutex::default(), claiming: tokio::sync::Mutex::default() });
+        held.entry(name.clone()).or_insert_with(unused).clone()
     }
 }
 

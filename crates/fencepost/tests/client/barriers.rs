@@ -1,8 +1,15 @@
-use std::time::Duration;
+use std::{
+    future::pending,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use fencepost::{Wait, barrier::Passage};
+use fencepost::{Wait, barrier::Passage, clock::BootClock};
 
-use crate::{faults::settle, open};
+use crate::{
+    faults::{Call, Fate, Faulty, settle},
+    open,
+};
 
 /// The new barrier of the same name counts its rounds anew: by their number it cannot be told from the removed one.
 #[tokio::test]
@@ -19,4 +26,23 @@ async fn a_barrier_that_was_removed_and_made_again_has_let_its_waiters_go() {
     assert_eq!(barrier.wait(Wait::Once).await.unwrap(), Passage::TimedOut);
     let let_go = tokio::time::timeout(Duration::from_secs(10), waiting).await;
     assert_eq!(let_go.expect("it waits no longer").unwrap().unwrap(), Passage::Open { last: false });
+}
+
+#[tokio::test]
+async fn c1_a_party_that_gave_up_does_not_count_when_its_change_arrives_late() {
+    let on_its_way = Arc::new(OnceLock::new());
+    let sent = on_its_way.clone();
+    let faulty = Faulty::new("barrier-late", BootClock::shared(), move |call| match call {
+        Call::Change(change) if sent.set(change.clone()).is_ok() => Fate::AnsweredAfter(Box::pin(pending())),
+        _ => Fate::Answered,
+    });
+    let locks = faulty.await.locks(BootClock::shared());
+    let barrier = locks.barrier("start", 2).unwrap();
+    tokio::select! {
+        passage = barrier.wait(Wait::Forever) => panic!("{passage:?}"),
+        () = settle() => {}
+    }
+    settle().await;
+    locks.store().cells().unwrap().change(on_its_way.get().unwrap()).await.unwrap();
+    assert_eq!(barrier.wait(Wait::Once).await.unwrap(), Passage::TimedOut);
 }

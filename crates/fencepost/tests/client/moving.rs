@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use fencepost::{
     Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks,
-    claim::{Forced, Release},
+    claim::{Forced, Holding, Release},
     clock::{BootClock, sleep},
+    error::Applied,
 };
 
 use crate::{held, open};
@@ -157,4 +158,15 @@ async fn what_two_stores_cannot_do_together_is_refused() {
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
     }
     drop(open("refused-old").await);
+}
+
+#[tokio::test]
+async fn c2_a_release_that_reaches_one_store_is_applied_in_part() {
+    let old = fencepost_servers::RedisServer::start();
+    let locks = Locks::open(&format!("{}?moving_to=memory:half", old.url())).await.unwrap().for_efficiency();
+    let lease = locks.lock("x").acquire().await.unwrap().acquired().unwrap();
+    old.kill();
+    locks.store().inspect(None).await.unwrap_err(); // from now on, the client sends nothing there
+    let holding = Holding::exclusive(lease.name().clone(), *lease.owner());
+    assert_eq!(locks.store().release(&holding).await.unwrap_err().applied(), Applied::Unknown);
 }

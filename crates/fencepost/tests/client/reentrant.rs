@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use fencepost::{Acquired, ErrorKind, LockName, Wait, claim::LossReason};
 
-use crate::open;
+use crate::{held, open};
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -26,4 +26,16 @@ async fn o4_two_entries_at_once_make_one_claim() {
     let (a, b) = tokio::join!(owner.enter("a", TTL, Wait::Forever), owner.enter("a", TTL, Wait::Forever));
     let (Acquired(a), Acquired(b)) = (a.unwrap(), b.unwrap()) else { panic!("both are the same owner") };
     assert_eq!(a.lease().fence(), b.lease().fence());
+}
+
+#[tokio::test]
+async fn o4_an_owner_enters_again_while_another_of_its_entries_has_yet_to_wake() {
+    let locks = open("reentrant-beside").await;
+    let (owner, other) = (locks.reentrant(), held(locks.lock("a").acquire().await.unwrap()));
+    let twice = async {
+        let _first = owner.enter("a", TTL, Wait::Forever).await.unwrap();
+        owner.enter("a", TTL, Wait::Once).await.unwrap()
+    };
+    let (again, ..) = tokio::join!(biased; twice, owner.enter("a", TTL, Wait::Forever), async { drop(other) });
+    assert!(matches!(again, Acquired(_)), "{again:?}");
 }

@@ -239,7 +239,7 @@ impl<P: Purpose> Once<P> {
         let kept = cell.fetch().await?;
         let to_forget = kept.seen.version().filter(|_| self.again);
         if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(&self)) {
-            return record.answer(&self);
+            return record.answer(&self).map(Begun::after);
         }
         let holding = |owner| Holding::exclusive(lock, owner);
         let lease = match acquire_lease(client.clone(), self.options(), holding).await? {
@@ -257,7 +257,7 @@ impl<P: Purpose> Once<P> {
         match done {
             Some(record) => {
                 release(lease).await;
-                record.answer(&self)
+                record.answer(&self).map(Begun::after)
             }
             None => {
                 let by = (*client.claimant).clone();
@@ -265,6 +265,19 @@ impl<P: Purpose> Once<P> {
                 Ok(Begun::Ours(Box::new(OnceGuard { lease, place })))
             }
         }
+    }
+
+    /// Reads the result that is kept, or the reason why this call would not get it. `None` if the work is not done. It takes no
+    /// lock, and does no work.
+    ///
+    /// # Errors
+    /// As for [`run`](Once::run).
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn kept<T: DeserializeOwned>(self) -> Result<Option<Result<Kept<T>, Refusal>>, Error> {
+        let cell: Cell<Record> = Cell::new(self.locks.client().clone(), KIND, &LockName::new(&self.key)?)?;
+        cell.fetch().await?.value.map(|record| record.answer(&self)).transpose()
     }
 
     /// Keeps the result of work whose lease was [detached](Lease::detach), and frees the key. `owner` is the owner value
@@ -325,26 +338,33 @@ impl<P: Purpose> Once<P> {
     }
 }
 
+impl<P, T> Begun<P, T> {
+    /// The outcome for work that an earlier call has done.
+    fn after(done: Result<Kept<T>, Refusal>) -> Self {
+        done.map_or_else(Self::Refused, Self::Repeated)
+    }
+}
+
 impl Record {
     /// Whether the payload is the same. A call without a payload is not compared.
     fn is_for<P>(&self, call: &Once<P>) -> bool {
         call.fingerprint.is_none() || call.fingerprint == self.fingerprint
     }
 
-    fn answer<P, T: DeserializeOwned>(self, call: &Once<P>) -> Result<Begun<P, T>, Error> {
+    fn answer<P, T: DeserializeOwned>(self, call: &Once<P>) -> Result<Result<Kept<T>, Refusal>, Error> {
         if !self.is_for(call) {
-            return Ok(Begun::Refused(Refusal::OtherPayload));
+            return Ok(Err(Refusal::OtherPayload));
         }
         let Record { by, at_unix_ms, outcome, .. } = self;
         match outcome {
-            Outcome::NotKept => Ok(Begun::Refused(Refusal::ResultNotKept { by, at_unix_ms })),
+            Outcome::NotKept => Ok(Err(Refusal::ResultNotKept { by, at_unix_ms })),
             Outcome::Result(value) => {
                 let value = serde_json::from_value(value).map_err(|source| {
                     let said =
                         format!("the stored result for {:?} has another type than this program expects", call.key);
                     Error::new(ErrorKind::Corrupt, Operation::Update, said).not_applied().caused_by(source)
                 })?;
-                Ok(Begun::Repeated(Kept { value, by, at_unix_ms }))
+                Ok(Ok(Kept { value, by, at_unix_ms }))
             }
         }
     }

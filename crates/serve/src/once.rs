@@ -179,16 +179,11 @@ pub(crate) async fn leave(
 impl App {
     /// Answers a client whose lease has ended: whether its result is the one that is kept.
     async fn compare(&self, key: &LockName, result: &Value) -> Result<StatusCode, Problem> {
-        let gone = || Problem::lost(key.as_str(), "it was left before, or its time was over; no result is kept");
-        match self.locks.once(key.as_str()).begin::<Value>().await? {
-            Begun::Repeated(kept) if kept.value == *result => Ok(StatusCode::NO_CONTENT),
-            Begun::Repeated(_) => answered(Err(NotKept::AnotherWas)),
-            Begun::Refused(refusal @ Refusal::ResultNotKept { .. }) => Err(refused(key, &refusal)),
-            Begun::Refused(_) => Err(gone()),
-            Begun::Ours(guard) => {
-                guard.leave().await;
-                Err(gone())
-            }
+        match self.locks.once(key.as_str()).kept::<Value>().await? {
+            Some(Ok(kept)) if kept.value == *result => Ok(StatusCode::NO_CONTENT),
+            Some(Ok(_)) => answered(Err(NotKept::AnotherWas)),
+            Some(Err(refusal)) => Err(refused(key, &refusal)),
+            None => Err(Problem::lost(key.as_str(), "it was left before, or its time was over; no result is kept")),
         }
     }
 }

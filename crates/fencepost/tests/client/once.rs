@@ -62,3 +62,13 @@ async fn a_key_that_is_refused_is_called_a_key() {
         assert!(error.to_string().starts_with(said), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_kept_number_comes_back_exactly() {
+    let locks = open("once-exact").await;
+    let numbers: Vec<_> = (1..2000).map(|number| f64::from(number).sqrt() / 7e20).collect();
+    assert!(locks.once("sum").kept::<Vec<f64>>().await.unwrap().is_none());
+    locks.once("sum").run(async { Ok::<_, Infallible>(numbers.clone()) }).await.unwrap();
+    let kept = locks.once("sum").kept::<Vec<f64>>().await.unwrap().unwrap().unwrap();
+    assert!(kept.value == numbers);
+}

@@ -82,3 +82,15 @@ fn work_that_is_left_or_forgotten_is_for_the_next_client() {
     assert_eq!(begin().status, 201);
     eventually(|| begin().status == 201);
 }
+
+/// A client that began with its payload meanwhile would be told that the key has another one.
+#[test]
+fn a_result_that_comes_too_late_takes_no_lock() {
+    let world = World::new();
+    let begin = || world.post("/v1/once/a/begin", "").json();
+    let first = begin();
+    world.post("/v1/once/a/leave", &json!({ "owner": first["owner"] }).to_string());
+    let late = world.post("/v1/once/a/keep", &json!({ "owner": first["owner"], "result": 1 }).to_string());
+    assert_eq!(late.problem()["type"], "/problems/lost");
+    assert_eq!(begin()["fence"], first["fence"].as_u64().unwrap() + 1);
+}

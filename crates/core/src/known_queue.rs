@@ -72,12 +72,15 @@ impl<C: Clone + Ord> KnownQueue<C> {
         *known = later;
     }
 
-    /// Records a claim that has joined the queue. Answers the last known claim before it, which may have left.
-    pub fn joined(&self, claim: C) -> Option<C> {
-        let mut known = self.0.lock();
-        let before = known.range(..&claim).next_back().map(|(before, _)| before.clone());
-        known.entry(claim).or_insert(Seen::Joined);
-        before
+    /// Records a claim that has joined the queue.
+    pub fn joined(&self, claim: C) {
+        self.0.lock().entry(claim).or_insert(Seen::Joined);
+    }
+
+    /// The last known claim before a new waiter. It may have left. Ask as late as you can: the answers for claims that join
+    /// together come in any order, and a waiter that does not know its neighbour wakes too early.
+    pub fn last_before(&self, waiter: &C) -> Option<C> {
+        self.0.lock().range(..waiter).next_back().map(|(claim, _)| claim.clone())
     }
 
     /// Forgets a claim that the store no longer has.
@@ -184,7 +187,8 @@ mod tests {
                         let claim = numbers.next().unwrap();
                         queue.insert(claim);
                         own.push(claim);
-                        prop_assert!(known.joined(claim).is_none_or(|before| before < claim));
+                        known.joined(claim);
+                        prop_assert!(known.last_before(&claim).is_none_or(|before| before < claim));
                     }
                     Step::OthersJoin(count) => queue.extend(numbers.by_ref().take(count)),
                     Step::Leave(from, count) => {

@@ -38,8 +38,9 @@ pub(crate) async fn join(client: &Arc<Client>, claim: &Claim, known: Known) -> R
         return Ok(None);
     }
     let own = ClaimKey { created: answered.seen, key: answered.key.clone() };
+    known.joined(own.clone());
     let holder = first(client, name, &known).await?.filter(|kv| !own.is(kv));
-    let state = match known.joined(own.clone()) {
+    let state = match known.last_before(&own) {
         // The client has not read that claim again, so the watch must look back to its creation.
         Some(before) if holder.is_some() => waits(&own, before.created, before, &known),
         _ => look(client, name, own, &known).await?,

@@ -148,14 +148,13 @@ async fn postgres_is_measured_next_to_its_statements_and_left_clean() {
 #[tokio::test]
 async fn zookeeper_is_measured_next_to_its_requests_and_left_clean() {
     let server = ZooKeeperServer::start();
-    // On a busy machine, a Java server that was just started needs longer for its first answers than the leases below last.
-    let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
-    locks.lock("first").acquire().await.unwrap().acquired().unwrap().release().await.unwrap();
-    let report = measured(&Plan { total: Duration::from_secs(2), ..small(server.url()) }).await;
+    // The leases live longer in a longer run: a Java server that was just started answers slowly, and two heartbeats must fit into a TTL.
+    let report = measured(&Plan { total: Duration::from_secs(5), ..small(server.url()) }).await;
     assert_eq!(report.outcomes[1].against.len(), 2, "the bare requests, and kazoo's lock");
     let transactions = figure(&report, "transactions per hand-over");
     assert!((1.0..4.0).contains(&transactions), "the release, and now and then a heartbeat: {transactions}");
     assert!(figure(&report, "renewals") >= 50.0);
+    let locks = Locks::open(&server.url()).await.unwrap();
     assert!(locks.store().inspect(None).await.unwrap().is_empty(), "no lock of ours stays");
 }
 

@@ -9,7 +9,7 @@
 use std::{
     collections::HashSet,
     pin::pin,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     task::{Context, Waker},
     time::Duration,
 };
@@ -32,13 +32,17 @@ pub(crate) struct AbandonedSessions(Mutex<Vec<Weak<Mutex<Abandoned>>>>);
 struct Abandoned {
     /// `None` once it gets no more copies.
     session: Option<Arc<Session>>,
+    /// Whether the client gave it up for lack of an answer. Otherwise the server has refused to write on it.
+    is_silent: bool,
     /// The owner values of the copies.
     released: HashSet<Owner>,
 }
 
 impl AbandonedSessions {
     pub(crate) fn add(&self, session: Arc<Session>) {
-        let abandoned = Arc::new(Mutex::new(Abandoned { session: Some(session.clone()), released: HashSet::new() }));
+        let is_silent = session.timeouts.load(Relaxed) > 0;
+        let abandoned = Abandoned { session: Some(session.clone()), is_silent, released: HashSet::new() };
+        let abandoned = Arc::new(Mutex::new(abandoned));
         let mut all = self.0.lock();
         all.retain(|earlier| earlier.strong_count() > 0);
         all.push(Arc::downgrade(&abandoned));
@@ -50,16 +54,20 @@ impl AbandonedSessions {
         });
     }
 
-    /// Sends a release on each of them, and waits for no answer.
-    pub(crate) fn copy_release(&self, owner: Owner, statement: Statement, with: &[Parameter<'_>]) {
+    /// Sends a release on each of them, and waits for no answer. `true` if a silent one may still apply it.
+    pub(crate) fn copy_release(&self, owner: Owner, statement: Statement, with: &[Parameter<'_>]) -> bool {
+        let mut may_apply = false;
         for abandoned in self.0.lock().iter().filter_map(Weak::upgrade) {
-            if let Abandoned { session: Some(session), released } = &mut *abandoned.lock()
+            let Abandoned { session, is_silent, released } = &mut *abandoned.lock();
+            if let Some(session) = session
                 && released.insert(owner)
             {
                 // The first poll hands the statement to the session's task.
                 let _ = pin!(session.query(statement, with)).poll(&mut Context::from_waker(Waker::noop()));
             }
+            may_apply |= *is_silent && released.contains(&owner);
         }
+        may_apply
     }
 
     /// Whether a copy is on its way that would release a new grant with this owner value (O2).

@@ -33,9 +33,8 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     let with = [&namespace, locks, &holding.owner.as_bytes().as_slice()];
     let answer = send(client, holding, statement, &with).await;
     // Afterwards, so that the answer does not say "expired" because the copy was quicker.
-    let abandoned = &client.connection.abandoned;
-    abandoned.copy_release(holding.owner, statement, &with);
-    answer.map_err(|error| if abandoned.may_release(&holding.owner) { error.outcome_unknown() } else { error })
+    let copy_may_apply = client.connection.abandoned.copy_release(holding.owner, statement, &with);
+    answer.map_err(|error| if copy_may_apply { error.outcome_unknown() } else { error })
 }
 
 async fn send(

@@ -151,7 +151,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         self.held.state.clone()
     }
 
-    /// Keeps `token` alive as long as this lease.
+    /// Keeps `role` alive as long as this lease.
     pub(crate) fn in_role(mut self, role: Role) -> Self {
         self.role = Some(Box::new(role));
         self

@@ -12,9 +12,9 @@
 //! round trip, and proxies need to know no prepared statements.
 //!
 //! **The time is that of the statement's start,** `UTC_TIMESTAMP`. It depends on no time zone, and a statement that waited for a
-//! row sees a time that lies in the past: a lease then seems to last a little longer, which harms nobody, and no statement moves the
-//! end of a lease back. Rejected: `SYSDATE()`,
-//! which replicas that repeat statements would evaluate again; `NOW()`, which jumps with daylight saving time.
+//! row sees a time that lies in the past: a lease then seems to last a little longer, which harms nobody. A late renewal
+//! does not undo a later one with the same TTL. Rejected: `SYSDATE()`, which replicas that repeat statements would evaluate again;
+//! `NOW()`, which jumps with daylight saving time.
 
 use fencepost_core::{
     claim::{Claim, Mode},

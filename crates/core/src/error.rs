@@ -144,6 +144,11 @@ impl Error {
         self
     }
 
+    /// Sets the outcome to unknown if an earlier try of the same call was `unclear`.
+    pub fn after_unclear(self, unclear: bool) -> Self {
+        if unclear { self.outcome_unknown() } else { self }
+    }
+
     /// Sets the outcome.
     pub fn with_applied(mut self, applied: Applied) -> Self {
         self.0.applied = applied;

@@ -266,8 +266,7 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
                         () = clock::sleep(&*self.client.clock, backoff.pause()) => {}
                     }
                 }
-                // An earlier try may have taken effect, even if this one did not.
-                Err(error) => return Err(if unclear { error.outcome_unknown() } else { error }),
+                Err(error) => return Err(error.after_unclear(unclear)),
             }
         }
     }

@@ -246,8 +246,7 @@ impl Acquire {
             }
             Err(error) if error.applied() == Applied::No => {
                 self.with_progress(|progress| progress.last_request = before);
-                // An earlier try may have taken effect, even if this one did not.
-                Err(if before.is_some() { error.outcome_unknown() } else { error })
+                Err(error.after_unclear(before.is_some()))
             }
             Err(error) => Err(error),
         }
@@ -322,10 +321,9 @@ impl Acquire {
                 Ok(Attempt::Busy(busy))
             }
             // The store may apply a try that came after this answer.
-            Some((_, Err(error))) if self.with_progress(|progress| progress.last_request.is_some()) => {
-                Err(error.outcome_unknown())
+            Some((_, Err(error))) => {
+                Err(error.after_unclear(self.with_progress(|progress| progress.last_request.is_some())))
             }
-            Some((_, Err(error))) => Err(error),
             None => {
                 let said = format!("the store did not answer within the waiting time of {span:?}");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said)

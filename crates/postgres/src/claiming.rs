@@ -117,7 +117,7 @@ async fn send(
         [want] => request_one(client, session, claim, want, patience, announced).await,
         _ => Box::pin(request_several(client, session, claim)).await,
     };
-    let rows = rows.map_err(|error| if unclear { error.outcome_unknown() } else { error })?;
+    let rows = rows.map_err(|error| error.after_unclear(unclear))?;
     Answer::read(&rows).ok_or_else(Failure::unexpected_answer).map_err(of(claim))
 }
 

@@ -34,7 +34,7 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     let answer = send(client, holding, statement, &with).await;
     // Afterwards, so that the answer does not say "expired" because the copy was quicker.
     let copy_may_apply = client.connection.abandoned.copy_release(holding.owner, statement, &with);
-    answer.map_err(|error| if copy_may_apply { error.outcome_unknown() } else { error })
+    answer.map_err(|error| error.after_unclear(copy_may_apply))
 }
 
 async fn send(
@@ -53,7 +53,7 @@ async fn send(
         "other" => Ok(Release::HeldByOther),
         _ => Err(Failure::unexpected_answer()),
     });
-    answer.map_err(failed).map_err(|error| if unclear { error.outcome_unknown() } else { error })
+    answer.map_err(|failure| failed(failure).after_unclear(unclear))
 }
 
 async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {

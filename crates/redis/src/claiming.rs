@@ -86,7 +86,7 @@ async fn claim_exclusive(
         Patience::Queue => Box::pin(join_queue(client, claim)).await,
     };
     // The record in the way may be our own, if the client has repeated `SET NX` after a lost reply.
-    claimed.map_err(|error| if may_be_ours { error.outcome_unknown() } else { error })
+    claimed.map_err(|error| error.after_unclear(may_be_ours))
 }
 
 /// Sends `SET NX`, in a batch or alone.

@@ -149,7 +149,7 @@ pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Erro
         let pause = backoff.pause();
         if error.retry() == Retry::AfterChange || clock.now().after(pause) >= until {
             // An earlier try may have taken effect, even if this one did not.
-            return Err(if unclear { error.outcome_unknown() } else { error });
+            return Err(error.after_unclear(unclear));
         }
         clock::sleep(clock, pause).await;
     }

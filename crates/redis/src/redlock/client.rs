@@ -97,11 +97,8 @@ impl QuorumClient {
             let error = lasting.error(operation, name).in_store(STORE);
             // The client undoes a claim that it has lost. Any other change may stand at the other servers.
             let refused = failures.iter().filter(|failure| failure.applied == Applied::No).count();
-            return if matches!(operation, Operation::Claim | Operation::Inspect) || refused == self.nodes.len() {
-                error
-            } else {
-                error.outcome_unknown()
-            };
+            let may_stand = !matches!(operation, Operation::Claim | Operation::Inspect) && refused < self.nodes.len();
+            return error.after_unclear(may_stand);
         }
         let reasons: Vec<_> = failures.iter().map(Failure::message).collect();
         let reasons = if reasons.is_empty() { "no answer in time".to_owned() } else { reasons.join("; ") };

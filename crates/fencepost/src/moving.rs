@@ -220,7 +220,11 @@ impl MovingStore {
             };
             let second = tokio::select! {
                 second = second => second?,
-                lost = self.keep_old(claim, &first) => return Err(lost),
+                lost = self.keep_old(claim, &first) => {
+                    // The next holder in the old store would wait behind this place, while this client waits for that holder.
+                    self.new.release(&claim.holding).await.map_err(Error::outcome_unknown)?;
+                    return Err(lost);
+                }
             };
             let first = first.lock().clone();
             if let Some(grant) = self.unite(claim, &first, second).await? {
@@ -365,7 +369,7 @@ impl Store for MovingStore {
             // If only one store has released the lock, a repeat finds it gone there. That is no loss.
             let is_untouched =
                 [&old, &new].iter().all(|answer| matches!(answer, Err(error) if error.applied() == Applied::No));
-            let failed = |error: Error| if is_untouched { error } else { error.outcome_unknown() };
+            let failed = |error: Error| error.after_unclear(!is_untouched);
             Ok(match (old.map_err(failed)?, new.map_err(failed)?) {
                 (Release::Released, Release::Released) => Release::Released,
                 (Release::Released, _) if waited => Release::Released,

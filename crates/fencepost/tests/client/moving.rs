@@ -170,3 +170,25 @@ async fn c2_a_release_that_reaches_one_store_is_applied_in_part() {
     let holding = Holding::exclusive(lease.name().clone(), *lease.owner());
     assert_eq!(locks.store().release(&holding).await.unwrap_err().applied(), Applied::Unknown);
 }
+
+#[tokio::test]
+async fn a_waiter_that_loses_the_old_lock_gives_up_its_place_in_the_new_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let (old, new) = ("memory:losing-old", format!("file:{}", directory.path().display()));
+    let (both, moved) = (at(&format!("{new}?moving_from={old}")).await, at(&new).await);
+    let mut holder = held(moved.lock("x").acquire().await.unwrap());
+    let waits = || {
+        let request = both.lock("x").ttl(Duration::from_millis(900));
+        tokio::spawn(async move { drop(held(request.acquire().await.unwrap())) })
+    };
+    let waiters = [waits(), waits()];
+    while moved.store().inspect(None).await.unwrap()[0].waiters.is_empty() {
+        sleep(&BootClock, Duration::from_millis(5)).await;
+    }
+    at(old).await.store().force(&LockName::new("x").unwrap(), None).await.unwrap();
+    sleep(&BootClock, Duration::from_millis(500)).await; // until the first one has tried to renew
+    holder.release().await.unwrap();
+    for waiter in waiters {
+        tokio::time::timeout(Duration::from_secs(10), waiter).await.expect("each gets its turn").unwrap();
+    }
+}

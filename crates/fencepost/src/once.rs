@@ -232,9 +232,8 @@ impl<P: Purpose> Once<P> {
     /// # Cancel safety
     /// If you drop the future, the key is free after the TTL at the latest.
     pub async fn begin<T: DeserializeOwned>(self) -> Result<Begun<P, T>, Error> {
-        let (lock, key) = (self.lock()?, LockName::new(&self.key)?);
-        let client = self.locks.client();
-        let cell: Cell<Record> = Cell::new(client.clone(), KIND, &key)?.expiring(self.keep_for)?;
+        let (lock, cell) = self.lock_and_cell()?;
+        let (client, cell) = (self.locks.client(), cell.expiring(self.keep_for)?);
         // First without the lock, so that repeated calls do not wait for each other.
         let kept = cell.fetch().await?;
         let to_forget = kept.seen.version().filter(|_| self.again);
@@ -276,7 +275,7 @@ impl<P: Purpose> Once<P> {
     /// # Cancel safety
     /// Safe.
     pub async fn kept<T: DeserializeOwned>(self) -> Result<Option<Result<Kept<T>, Refusal>>, Error> {
-        let cell: Cell<Record> = Cell::new(self.locks.client().clone(), KIND, &LockName::new(&self.key)?)?;
+        let (_, cell) = self.lock_and_cell()?;
         cell.fetch().await?.value.map(|record| record.answer(&self)).transpose()
     }
 
@@ -286,17 +285,15 @@ impl<P: Purpose> Once<P> {
     ///
     /// # Errors
     /// [`NotKept`] says what later calls will find. After [`NotKept::Unknown`], the key stays locked until the lease
-    /// ends, so call it again. If the lease has ended, the error inside has the kind [`Lost`](ErrorKind::Lost), and the
-    /// result is not kept.
+    /// ends, so call it again: a call that finds the same result succeeds. If the lease has ended and no result is kept,
+    /// the error inside has the kind [`Lost`](ErrorKind::Lost).
     ///
     /// # Cancel safety
     /// If you drop the future, the client goes on in the background.
     pub async fn keep<T: Serialize>(self, owner: &Owner, value: &T) -> Result<(), NotKept> {
-        let names = self.lock().and_then(|lock| Ok((lock, LockName::new(&self.key)?)));
-        let (lock, key) = names.map_err(NotKept::Unknown)?;
-        let holding = Holding::exclusive(lock, *owner);
+        let (lock, cell) = self.lock_and_cell().map_err(NotKept::Unknown)?;
+        let (holding, cell) = (Holding::exclusive(lock, *owner), cell.while_closing());
         let (client, value) = (self.locks.client().clone(), serde_json::to_value(value));
-        let cell = Cell::new(client.clone(), KIND, &key).map_err(NotKept::Unknown)?.while_closing();
         let (tell, told) = oneshot::channel();
         cell.clone().in_background(async move {
             let kept = keep_detached(&client, &holding, cell, value).await;
@@ -309,14 +306,15 @@ impl<P: Purpose> Once<P> {
         })
     }
 
-    /// The lock that is held while the work is done.
-    fn lock(&self) -> Result<LockName, Error> {
+    /// The lock that is held while the work is done, and the cell for its result.
+    fn lock_and_cell(&self) -> Result<(LockName, Cell<Record>), Error> {
         let longest = MAX_NAME_BYTES - KIND.len() - 1;
         if self.key.len() > longest {
             let said = format!("the key has {} bytes; the limit is {longest}", self.key.len());
             return Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, said).not_applied());
         }
-        LockName::new(format!("{KIND}/{}", LockName::called("key", &self.key)?))
+        let key = LockName::called("key", &self.key)?;
+        Ok((LockName::new(format!("{KIND}/{key}"))?, Cell::new(self.locks.client().clone(), KIND, &key)?))
     }
 
     fn options(&self) -> LeaseOptions {
@@ -349,6 +347,14 @@ impl Record {
     /// Whether the payload is the same. A call without a payload is not compared.
     fn is_for<P>(&self, call: &Once<P>) -> bool {
         call.fingerprint.is_none() || call.fingerprint == self.fingerprint
+    }
+
+    /// The answer for a client that brings its result too late. An earlier call of the same client may have kept it.
+    fn compare(&self, value: &serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        match (&self.outcome, value) {
+            (Outcome::Result(kept), Ok(value)) if kept == value => Ok(()),
+            _ => Err(NotKept::AnotherWas),
+        }
     }
 
     fn answer<P, T: DeserializeOwned>(self, call: &Once<P>) -> Result<Result<Kept<T>, Refusal>, Error> {
@@ -385,6 +391,9 @@ async fn keep_detached(
     let (_, states) = cell.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
     let holder = states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == owner);
     let Some(Holder { claimant: by, .. }) = holder else {
+        if let Some(record) = cell.read().await? {
+            return Ok(record.compare(&value));
+        }
         let said = "the lease for the work has ended, so its result is not kept";
         let lost = Error::new(ErrorKind::Lost(LossReason::Expired), Operation::Update, said).not_applied();
         return Err(lost.on_lock(lock).in_store(client.store.capabilities().store));
@@ -393,7 +402,7 @@ async fn keep_detached(
     let cell = cell.expiring(keep_for)?;
     let found = cell.fetch_to_change().await?;
     let kept = match &found.value {
-        Some(_) => Err(NotKept::AnotherWas),
+        Some(record) => record.compare(&value),
         None => Place { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by }.keep(value).await,
     };
     if !matches!(kept, Err(NotKept::Unknown(_))) {

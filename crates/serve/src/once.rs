@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use fencepost::{
-    ErrorKind, LockName, Wait,
+    Error, ErrorKind, LockName, Wait,
     lock::Owner,
     once::{Begun, NotKept, Once, Refusal},
 };
@@ -154,10 +154,8 @@ pub(crate) async fn keep(
         let _ = lease.detach().await;
     }
     match kept {
-        // An earlier request may have kept it, and its answer was lost.
-        Err(NotKept::AnotherWas) => app.compare(&key, &result).await,
-        Err(NotKept::Unknown(error)) if matches!(error.kind(), ErrorKind::Lost(_)) => app.compare(&key, &result).await,
-        kept => answered(kept),
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Err(why) => Err(app.not_kept(&key, why).await?),
     }
 }
 
@@ -177,30 +175,26 @@ pub(crate) async fn leave(
 }
 
 impl App {
-    /// Answers a client whose lease has ended: whether its result is the one that is kept.
-    async fn compare(&self, key: &LockName, result: &Value) -> Result<StatusCode, Problem> {
-        match self.locks.once(key.as_str()).kept::<Value>().await? {
-            Some(Ok(kept)) if kept.value == *result => Ok(StatusCode::NO_CONTENT),
-            Some(Ok(_)) => answered(Err(NotKept::AnotherWas)),
-            Some(Err(refusal)) => Err(refused(key, &refusal)),
-            None => Err(Problem::lost(key.as_str(), "it was left before, or its time was over; no result is kept")),
-        }
+    /// The answer for a client whose result is not kept.
+    async fn not_kept(&self, key: &LockName, why: NotKept) -> Result<Problem, Error> {
+        let kind = match &why {
+            NotKept::Unfit(_) => problem::TOO_LARGE,
+            NotKept::AnotherWas => match self.locks.once(key.as_str()).kept::<Value>().await? {
+                Some(Err(refusal)) => return Ok(refused(key, &refusal)),
+                _ => problem::REPEATED,
+            },
+            NotKept::Unknown(error) if matches!(error.kind(), ErrorKind::Lost(_)) => {
+                return Ok(Problem::lost(key.as_str(), "it was left before, or its time was over; no result is kept"));
+            }
+            NotKept::Unknown(_) => problem::UNAVAILABLE,
+        };
+        Ok(Problem::new(kind, why.to_string()))
     }
 }
 
 /// The lock that a client holds while it does the work.
 fn lock(key: &LockName) -> Result<LockName, Problem> {
     Ok(LockName::new(format!("once/{key}"))?)
-}
-
-fn answered(kept: Result<(), NotKept>) -> Result<StatusCode, Problem> {
-    let Err(why) = kept else { return Ok(StatusCode::NO_CONTENT) };
-    let kind = match why {
-        NotKept::Unfit(_) => problem::TOO_LARGE,
-        NotKept::AnotherWas => problem::REPEATED,
-        NotKept::Unknown(_) => problem::UNAVAILABLE,
-    };
-    Err(Problem::new(kind, why.to_string()))
 }
 
 fn refused(key: &LockName, refusal: &Refusal) -> Problem {

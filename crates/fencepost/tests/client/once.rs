@@ -5,7 +5,11 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use fencepost::{Error, ErrorKind, Locks, once::Ran, url::StoreUrl};
+use fencepost::{
+    Error, ErrorKind, Locks,
+    once::{Begun, NotKept, Ran},
+    url::StoreUrl,
+};
 use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{PostgresServer, RedisServer};
 
@@ -71,4 +75,18 @@ async fn a_kept_number_comes_back_exactly() {
     locks.once("sum").run(async { Ok::<_, Infallible>(numbers.clone()) }).await.unwrap();
     let kept = locks.once("sum").kept::<Vec<f64>>().await.unwrap().unwrap().unwrap();
     assert!(kept.value == numbers);
+}
+
+/// A caller that gets no answer repeats the call.
+#[tokio::test]
+async fn a_repeated_keep_finds_its_own_result() {
+    let locks = open("once-repeated").await.without_takeover();
+    let Begun::<_, u32>::Ours(guard) = locks.once("sum").begin().await.unwrap() else { panic!("the key is new") };
+    let lease = guard.into_lease();
+    let owner = *lease.owner();
+    lease.detach().await.unwrap();
+    for _ in 0..2 {
+        locks.once("sum").keep(&owner, &7).await.unwrap();
+    }
+    assert!(matches!(locks.once("sum").keep(&owner, &8).await, Err(NotKept::AnotherWas)));
 }

@@ -14,7 +14,7 @@
 //! while leases.len() < 4 { // a service loops for as long as it runs
 //!     match shards.next().await? {
 //!         ShardEvent::Gained { shard, lease } => {
-//!             leases.insert(shard, lease); // start the work of this shard
+//!             leases.insert(shard, lease); // start the work of this shard; if it loses the lease, call `shards.lost(shard)`
 //!         }
 //!         ShardEvent::Leave { shard } => {
 //!             leases.remove(&shard); // end the work first: the next owner waits for this lease
@@ -225,13 +225,8 @@ impl<P: Purpose> Members<P> {
             detector: Mutex::new(detector),
             view: view.clone(),
         };
+        heartbeat.list_group();
         self.locks.client().cleaner.run(heartbeat.keep(gone));
-        let (group_list, group) = (self.group_list.clone(), self.name.clone());
-        self.locks.client().cleaner.run(async move {
-            if let Err(error) = group_list.insert(&group).await {
-                tracing::debug!(%error, "a group could not be added to the list of groups");
-            }
-        });
         Member { members: self.clone(), id: id.to_owned(), view, _alive: alive }
     }
 }

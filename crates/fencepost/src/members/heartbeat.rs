@@ -54,9 +54,11 @@ impl Heartbeat {
                 () = &mut over => break,
                 () = self.client.clock.sleep_until(beat_at) => {
                     beat_at = self.client.clock.now().after(self.pause());
-                    if self.beat().await == Beat::Replaced {
-                        self.hide_self();
-                        return;
+                    match self.beat().await {
+                        Beat::Shown => {}
+                        // The others may have left meanwhile, and the last of them has taken the group off the list.
+                        Beat::Back => self.list_group(),
+                        Beat::Replaced => return self.hide_self(),
                     }
                 }
                 changed = changed => if changed.is_err() {
@@ -85,6 +87,16 @@ impl Heartbeat {
         if let Err(error) = self.leave().await {
             tracing::debug!(%error, "a member could not leave its group; the group drops it after its TTL");
         }
+    }
+
+    /// Adds the group to the list of groups, in the background.
+    pub(super) fn list_group(&self) {
+        let (group_list, group) = (self.group_list.clone(), self.group.clone());
+        self.client.cleaner.run(async move {
+            if let Err(error) = group_list.insert(&group).await {
+                tracing::debug!(%error, "a group could not be added to the list of groups");
+            }
+        });
     }
 
     /// Removes this member from its own view, because its heartbeat has ended.
@@ -116,14 +128,16 @@ impl Heartbeat {
         self.entry.beat += 1;
         let mut outcome = Beat::Shown;
         let beat = self.cell.update(|found| {
-            outcome = Beat::Shown;
             let mut register = found.unwrap_or_default();
             self.detector().remove_dead(self.client.clock.now(), &mut register);
-            if register.members.get(&self.id).is_some_and(|there| there.incarnation != self.entry.incarnation) {
-                outcome = Beat::Replaced;
+            outcome = match register.members.get(&self.id) {
+                Some(there) if there.incarnation == self.entry.incarnation => Beat::Shown,
+                Some(_) => Beat::Replaced,
+                None => Beat::Back,
+            };
+            if outcome == Beat::Replaced {
                 return Edit::Leave;
             }
-            // This also brings back a member that the others took for dead during a pause.
             register.members.insert(self.id.clone(), self.entry.clone());
             Edit::Write(register)
         });
@@ -159,6 +173,8 @@ impl Heartbeat {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Beat {
     Shown,
+    /// The others took this member for dead, for example during a pause. It has joined again.
+    Back,
     /// Another process has joined under the same id, after the others took this member for dead.
     Replaced,
 }

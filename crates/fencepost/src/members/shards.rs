@@ -98,8 +98,8 @@ impl<P: Decided> Shards<'_, P> {
                 return Ok(ShardEvent::Leave { shard });
             }
             let (seen, client) = (self.seen.clone().unwrap_or_default(), self.member.members.locks.client());
-            tokio::select! {
-                biased; // shards that this member must leave come before the error of a closed client
+            let error = tokio::select! {
+                biased;
                 Some(answer) = self.requests.next() => {
                     let Some((shard, answer)) = answer else { continue };
                     self.requested.remove(&shard);
@@ -108,21 +108,24 @@ impl<P: Decided> Shards<'_, P> {
                             self.owned.insert(shard);
                             return Ok(ShardEvent::Gained { shard, lease });
                         }
-                        Ok(Attempt::Busy(_)) => self.seen = None, // ask again
-                        Err(error) => {
-                            self.seen = None;
-                            return Err(error);
-                        }
+                        Ok(Attempt::Busy(_)) => None,
+                        Err(error) => Some(error),
                     }
                 }
-                () = self.member.changed(&seen) => {}
-                error = client.closed() => return Err(error),
+                () = self.member.changed(&seen) => continue,
+                error = client.closed() => Some(error),
+            };
+            self.seen = None; // so that it asks again
+            match error {
+                Some(error) if error.kind() != ErrorKind::Closed || self.owned.is_empty() => return Err(error),
+                Some(_) => self.to_leave.extend(std::mem::take(&mut self.owned)),
+                None => {}
             }
         }
     }
 
     /// Call this when you have lost or released the lease of a shard. If the shard still belongs to this member,
-    /// [`next`](Shards::next) asks for it again.
+    /// [`next`](Shards::next) asks for it again. Without this call, the shard has no owner until the members change.
     pub fn lost(&mut self, shard: u32) {
         self.owned.remove(&shard);
         self.seen = None;

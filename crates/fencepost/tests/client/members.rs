@@ -89,10 +89,11 @@ async fn closing_ends_a_change_that_is_tried_again() {
 
 #[tokio::test]
 async fn members_that_share_work_learn_of_closing() {
-    let clock = ManualClock::new();
-    let locks = open_on("members-sharing", &clock).await;
+    let locks = open("members-sharing").await;
     let member = locks.members("group").unwrap().join("a", TTL).await.unwrap();
-    let mut shards = member.shards(1, TTL).unwrap();
+    let other = open("members-sharing").await;
+    let _awaited = other.lock("group/shard/1").acquire().await.unwrap();
+    let mut shards = member.shards(2, TTL).unwrap();
     let Ok(ShardEvent::Gained { lease, .. }) = shards.next().await else { panic!("nobody else is there") };
     let (event, ()) = tokio::join!(shards.next(), locks.close());
     assert!(matches!(event, Ok(ShardEvent::Leave { shard: 0 })), "{event:?}");
@@ -153,4 +154,23 @@ async fn a_group_that_is_joined_while_its_last_member_leaves_is_listed() {
     joined.send(()).unwrap();
     leaving.close().await; // by then it has had its last word
     assert_eq!(listed().await, ["group"]);
+}
+
+#[tokio::test]
+async fn a_group_is_listed_again_when_a_member_returns_after_all_others_have_left() {
+    let clock = ManualClock::new();
+    let ((away, paused), other) = (deaf("members-back", &clock).await, open_on("members-back", &clock).await);
+    let _paused = paused.members("group").unwrap().join("paused", TTL).await.unwrap();
+    let last = other.members("group").unwrap().join("last", TTL).await.unwrap();
+    away.store(true, Relaxed);
+    while last.present().contains("paused") {
+        pass(&clock, Duration::from_millis(500)).await;
+    }
+    other.close().await;
+    assert_eq!(paused.groups().await.unwrap(), []);
+    away.store(false, Relaxed);
+    for _ in 0..20 {
+        pass(&clock, Duration::from_millis(500)).await;
+    }
+    assert_eq!(paused.groups().await.unwrap().len(), 1);
 }

@@ -311,9 +311,13 @@ async fn own_a_share(locks: &Locks<Correctness>, name: &str) -> Result<(), fence
     let mut shards = member.shards(64, ttl)?;
     let mut ours = HashMap::new();
     loop {
-        match shards.next().await? {
-            ShardEvent::Gained { shard, lease } => drop(ours.insert(shard, lease)), // write with lease.fence()
-            ShardEvent::Leave { shard } => drop(ours.remove(&shard)),               // finish first
+        match tokio::time::timeout(ttl / 10, shards.next()).await {
+            Ok(event) => match event? {
+                ShardEvent::Gained { shard, lease } => drop(ours.insert(shard, lease)), // write with lease.fence()
+                ShardEvent::Leave { shard } => drop(ours.remove(&shard)),               // finish first
+            },
+            // Ask again for the shards whose leases are lost.
+            Err(_) => ours.extract_if(|_, lease| lease.check().is_err()).for_each(|(shard, _)| shards.lost(shard)),
         }
     }
 }",

@@ -37,6 +37,9 @@ struct State {
     callers: usize,
     /// All calls so far.
     calls: u64,
+    /// The background thread has left the runtime to the callers. One whose answer is ready at once would run no task, and a series
+    /// of such calls would stop all renewals.
+    tasks_are_due: bool,
     background: Background,
 }
 
@@ -62,8 +65,13 @@ impl Driver {
     }
 
     pub(super) fn wait<F: Future>(&'static self, asked: F) -> F::Output {
-        let _caller = self.enter();
-        self.runtime.block_on(asked)
+        let caller = self.enter();
+        self.runtime.block_on(async {
+            if caller.runs_tasks_first {
+                tokio::task::yield_now().await;
+            }
+            asked.await
+        })
     }
 
     pub(super) fn spawn<T: Send + 'static>(
@@ -92,7 +100,7 @@ impl Driver {
         if state.background == Background::Drives {
             self.wanted.notify_one();
         }
-        Caller(self)
+        Caller { driver: self, runs_tasks_first: std::mem::take(&mut state.tasks_are_due) }
     }
 
     fn start_background(&'static self, state: &mut State) {
@@ -114,6 +122,7 @@ impl Driver {
                 state = self.changed.wait_timeout(state, PAUSE).unwrap_or_else(PoisonError::into_inner).0;
             }
             if state.background != Background::Drives && state.calls != calls {
+                state.tasks_are_due = true;
                 continue;
             }
             if state.callers > 0 {
@@ -137,14 +146,17 @@ impl Driver {
 }
 
 /// A thread that waits for an answer.
-struct Caller(&'static Driver);
+struct Caller {
+    driver: &'static Driver,
+    runs_tasks_first: bool,
+}
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.driver.state();
         state.callers -= 1;
         if state.callers == 0 && state.background == Background::Sleeps {
-            self.0.changed.notify_one();
+            self.driver.changed.notify_one();
         }
     }
 }

@@ -4,6 +4,7 @@ use fencepost::{
     Acquired, Attempt, ErrorKind, LeaseWatcher, LockName,
     blocking::Locks,
     claim::{LossReason, Release},
+    clock::{BootClock, Clock},
 };
 
 #[test]
@@ -68,4 +69,21 @@ fn l1_another_thread_learns_of_a_loss_and_of_a_release() {
     let watching = watch(lease.watcher());
     drop(lease);
     assert_eq!(watching.join().unwrap(), LossReason::Closed);
+}
+
+/// In a process of its own, since a call of another test would drive the runtime.
+#[test]
+fn r1_calls_that_end_at_once_do_not_stop_the_renewals() {
+    if std::env::var_os("FENCEPOST_TEST_ALONE").is_none() {
+        let name = std::thread::current().name().unwrap().to_owned();
+        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+        let ended = alone.args(["--exact", &name]).env("FENCEPOST_TEST_ALONE", "yes").output().unwrap();
+        return assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stdout));
+    }
+    let locks = Locks::open("memory:blocking-busy").unwrap().fenced().unwrap();
+    let Acquired(lease) = locks.acquire(locks.lock("a").ttl(Duration::from_secs(1))).unwrap() else { panic!("free") };
+    let until = BootClock.now().after(Duration::from_millis(2500));
+    while BootClock.now() < until {
+        assert_eq!(lease.lost_within(Duration::ZERO), None);
+    }
 }

@@ -41,14 +41,16 @@
 use std::{
     collections::HashMap,
     sync::{Arc, MutexGuard},
+    time::Duration,
 };
 
 use fencepost_core::{
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, LossReason, Patience, Release, Renewal},
-    clock::{Clock, Moment},
+    clock::{Clock, Moment, Sent},
     error::{Applied, Error},
     fence::Fence,
     layer::StoreLayer,
+    machine::drift_allowance,
     mutex::Mutex,
     name::LockName,
     owner::Owner,
@@ -61,26 +63,34 @@ use tracing::Instrument;
 pub struct Observed {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
-    granted_at: Arc<Mutex<HashMap<Owner, Moment>>>,
+    grants: Arc<Mutex<HashMap<Owner, OpenGrant>>>,
+}
+
+#[derive(Debug)]
+struct OpenGrant {
+    since: Moment,
+    /// When its holder stops believing in it.
+    deadline: Moment,
 }
 
 impl Observed {
     /// Wraps `store`.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, clock, granted_at: Arc::default() }
+        Self { store, clock, grants: Arc::default() }
     }
 
     fn label(&self) -> &'static str {
         self.store.capabilities().store
     }
 
-    fn granted(&self, owner: &Owner) {
-        self.open_grants().insert(*owner, self.clock.now());
+    fn granted(&self, owner: &Owner, grant: &Grant) {
+        let deadline = grant.ttl.map_or(Moment::END, |ttl| deadline(grant.counted_from, ttl));
+        self.open_grants().insert(*owner, OpenGrant { since: self.clock.now(), deadline });
         metrics::counter!("fencepost_acquired_total", "store" => self.label()).increment(1);
     }
 
     fn ended(&self, owner: &Owner, lost: Option<LossReason>) {
-        let Some(since) = self.open_grants().remove(owner) else { return };
+        let Some(OpenGrant { since, .. }) = self.open_grants().remove(owner) else { return };
         let held = self.clock.now().since(since).as_secs_f64();
         metrics::histogram!("fencepost_held_seconds", "store" => self.label()).record(held);
         if let Some(reason) = lost {
@@ -100,8 +110,8 @@ impl Observed {
         answer.inspect_err(|error| self.failed(error))
     }
 
-    fn open_grants(&self) -> MutexGuard<'_, HashMap<Owner, Moment>> {
-        self.granted_at.lock()
+    fn open_grants(&self) -> MutexGuard<'_, HashMap<Owner, OpenGrant>> {
+        self.grants.lock()
     }
 }
 
@@ -115,7 +125,7 @@ impl StoreLayer for Observed {
         let observed = async move {
             let answer = self.noted(self.store.claim(claim, patience).await)?;
             match &answer {
-                Claimed::Granted(_) => self.granted(claim.owner()),
+                Claimed::Granted(grant) => self.granted(claim.owner(), grant),
                 Claimed::Busy(_) | Claimed::Queued(_) => {
                     metrics::counter!("fencepost_busy_total", "store" => self.label()).increment(1);
                 }
@@ -132,7 +142,7 @@ impl StoreLayer for Observed {
             let grant = self.noted(self.store.turn(claim).await)?;
             let waited = self.clock.now().since(since).as_secs_f64();
             metrics::histogram!("fencepost_waited_seconds", "store" => self.label()).record(waited);
-            self.granted(claim.owner());
+            self.granted(claim.owner(), &grant);
             Ok(grant)
         };
         Box::pin(observed.instrument(span))
@@ -143,8 +153,10 @@ impl StoreLayer for Observed {
             let answers = self.store.renew(claims).await;
             for (claim, answer) in claims.iter().zip(&answers) {
                 match answer {
-                    Ok(Renewal::Renewed { .. }) => {
+                    Ok(Renewal::Renewed { counted_from, ttl }) => {
                         metrics::counter!("fencepost_renewals_total", "store" => self.label()).increment(1);
+                        let deadline = deadline(*counted_from, *ttl);
+                        self.open_grants().entry(*claim.owner()).and_modify(|grant| grant.deadline = deadline);
                     }
                     Ok(Renewal::Lost(reason)) => self.ended(claim.owner(), Some(*reason)),
                     Err(error) => self.failed(error),
@@ -157,6 +169,12 @@ impl StoreLayer for Observed {
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         let span = tracing::debug_span!(target: "fencepost", "release", lock = %holding.name());
         let observed = async move {
+            // The holder has lost it by its own clock, whatever the store will answer. A silent store answers nothing.
+            let is_overdue =
+                self.open_grants().get(&holding.owner).is_some_and(|grant| grant.deadline <= self.clock.now());
+            if is_overdue {
+                self.ended(&holding.owner, Some(LossReason::Expired));
+            }
             let answer = self.noted(self.store.release(holding).await).inspect_err(|error| {
                 // What was given up is not lost: a repeat finds nothing if this one took effect.
                 if error.applied() != Applied::No {
@@ -190,6 +208,10 @@ impl StoreLayer for Observed {
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
         Box::pin(async move { self.noted(self.store.force(name, if_fence).await) })
     }
+}
+
+fn deadline(counted_from: Sent, ttl: Duration) -> Moment {
+    counted_from.moment().after(ttl.saturating_sub(drift_allowance(ttl)))
 }
 
 fn count_loss(store: &'static str, reason: LossReason) {

@@ -10,7 +10,7 @@ use std::{
 use fencepost::{
     Attempt, Correctness, LockName, Locks, Ttl,
     claim::{Claim, Claimed, Holding, Patience, Release},
-    clock::BootClock,
+    clock::{BootClock, ManualClock},
     lock::Owner,
     memory::MemoryStore,
     observe::Observed,
@@ -66,6 +66,24 @@ fn what_was_given_back_is_not_counted_as_lost() {
         assert_eq!(Store::release(&observed, &claim.holding).await.unwrap(), Release::AlreadyExpired);
     });
     assert_eq!((seen.get("fencepost_held_seconds"), seen.get("fencepost_lost_total")), (Some(&1), None), "{seen:?}");
+}
+
+#[test]
+fn a_lease_that_ends_while_the_store_is_silent_is_counted_as_lost() {
+    let seen = counted(async {
+        let clock = ManualClock::new();
+        let store = Faulty::new("silent", Arc::new(clock.clone()), |call| match call {
+            Call::Release => Fate::Unanswered,
+            _ => Fate::Answered,
+        });
+        let observed = Observed::new(Arc::new(store.await), Arc::new(clock.clone()));
+        let holding = Holding::exclusive(LockName::new("a").unwrap(), Owner::random().unwrap());
+        let claim = Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::default() };
+        assert!(matches!(Store::claim(&observed, &claim, Patience::Once).await.unwrap(), Claimed::Granted(_)));
+        clock.advance(Ttl::DEFAULT.get());
+        Store::release(&observed, &claim.holding).await.unwrap_err();
+    });
+    assert_eq!(seen.get("fencepost_lost_total"), Some(&1), "{seen:?}");
 }
 
 fn counted(work: impl Future<Output = ()>) -> HashMap<String, u64> {

@@ -12,7 +12,9 @@ use fencepost_core::{
 use crate::{
     holder::Holder,
     site::{DoesNotApply, Site, Verdict},
-    steps::{LONG, SHORT, SOON, acquired, eventually, expires, has, is_busy, locks, ms, take, waiters, within},
+    steps::{
+        LONG, SHORT, SOON, acquired, claim, eventually, expires, has, is_busy, locks, ms, queue, take, waiters, within,
+    },
 };
 
 pub async fn o5_a_dead_process_keeps_no_lock_from_its_host(site: &dyn Site) -> Verdict {
@@ -69,6 +71,23 @@ pub async fn o5_the_next_client_holds_after_any_kill(site: &dyn Site) -> Verdict
         assert!(is_busy(&locks, &lock).await, "{lock}: somebody else has it too");
         last.release(&lock).await;
     }
+    Ok(())
+}
+
+/// The waiters before it are bare claims, which watch no process: so are waiters that came when somebody else held the lock.
+pub async fn o5_the_last_of_a_long_queue_releases_a_dead_holder(site: &dyn Site) -> Verdict {
+    ends_can_be_seen(site)?;
+    let (locks, others) = (locks(site).await, locks(site).await);
+    let mut holder = Holder::start_on_this_host(site).await;
+    holder.acquire("x", LONG).await;
+    let first = queue(others.store(), &claim("x", LONG)).await;
+    for _ in 1..40 {
+        queue(others.store(), &claim("x", LONG)).await;
+    }
+    let _last = tokio::spawn(locks.lock("x").ttl(LONG).acquire());
+    eventually(SOON, "the claim is in the queue", async || waiters(locks.store(), "x").await == 41).await;
+    holder.kill();
+    within(SOON, "the first waiter gets it", first).await.expect("no panic").expect("a grant");
     Ok(())
 }
 

@@ -12,13 +12,17 @@
 //! it asks: the first acts at once, and a thousand waiters ask no more than a few times a second. Rejected: asking the store
 //! regularly, which costs requests for as long as somebody waits.
 //!
-//! **Of a client's waiters far back in one queue, only the first watches.** They would all ask the same, and the answer lists the
+//! **Each waiter also watches the holder that it found when it came.** In a queue that is always long, every waiter came far back,
+//! and none would ask soon. The latest waiters know the present holder. A release by its owner value lists nothing, so they need
+//! only a short pause.
+//!
+//! **Of a client's waiters far back in one queue, only the first asks.** They would all ask the same, and the answer lists the
 //! whole queue.
 
 use std::{collections::HashMap, convert::Infallible, future::pending, os::fd::OwnedFd, time::Duration};
 
 use fencepost_core::{
-    claim::{Claim, Claimant, Contention, Holding, LockState, Mode, Release, Want},
+    claim::{Claim, Claimant, Contention, Holder, Holding, LockState, Mode, Release, Want},
     clock,
     mutex::Mutex,
     name::LockName,
@@ -27,7 +31,7 @@ use fencepost_core::{
 };
 use futures_util::{
     FutureExt,
-    future::{OptionFuture, Shared, WeakShared, select_all},
+    future::{OptionFuture, Shared, WeakShared, join_all, select_all},
 };
 use tokio::net::unix::pipe::Receiver;
 
@@ -37,6 +41,10 @@ use super::Client;
 const FIRST_LOOK_AFTER: Duration = Duration::from_millis(10);
 /// How long the second waiter leaves a dead holder to the first.
 const SECOND_AFTER: Duration = Duration::from_millis(25);
+/// The pause for each waiter before this one, before it releases the holder that it found. Many can have found the same.
+const PAUSE_FOR_EACH: Duration = Duration::from_millis(1);
+/// All waiters of a shorter queue may list it.
+const CHEAP_TO_LIST: u64 = 100;
 /// The pause before a waiter asks who is before it, and before it looks again at a dead one that is still in the queue.
 const ASK_AFTER: Duration = Duration::from_secs(1);
 /// A waiter with this many others before it is far back.
@@ -55,12 +63,36 @@ pub(crate) async fn release_dead_while_waiting(client: &Client, claim: &Claim, b
     if !client.store.capabilities().expires || Process::this().is_none() {
         return pending().await;
     }
+    clock::sleep(&*client.clock, FIRST_LOOK_AFTER).await;
+    tokio::join!(watch_queue(client, claim, &busy), watch_holder(client, claim, &busy)).0
+}
+
+/// Releases the holder that a waiter found when it came, if that one ends. The first in the queue does so by [`watch_queue`].
+async fn watch_holder(client: &Client, claim: &Claim, busy: &Contention) {
+    let (Some(place @ 1..), Some(holder)) = (busy.ahead, &busy.holder) else { return };
+    let (ends, is_dead) = client.neighbours.ends_of(holder.claimant.process().as_slice());
+    if join_all(ends).await.is_empty() && !is_dead {
+        return;
+    }
+    clock::sleep(&*client.clock, SECOND_AFTER + PAUSE_FOR_EACH * saturated(place)).await;
+    let lock = busy.lock.as_ref().unwrap_or(claim.name());
+    let must_list = match holder.owner {
+        _ if !has_ended(&holder.claimant) => false,
+        // Its process may have had the next claims too.
+        Some(_) => release(client, lock, holder).await == Some(true),
+        // Some stores tell the owner value only in a listing.
+        None => place < CHEAP_TO_LIST,
+    };
+    while must_list && look(client, lock).await.is_some_and(|(_, released)| released) {}
+}
+
+/// Asks who is before a waiter, and asks again each time that one of them ends.
+async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infallible {
     let mut place = busy.ahead.unwrap_or_default();
     let mut knows_all = place == 0 && busy.holder.as_ref().is_some_and(|holder| holder.mode == Mode::Exclusive);
-    let mut before: Vec<Process> = busy.holder.into_iter().filter_map(|holder| holder.claimant.process()).collect();
+    let mut before: Vec<Process> = busy.holder.iter().filter_map(|holder| holder.claimant.process()).collect();
     // After a release, the next in the queue can be dead too.
     let mut news = true;
-    clock::sleep(&*client.clock, FIRST_LOOK_AFTER).await;
     let _watches = match place {
         FAR_BACK.. => Some(client.lookouts.get(claim.name()).lock_owned().await),
         _ => None,
@@ -74,8 +106,7 @@ pub(crate) async fn release_dead_while_waiting(client: &Client, claim: &Claim, b
             Some(()) = OptionFuture::from(ask) => {}
             else => return pending().await,
         }
-        let places = u32::try_from(place.saturating_mul(place)).unwrap_or(u32::MAX);
-        clock::sleep(&*client.clock, SECOND_AFTER.saturating_mul(places)).await;
+        clock::sleep(&*client.clock, SECOND_AFTER * saturated(place.saturating_mul(place))).await;
         news = false;
         if let Some((state, released)) = look(client, claim.name()).await {
             (news, knows_all) = (released, true);
@@ -93,21 +124,33 @@ async fn look(client: &Client, lock: &LockName) -> Option<(LockState, bool)> {
     state.holders = alive;
     let mut released = false;
     for holder in dead {
-        let Some(owner) = holder.owner else { continue };
-        let holding = Holding::one(Want { name: lock.clone(), mode: holder.mode }, owner);
-        match client.store.release(&holding).await {
-            Ok(Release::Released) => {
-                released = true;
-                tracing::info!(%lock, holder = %holder.claimant, "the client released a lock whose holder has ended");
-            }
-            Ok(_) => {} // somebody else was faster
-            Err(error) => {
-                tracing::debug!(%lock, %error, "the client could not release a lock whose holder has ended");
-                state.holders.push(holder);
-            }
+        match release(client, lock, &holder).await {
+            Some(by_us) => released |= by_us,
+            None => state.holders.push(holder),
         }
     }
     Some((state, released))
+}
+
+/// Releases the grant of a holder that has ended. Answers whether it was still there; `None` if the store does not say.
+async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Option<bool> {
+    let Some(owner) = holder.owner else { return Some(false) };
+    let holding = Holding::one(Want { name: lock.clone(), mode: holder.mode }, owner);
+    match client.store.release(&holding).await {
+        Ok(Release::Released) => {
+            tracing::info!(%lock, holder = %holder.claimant, "the client released a lock whose holder has ended");
+            Some(true)
+        }
+        Ok(_) => Some(false), // somebody else was faster
+        Err(error) => {
+            tracing::debug!(%lock, %error, "the client could not release a lock whose holder has ended");
+            None
+        }
+    }
+}
+
+fn saturated(count: u64) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 fn has_ended(claimant: &Claimant) -> bool {

@@ -99,6 +99,9 @@ fn list(values: impl Iterator<Item = String>) -> String {
 /// Takes a lock for which nobody waits and which nobody holds any more, or that nobody has locked before. The fence, by the
 /// formula of [`fence::clock`](fencepost_core::fence::clock), becomes the number of the answer.
 ///
+/// If the claim holds the lock already, the statement extends that grant and answers its fence. So a client that sends it again after
+/// a lost reply needs no other statement to learn the outcome. A late copy does not shorten the lease (T1).
+///
 /// The server assigns the columns in this order, and each condition sees the new values of those before it. `owner` and
 /// `expires_at` decide whether the lock is free, so they come last. A fence without a next one is out of range, which is an error.
 pub(crate) fn take(namespace: &Namespace, claim: &Claim, claimant: &str) -> String {
@@ -107,18 +110,17 @@ pub(crate) fn take(namespace: &Namespace, claim: &Claim, claimant: &str) -> Stri
         (bytes(claim.owner().as_bytes()), format!("{NOW} DIV 1000"), format!("{NOW} DIV {TICK_US}"));
     let is_free = format!("others IS NULL AND (owner IS NULL OR expires_at <= {now_ms})");
     let if_free = |column: &str, value: &str| format!("{column} = IF({is_free}, {value}, {column})");
+    // The claimant names the session, and a grant of an earlier session does not count.
+    let is_ours = format!("owner = {owner} AND claimant = {claimant} AND (since = {now_ms} OR expires_at > {now_ms})");
+    let next_fence = format!("(GREATEST((fence >> {TAG_BITS}) + 1, {tick}) << {TAG_BITS}) | {tag}");
     format!(
         "INSERT INTO fencepost_locks (namespace, name, version, served, fence, owner, ttl, since, expires_at, claimant) \
          VALUES ({}, {}, {NOW}, {NOW}, LAST_INSERT_ID(({tick} << {TAG_BITS}) | {tag}), {owner}, {ttl}, {now_ms}, {now_ms} + {ttl}, \
-         {claimant}) ON DUPLICATE KEY UPDATE {}, {}, {}, {}, {}, {}, \
-         expires_at = IF(owner = {owner} AND since = {now_ms}, {now_ms} + {ttl}, expires_at)",
+         {claimant}) ON DUPLICATE KEY UPDATE version = IF({is_free} OR {is_ours}, version + 1, version), \
+         fence = IF({is_free}, LAST_INSERT_ID({next_fence}), LAST_INSERT_ID(fence)), {}, {}, {}, {}, \
+         expires_at = IF({is_ours}, GREATEST({now_ms} + {ttl}, IF(since = {now_ms}, 0, expires_at)), expires_at)",
         bytes(namespace.as_str()),
         bytes(claim.name().as_str()),
-        if_free("version", "version + 1"),
-        if_free(
-            "fence",
-            &format!("LAST_INSERT_ID((GREATEST((fence >> {TAG_BITS}) + 1, {tick}) << {TAG_BITS}) | {tag})")
-        ),
         if_free("ttl", &ttl.to_string()),
         if_free("since", &now_ms),
         if_free("claimant", claimant),

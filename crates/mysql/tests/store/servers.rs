@@ -199,3 +199,29 @@ async fn t1_a_late_renewal_does_not_shorten_a_lease() {
     assert!(store.renew(&claims).await.iter().all(|answer| matches!(answer, Ok(Renewal::Renewed { .. }))));
     assert_eq!(ends(), before);
 }
+
+/// A second statement could fail with "not applied", and nobody would release the lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_repeated_claim_learns_its_grant_from_one_statement() {
+    let server = MysqlServer::start();
+    let (store, holder) = (client(&server).await, claim("x", TTL));
+    let first = granted(&store, &holder).await;
+    server.sql("UPDATE fencepost_locks SET since = since - 1, expires_at = expires_at + 50000");
+    let state =
+        || (server.sql("SHOW GLOBAL STATUS LIKE 'Com_update'"), server.sql("SELECT expires_at FROM fencepost_locks"));
+    let before = state();
+    assert_eq!(granted(&store, &holder).await.fence, first.fence);
+    assert_eq!(state(), before, "no other change, and the lease is no shorter");
+}
+
+/// The clock of this client's connection stands still, and the row is as an offer leaves it.
+#[tokio::test(flavor = "multi_thread")]
+async fn f2_a_claim_that_meets_its_offer_in_the_same_millisecond_gets_the_fence_of_the_offer() {
+    let server = MysqlServer::start();
+    server.sql("CREATE USER app; GRANT ALL ON test.* TO app; SET GLOBAL init_connect = 'SET timestamp = 1800000000'");
+    let (store, waiter) = (open(&server.url().replace("root@", "app@")).await.unwrap(), claim("x", TTL));
+    granted(&store, &waiter).await;
+    server.sql("UPDATE fencepost_locks SET fence = fence + 1000000, expires_at = since + 2000");
+    let fence = granted(&store, &waiter).await.fence.unwrap();
+    assert_eq!([fence.to_string()], *server.sql("SELECT fence FROM fencepost_locks"));
+}

@@ -18,7 +18,7 @@ use crate::{
     lockfile::{Attempt, LockFile, current_holder},
     queue::{self, Ticket},
     retry::retry,
-    shared::{self, Arrival, refuse_semaphore},
+    shared::{self, refuse_semaphore},
 };
 
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
@@ -57,7 +57,7 @@ async fn take_or_queue(
         Mode::Exclusive => retry(&client.directory, || take_exclusive(client, claim, paths)).await,
         Mode::Shared | Mode::Permits { .. } => {
             let _turn = client.turn(paths).await;
-            retry(&client.directory, || shared::take(client, claim, paths, Arrival::New)).await
+            retry(&client.directory, || shared::take(client, claim, paths)).await
         }
     };
     let busy = match tried? {
@@ -91,7 +91,7 @@ fn take_exclusive(client: &Client, claim: &Claim, paths: &LockPaths) -> Result<T
                 refuse_semaphore(holder.mode)?;
                 return Ok(Tried::Busy(Contention { holder: Some(*holder), ..Contention::default() }));
             }
-            Attempt::Taken { fence, inode, waiters } => {
+            Attempt::Taken { fence, at, waiters } => {
                 let waits = waiters.then(|| lock.has_waiters(&client.directory, paths)).transpose();
                 if !matches!(waits, Ok(None | Some(false))) {
                     // Closing the file is not enough, as in `try_take`: the next try would find the lock held by this
@@ -104,7 +104,7 @@ fn take_exclusive(client: &Client, claim: &Claim, paths: &LockPaths) -> Result<T
                     return Ok(Tried::Busy(Contention { ahead, ..Contention::default() }));
                 }
                 let grant = Grant::new(sent, None, Some(fence));
-                return Ok(Tried::Taken(Taken { by: HeldBy::LockFile(lock), inode, grant, removals }));
+                return Ok(Tried::Taken(Taken { by: HeldBy::LockFile(lock), at, grant, removals }));
             }
         }
     }

@@ -27,10 +27,10 @@ use fencepost_core::{
 use tokio::sync::watch;
 
 use crate::{
-    files::inode_at,
     keys::LockPaths,
-    lockfile::LockFile,
+    lockfile::{LockFile, identity_at},
     queue::{EmptyQueue, Ticket},
+    record::Identity,
     seats::Seat,
     watch::DirectoryWatch,
 };
@@ -79,8 +79,8 @@ pub(crate) enum Tried {
 /// A lock that was just taken.
 pub(crate) struct Taken {
     pub(crate) by: HeldBy,
-    /// The number of the lock's file.
-    pub(crate) inode: u64,
+    /// The lock's file.
+    pub(crate) at: Identity,
     pub(crate) grant: Grant,
     /// The [number of removals](Claims::removals) before the lock was taken.
     pub(crate) removals: u64,
@@ -98,7 +98,7 @@ pub(crate) enum HeldBy {
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) by: HeldBy,
-    pub(crate) inode: u64,
+    pub(crate) at: Identity,
     pub(crate) paths: LockPaths,
     pub(crate) grant: Grant,
     /// Another process may have the descriptor. Then no event follows when this one closes it.
@@ -110,8 +110,8 @@ pub(crate) struct Held {
 
 impl Held {
     pub(crate) fn new(paths: &LockPaths, taken: Taken, queue: Option<EmptyQueue>) -> Self {
-        let Taken { by, inode, grant, .. } = taken;
-        Self { by, inode, paths: paths.clone(), grant, descriptor_shared: false, lost: false, _queue: queue }
+        let Taken { by, at, grant, .. } = taken;
+        Self { by, at, paths: paths.clone(), grant, descriptor_shared: false, lost: false, _queue: queue }
     }
 }
 
@@ -150,7 +150,7 @@ impl Claims {
     /// Reports the loss of a grant whose file is no longer at its path.
     pub(crate) fn check(&self, owner: &Owner, held: &mut Held) {
         // A file that cannot be examined does not count as removed.
-        let mut gone = matches!(inode_at(&held.paths.file), Ok(inode) if inode != Some(held.inode));
+        let mut gone = matches!(identity_at(&held.paths.file), Ok(at) if at != Some(held.at));
         if let HeldBy::Seat(seat) = &held.by {
             gone = gone || !seat.in_place();
         }

@@ -77,25 +77,24 @@ fn remove(client: &Client, paths: &LockPaths, if_fence: Option<Fence>) -> Result
     Ok(Forced::Broken(Some(holder)))
 }
 
-/// Lets every later fence in this directory be above `above`. The file of a lock still has lower numbers to issue, so those of
-/// free locks are removed: a new file begins with a number from the floor.
+/// Lets every later fence in this directory be above `above`. The file of a lock can have lower numbers left, even if the floor
+/// is higher.
 pub(crate) async fn raise_fences(directory: &Arc<Directory>, above: Fence) -> Result<(), Failure> {
     retry(directory, || {
         let floor = directory.floor.lock()?;
-        if floor.is_above(above.get())? {
-            return Ok(());
-        }
         for entry in files::entries(&directory.path)? {
             let file = entry?.path();
             if file.as_os_str().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes())
                 && let Some(lock) = LockFile::open_to_read(&file)?
+                && let page = lock.page(&file)?
                 // A file without a name is new or damaged, and issues no lower fence.
-                && let Ok(Ok(name)) = record::name_in(&file, &lock.page(&file)?).map(LockName::kept)
+                && let Ok(Ok(name)) = record::name_in(&file, &page).map(LockName::kept)
+                && record::holder(&page).and_then(|last| last.fence) < Some(above)
             {
-                lock.remove_if_free(&floor, &LockPaths { name, file })?;
+                lock.end_range(&floor, &LockPaths { name, file })?;
             }
         }
-        floor.skip_to(above.get())
+        if floor.is_above(above.get())? { Ok(()) } else { floor.skip_to(above.get()) }
     })
     .await
 }

@@ -25,7 +25,7 @@ use crate::{
     floor::LockedFloor,
     keys::LockPaths,
     queue,
-    record::{self, CLOSING, Content, ISSUED, Identity, Issued, PAGE, QUEUE, Seats, TAKERS_PART},
+    record::{self, CLOSING, Content, ISSUED, Identity, Issued, PAGE, QUEUE, RAISED, Seats, TAKERS_PART},
     seats,
 };
 
@@ -54,8 +54,8 @@ pub(crate) enum Attempt {
     Taken {
         /// The fence, recorded in the file.
         fence: Fence,
-        /// The number of the lock's file.
-        inode: u64,
+        /// The lock's file.
+        at: Identity,
         /// There may be waiters.
         waiters: bool,
     },
@@ -127,10 +127,10 @@ impl LockFile {
                 }
                 let next = self.record_next(directory, path, last, taker)?;
                 let status = self.in_place(directory, paths)?;
-                if self.identity(path)? == identity {
+                if self.identity(path)? == identity && !status.is_some_and(FileStatus::needs_a_new_range) {
                     (next, status)
                 } else {
-                    // This is a copy of another file, perhaps from a backup, so its counter may be too low.
+                    // The counter may be too low: the fences were raised, or this is a copy of another file, perhaps from a backup.
                     self.begin(directory, paths, next.get(), taker)?
                 }
             }
@@ -142,7 +142,7 @@ impl LockFile {
         };
         Ok(status.map_or(Attempt::Stale, |status| Attempt::Taken {
             fence,
-            inode: status.identity.inode,
+            at: status.identity,
             waiters: status.may_have_waiters(),
         }))
     }
@@ -158,6 +158,9 @@ impl LockFile {
         let path = &paths.file;
         match self.content(paths)? {
             Content::Used { identity, last } if self.identity(path)? == identity => {
+                if taker.seats != Seats::Readers && self.look(path)?.needs_a_new_range() {
+                    return Ok(self.begin(directory, paths, last.fence, taker)?.0);
+                }
                 if taker.seats != Seats::Readers || last.boot != directory.boot {
                     // After a failure of the machine, the last writer's fence may not have reached the disk. So a
                     // reader gets a new one, above all that were issued.
@@ -331,18 +334,23 @@ impl LockFile {
         taken
     }
 
-    /// Removes the file unless somebody holds the lock. A client that opened the file before finds that it is stale.
-    pub(crate) fn remove_if_free(&self, floor: &LockedFloor<'_>, paths: &LockPaths) -> Result<(), Failure> {
-        if !self.try_lock(&paths.file)? {
-            return Ok(());
-        }
-        let seated = self.seats(paths).and_then(|seats| self.anyone_seated(paths, seats));
-        let removed = match seated {
-            Ok(None) => self.identity(&paths.file).and_then(|at| remove(floor, paths, at.inode)),
-            seated => seated.map(drop),
+    /// Lets the next fence come from a new range. If nobody holds the lock, this removes the file, which also works for clients of
+    /// earlier versions. A client that opened the file before finds that it is stale.
+    pub(crate) fn end_range(&self, floor: &LockedFloor<'_>, paths: &LockPaths) -> Result<(), Failure> {
+        let path = &paths.file;
+        let mark = || match Self::open_existing(paths)? {
+            Some(writable) => writable.mark(floor, path, RAISED, true),
+            None => Ok(()),
         };
+        if !self.try_lock(path)? {
+            return mark();
+        }
+        let ended = self.seats(paths).and_then(|seats| match self.anyone_seated(paths, seats)? {
+            Some(_) => mark(),
+            None => remove(floor, paths, self.identity(path)?.inode),
+        });
         self.unlock();
-        removed
+        ended
     }
 
     pub(crate) fn look(&self, path: &Path) -> Result<FileStatus, Failure> {
@@ -414,17 +422,31 @@ impl LockFile {
             Failure::system("writing", path)(errno)
         })?;
         // There may still be waiters from before the last file was removed.
-        self.mark(&floor, path, QUEUE, true)?;
+        self.change_marks(&floor, path, |marks| (marks | QUEUE) & !RAISED)?;
         let fence = Fence::new(fence).ok_or_else(|| Failure::Exhausted { path: path.clone() })?;
         Ok((fence, self.in_place(directory, paths)?))
     }
 
-    /// Changes one mark. The lock on the floor keeps two from changing the length at once.
-    fn mark(&self, _floor: &LockedFloor<'_>, path: &Path, mark: u64, set: bool) -> Result<(), Failure> {
-        let before = record::marks(self.look(path)?.length);
-        let after = if set { before | mark } else { before & !mark };
+    fn mark(&self, floor: &LockedFloor<'_>, path: &Path, mark: u64, set: bool) -> Result<(), Failure> {
+        self.change_marks(floor, path, |marks| if set { marks | mark } else { marks & !mark })
+    }
+
+    /// The lock on the floor keeps two from changing the length at once.
+    fn change_marks(
+        &self,
+        _floor: &LockedFloor<'_>,
+        path: &Path,
+        change: impl FnOnce(u64) -> u64,
+    ) -> Result<(), Failure> {
+        let after = change(record::marks(self.look(path)?.length));
         rustix::fs::ftruncate(&self.file, record::length(after)).map_err(Failure::system("marking", path))
     }
+}
+
+/// Which file is at the path. The number alone does not say it: a new file can get that of one that nobody has open.
+pub(crate) fn identity_at(path: &Path) -> Result<Option<Identity>, Failure> {
+    let status = FileStatus::at(rustix::fs::CWD, path).map_err(Failure::system("examining", path))?;
+    Ok(status.map(|status| status.identity))
 }
 
 /// The holder of a lock at this moment, or one of them.

@@ -60,7 +60,14 @@ pub(crate) struct Ahead {
     pub(crate) number: u64,
     pub(crate) ticket: PathBuf,
     /// Unknown if it has just left.
-    pub(crate) owner: Option<Owner>,
+    pub(crate) waiter: Option<Queued>,
+}
+
+/// Who has a ticket, and since when.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Queued {
+    pub(crate) owner: Owner,
+    pub(crate) since_unix_ms: u64,
 }
 
 /// The text of a ticket.
@@ -129,8 +136,10 @@ pub(crate) fn before(paths: &LockPaths, number: u64) -> Result<Option<Ahead>, Fa
     while let Some(earlier) = next {
         let ticket = ticket_path(&paths.queue(), earlier);
         if lives(&ticket)? {
-            let owner = written(&ticket).and_then(|written| written.owner.parse().ok());
-            return Ok(Some(Ahead { number: earlier, ticket, owner }));
+            let waiter = written(&ticket).and_then(|Written { owner, since_unix_ms, .. }| {
+                Some(Queued { owner: owner.parse().ok()?, since_unix_ms })
+            });
+            return Ok(Some(Ahead { number: earlier, ticket, waiter }));
         }
         next = highest_below(&paths.queue(), earlier)?;
     }

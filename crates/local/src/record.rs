@@ -10,9 +10,8 @@
 //! | 1024 – 1095 | [`Issued`]: last fence, its range, boot, owner, since, seats, checksum | by each grant but that of a further reader, in one write |
 //! | 1096 – | the claimant as JSON, for people | with it |
 //!
-//! Two marks are in the *length* of the file, beyond the page, since a taker needs that fstat(2) anyway: [`QUEUE`],
-//! there may be waiters, and [`CLOSING`], somebody is about to remove the file. They change only while the floor is
-//! locked. A longer file needs no room on the disk.
+//! Three marks are in the *length* of the file, beyond the page, since a taker needs that fstat(2) anyway: [`QUEUE`],
+//! [`CLOSING`] and [`RAISED`]. They change only while the floor is locked. A longer file needs no room on the disk.
 //!
 //! A release does not clear the record. The kernel knows who holds the lock; the record says who held it last.
 
@@ -31,6 +30,8 @@ pub(crate) const PAGE: usize = 4096;
 pub(crate) const QUEUE: u64 = 1;
 /// These two bytes of length say that somebody is about to remove the file.
 pub(crate) const CLOSING: u64 = 2;
+/// These four bytes of length say that the next fence must come from a new range. Earlier versions ignore them.
+pub(crate) const RAISED: u64 = 4;
 /// Where the record of a grant begins.
 pub(crate) const ISSUED: u64 = 1024;
 /// The part that a taker reads: everything but the JSON.
@@ -163,7 +164,7 @@ pub(crate) fn new_page(name: &str, identity: Identity, first: &Issued, claimant:
 
 /// The marks that a file of this length has.
 pub(crate) fn marks(length: u64) -> u64 {
-    length.saturating_sub(PAGE as u64) & (QUEUE | CLOSING)
+    length.saturating_sub(PAGE as u64) & (QUEUE | CLOSING | RAISED)
 }
 
 /// The length of a file with these marks.

@@ -11,10 +11,9 @@ use crate::{
     claims::{Held, HeldBy},
     client::Client,
     failure::Failure,
-    files::inode_at,
     holding::forget_seat,
     keys::LockPaths,
-    lockfile::{LockFile, current_holder},
+    lockfile::{LockFile, current_holder, identity_at},
     record::Seats,
     retry::retry,
     seats,
@@ -36,12 +35,12 @@ pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<R
 }
 
 fn release_held(client: &Client, owner: &Owner, held: Held) -> Result<Release, Failure> {
-    let Held { by, inode, paths, descriptor_shared, lost, .. } = held;
+    let Held { by, at, paths, descriptor_shared, lost, .. } = held;
     let lock = match by {
         HeldBy::LockFile(lock) => lock,
         HeldBy::Seat(seat) => {
             forget_seat(client, &paths, owner);
-            let ours = !lost && seat.in_place() && inode_at(&paths.file)? == Some(inode);
+            let ours = !lost && seat.in_place() && identity_at(&paths.file)? == Some(at);
             seat.leave(descriptor_shared);
             return if ours { Ok(Release::Released) } else { not_ours(&paths) };
         }

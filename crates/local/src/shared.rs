@@ -35,30 +35,38 @@ enum Use {
     Semaphore { of: u32 },
 }
 
-/// Tries once to take the lock as a reader, or permits of it.
-pub(crate) fn take(client: &Client, claim: &Claim, paths: &LockPaths, arrival: Arrival) -> Result<Tried, Failure> {
-    let mode = claim.holding.wants()[0].mode;
+/// Tries once to take the lock as a reader, or permits of it. Gives way to waiters.
+pub(crate) fn take(client: &Client, claim: &Claim, paths: &LockPaths) -> Result<Tried, Failure> {
     loop {
-        let seats_lock = SeatsLock::take(&client.directory, paths)?;
         let lock = client.open_lock(paths)?;
-        let removals = client.claims.removals();
-        if !lock.try_lock(&paths.file)? {
-            if !lock.is_at(&paths.file)? {
-                continue;
-            }
-            return exclusive_holder(&lock, paths, mode).map(Tried::Busy);
-        }
-        let tried = take_seat(client, claim, paths, arrival, &lock, removals);
-        lock.unlock();
-        drop(seats_lock);
+        let Some(tried) = take_at(client, claim, paths, Arrival::New, &lock)? else { continue };
         // If there are waiters, closing the file wakes them. Otherwise it stays open for the next claim.
-        if matches!(&tried, Ok(Some(_))) && !lock.look(&paths.file)?.may_have_waiters() {
+        if matches!(tried, Tried::Taken(_)) && !lock.look(&paths.file)?.may_have_waiters() {
             client.claims.keep_idle(paths.file.clone(), lock);
         }
-        if let Some(tried) = tried? {
-            return Ok(tried);
-        }
+        return Ok(tried);
     }
+}
+
+/// One try at a file that the caller has open. `None` if it is not the one at its path any more.
+pub(crate) fn take_at(
+    client: &Client,
+    claim: &Claim,
+    paths: &LockPaths,
+    arrival: Arrival,
+    lock: &LockFile,
+) -> Result<Option<Tried>, Failure> {
+    let _seats_lock = SeatsLock::take(&client.directory, paths)?;
+    let removals = client.claims.removals();
+    let tried = if lock.try_lock(&paths.file)? {
+        let tried = take_seat(client, claim, paths, arrival, lock, removals);
+        lock.unlock();
+        tried
+    } else {
+        exclusive_holder(lock, paths, claim.holding.wants()[0].mode).map(|busy| Some(Tried::Busy(busy)))
+    };
+    // The holders of a file that was removed are in nobody's way.
+    if matches!(tried, Ok(Some(Tried::Taken(_)))) || lock.is_at(&paths.file)? { tried } else { Ok(None) }
 }
 
 /// What keeps a client from the lock's file, which somebody else has locked.
@@ -121,7 +129,7 @@ fn take_seat(
         return stands.map(|_| None);
     }
     let grant = Grant { slots: slots.into(), ..Grant::new(sent, None, Some(fence)) };
-    Ok(Some(Tried::Taken(Taken { by: HeldBy::Seat(seat), inode: at.inode, grant, removals })))
+    Ok(Some(Tried::Taken(Taken { by: HeldBy::Seat(seat), at, grant, removals })))
 }
 
 /// Sets the limit of a semaphore that is in use, and answers the old one.

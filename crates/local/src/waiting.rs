@@ -6,7 +6,6 @@ use fencepost_core::{
     claim::{Claim, Grant, Mode},
     clock::{self, BootClock, Sent},
     error::{Error, ErrorKind, Operation},
-    owner::Owner,
 };
 
 use crate::{
@@ -16,7 +15,7 @@ use crate::{
     holding::hold_after_wait,
     keys::LockPaths,
     lockfile::{Attempt, LockFile},
-    queue,
+    queue::{self, Queued},
     retry::retry,
     shared::{self, Arrival, refuse_semaphore},
     watch::FileWatch,
@@ -74,7 +73,7 @@ async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<
             }
             Some(ahead) => {
                 let watch = FileWatch::new(&ahead.ticket);
-                (watched, gap) = (ahead.owner, Some(ahead.number + 1));
+                (watched, gap) = (ahead.waiter, Some(ahead.number + 1));
                 if queue::lives(&ahead.ticket)? {
                     tokio::select! {
                         () = watch.event() => {}
@@ -87,11 +86,14 @@ async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<
     Ok(client.claims.granted(claim.owner()))
 }
 
-/// Whether `waiter` got the last grant of the lock. Then nobody who came before it still waits.
-fn has_had_the_lock(paths: &LockPaths, waiter: Option<Owner>) -> Result<bool, Failure> {
+/// Whether `waiter` got the last grant of the lock. Then nobody who came before it still waits. A record from before its ticket does
+/// not count: a newcomer writes one before it finds the queue and gives way.
+fn has_had_the_lock(paths: &LockPaths, waiter: Option<Queued>) -> Result<bool, Failure> {
     let Some(waiter) = waiter else { return Ok(false) };
     let Some(lock) = LockFile::open_to_read(&paths.file)? else { return Ok(false) };
-    Ok(lock.recorded(&paths.file)?.is_some_and(|holder| holder.owner == Some(waiter)))
+    let holder = lock.recorded(&paths.file)?;
+    Ok(holder
+        .is_some_and(|holder| holder.owner == Some(waiter.owner) && holder.since_unix_ms > Some(waiter.since_unix_ms)))
 }
 
 /// Tries, and tries again after each event of the lock's file. The file stays open meanwhile, since closing it would be
@@ -115,11 +117,13 @@ async fn wait_at_head(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) ->
             }
             if !is_exclusive {
                 let turn = client.turn(paths).await;
-                let tried = retry(directory, || shared::take(client, claim, paths, Arrival::FromQueue)).await?;
+                let tried =
+                    retry(directory, || shared::take_at(client, claim, paths, Arrival::FromQueue, &lock)).await?;
                 drop(turn);
                 match tried {
-                    Tried::Busy(_) => continue,
-                    Tried::Taken(taken) => return Ok(hold_after_wait(client, claim, paths, taken)),
+                    None => return Ok(None),
+                    Some(Tried::Busy(_)) => continue,
+                    Some(Tried::Taken(taken)) => return Ok(hold_after_wait(client, claim, paths, taken)),
                 }
             }
             let tried = retry(directory, || {
@@ -131,9 +135,9 @@ async fn wait_at_head(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) ->
                 (Attempt::Held, ..) => {}
                 (Attempt::Shared(holder), ..) => refuse_semaphore(holder.mode)?,
                 (Attempt::Stale, ..) => return Ok(None),
-                (Attempt::Taken { fence, inode, .. }, removals, sent) => {
+                (Attempt::Taken { fence, at, .. }, removals, sent) => {
                     let grant = Grant::new(sent, None, Some(fence));
-                    let taken = Taken { by: HeldBy::LockFile(lock), inode, grant, removals };
+                    let taken = Taken { by: HeldBy::LockFile(lock), at, grant, removals };
                     return Ok(hold_after_wait(client, claim, paths, taken));
                 }
             }

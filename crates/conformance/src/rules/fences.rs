@@ -215,6 +215,8 @@ pub async fn f1_raised_fences_hold_for_all_locks_and_clients(site: &dyn Site) ->
         }
     }
     assert_eq!(fence_of(&granted(&before, &held).await), its_fence, "a lease keeps its fence");
+    before.release(&held.holding).await.expect("a release");
+    assert!(take(&before, "held").await > 1 << 62, "the next grant of a lock that was held meanwhile");
     Ok(())
 }
 

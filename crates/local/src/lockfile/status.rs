@@ -10,7 +10,7 @@ use rustix::{fs::AtFlags, io::Errno, path::Arg};
 use crate::{
     failure::Failure,
     files::inode_at,
-    record::{self, CLOSING, Identity, QUEUE},
+    record::{self, CLOSING, Identity, QUEUE, RAISED},
 };
 
 /// A file as the kernel describes it.
@@ -63,6 +63,10 @@ impl FileStatus {
     /// Whether there may be waiters.
     pub(crate) fn may_have_waiters(self) -> bool {
         record::marks(self.length) & QUEUE != 0
+    }
+
+    pub(super) fn needs_a_new_range(self) -> bool {
+        record::marks(self.length) & RAISED != 0
     }
 
     pub(super) fn is_being_removed(self) -> bool {

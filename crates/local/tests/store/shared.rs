@@ -171,3 +171,74 @@ async fn many_readers_at_once_are_all_admitted() {
     assert_eq!(within(coming.join_all()).await.len(), 300);
     assert_eq!(stores[0].inspect(None).await.unwrap()[0].holders.len(), 300);
 }
+
+/// A reader that has waited does not keep the lock's file open, so a file system like ext4 gives its number to the next file.
+#[tokio::test]
+async fn l4_a_reader_learns_that_the_file_of_its_lock_was_replaced() {
+    let scene = Scene::new();
+    let (store, other) = (scene.store(), scene.store());
+    let (writer, reader) = (claim("x"), reader());
+    granted(&other, &writer).await;
+    waits(&store, &reader).await;
+    other.release(&writer.holding).await.unwrap();
+    within(store.turn(&reader)).await.unwrap();
+    std::thread::sleep(Duration::from_millis(20)); // the time of a file's birth has coarse steps
+    fs::remove_file(scene.file("x.lock")).unwrap();
+    granted(&other, &claim("x")).await;
+    assert_eq!(store.release(&reader.holding).await.unwrap(), Release::HeldByOther);
+}
+
+/// Closing the lock's file is the event that wakes it.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn w1_a_reader_that_waits_does_not_wake_itself() {
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+    let scene = Scene::new();
+    let (store, reader) = (scene.store(), reader());
+    granted(&store, &claim("x")).await;
+    waits(&store, &reader).await;
+    let events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
+    inotify::add_watch(&events, scene.file("x.lock"), WatchFlags::OPEN | WatchFlags::CLOSE_WRITE).unwrap();
+    tokio::time::timeout(Duration::from_millis(300), store.turn(&reader)).await.unwrap_err();
+    let count = rustix::io::read(&events, &mut [0; 4096]).unwrap() / 16;
+    assert!(count <= 4, "it has opened or closed the file {count} times");
+}
+
+/// The first waiter does not take its turn, as if it were stopped.
+#[tokio::test]
+async fn w3_a_reader_behind_a_writer_that_gave_way_passes_nobody() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let (holder, first, writer, last) = (claim("x"), claim("x"), claim("x"), reader());
+    granted(&store, &holder).await;
+    waits(&store, &first).await;
+    store.release(&holder.holding).await.unwrap();
+    waits(&store, &writer).await;
+    waits(&store, &last).await;
+    let leaving = async {
+        clock::sleep(&BootClock, Duration::from_millis(50)).await;
+        store.release(&writer.holding).await.unwrap();
+    };
+    let (turn, ()) = tokio::join!(tokio::time::timeout(Duration::from_millis(400), store.turn(&last)), leaving);
+    assert!(turn.is_err(), "{turn:?}");
+}
+
+#[tokio::test]
+async fn f1_raised_fences_hold_for_a_semaphore_that_is_in_use() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let (held, above) = (permits(1, 2), fencepost_core::fence::Fence::new(1 << 40).unwrap());
+    granted(&store, &held).await;
+    store.raise_fences(above).await.unwrap();
+    assert!(granted(&store, &permits(1, 2)).await.fence > Some(above));
+    assert_eq!(store.release(&held.holding).await.unwrap(), Release::Released);
+}
+
+#[tokio::test]
+async fn f1_raised_fences_hold_for_a_lock_whose_range_is_below_the_floor() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let (_, above) = (fence(&store, "a").await, fence(&store, "b").await);
+    store.raise_fences(fencepost_core::fence::Fence::new(above).unwrap()).await.unwrap();
+    assert!(fence(&store, "a").await > above);
+}

@@ -85,6 +85,14 @@ pub(crate) fn txn(success: Vec<RequestOp>) -> TxnRequest {
     txn_if(Vec::new(), success)
 }
 
+/// The same for inner transactions, for which etcd 3.4 checks neither rights nor its quota. So the outer one writes the same keys in
+/// the branch that never runs.
+pub(crate) fn checked_txn(success: Vec<RequestOp>) -> TxnRequest {
+    let inner = success.iter().flat_map(|operation| &operation.txn).flat_map(|txn| &txn.success);
+    let failure = inner.flat_map(|operation| &operation.put).map(|inner| put(&inner.key, b"", 0)).collect();
+    TxnRequest { compare: Vec::new(), success, failure }
+}
+
 /// A transaction that does nothing unless all the conditions are met.
 pub(crate) fn txn_if(compare: Vec<Compare>, success: Vec<RequestOp>) -> TxnRequest {
     TxnRequest { compare, success, failure: Vec::new() }

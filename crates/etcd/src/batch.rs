@@ -11,7 +11,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    api::{RequestOp, ResponseOp, TxnRequest, TxnResponse, delete, inner, put},
+    api::{RequestOp, ResponseOp, TxnRequest, TxnResponse, checked_txn, delete, inner},
     config::Recipe,
     connection::{Answer, Connection},
     failure::{Cause, Failure},
@@ -64,7 +64,7 @@ impl SendBatch for Connection {
 
     async fn send_batch(&self, operations: Vec<RequestOp>) -> Result<Vec<Batched<Self::Answer>>, Failure> {
         let deletes: Vec<_> = operations.iter().map(|operation| operation.delete_range.is_some()).collect();
-        let batch = TxnRequest { compare: Vec::new(), failure: inner_puts(&operations), success: operations };
+        let batch = checked_txn(operations);
         let Answer { message: TxnResponse { header, responses, .. }, unclear } = match self.txn(batch).await {
             Ok(answer) if answer.message.responses.len() == deletes.len() => answer,
             Ok(_) => return Err(Failure::puzzling()),
@@ -82,11 +82,4 @@ impl SendBatch for Connection {
         });
         Ok(answers.collect())
     }
-}
-
-/// etcd 3.4 checks neither rights nor its quota for an inner transaction. So the outer one writes the same keys in the branch that
-/// never runs.
-fn inner_puts(operations: &[RequestOp]) -> Vec<RequestOp> {
-    let inner = operations.iter().flat_map(|operation| &operation.txn).flat_map(|txn| &txn.success);
-    inner.flat_map(|operation| &operation.put).map(|inner| put(&inner.key, b"", 0)).collect()
 }

@@ -149,6 +149,7 @@ impl Claims {
                 unclear: false,
                 unclear_removal: false,
                 lost: false,
+                detaching: false,
             })
         });
         match entry.stage {
@@ -287,8 +288,9 @@ impl Claims {
         })?
     }
 
-    /// What it takes to detach a grant. `None` if this client does not hold it.
-    pub(crate) fn to_detach(&self, owner: &Owner) -> Option<ToDetach> {
+    /// Records that the client detaches a grant, and answers what that takes. `None` if this client does not hold it.
+    pub(crate) fn begin_detaching(&self, owner: &Owner) -> Option<ToDetach> {
+        self.change(owner, |entry| entry.detaching = true);
         let state = self.state.lock();
         let entry = state.entries.get(owner)?;
         let Stage::Held { since, created, .. } = entry.stage else { return None };
@@ -299,6 +301,11 @@ impl Claims {
             unclear: entry.unclear,
             since: entry.lacks_its_time().then_some(since),
         })
+    }
+
+    /// Whether the keys of a claim must belong to its session. The client can see them move before `detach` has its reply.
+    pub(crate) fn is_attached(&self, owner: &Owner) -> bool {
+        self.state.lock().entries.get(owner).is_some_and(|entry| !entry.detaching)
     }
 
     /// Forgets a grant that lives on in the cluster. Answers the numbers of the watches on its keys; `None` if the

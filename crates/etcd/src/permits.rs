@@ -27,8 +27,8 @@ use fencepost_core::{
 
 use crate::{
     api::{
-        Compare, KeyValue, MAX_TXN_OPS, RequestOp, TxnRequest, below, changed_by, created_by, exactly, inner,
-        none_below, none_in, put, put_again, revision, txn, txn_if, unchanged_below,
+        Compare, KeyValue, MAX_TXN_OPS, RequestOp, TxnRequest, below, changed_by, checked_txn, created_by, exactly,
+        inner, none_below, none_in, put, put_again, revision, txn_if, unchanged_below,
     },
     attempt::{Answered, Outcome, busy, contention, refuse, refuse_placed, send},
     client::Client,
@@ -370,8 +370,8 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
             return Ok(before);
         }
         for some in others.rchunks(AT_ONCE) {
-            let success = some.iter().map(|claim| inner(claim.with_limit(of))).collect();
-            client.connection.txn(txn(success)).await?;
+            let changes = some.iter().map(|claim| inner(claim.with_limit(of))).collect();
+            client.connection.txn(checked_txn(changes)).await?;
         }
     }
     let said = "the limit could not be changed for every user of the semaphore, because they changed too fast";

@@ -62,9 +62,11 @@ async fn answer(
     kept: &BTreeMap<i64, Result<(), Failure>>,
 ) -> Result<Renewal, Failure> {
     let Some(keys) = keys else { return Ok(Renewal::Lost(why_lost(client, &claim.holding).await?)) };
-    // Somebody else has written the key.
     if keys.iter().any(|key| session.id != key.lease) {
-        return Ok(Renewal::Lost(LossReason::TakenOver));
+        return match client.claims.is_attached(claim.owner()) {
+            true => Ok(Renewal::Lost(LossReason::TakenOver)), // somebody else has written the key
+            false => Box::pin(renew_for_another_client(client, claim)).await,
+        };
     }
     match kept.get(&session.id) {
         Some(Ok(())) => {

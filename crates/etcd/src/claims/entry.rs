@@ -27,6 +27,8 @@ pub(super) struct Entry {
     pub(super) unclear_removal: bool,
     /// Whether the client has reported its loss. A missing key is then no sign of an earlier removal.
     pub(super) lost: bool,
+    /// Whether the client moves its keys from the session to an etcd lease of their own.
+    pub(super) detaching: bool,
 }
 
 /// The key of a claim at one lock.

@@ -424,6 +424,7 @@ impl Task {
                 self.claims.lose(&owner, LossReason::Deleted);
                 self.forget(id);
             }
+            Some(_) if !self.claims.is_attached(&owner) => {}
             // After a write by somebody else, the key would not end with our session.
             Some(_) if self.claims.session(&owner).is_none_or(|session| session.id != kv.lease) => {
                 self.claims.lose(&owner, LossReason::TakenOver);

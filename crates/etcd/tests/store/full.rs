@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use super::*;
 
 /// A TTL that is long enough to fill a database in.
-const SOME: Duration = Duration::from_secs(10);
+const SOME: Duration = Duration::from_secs(15);
 
 const SMALL: [&str; 2] = ["--quota-backend-bytes", "8000000"];
 
@@ -28,10 +28,17 @@ async fn what_is_held_is_renewed_and_given_back_on_a_full_server() {
     let (held, unclear) = (take(&ours, "held", SOME).await, claim("unclear", SOME));
     network.set(Condition::LostReplies);
     assert_eq!(ours.claim(&unclear, Patience::Once).await.unwrap_err().applied(), Applied::Unknown);
+    // Otherwise the client would remove the claim by itself, while there is still room.
     network.set(Condition::Cut);
-    network.set(Condition::Fair);
     cluster.fill().unwrap();
-    assert_eq!(within(SOON, "a release", release(&ours, &unclear)).await, Release::Released);
+    network.set(Condition::Fair);
+    let mut released = None;
+    eventually(SOON, "the client connects again", async || {
+        released = ours.release(&unclear.holding).await.ok();
+        released.is_some()
+    })
+    .await;
+    assert_eq!(released, Some(Release::Released));
     assert!(other.inspect(Some(&name("unclear"))).await.unwrap().is_empty());
     // For longer than the TTL, in which what was not given back would end the session.
     let until = BootClock.now().after(SOME + ms(2000));

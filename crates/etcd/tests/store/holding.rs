@@ -186,6 +186,26 @@ async fn l4_a_holder_hears_of_a_write_to_its_key() {
     assert_eq!(keys(&cluster, "fencepost/locks/"), Vec::<String>::new());
 }
 
+/// The watch of a holder, or a renewal, can see the moved key before the reply comes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_does_not_take_its_own_detaching_for_a_loss() {
+    let cluster = EtcdCluster::start(1);
+    let store = client(&cluster).await;
+    let (mut losses, mut held) = (losses(&store), Vec::new());
+    for number in 0..50 {
+        held.push(take(&store, &number.to_string(), TTL).await);
+    }
+    sleep(&BootClock, ms(500)).await; // the holders' watches have begun
+    for claim in &held {
+        let renewing = async { (renewed(&store, claim).await, renewed(&store, claim).await) };
+        let (detached, (first, second)) = tokio::join!(store.detach(claim), renewing);
+        for answer in [detached.unwrap().unwrap(), first.unwrap(), second.unwrap()] {
+            assert!(matches!(answer, Renewal::Renewed { .. }), "{answer:?}");
+        }
+    }
+    assert!(losses.try_recv().is_err());
+}
+
 /// The stream of watches breaks, and what it would look back to is compacted away meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn l4_a_deletion_is_heard_after_a_broken_stream_and_a_compaction() {
@@ -196,12 +216,9 @@ async fn l4_a_deletion_is_heard_after_a_broken_stream_and_a_compaction() {
     let (deleted, kept) = (take(&store, "x", TTL).await, take(&store, "y", TTL).await);
     let waiting = queue(&store, &claim("y", TTL)).await;
     sleep(&BootClock, ms(200)).await; // the holders' watches have begun
-    network.set(Condition::Cut);
-    cluster.etcdctl(&["del", &keys(&cluster, "fencepost/locks/x/")[0]]);
-    for _ in 0..20 {
-        cluster.etcdctl(&["put", "noise", "x"]);
-    }
-    let status = cluster.etcdctl(&["endpoint", "status", "-w", "fields"]);
+    network.set(Condition::Cut); // briefly, since the waiter gives up after some seconds
+    cluster.etcdctl(&["del", "--prefix", "fencepost/locks/x/"]);
+    let status = cluster.etcdctl(&["put", "noise", "x", "-w", "fields"]);
     let revision = status.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).unwrap().to_owned();
     cluster.etcdctl(&["compact", revision.trim()]);
     network.set(Condition::Fair);

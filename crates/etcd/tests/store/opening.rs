@@ -140,5 +140,7 @@ async fn looking_needs_no_right_to_write_and_what_is_refused_is_not_done() {
     }
     let error = looker.claim(&claim("y", TTL), Patience::Once).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::PermissionDenied, Applied::No), "{error}");
+    granted(&root, &claim_as("pool", TTL, fencepost_core::claim::Mode::Permits { count: 1, of: 1 })).await;
+    assert_eq!(looker.resize(&name("pool"), 9).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
     turn.abort();
 }

@@ -162,7 +162,7 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
 /// The answer to a claim that has a node in the queue.
 async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Result<Claimed, Failure> {
     let Attempt { client, claim, session, lock } = attempt;
-    let Placed { node, mut queue, container } = placed;
+    let Placed { node, mut queue, mut container } = placed;
     loop {
         let limit = permits::limit(attempt, &mut queue).await?;
         let Some(position) = queue.position(&node.name) else { return Err(client.place_lost(claim.owner())) };
@@ -186,12 +186,13 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
         }
         let first = &queue.claims[0].name;
         let Some(holder) = session.find::<Node>(Request::get(&attempt.path(first), false)).await? else {
-            queue = Queue::read(&client.keys, session, lock).await?;
+            // The holder that has left may have written its fence since the container was read.
+            (queue, container) = (Queue::read(&client.keys, session, lock).await?, None);
             continue;
         };
         if ahead == 0 && attempt.can_join(&holder) {
             let writer = container::fence(holder.stat.created)?;
-            let fence = shared::fence(attempt, &node, container, Some(writer)).await?;
+            let fence = shared::fence(attempt, &node, None, Some(writer)).await?;
             return attempt.grant(Granted::with(fence)).map(Claimed::Granted);
         }
         let queued = patience == Patience::Queue && holder.stat.is_ephemeral();

@@ -43,7 +43,7 @@ impl Listener {
     pub(crate) fn session_ended(&self, id: i64, end: &End) {
         for (owner, claim) in self.claims.remove_session(id) {
             // If the session has ended by the client's own clock, the leases end by that clock too.
-            if matches!((end, claim.stage), (End::Expired, Stage::Held { .. })) {
+            if matches!((end, claim.stage), (End::Expired | End::Refused(_), Stage::Held { .. })) {
                 self.losses.lost(owner, LossReason::SessionExpired);
             }
         }

@@ -19,6 +19,9 @@ use crate::{
     wire::{Children, Node, Request},
 };
 
+/// How many locks a listing reads at the same time.
+const READ_AT_ONCE: usize = 32;
+
 /// All locks with holders, sorted by name; or just `only`.
 pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Failure> {
     let session = client.synchronized_session().await?;
@@ -32,11 +35,9 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     };
     names.sort();
     let mut states = Vec::new();
-    for name in names {
-        let (state, _) = read_state(client, &session, name).await?;
-        if !state.holders.is_empty() {
-            states.push(state);
-        }
+    for some in names.chunks(READ_AT_ONCE) {
+        let read = try_join_all(some.iter().map(|name| read_state(client, &session, name.clone()))).await?;
+        states.extend(read.into_iter().map(|(state, _)| state).filter(|state| !state.holders.is_empty()));
     }
     Ok(states)
 }
@@ -61,7 +62,7 @@ async fn read_state(
     let mut state = LockState { name, holders: Vec::new(), waiters: Vec::new() };
     let mut holders = Vec::new();
     for (claim, node) in nodes {
-        if state.waiters.is_empty() && holds(&claim, &node, &state.holders) {
+        if holds(&claim, &node, &state) {
             let carried = state.holders.first().and_then(|first| first.fence).or(carried);
             state.holders.push(holder(&claim, &node, carried));
             holders.push(claim);
@@ -76,12 +77,14 @@ async fn read_state(
     Ok((state, holders))
 }
 
-/// Whether a claim holds beside the holders before it.
-fn holds(claim: &ClaimNode, node: &Node, before: &[Holder]) -> bool {
+/// Whether a claim holds, after the claims `before` it.
+fn holds(claim: &ClaimNode, node: &Node, before: &LockState) -> bool {
     match claim.mode.unwrap_or_default() {
-        Mode::Exclusive => before.is_empty(),
-        Mode::Shared => before.iter().all(|holder| holder.mode == Mode::Shared),
+        // It can have its permits before an earlier claim has taken its own.
         Mode::Permits { .. } => !Record::read(&node.data).slots.is_empty(),
+        _ if !before.waiters.is_empty() => false,
+        Mode::Exclusive => before.holders.is_empty(),
+        Mode::Shared => before.holders.iter().all(|holder| holder.mode == Mode::Shared),
     }
 }
 

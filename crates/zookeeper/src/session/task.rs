@@ -46,7 +46,7 @@ impl State {
 /// How a session ended.
 #[derive(Clone, Debug)]
 pub(crate) enum End {
-    /// The servers said so.
+    /// The servers said so, or have shortened its timeout.
     Expired,
     /// The client ended it by its own clock, before the servers could pass on its locks.
     OutOfTime,
@@ -348,7 +348,7 @@ impl Task {
                 Ok(greeted) if greeted.greeting.session != self.id => return Err(End::Expired),
                 // The server has other limits, so the client has promised its holders too much.
                 Ok(greeted) if i128::from(greeted.greeting.timeout_ms) < self.timeout.as_millis() as i128 => {
-                    return Err(End::OutOfTime);
+                    return Err(End::Expired);
                 }
                 Ok(greeted) => {
                     self.heartbeat.reconnected(greeted.sent, Sent::now(&*self.clock));

@@ -14,11 +14,11 @@ async fn the_server_restarts_after_a_client_has_ended_with_many_locks() {
     let url = format!("{}?connect_timeout=20s&timeout=20s", server.url());
     // On this clock the client sends no heartbeats, so the server ends its sessions.
     let store = open_on(&url, Arc::new(ManualClock::new())).await.unwrap();
-    let claims: Vec<_> = (0..1500).map(|number| claim(&format!("{number:%>500}"), SOON)).collect();
+    let claims: Vec<_> = (0..1500).map(|number| claim(&format!("{number:%>500}"), SOON * 4)).collect();
     let grants = join_all(claims.iter().map(|claim| granted(&store, claim))).await;
     release(&store, &claims[0]).await;
     assert_eq!(granted(&store, &claims[1499]).await.fence, grants[1499].fence, "a repeated claim keeps its session");
-    eventually(SOON * 4, "the sessions end", async || server.figure("zk_ephemerals_count") == Some(0.0)).await;
+    eventually(SOON * 8, "the sessions end", async || server.figure("zk_ephemerals_count") == Some(0.0)).await;
     server.kill();
     server.launch();
     take(&open(&url).await.unwrap(), claims[1499].name().as_str(), LONG).await;

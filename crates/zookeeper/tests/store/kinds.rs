@@ -336,3 +336,18 @@ async fn c2_the_limit_of_a_busy_semaphore_can_be_changed() {
         () = async { tokio::join!(come_and_go(&a), come_and_go(&b), come_and_go(&a), come_and_go(&b)); } => {}
     }
 }
+
+/// The first waiter does not take its permit, as if it were dead.
+#[tokio::test]
+async fn a_holder_of_permits_behind_a_waiter_is_listed_and_broken() {
+    let place = Place::new();
+    let store = place.store().await;
+    let (all, slow, late) = (permits(2, 2), permits(1, 2), permits(1, 2));
+    granted(&store, &all).await;
+    queued(&store, &slow).await;
+    release(&store, &all).await;
+    granted(&store, &late).await;
+    let shown = store.inspect(None).await.unwrap().remove(0);
+    assert_eq!((shown.holders.len(), shown.waiters.len()), (1, 1));
+    assert!(matches!(store.force(late.name(), None).await.unwrap(), Forced::Broken(_)));
+}

@@ -226,3 +226,16 @@ async fn c2_what_a_broken_connection_may_have_applied_stays_unknown() {
     let error = answer.expect_err("no answer");
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::Unknown), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l1_a_holder_learns_that_the_server_has_shortened_its_session() {
+    let server = ZooKeeperServer::start();
+    let store = open(&server.url()).await.unwrap();
+    let (mut told, held) = (losses(&store), take(&store, "x", LONG).await);
+    server.kill();
+    let settings = server.directory().join("zoo.cfg");
+    std::fs::write(&settings, std::fs::read_to_string(&settings).unwrap() + "maxSessionTimeout=10000\n").unwrap();
+    server.launch();
+    let lost = within(SOON, "the holder is told", told.recv()).await;
+    assert_eq!(lost, Some((*held.owner(), LossReason::SessionExpired)));
+}

@@ -72,7 +72,7 @@ struct Outcome {
     released: usize,
     expired: usize,
     others: usize,
-    /// Nothing was there, but an earlier request without an answer may have released it.
+    /// The grant was not there, but an earlier request without an answer may have released it.
     unclear: usize,
     failures: Vec<(usize, Failure)>,
 }
@@ -81,7 +81,8 @@ impl Outcome {
     fn note(&mut self, node: usize, answer: Result<Release, Failure>, tries: u32) {
         match answer {
             Ok(Release::Released) => self.released += 1,
-            Ok(Release::AlreadyExpired) if tries > 1 => self.unclear += 1,
+            // A release also hands the lock to the next waiter.
+            Ok(Release::AlreadyExpired | Release::HeldByOther) if tries > 1 => self.unclear += 1,
             Ok(Release::AlreadyExpired) => self.expired += 1,
             Ok(Release::HeldByOther) => self.others += 1,
             Err(failure) => self.failures.push((node, failure)),
@@ -105,8 +106,25 @@ impl Outcome {
         let answered = self.released + self.expired + self.others + self.unclear;
         (answered >= needed).then_some(match (self.released, self.others) {
             (1.., _) => Release::Released,
-            (0, 1..) => Release::HeldByOther,
-            (0, 0) => Release::AlreadyExpired,
+            (0, 1..) if self.unclear == 0 => Release::HeldByOther,
+            (0, _) => Release::AlreadyExpired,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The grant had three of five votes. The first replies of two of these servers came too late.
+    #[test]
+    fn o3_the_successor_that_a_repeated_release_finds_is_no_other_holder() {
+        let mut outcome = Outcome::default();
+        for (node, tries) in [1, 1, 2, 2].into_iter().enumerate() {
+            outcome.note(node, Ok(Release::HeldByOther), tries);
+        }
+        assert_eq!((outcome.agreed(3), outcome.mixed(3)), (None, Some(Release::AlreadyExpired)));
+        outcome.note(4, Ok(Release::Released), 1);
+        assert_eq!(outcome.agreed(3), Some(Release::Released));
     }
 }

@@ -4,18 +4,14 @@
 use std::time::Duration;
 
 use fencepost_core::store::BoxFuture;
-use redis::{AsyncConnectionConfig, ProtocolVersion};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, crypto::ring};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
     time::timeout,
 };
 
-use crate::{
-    config::RedisConfig,
-    failure::{Failure, is_refused_by_tls},
-    tls::Tls,
-};
+use crate::{config::RedisConfig, failure::Failure};
 
 /// The limit for each step. A server that rejects every client sends the reason at once.
 const STEP: Duration = Duration::from_millis(250);
@@ -26,6 +22,8 @@ const LONGEST_LINE: u64 = 2000;
 
 /// The first byte of an alert record (RFC 8446, 5.1).
 const TLS_ALERT: char = '\u{15}';
+/// The first byte of a handshake record.
+const TLS_HANDSHAKE: char = '\u{16}';
 
 /// What a server does on a plain connection without a login.
 #[derive(Debug, PartialEq, Eq)]
@@ -93,14 +91,22 @@ async fn line(stream: &mut BufReader<TcpStream>) -> String {
     String::from_utf8_lossy(&line).into_owned()
 }
 
-/// Whether the server begins a TLS handshake. It need not succeed.
+/// Whether the server answers the first message of a TLS handshake. The handshake goes no further.
 async fn speaks_tls(config: &RedisConfig) -> bool {
-    let nobody = RedisConfig { user: None, password: None, database: 0, tls: Some(Tls::default()), ..config.clone() };
-    let Ok(client) = nobody.client(ProtocolVersion::RESP2) else { return false };
-    let settings =
-        AsyncConnectionConfig::new().set_connection_timeout(Some(HANDSHAKE)).set_response_timeout(Some(STEP));
-    match client.get_multiplexed_async_connection_with_config(&settings).await {
-        Ok(_) => true,
-        Err(error) => is_refused_by_tls(&error),
-    }
+    let first_byte = async {
+        let mut stream = TcpStream::connect((&*config.host, config.port)).await.ok()?;
+        stream.write_all(&client_hello(&config.host)?).await.ok()?;
+        stream.read_u8().await.ok().map(char::from)
+    };
+    matches!(timeout(HANDSHAKE, first_byte).await, Ok(Some(TLS_ALERT | TLS_HANDSHAKE)))
+}
+
+/// It needs no authorities. To read those of the system would block the runtime after each failed request.
+fn client_hello(host: &str) -> Option<Vec<u8>> {
+    let builder = ClientConfig::builder_with_provider(ring::default_provider().into());
+    let builder = builder.with_safe_default_protocol_versions().ok()?;
+    let config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+    let mut hello = Vec::new();
+    ClientConnection::new(config.into(), host.to_owned().try_into().ok()?).ok()?.write_tls(&mut hello).ok()?;
+    Some(hello)
 }

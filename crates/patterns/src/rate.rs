@@ -48,7 +48,7 @@ pub enum Decision {
 }
 
 impl Rate {
-    /// `count` in each `span`, evenly, of which `burst` may come at once.
+    /// `count` in each `span`, evenly, of which `burst` may come at once. The time between two is rounded up to whole microseconds.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] if `count` or `burst` is zero, if there is less than a microsecond between two, or
@@ -66,8 +66,9 @@ impl Rate {
         Ok(Self { interval, burst })
     }
 
+    /// Rounded up, so that no more get through than the rate says.
     pub(crate) fn interval_micros(self) -> i64 {
-        self.interval.as_micros() as i64 // at most a year
+        self.interval.as_nanos().div_ceil(1000) as i64 // at most a year
     }
 
     /// How far the moment may run ahead of the clock.
@@ -104,5 +105,10 @@ mod tests {
             assert_eq!(Rate::new(count, span, burst).unwrap_err().kind(), ErrorKind::InvalidInput);
         }
         assert_eq!(Rate::new(10, second, 3).unwrap().interval, Duration::from_millis(100));
+    }
+
+    #[test]
+    fn a_fast_rate_lets_no_more_through_than_it_says() {
+        assert_eq!(Rate::new(600_000, Duration::from_secs(1), 1).unwrap().interval_micros(), 2);
     }
 }

@@ -105,7 +105,9 @@ impl Requests {
     /// Nothing changes before the transaction commits.
     pub async fn begin(&self, transaction: &Transaction<'_>, key: &str, payload: Option<&[u8]>) -> PgResult<Begun> {
         let table = &self.0;
-        let lock = "SELECT pg_try_advisory_xact_lock(hashtextextended($1, hashtext($2)::bigint)), sha256($3)";
+        // Earlier versions take only the first lock. It depends on how the name of the table is spelled.
+        let lock = "SELECT pg_try_advisory_xact_lock(hashtextextended($1, hashtext($2)::bigint))
+                    AND pg_try_advisory_xact_lock(hashtextextended($1, $2::regclass::oid::bigint)), sha256($3)";
         let row = transaction.query_one(lock, &[&key, table, &payload]).await?;
         let fingerprint: Option<Vec<u8>> = row.try_get(1)?;
         if !row.try_get(0)? {

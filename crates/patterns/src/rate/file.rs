@@ -60,13 +60,13 @@ fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision>
     let due: i64 = remembered.unwrap_or(0).clamp(now, now + rate.ahead_micros());
     let after = due + rate.interval_micros() * i64::from(count);
     let left = rate.ahead_micros() - (after - now);
-    if left < 0 {
-        return Ok(rate.decide(false, -left));
+    let through = left >= 0;
+    if through || remembered > Some(due) {
+        // In one write, of one length: a process that is killed leaves the old text or the new one.
+        file.rewind()?;
+        file.write_all(format!("{boot} {:020}", if through { after } else { due }).as_bytes())?;
     }
-    // In one write, of one length: a process that is killed leaves the old text or the new one.
-    file.rewind()?;
-    file.write_all(format!("{boot} {after:020}").as_bytes())?;
-    Ok(rate.decide(true, left))
+    Ok(rate.decide(through, left.abs()))
 }
 
 #[cfg(test)]

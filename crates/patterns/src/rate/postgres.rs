@@ -27,7 +27,12 @@ impl Rates {
              WHERE {due} + ($2::bigint - $3::bigint) * interval '1 microsecond' <= clock_timestamp()
              RETURNING {MICROS_AHEAD}"
         );
-        let look = format!("SELECT {MICROS_AHEAD} FROM {table} AS rates WHERE key = $1");
+        // The moment is further ahead than the burst if the clock was set back, or the burst was reduced.
+        let latest = "clock_timestamp() + $2::bigint * interval '1 microsecond'";
+        let look = format!(
+            "WITH set_back AS (UPDATE {table} SET due = {latest} WHERE key = $1 AND due > {latest})
+             SELECT {MICROS_AHEAD} FROM {table} AS rates WHERE key = $1"
+        );
         Self { table, ask, look }
     }
 
@@ -61,7 +66,8 @@ impl<S: ToStatement + Send + Sync> Rates<S> {
         if let Some(row) = client.query_opt(&self.ask, &[&key, &cost, &ahead]).await? {
             return Ok(rate.decide(true, (ahead - row.try_get::<_, i64>(0)?).max(0)));
         }
-        let now_ahead = client.query_opt(&self.look, &[&key]).await?.map(|row| row.try_get::<_, i64>(0)).transpose()?;
+        let now_ahead =
+            client.query_opt(&self.look, &[&key, &ahead]).await?.map(|row| row.try_get::<_, i64>(0)).transpose()?;
         Ok(rate.decide(false, (now_ahead.unwrap_or_default().min(ahead) + cost - ahead).max(1)))
     }
 }

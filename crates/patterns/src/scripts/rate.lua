@@ -9,11 +9,19 @@
 
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
+
+-- 2^53 microseconds are 285 years.
+local function store(due)
+  redis.call('SET', KEYS[1], string.format('%d', due), 'PX', math.ceil((due - now) / 1000))
+end
+
 local due = math.max(tonumber(redis.call('GET', KEYS[1]) or '0'), now)
-due = math.min(due, now + ARGV[2]) -- further ahead only when the clock was set back
+if due > now + ARGV[2] then -- the clock was set back, or the burst was reduced
+  due = now + ARGV[2]
+  store(due)
+end
 local after = due + ARGV[1] * ARGV[3]
 local left = ARGV[2] - (after - now)
 if left < 0 then return {0, -left} end
--- 2^53 microseconds are 285 years.
-redis.call('SET', KEYS[1], string.format('%d', after), 'PX', math.ceil((after - now) / 1000))
+store(after)
 return {1, left}

@@ -122,6 +122,10 @@ async fn decides_as_it_says(place: &Where) {
     let Decision::Denied { retry_in } = limiter.ask("c", quick, 1).await else { panic!("a second burst") };
     tokio::time::sleep(retry_in + Duration::from_millis(5)).await;
     assert!(matches!(limiter.ask("c", quick, 1).await, Decision::Through { .. }), "it said when it would");
+    // The moment of this key is hours ahead, as after the clock was set back.
+    let Decision::Denied { retry_in } = limiter.ask("a", quick, 1).await else { panic!("the burst is used") };
+    tokio::time::sleep(retry_in + Duration::from_millis(5)).await;
+    assert!(matches!(limiter.ask("a", quick, 1).await, Decision::Through { .. }), "for no longer than a burst");
 }
 
 fn put_to_the_test(place: Where) {

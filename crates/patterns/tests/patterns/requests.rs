@@ -89,6 +89,8 @@ async fn a_key_tells_whether_it_is_new_done_at_work_or_anothers() {
     let Begun::Ours(ours) = requests().begin(&first, "x", Some(b"100")).await.unwrap() else { panic!("it is new") };
     let second = b.transaction().await.unwrap();
     assert!(matches!(requests().begin(&second, "x", Some(b"100")).await.unwrap(), Begun::InProgress));
+    let spelled_out = Requests::of("public.requests");
+    assert!(matches!(spelled_out.begin(&second, "x", Some(b"100")).await.unwrap(), Begun::InProgress));
     assert!(matches!(requests().begin(&second, "y", None).await.unwrap(), Begun::Ours(_)), "another key");
     let long = vec![0; MAX_CELL_BYTES + 1];
     let Begun::Ours(other) = requests().begin(&second, "z", None).await.unwrap() else { panic!("it is new") };

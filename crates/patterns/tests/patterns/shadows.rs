@@ -130,6 +130,12 @@ async fn a_shadow_is_published_once_and_goes_by_itself_or_when_it_is_discarded()
     server.command(&["PEXPIRE", abandoned.key(), "1"]);
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(!abandoned.publish(&mut redis).await.unwrap(), "it published nothing");
+    write_part(&mut redis, &abandoned, 0, "half").await;
+    server.command(&["DEL", abandoned.key()]); // as after a pause of an hour
+    write_part(&mut redis, &abandoned, 1, "half").await;
+    assert!(!abandoned.publish(&mut redis).await.unwrap(), "it lacks a part");
+    write_part(&mut redis, &abandoned, 0, "again").await;
+    assert!(abandoned.publish(&mut redis).await.unwrap(), "it was built again");
     let discarded = Shadow::of(KEY).unwrap();
     write_part(&mut redis, &discarded, 0, "three").await;
     discarded.discard(&mut redis).await.unwrap();

@@ -1,9 +1,15 @@
 //! A key that is built beside another one and replaces it in one step.
 
-use std::{sync::LazyLock, time::Duration};
+use std::{
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use fencepost_core::owner::Owner;
-use redis::{Pipeline, RedisError, RedisResult, aio::ConnectionLike};
+use redis::{Pipeline, RedisError, RedisResult, Value, aio::ConnectionLike};
 
 use crate::{keys::beside, script::Script};
 
@@ -35,6 +41,10 @@ pub struct Shadow {
     /// The key that it replaces.
     of: String,
     key: String,
+    /// Whether the key existed after the last write.
+    has_content: AtomicBool,
+    /// Whether the key has expired between two writes, so that it lacks a part.
+    is_partial: AtomicBool,
 }
 
 impl Shadow {
@@ -46,7 +56,8 @@ impl Shadow {
         let random = Owner::random().map_err(|error| {
             RedisError::from((redis::ErrorKind::Client, "no name for the shadow", error.to_string()))
         })?;
-        Ok(Self { of: key.to_owned(), key: beside(key, &format!("shadow:{random}"))? })
+        let (of, key) = (key.to_owned(), beside(key, &format!("shadow:{random}"))?);
+        Ok(Self { of, key, has_content: false.into(), is_partial: false.into() })
     }
 
     /// The shadow's own key, to read what it has so far.
@@ -65,19 +76,29 @@ impl Shadow {
         fill: impl FnOnce(&mut Pipeline, &str),
     ) -> RedisResult<()> {
         let mut pipeline = redis::pipe();
-        pipeline.atomic();
+        pipeline.atomic().cmd("EXISTS").arg(&self.key);
         fill(&mut pipeline, &self.key);
         pipeline.cmd("EXPIRE").arg(&self.key).arg(SHADOW_LASTS.as_secs());
-        pipeline.query_async::<Vec<redis::Value>>(connection).await.map(drop)
+        let had_content = self.has_content.load(Relaxed);
+        let replies: Vec<Value> = pipeline.query_async(connection).await?;
+        self.is_partial.fetch_or(had_content && replies.first() == Some(&Value::Int(0)), Relaxed);
+        self.has_content.store(replies.last() == Some(&Value::Int(1)), Relaxed);
+        Ok(())
     }
 
-    /// Replaces the key with the shadow, without an expiry. Returns `false` if there is no shadow: nothing was written,
-    /// or the last write was longer ago than [`SHADOW_LASTS`].
+    /// Replaces the key with the shadow, without an expiry. Returns `false` if there is no whole shadow: nothing was written,
+    /// or a pause after a write was longer than [`SHADOW_LASTS`]. The next write begins a new shadow.
     ///
     /// # Cancel safety
     /// After a drop, the key may have been replaced or not. A second call after a replacement returns `false`.
     pub async fn publish<C: ConnectionLike>(&self, connection: &mut C) -> RedisResult<bool> {
-        SWAP.on(&[&self.key, &self.of]).invoke(connection).await
+        let published = match self.is_partial.load(Relaxed) {
+            true => redis::cmd("DEL").arg(&self.key).exec_async(connection).await.map(|()| false)?,
+            false => SWAP.on(&[&self.key, &self.of]).invoke(connection).await?,
+        };
+        self.has_content.store(false, Relaxed);
+        self.is_partial.store(false, Relaxed);
+        Ok(published)
     }
 
     /// Removes the shadow at once.

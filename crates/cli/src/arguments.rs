@@ -406,7 +406,7 @@ pub(crate) enum Refusal {
 
 impl Refusal {
     fn of(error: &clap::Error) -> Self {
-        let text = error.to_string();
+        let text = without_owner_value(error);
         match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Refusal::Told(text),
             ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
@@ -437,6 +437,16 @@ impl Refusal {
                 Refusal::Wrong(format!("{}{similar}{behind}; see `fencepost {verb}--help`", said.join(" ")))
             }
         }
+    }
+}
+
+/// The text of an error. A value that is not one owner value can still contain one, and that is enough to release a lock.
+fn without_owner_value(error: &clap::Error) -> String {
+    match (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue)) {
+        (Some(flag), Some(value)) if flag.to_string().starts_with("--owner") => {
+            error.to_string().replace(&format!(" '{value}'"), "")
+        }
+        _ => error.to_string(),
     }
 }
 

@@ -8,7 +8,10 @@
 use std::{
     io,
     mem::MaybeUninit,
-    os::{fd::OwnedFd, unix::process::CommandExt},
+    os::{
+        fd::{AsRawFd, OwnedFd, RawFd},
+        unix::process::CommandExt,
+    },
     process::Command,
     ptr,
     sync::atomic::{AtomicU64, Ordering},
@@ -65,6 +68,20 @@ pub(crate) fn forget_children() -> io::Result<()> {
     // SAFETY: as above; to ignore a signal installs no handler either.
     unsafe { nix::sys::signal::signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
     Ok(())
+}
+
+/// Lets go of the pipes and files beyond stderr that this program was started with. Their numbers then lead to `null`.
+pub(crate) fn replace_inherited_descriptors(null: &OwnedFd) {
+    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    for number in open.filter_map(|entry| entry.file_name().to_str()?.parse::<RawFd>().ok()) {
+        // SAFETY: this program opens every descriptor with `CLOEXEC`, so no value of it owns one without that flag. The number
+        // stays in use, and `fcntl` fails for one that is not.
+        unsafe {
+            if number > 2 && libc::fcntl(number, libc::F_GETFD) == 0 {
+                libc::dup2(null.as_raw_fd(), number);
+            }
+        }
+    }
 }
 
 /// The signals that were ignored when this program was started, one bit each.

@@ -295,6 +295,7 @@ fn leave_stdio() {
     let _ = rustix::stdio::dup2_stdin(&null);
     let _ = rustix::stdio::dup2_stdout(&null);
     let _ = rustix::stdio::dup2_stderr(&null);
+    fork::replace_inherited_descriptors(&null);
 }
 
 /// Completes when the other side is gone. Nothing is said on the line before the grant.

@@ -49,7 +49,7 @@ fn main() {
             let by_default = arguments.global.stated_store().is_none();
             let says_all = arguments.global.verbose > 0 || std::io::stderr().is_terminal();
             let mut ending = carry_out(arguments);
-            if by_default && ending.exit_code == exit::PERMISSION && ending.outcome != "ended" {
+            if by_default && ending.outcome == "permission_denied" {
                 ending = ending.adding("name another directory with --store file:/PATH");
             }
             let quiet = quiet || (ending.usual && !says_all);

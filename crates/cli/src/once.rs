@@ -13,11 +13,13 @@ use fencepost::{
     once::{Begun, Kept, OnceGuard, Refusal},
 };
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use crate::{
     arguments::{Global, Once as Verb},
     exit::{self, Ending},
     guardian::Job,
+    held::Held,
     supervisor::{End, Outcome, Supervisor},
     take::{Patience, on_terms},
     watched::Watched,
@@ -53,7 +55,8 @@ pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
         Err(error) => return no_pipe(error),
     };
     let (mode, stdout) = (Mode::Exclusive, Some(writer.as_fd()));
-    let job = Job { global, names: &lock, mode, taking: &verb.taking, guarded: &verb.guarded, stdout };
+    let job =
+        Job { global, names: &lock, mode, taking: &verb.taking, guarded: &verb.guarded, stdout, hears_keys: true };
     job.supervise(async |supervisor| {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;
@@ -93,7 +96,7 @@ impl Asked<'_> {
 
     async fn repeat(&self, kept: &Kept<Printed>) -> Result<Ending, Ending> {
         let key = &self.verb.key;
-        print_all(&kept.value.stdout.bytes()?).await?;
+        self.supervisor.unless_interrupted(print_all(&kept.value.stdout.bytes()?)).await??;
         if self.supervisor.job.global.verbose > 0 {
             let (by, ago) = (when::claimant(&kept.by), when::age(kept.at_unix_ms));
             exit::say(&format!("{key} was run by {by} {ago} ago"));
@@ -134,22 +137,24 @@ impl Asked<'_> {
         let began = BootClock.now();
         let mut printed = Vec::new();
         let mut unwritten = None;
-        let outcome = {
-            let running = self.supervisor.run(guard.lease(), None);
-            tokio::pin!(running);
+        let ended = Notify::new();
+        let running = async {
+            let outcome = self.supervisor.run(guard.lease(), None).await;
+            ended.notify_one();
+            io::Result::Ok(outcome)
+        };
+        // Beside it, since the guardian must hear of renewals, losses and signals while nobody reads stdout.
+        let copying = async {
             loop {
                 tokio::select! {
                     biased;
-                    chunk = self.reader.read(chunk) => match chunk {
-                        Ok(chunk) => pass_on(chunk, &mut printed, &mut unwritten).await,
-                        Err(error) => break Err(error),
-                    },
-                    outcome = &mut running => break Ok(outcome),
+                    () = ended.notified() => return Ok(()),
+                    chunk = self.reader.read(chunk) => pass_on(chunk?, &mut printed, &mut unwritten).await,
                 }
             }
         };
-        let Outcome { ending, end, by_our_signal } = match outcome {
-            Ok(outcome) => outcome,
+        let Outcome { ending, end, by_our_signal } = match tokio::try_join!(running, copying) {
+            Ok((outcome, ())) => outcome,
             Err(error) => {
                 // The guardian ends the command when this process does.
                 guard.leave().await;
@@ -161,14 +166,13 @@ impl Asked<'_> {
             pass_on(chunk, &mut printed, &mut unwritten).await;
         }
         let held = BootClock.now().since(began);
-        let ending = Ending { held_ms: Some(exit::millis(held)), ..ending };
         let ending = match unwritten {
-            Some(why) if ending.exit_code == 0 => {
-                Ending { held_ms: ending.held_ms, ..why.adding("the command itself succeeded") }
-            }
+            Some(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
             Some(why) => ending.adding(why.message.unwrap_or_default()),
             None => ending,
         };
+        let ending = ending.with_fences(self.supervisor.job.names, &guard.lease().told().fences);
+        let ending = Ending { held_ms: Some(exit::millis(held)), ..ending };
         let result = match end {
             End::Code(code) if !by_our_signal && (code == 0 || !self.verb.retry_failed) => code,
             _ => {

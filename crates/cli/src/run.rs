@@ -30,7 +30,7 @@ use crate::{
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     let patience = Patience::begin(run.taking.wait);
     let (names, mode) = (&run.wanted.names[..], run.wanted.mode());
-    let job = Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, stdout: None };
+    let job = Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, stdout: None, hears_keys: false };
     job.supervise(async |supervisor| Once { run, supervisor, patience }.take().await)
 }
 
@@ -69,8 +69,11 @@ impl Once<'_> {
         let ending = match self.turn(locks, &*held).await {
             Ok(turn) => {
                 let outcome = self.supervisor.run(&*held, None).await;
+                let must_end = outcome.by_our_signal;
                 let ending = self.settle(turn, outcome).await;
-                self.hold_on(&*held, began).await;
+                if !must_end {
+                    self.hold_on(&*held, began).await;
+                }
                 ending
             }
             Err(ending) => {

@@ -183,7 +183,10 @@ impl Supervisor<'_> {
 
     fn start(&self, held: &dyn Held, term: Option<u64>) -> io::Result<Place> {
         let locks = held.descriptors()?;
-        let job = self.terminal.as_ref().and_then(Terminal::shared_by);
+        let job = match &self.terminal {
+            Some(_) if self.job.hears_keys => Some(rustix::process::getpgrp()),
+            terminal => terminal.as_ref().and_then(Terminal::shared_by),
+        };
         let start = Start {
             told: Told { term, ..held.told() },
             descriptors: locks.len(),
@@ -242,7 +245,7 @@ impl Supervisor<'_> {
                     None => return self.guardian_died(place).await,
                 },
                 loss = held.lost(), if lost.is_none() => {
-                    if self.job.guarded.on_lost == OnLost::Ignore {
+                    if self.job.guarded.on_lost == OnLost::Ignore && !self.job.global.quiet {
                         let said = format!("{}; the command continues without the lock", loss.1);
                         exit::say(&format!("warning: the lease is lost: {said}"));
                     }

@@ -40,9 +40,9 @@ pub(crate) struct Run {
     /// Run the command only if no host has started it within this time
     ///
     /// For timers on many hosts. Use a little less than the timer's interval, since the clocks of the hosts differ: 14m for a
-    /// timer of 15 minutes. The period begins when the command starts, by the store's clock. If the command is not due, or
-    /// another host is running it, `fencepost` returns the exit code of --busy-code. It then prints a message only on a
-    /// terminal or with --verbose, so that cron sends no mail.
+    /// timer of 15 minutes. The period begins when the command starts, by the store's clock. If the command is not due,
+    /// `fencepost` returns the exit code of --busy-code. With `--wait 0s` it also does if another host is running it. It then
+    /// prints a message only on a terminal or with --verbose, so that cron sends no mail.
     #[arg(long, value_name = "PERIOD", value_parser = ttl, conflicts_with_all = ["shared", "permits"])]
     pub(crate) once_per: Option<Ttl>,
     /// With --once-per: if the command fails or is ended, the next call runs it again

@@ -31,6 +31,9 @@ pub(super) fn namespace(text: &str) -> Result<Namespace, String> {
 }
 
 pub(super) fn owner(text: &str) -> Result<Owner, String> {
+    if text.lines().count() > 1 {
+        return Err("it has a line for each of several locks; give --owner the line of this one".to_owned());
+    }
     text.parse().map_err(|error: fencepost::Error| error.to_string())
 }
 

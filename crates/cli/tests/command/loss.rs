@@ -177,4 +177,7 @@ fn min_hold_keeps_the_next_one_waiting_and_a_signal_ends_it() {
     assert_eq!(world.run(&["--wait", "0s"], "a", "true").ended().code, 75);
     long.signal(Signal::TERM);
     assert_eq!(long.ended().code, 0, "the command had ended well");
+    let running = world.hold(&["--min-hold", "1h"], "a");
+    running.signal(Signal::TERM);
+    assert_eq!(running.ended().code, 143, "a signal during the command counts too");
 }

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::world::{Running, World, eventually, finish};
+use crate::world::{LONG, Running, World, ends_within, eventually, finish};
 
 fn once(world: &World, flags: &[&str], key: &str, script: &str) -> Running {
     world.start(&[&["once"], flags, &[key, "--", "sh", "-c", script]].concat())
@@ -123,12 +123,12 @@ fn any_bytes_come_back_and_too_many_are_noted() {
 /// The lease is renewed and the work goes on, however slow the reader is.
 #[test]
 fn a_reader_that_is_slow_or_gone_neither_loses_the_lease_nor_the_result() {
-    let world = World::new();
+    let (_server, world) = World::on_redis(&[]);
     let script = noting(&world, "head -c 200000 /dev/zero | tr '\\0' x; echo end");
-    let mut slow = world.command(&["once", "--ttl", "1s", "slow", "--", "sh", "-c", &script]).spawn().unwrap();
+    let mut slow = world.command(&["once", "--ttl", "2s", "slow", "--", "sh", "-c", &script]).spawn().unwrap();
     let reader = slow.stdout.take().unwrap();
     eventually(|| runs(&world) == 1);
-    std::thread::sleep(std::time::Duration::from_millis(2500)); // more than two TTLs without a byte read
+    std::thread::sleep(std::time::Duration::from_millis(4500)); // more than two TTLs without a byte read
     let mut text = String::new();
     std::io::Read::read_to_string(&mut { reader }, &mut text).unwrap();
     assert_eq!((slow.wait().unwrap().code(), text.len()), (Some(0), 200_004));
@@ -137,6 +137,30 @@ fn a_reader_that_is_slow_or_gone_neither_loses_the_lease_nor_the_result() {
     assert_eq!(world.without_a_reader(&gone), Some(0));
     assert_eq!(world.finish(&gone).stdout.len(), 200_004);
     assert_eq!(runs(&world), 2);
+}
+
+#[test]
+fn a_signal_ends_it_while_nobody_reads_its_output() {
+    let world = World::new();
+    let mut running = once(&world, &[], "a", "echo $$; exec cat /dev/zero");
+    let command = running.line_pid();
+    std::thread::sleep(std::time::Duration::from_millis(300)); // until the pipes are full
+    running.signal(Signal::TERM);
+    assert!(ends_within(command, LONG));
+    assert_eq!(running.ended().code, 143);
+
+    let long = "echo begun; head -c 150000 /dev/zero | tr '\\0' x";
+    once(&world, &[], "b", long).ended();
+    let mut repeated = once(&world, &[], "b", long);
+    assert_eq!(repeated.line(), "begun");
+    repeated.signal(Signal::TERM);
+    assert!(ends_within(repeated.pid(), LONG));
+}
+
+#[test]
+fn with_json_it_tells_the_fence() {
+    let finished = once(&World::new(), &["--json"], "a", "echo $FENCEPOST_FENCE").ended();
+    assert_eq!(finished.ending()["fence"].to_string(), finished.stdout.trim());
 }
 
 /// The output is cut, and a cron job must not take it for whole.

@@ -111,3 +111,19 @@ fn a_lock_without_a_keeper_is_refused_during_a_move_from_or_to_a_directory() {
         assert!(refused.code == 78 && refused.stderr.contains("remove --no-keep"), "{}", refused.stderr);
     }
 }
+
+#[test]
+fn the_keeper_holds_no_pipe_of_its_caller() {
+    let world = World::new();
+    let finished =
+        world.shell("told=$($FENCEPOST acquire a --for-pid $$ 3>&1) && $FENCEPOST release a --owner ${told% *}");
+    assert_eq!(finished.code, 0, "{}", finished.stderr);
+}
+
+#[test]
+fn no_error_shows_an_owner_value() {
+    let script = "echo $FENCEPOST_OWNER; $FENCEPOST check a";
+    let finished = World::new().finish(&["run", "a", "b", "--", "sh", "-c", script]);
+    assert!(finished.code == 64 && finished.stderr.contains("a line for each"), "{}", finished.stderr);
+    assert!(finished.stdout.split_whitespace().all(|owner| !finished.stderr.contains(owner)), "{}", finished.stderr);
+}

@@ -155,3 +155,19 @@ fn a_stop_that_is_sent_to_one_process_stops_its_command_and_not_the_script() {
     typist.sees("the script goes on");
     typist.sees("code 143.");
 }
+
+/// The command ends well, as a server does.
+#[test]
+fn once_and_elect_hear_the_interrupt_key_that_the_command_handles() {
+    let world = World::new();
+    let mut typist = Typist::at(&world);
+    // The second `once` would only repeat the output if the first had kept it.
+    for verb in ["once", "once", "elect"] {
+        let script = "trap \"echo inter\"\"rupted; exit 0\" INT; echo rea\"\"dy; while :; do sleep 0.1; done";
+        typist.types(&format!("$FENCEPOST {verb} a -- sh -c '{script}'; echo en''ded\n"));
+        typist.sees("ready");
+        typist.types("\x03");
+        typist.sees("interrupted");
+        typist.sees("ended");
+    }
+}

@@ -10,7 +10,10 @@ use std::{
 };
 
 use axum::response::sse::{Event, KeepAlive, Sse};
-use fencepost_core::mutex::Mutex;
+use fencepost_core::{
+    clock::{self, Clock},
+    mutex::Mutex,
+};
 use futures_util::Stream;
 use serde::Serialize;
 
@@ -45,6 +48,14 @@ impl Speaker {
         *self.0.lock() = Some(Event::default().event(name).data(data));
         // The stream takes the event, and polls again at the next call.
         std::future::poll_fn(|_| if self.0.lock().is_none() { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// Sends a comment after each `beat`, for work that needs them more often than the stream sends them.
+    pub(crate) async fn show_life(&self, clock: &dyn Clock, beat: Duration) -> Infallible {
+        loop {
+            clock::sleep(clock, beat).await;
+            self.0.lock().get_or_insert(Event::DEFAULT_KEEP_ALIVE);
+        }
     }
 }
 

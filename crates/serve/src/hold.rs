@@ -62,6 +62,8 @@ pub(crate) struct Held {
     /// The numbers of the permits, from 0.
     #[serde(skip_serializing_if = "<[u32]>::is_empty")]
     slots: Vec<u32>,
+    /// The TTL that counts; the store may grant less than you asked for. Stop your work if no line comes for half of it.
+    ttl_ms: u64,
 }
 
 /// `losing`: the lock will be lost.
@@ -202,47 +204,55 @@ pub(crate) async fn keep<H: Hold>(
     Limits { ttl, max_hold }: Limits,
     client: &Speaker,
 ) {
-    let name = lease.name().to_string();
     let clock = &**app.locks.clock();
     // The store may have granted a shorter TTL.
     let ttl = lease.remaining().map_or(ttl, |left| left.min(ttl));
-    let hold_until = max_hold.map_or(Moment::END, |span| clock.now().after(span));
-    let losing = |reason, left| Losing { name: name.clone(), reason, remaining_ms: millis(left) };
     let held = Held {
-        name: name.clone(),
+        name: lease.name().to_string(),
         term,
         fence: lease.issued_fence().map(Fence::get),
         owner: lease.owner().to_string(),
         slots: lease.slots().to_vec(),
+        ttl_ms: millis(ttl),
     };
-    let reason = loop {
-        client.tell("held", &held).await;
-        tokio::select! {
-            biased;
-            reason = lease.lost() => break reason.to_string(),
-            end = app.stopping.begun() => {
-                let left = end.min(hold_until).since(clock.now());
-                client.tell("losing", &losing("the service is stopping", left)).await;
-                tokio::select! {
-                    biased;
-                    reason = lease.lost() => break reason.to_string(),
-                    () = app.stopping.over(clock) => break "the service has stopped".to_owned(),
-                }
-            }
-            left = nearly_over(app, lease, ttl) => {
-                // Both ends are near only if the store does not answer just before the longest time is over.
-                let too_long = hold_until.since(clock.now()) <= ttl / 2;
-                let why = if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" };
-                client.tell("losing", &losing(why, left)).await;
-                tokio::select! {
-                    biased;
-                    reason = lease.lost() => break reason.to_string(),
-                    () = renewed(app, lease, ttl) => {}
-                }
-            }
+    let hold_until = max_hold.map_or(Moment::END, |span| clock.now().after(span));
+    let losing = async |reason, left| {
+        client.tell("losing", &Losing { name: held.name.clone(), reason, remaining_ms: millis(left) }).await;
+    };
+    let warn = async {
+        loop {
+            let left = nearly_over(app, lease, ttl).await;
+            // Both ends are near only if the store does not answer just before the longest time is over.
+            let too_long = hold_until.since(clock.now()) <= ttl / 2;
+            losing(
+                if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" },
+                left,
+            )
+            .await;
+            renewed(app, lease, ttl).await;
+            client.tell("held", &held).await;
         }
     };
-    client.tell("lost", &Lost { name, reason }).await;
+    let stop = async {
+        let end = tokio::select! {
+            biased;
+            end = app.stopping.begun() => end,
+            never = warn => never,
+        };
+        let left = end.min(hold_until).since(clock.now());
+        // A lease that is nearly over may not be renewed again.
+        let left = lease.remaining().filter(|lasts| *lasts <= ttl / LOSING_AT).map_or(left, |lasts| lasts.min(left));
+        losing("the service is stopping", left).await;
+        app.stopping.over(clock).await;
+    };
+    client.tell("held", &held).await;
+    let reason = tokio::select! {
+        biased;
+        reason = lease.lost() => reason.to_string(),
+        () = stop => "the service has stopped".to_owned(),
+        never = client.show_life(clock, beat(ttl)) => match never {},
+    };
+    client.tell("lost", &Lost { name: held.name.clone(), reason }).await;
 }
 
 /// Completes when little of the lease is left, and says how much.

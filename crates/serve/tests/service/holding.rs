@@ -119,3 +119,15 @@ fn a_service_that_stops_gives_its_clients_the_grace_and_releases_all_locks() {
         assert!(matches!(attempt, Attempt::Acquired(_)), "{name} is still held");
     }
 }
+
+#[test]
+fn a_client_that_is_losing_its_lock_learns_of_a_stop() {
+    let mut world = World::set_up(None, |config| config.grace = Duration::from_millis(100));
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?max_hold=8s&ttl=8s");
+    assert!(holder.expect("held")["ttl_ms"].as_u64().unwrap() <= 8000);
+    holder.expect("losing");
+    let stopped = world.stop();
+    assert_eq!(holder.expect("losing")["reason"], "the service is stopping");
+    assert_eq!(holder.expect("lost")["reason"], "the service has stopped");
+    world.runtime.block_on(stopped).unwrap();
+}

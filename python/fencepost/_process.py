@@ -34,7 +34,16 @@ def forward_log() -> None:
 def _forward() -> None:
     while records := _native.next_records():
         for level, name, message in records:
-            logging.getLogger(name).log(level, "%s", message)
+            logger = _nearest_logger(name)
+            if logger.isEnabledFor(level):
+                logger.handle(logger.makeRecord(name, level, __file__, 0, "%s", (message,), None))
+
+
+def _nearest_logger(name: str) -> logging.Logger:
+    """The logger of this name, or of a parent. A new one would disturb a thread that goes through all loggers."""
+    while name and not isinstance(logging.root.manager.loggerDict.get(name), logging.Logger):
+        name = name.rpartition(".")[0]
+    return logging.getLogger(name)
 
 
 def _finish() -> None:
@@ -46,13 +55,20 @@ def _finish() -> None:
     _forwarder.join(1)
 
 
+def _finish_after_threads() -> None:
+    """Wait for the threads that may still work under a lock. `multiprocessing` does so only after its finalizers."""
+    if _forwarder is not None:
+        threading._shutdown()  # type: ignore[attr-defined]
+        _finish()
+
+
 def _before_fork() -> None:
     global _ends_children
     # `multiprocessing` ends its children without `atexit`, and has a list of its own.
     util = sys.modules.get("multiprocessing.util")
     if util is not None and not _ends_children:
         _ends_children = True
-        util.register_after_fork(_finish, lambda finish: util.Finalize(None, finish, exitpriority=0))
+        util.register_after_fork(_finish_after_threads, lambda finish: util.Finalize(None, finish, exitpriority=0))
 
 
 def _in_child() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import json
 import random
@@ -14,7 +15,7 @@ from weakref import WeakKeyDictionary
 from fencepost import _native
 from fencepost._base import BaseElection, BaseLease, BaseLocks, Entries, Span, encode, logger, name_of, options
 from fencepost._process import forward_log, opens
-from fencepost.errors import Busy, Invalid, Unavailable
+from fencepost.errors import Busy, Error, Invalid, Unavailable
 from fencepost.states import Leader, LockState
 
 if TYPE_CHECKING:
@@ -70,6 +71,10 @@ class Lease(BaseLease):
                 released = await self.release()
             except Unavailable as unavailable:
                 logger.warning("%s", unavailable)
+        elif len(self.names) > 1:
+            # The client may still hold the other locks.
+            with contextlib.suppress(Error):
+                await self.release()
         self._left(loss, released, error)
 
     async def proclaim(self, word: str) -> None:

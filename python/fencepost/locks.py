@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 import json
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from fencepost import _native, aio
 from fencepost._base import BaseElection, BaseLease, BaseLocks, Entries, Span, encode, logger, name_of, options
 from fencepost._process import forward_log
-from fencepost.errors import Busy, Invalid, Unavailable
+from fencepost.errors import Busy, Error, Invalid, Unavailable
 from fencepost.states import Leader, LockState
 
 if TYPE_CHECKING:
@@ -59,6 +60,10 @@ class Lease(BaseLease):
                 released = self.release()
             except Unavailable as unavailable:
                 logger.warning("%s", unavailable)
+        elif len(self.names) > 1:
+            # The client may still hold the other locks.
+            with contextlib.suppress(Error):
+                self.release()
         self._left(loss, released, error)
 
     def proclaim(self, word: str) -> None:

@@ -181,9 +181,9 @@ fn acquire<L: Into<Guard> + Send + 'static>(
     attempt: impl Future<Output = Result<Attempt<L>, Error>> + Send + 'static,
 ) -> Call {
     let store = store.clone();
-    let attempt = async move { Ok((attempt.await?, store.locks().await?.capabilities().fence)) };
-    Call::translated(attempt, move |py, (attempt, fences)| match attempt {
-        Attempt::Acquired(held) => Ok(Py::new(py, Lease::new(held.into(), fences))?.into_any()),
+    let attempt = async move { Ok((attempt.await?, store.locks().await?.capabilities().fence, store)) };
+    Call::translated(attempt, move |py, (attempt, fences, store)| match attempt {
+        Attempt::Acquired(held) => Ok(Py::new(py, Lease::new(held.into(), fences, store))?.into_any()),
         Attempt::Busy(busy) => Err(errors::busy(py, &name, &busy)),
     })
 }

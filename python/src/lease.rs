@@ -14,7 +14,7 @@ use futures_util::future::select_all;
 use pyo3::prelude::*;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{call::Call, errors, own::Own, spans::Span};
+use crate::{call::Call, client::Store, errors, own::Own, spans::Span};
 
 /// If it is dropped, the client releases it in the background.
 #[pyclass(frozen, module = "fencepost._native")]
@@ -35,6 +35,8 @@ pub(crate) struct Lease {
 struct Held {
     guard: Arc<Mutex<Guard>>,
     watchers: Vec<LeaseWatcher>,
+    /// A store that nobody uses any more closes, and releases its locks.
+    _store: Arc<Store>,
 }
 
 /// The guards of the library.
@@ -96,7 +98,7 @@ fn facts<'a, H: Hold>(
 }
 
 impl Lease {
-    pub(crate) fn new(guard: Guard, fences_from: FenceSource) -> Self {
+    pub(crate) fn new(guard: Guard, fences_from: FenceSource, _store: Arc<Store>) -> Self {
         let (watchers, fences) = match &guard {
             Guard::Lock(lease) => facts([lease]),
             Guard::Reader(lease) => facts([lease]),
@@ -108,7 +110,7 @@ impl Lease {
         let slots = if let Guard::Permits(lease) = &guard { lease.slots().to_vec() } else { Vec::new() };
         let term = if let Guard::Leader(leadership) = &guard { Some(leadership.term()) } else { None };
         let no_fences = if let FenceSource::None(why) = fences_from { Some(why) } else { None };
-        let held = Own::new(Held { guard: Arc::new(Mutex::new(guard)), watchers });
+        let held = Own::new(Held { guard: Arc::new(Mutex::new(guard)), watchers, _store });
         Self { held, fences, slots, term, no_fences }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fencepost::{
-    Efficiency, Error, ErrorKind,
+    Efficiency, Error, ErrorKind, Wait,
     cell::{Cell, CompareAndSet},
     election::Observer,
     error::Operation,
@@ -75,7 +75,7 @@ pub(crate) fn once(
 ) -> Call {
     let (store, name) = (client.0.clone(), key.clone());
     let begin = async move {
-        let mut once = store.locks().await?.once(key);
+        let mut once = store.locks().await?.once(key).wait(Wait::Forever); // unless the options limit it
         if let Some(payload) = payload {
             once = once.fingerprint(payload);
         }
@@ -174,8 +174,8 @@ impl Work {
     fn keep(&self, result: Option<String>) -> PyResult<Call> {
         let guard = taken(&self.0)?;
         Ok(Call::new(async move {
-            let kept = match result {
-                Some(result) => guard.keep(&parsed(&result)?).await,
+            let kept = match result.and_then(|result| parsed(&result).ok()) {
+                Some(result) => guard.keep(&result).await,
                 None => guard.keep(&Unfit).await,
             };
             Ok(kept.err().map(|why| why.to_string()))

@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -75,11 +76,25 @@ def test_failed_work_leaves_its_key_free(redis_locks: fencepost.Locks) -> None:
     assert redis_locks.once("a", lambda: 7) == 7
 
 
+def test_once_waits_without_a_limit_if_wait_is_none(redis_locks: fencepost.Locks) -> None:
+    results = []
+    other = threading.Thread(target=lambda: results.append(redis_locks.once("a", lambda: 2, wait=None)))
+
+    def work() -> int:
+        other.start()
+        other.join(0.5)
+        return 1
+
+    redis_locks.once("a", work)
+    other.join()
+    assert results == [1]
+
+
+@pytest.mark.parametrize("result", [object(), "\udcff"], ids=["object", "surrogate"])
 def test_a_result_that_cannot_be_kept_is_not_computed_twice(
-    redis_locks: fencepost.Locks, caplog: pytest.LogCaptureFixture
+    redis_locks: fencepost.Locks, caplog: pytest.LogCaptureFixture, result: object
 ) -> None:
-    result = object()
-    assert redis_locks.once("a", lambda: result) is result
+    assert redis_locks.once("a", lambda: result) == result
     assert "a repeated request gets no result" in caplog.text
     with pytest.raises(fencepost.Error, match="the work is not done again"):
         redis_locks.once("a", lambda: 1)
@@ -126,3 +141,13 @@ def test_exclusive_functions(redis_locks: fencepost.Locks) -> None:
         return 8
 
     assert asyncio.run(later()) == 8
+
+
+def test_the_end_of_a_block_releases_the_other_locks_after_a_loss(tmp_path: Path) -> None:
+    locks = fencepost.open(f"file:{tmp_path}")
+    both = locks.several(["a", "b"]).acquire()
+    (tmp_path / "fencepost" / "a.lock").unlink()
+    assert both.lost.wait(10)
+    with pytest.raises(fencepost.Lost), both:
+        pass
+    assert not locks.state("b").holders

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import ctypes
+import gc
 import multiprocessing
 import os
 import signal
@@ -151,3 +152,35 @@ def test_log_records_reach_logging(program: Program) -> None:
             locks.semaphore("a", 3).acquire()
     """).communicate(timeout=20)[1]
     assert "DEBUG fencepost: the store answered with an error" in told
+
+
+def test_a_lease_keeps_its_store_open(redis_url: str, namespace: str, redis_locks: fencepost.Locks) -> None:
+    lease = fencepost.open(redis_url, namespace=namespace).lock("a").acquire()
+    gc.collect()
+    with pytest.raises(fencepost.Busy):
+        redis_locks.lock("a", wait=0.3).acquire()
+    assert lease.release()
+
+
+def test_the_threads_of_a_child_keep_their_locks_after_its_target_has_returned(program: Program) -> None:
+    parent = program("""
+        import multiprocessing, threading, time
+        holds = threading.Event()
+
+        def work():
+            with locks.lock("a"):
+                holds.set()
+                time.sleep(0.5)
+            with locks.lock("a"):
+                print("done", flush=True)
+
+        def target():
+            threading.Thread(target=work).start()
+            holds.wait()
+
+        child = multiprocessing.get_context("fork").Process(target=target)
+        child.start()
+        child.join(20)
+        child.kill()
+    """)
+    assert parent.communicate()[0] == "done\n"

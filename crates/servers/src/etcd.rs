@@ -186,6 +186,7 @@ impl EtcdCluster {
             .args(["--listen-metrics-urls", &format!("http://{}", member.metrics)])
             .args(["--heartbeat-interval", heartbeat, "--election-timeout", election])
             .args(["--logger", "zap", "--log-level", "error"])
+            .args(["--bcrypt-cost", "4"]) // on a busy machine, the default delays a login beyond its time limit
             .args(&self.settings);
         member.process.start(&mut etcd, self.directory.path(), "etcd-server");
         if let (Some(relays), Some(process)) = (&self.relays, member.process.id()) {

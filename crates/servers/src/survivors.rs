@@ -21,6 +21,7 @@ while read -r signal pid born; do servers="$servers $signal/$pid/$born"; done
 for server in $servers; do
     signal=${server%%/*} rest=${server#*/}
     pid=${rest%/*} born=${rest#*/}
+    [ -e "/proc/$pid" ] || continue
     began=$(sed 's/.*) //' "/proc/$pid/stat" 2>/dev/null | cut -d ' ' -f 20)
     [ "$began" = "$born" ] && kill -s "$signal" "$pid"
 done

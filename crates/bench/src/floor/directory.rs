@@ -38,7 +38,8 @@ pub(super) fn open(base: &str) -> Result<(Floor, Namespace), Error> {
         let calls = async || {
             counter += 1;
             let file = opened(&path).map_err(failed)?;
-            flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(failed)?;
+            // It waits only while a process that another thread starts has the last descriptor.
+            flock(&file, FlockOperation::LockExclusive).map_err(failed)?;
             pwrite(&file, &counter.to_le_bytes(), 0).map_err(failed)?;
             drop(file);
             Ok(())

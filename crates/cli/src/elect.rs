@@ -41,8 +41,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
     let patience = Patience::begin(elect.taking.wait);
     let (names, mode) = (std::slice::from_ref(&elect.name), Mode::Exclusive);
-    let job =
-        Job { global, names, mode, taking: &elect.taking, guarded: &elect.guarded, stdout: None, hears_keys: true };
+    let job = Job { global, names, mode, taking: &elect.taking, guarded: &elect.guarded, stdout: None };
     job.supervise(async |supervisor| {
         let report = Report::open(global, elect).await?;
         Candidate { elect, supervisor, report }.stand(patience).await

@@ -78,8 +78,6 @@ pub(crate) struct Job<'a> {
     pub(crate) guarded: &'a Guarded,
     /// Where the command writes what it prints, if that is not where this program does.
     pub(crate) stdout: Option<BorrowedFd<'a>>,
-    /// Whether this program must know of Ctrl-C, even if the command handles it. Then both are in one process group.
-    pub(crate) hears_keys: bool,
 }
 
 /// Guards the command from start to end, as often as it is started. It never returns to what the process was forked from.

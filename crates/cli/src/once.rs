@@ -3,6 +3,8 @@
 use std::{
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
+    pin::pin,
+    time::Duration,
 };
 
 use fencepost::{
@@ -25,6 +27,9 @@ use crate::{
     watched::Watched,
     when,
 };
+
+/// How long the reader of stdout has for the rest of the output, after a signal has ended the command.
+const LAST_OUTPUT: Duration = Duration::from_secs(2);
 
 /// What a run leaves for those who ask again.
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,8 +60,7 @@ pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
         Err(error) => return no_pipe(error),
     };
     let (mode, stdout) = (Mode::Exclusive, Some(writer.as_fd()));
-    let job =
-        Job { global, names: &lock, mode, taking: &verb.taking, guarded: &verb.guarded, stdout, hears_keys: true };
+    let job = Job { global, names: &lock, mode, taking: &verb.taking, guarded: &verb.guarded, stdout };
     job.supervise(async |supervisor| {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;
@@ -137,34 +141,15 @@ impl Asked<'_> {
         let began = BootClock.now();
         let mut printed = Vec::new();
         let mut unwritten = None;
-        let ended = Notify::new();
-        let running = async {
-            let outcome = self.supervisor.run(guard.lease(), None).await;
-            ended.notify_one();
-            io::Result::Ok(outcome)
-        };
-        // Beside it, since the guardian must hear of renewals, losses and signals while nobody reads stdout.
-        let copying = async {
-            loop {
-                tokio::select! {
-                    biased;
-                    () = ended.notified() => return Ok(()),
-                    chunk = self.reader.read(chunk) => pass_on(chunk?, &mut printed, &mut unwritten).await,
-                }
-            }
-        };
-        let Outcome { ending, end, by_our_signal } = match tokio::try_join!(running, copying) {
-            Ok((outcome, ())) => outcome,
-            Err(error) => {
-                // The guardian ends the command when this process does.
+        let Outcome { ending, end, by_our_signal } = match self.run_and_copy(&guard, &mut printed, &mut unwritten).await
+        {
+            Ok(outcome) => outcome,
+            Err(ending) => {
+                // If the command still runs, the guardian ends it when this process ends.
                 guard.leave().await;
-                return Ending::internal(format!("cannot read the output of the command: {error}"));
+                return ending;
             }
         };
-        // Nothing of the command runs any more, so that what is in the pipe is all there is.
-        while let Ok(chunk) = chunk(self.reader.as_fd()) {
-            pass_on(chunk, &mut printed, &mut unwritten).await;
-        }
         let held = BootClock.now().since(began);
         let ending = match unwritten {
             Some(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
@@ -182,6 +167,41 @@ impl Asked<'_> {
         };
         let kept = guard.keep(&Printed { exit_code: result, stdout: Stdout::of(printed) }).await;
         kept.map_or_else(|why| ending.clone().adding(why), |()| ending.clone())
+    }
+
+    /// Copies the output concurrently: the guardian must get renewals, losses and signals even if nobody reads stdout.
+    async fn run_and_copy(
+        &self,
+        guard: &OnceGuard<Efficiency>,
+        printed: &mut Vec<u8>,
+        unwritten: &mut Option<Ending>,
+    ) -> Result<Outcome, Ending> {
+        let ended = Notify::new();
+        let mut copying = pin!(async {
+            loop {
+                tokio::select! {
+                    biased;
+                    () = ended.notified() => break,
+                    chunk = self.reader.read(chunk) => pass_on(chunk.map_err(no_pipe)?, printed, unwritten).await,
+                }
+            }
+            // Nothing of the command runs any more, so that what is in the pipe is all there is.
+            while let Ok(chunk) = chunk(self.reader.as_fd()) {
+                pass_on(chunk, printed, unwritten).await;
+            }
+            Ok::<_, Ending>(())
+        });
+        let outcome = tokio::select! {
+            outcome = self.supervisor.run(guard.lease(), None) => outcome,
+            Err(ending) = &mut copying => return Err(ending),
+        };
+        ended.notify_one();
+        if outcome.by_our_signal {
+            let _ = tokio::time::timeout(LAST_OUTPUT, copying).await; // the result is not kept anyway
+        } else {
+            self.supervisor.unless_interrupted(copying).await??;
+        }
+        Ok(outcome)
     }
 }
 

@@ -30,7 +30,7 @@ use crate::{
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     let patience = Patience::begin(run.taking.wait);
     let (names, mode) = (&run.wanted.names[..], run.wanted.mode());
-    let job = Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, stdout: None, hears_keys: false };
+    let job = Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, stdout: None };
     job.supervise(async |supervisor| Once { run, supervisor, patience }.take().await)
 }
 

@@ -183,10 +183,7 @@ impl Supervisor<'_> {
 
     fn start(&self, held: &dyn Held, term: Option<u64>) -> io::Result<Place> {
         let locks = held.descriptors()?;
-        let job = match &self.terminal {
-            Some(_) if self.job.hears_keys => Some(rustix::process::getpgrp()),
-            terminal => terminal.as_ref().and_then(Terminal::shared_by),
-        };
+        let job = self.terminal.as_ref().and_then(Terminal::shared_by);
         let start = Start {
             told: Told { term, ..held.told() },
             descriptors: locks.len(),
@@ -239,7 +236,8 @@ impl Supervisor<'_> {
                         // No renewal moves that deadline.
                         let held_too_long = most.zip(told).is_some_and(|(most, told)| most.since(told) < Duration::from_secs(1));
                         let outcome = self.ended(&ended, by_interrupt_key, held_too_long, lost);
-                        let by_our_signal = outcome.by_our_signal || asked_to_end(&came, &ended);
+                        let by_quit_key = by_key && ended.signal == Some(Signal::QUIT.as_raw());
+                        let by_our_signal = outcome.by_our_signal || by_quit_key || asked_to_end(&came, &ended);
                         return Outcome { by_our_signal, ..outcome };
                     }
                     None => return self.guardian_died(place).await,

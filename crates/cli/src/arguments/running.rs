@@ -50,7 +50,8 @@ pub(crate) struct Run {
     pub(crate) retry_failed: bool,
     #[command(flatten)]
     pub(crate) taking: Taking,
-    /// Hold the lock at least this long, even if the command ends earlier: for cron jobs on hosts whose clocks differ
+    /// Hold the lock at least this long, even if the command ends earlier: for cron jobs on hosts whose clocks differ. TERM, INT or QUIT
+    /// ends this time
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "0s")]
     pub(crate) min_hold: Duration,
     #[command(flatten)]

@@ -146,7 +146,7 @@ fn a_signal_ends_it_while_nobody_reads_its_output() {
     let command = running.line_pid();
     std::thread::sleep(std::time::Duration::from_millis(300)); // until the pipes are full
     running.signal(Signal::TERM);
-    assert!(ends_within(command, LONG));
+    assert!(ends_within(command, LONG) && ends_within(running.pid(), LONG));
     assert_eq!(running.ended().code, 143);
 
     let long = "echo begun; head -c 150000 /dev/zero | tr '\\0' x";

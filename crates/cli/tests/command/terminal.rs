@@ -156,18 +156,16 @@ fn a_stop_that_is_sent_to_one_process_stops_its_command_and_not_the_script() {
     typist.sees("code 143.");
 }
 
-/// The command ends well, as a server does.
 #[test]
-fn once_and_elect_hear_the_interrupt_key_that_the_command_handles() {
+fn the_quit_key_ends_elect_and_leaves_the_key_of_once_free() {
     let world = World::new();
     let mut typist = Typist::at(&world);
-    // The second `once` would only repeat the output if the first had kept it.
-    for verb in ["once", "once", "elect"] {
-        let script = "trap \"echo inter\"\"rupted; exit 0\" INT; echo rea\"\"dy; while :; do sleep 0.1; done";
-        typist.types(&format!("$FENCEPOST {verb} a -- sh -c '{script}'; echo en''ded\n"));
+    typist.types("ulimit -c 0\n");
+    for verb in ["elect", "once"] {
+        typist.types(&format!("$FENCEPOST {verb} a -- sh -c 'echo rea\"\"dy; exec sleep 1000'; echo status $?.\n"));
         typist.sees("ready");
-        typist.types("\x03");
-        typist.sees("interrupted");
-        typist.sees("ended");
+        typist.types("\x1c");
+        typist.sees("status 131.");
     }
+    assert_eq!(world.finish(&["once", "a", "--", "true"]).code, 0, "a kept result would be that of another command");
 }

@@ -80,23 +80,26 @@ fn remove(client: &Client, paths: &LockPaths, if_fence: Option<Fence>) -> Result
 /// Lets every later fence in this directory be above `above`. The file of a lock can have lower numbers left, even if the floor
 /// is higher.
 pub(crate) async fn raise_fences(directory: &Arc<Directory>, above: Fence) -> Result<(), Failure> {
-    retry(directory, || {
+    let raise_floor = || {
         let floor = directory.floor.lock()?;
-        for entry in files::entries(&directory.path)? {
-            let file = entry?.path();
-            if file.as_os_str().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes())
-                && let Some(lock) = LockFile::open_to_read(&file)?
-                && let page = lock.page(&file)?
-                // A file without a name is new or damaged, and issues no lower fence.
-                && let Ok(Ok(name)) = record::name_in(&file, &page).map(LockName::kept)
-                && record::holder(&page).and_then(|last| last.fence) < Some(above)
-            {
-                lock.end_range(&floor, &LockPaths { name, file })?;
-            }
-        }
         if floor.is_above(above.get())? { Ok(()) } else { floor.skip_to(above.get()) }
-    })
-    .await
+    };
+    retry(directory, raise_floor).await?;
+    // Other clients need the floor, so it is not locked while this reads all files.
+    for entry in files::entries(&directory.path)? {
+        let file = entry?.path();
+        if file.as_os_str().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes())
+            && let Some(lock) = LockFile::open_to_read(&file)?
+            && let page = lock.page(&file)?
+            // A file without a name or a fence is new or damaged, and issues no lower fence.
+            && let Ok(Ok(name)) = record::name_in(&file, &page).map(LockName::kept)
+            && record::holder(&page).is_some_and(|last| last.fence < Some(above))
+        {
+            let paths = LockPaths { name, file };
+            retry(directory, || lock.end_range(&directory.floor.lock()?, &paths)).await?;
+        }
+    }
+    Ok(())
 }
 
 #[derive(Default)]

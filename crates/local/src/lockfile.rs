@@ -443,7 +443,7 @@ impl LockFile {
     }
 }
 
-/// Which file is at the path. The number alone does not say it: a new file can get that of one that nobody has open.
+/// The file at the path. The inode alone is not enough: a new file can reuse the inode of a removed one.
 pub(crate) fn identity_at(path: &Path) -> Result<Option<Identity>, Failure> {
     let status = FileStatus::at(rustix::fs::CWD, path).map_err(Failure::system("examining", path))?;
     Ok(status.map(|status| status.identity))

@@ -30,7 +30,7 @@ pub(crate) const PAGE: usize = 4096;
 pub(crate) const QUEUE: u64 = 1;
 /// These two bytes of length say that somebody is about to remove the file.
 pub(crate) const CLOSING: u64 = 2;
-/// These four bytes of length say that the next fence must come from a new range. Earlier versions ignore them.
+/// These four bytes of length say that the next fence must come from a new range. Earlier versions ignore this mark, and can clear it.
 pub(crate) const RAISED: u64 = 4;
 /// Where the record of a grant begins.
 pub(crate) const ISSUED: u64 = 1024;

@@ -58,6 +58,10 @@ def _finish() -> None:
 def _finish_after_threads() -> None:
     """Wait for the threads that may still work under a lock. `multiprocessing` does so only after its finalizers."""
     if _forwarder is not None:
+        # A thread may wait for a daemon, which `multiprocessing` would end next.
+        for child in sys.modules["multiprocessing"].active_children():
+            if child.daemon:
+                child.terminate()
         threading._shutdown()  # type: ignore[attr-defined]
         _finish()
 

@@ -69,8 +69,8 @@ pub struct Observed {
 #[derive(Debug)]
 struct OpenGrant {
     since: Moment,
-    /// When its holder stops believing in it.
-    deadline: Moment,
+    /// When its holder stops believing in it. `None` if it does not expire.
+    deadline: Option<Moment>,
 }
 
 impl Observed {
@@ -84,9 +84,21 @@ impl Observed {
     }
 
     fn granted(&self, owner: &Owner, grant: &Grant) {
-        let deadline = grant.ttl.map_or(Moment::END, |ttl| deadline(grant.counted_from, ttl));
+        let deadline = grant.ttl.map(|ttl| deadline(grant.counted_from, ttl));
         self.open_grants().insert(*owner, OpenGrant { since: self.clock.now(), deadline });
         metrics::counter!("fencepost_acquired_total", "store" => self.label()).increment(1);
+    }
+
+    fn renewed(&self, owner: &Owner, renewal: &Renewal) {
+        match *renewal {
+            Renewal::Renewed { counted_from, ttl } => {
+                metrics::counter!("fencepost_renewals_total", "store" => self.label()).increment(1);
+                if let Some(OpenGrant { deadline: Some(until), .. }) = self.open_grants().get_mut(owner) {
+                    *until = deadline(counted_from, ttl);
+                }
+            }
+            Renewal::Lost(reason) => self.ended(owner, Some(reason)),
+        }
     }
 
     fn ended(&self, owner: &Owner, lost: Option<LossReason>) {
@@ -153,12 +165,7 @@ impl StoreLayer for Observed {
             let answers = self.store.renew(claims).await;
             for (claim, answer) in claims.iter().zip(&answers) {
                 match answer {
-                    Ok(Renewal::Renewed { counted_from, ttl }) => {
-                        metrics::counter!("fencepost_renewals_total", "store" => self.label()).increment(1);
-                        let deadline = deadline(*counted_from, *ttl);
-                        self.open_grants().entry(*claim.owner()).and_modify(|grant| grant.deadline = deadline);
-                    }
-                    Ok(Renewal::Lost(reason)) => self.ended(claim.owner(), Some(*reason)),
+                    Ok(renewal) => self.renewed(claim.owner(), renewal),
                     Err(error) => self.failed(error),
                 }
             }
@@ -166,13 +173,18 @@ impl StoreLayer for Observed {
         })
     }
 
+    fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {
+        Box::pin(async move {
+            self.noted(self.store.downgrade(claim).await).inspect(|renewal| self.renewed(claim.owner(), renewal))
+        })
+    }
+
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         let span = tracing::debug_span!(target: "fencepost", "release", lock = %holding.name());
         let observed = async move {
             // The holder has lost it by its own clock, whatever the store will answer. A silent store answers nothing.
-            let is_overdue =
-                self.open_grants().get(&holding.owner).is_some_and(|grant| grant.deadline <= self.clock.now());
-            if is_overdue {
+            let deadline = self.open_grants().get(&holding.owner).and_then(|grant| grant.deadline);
+            if deadline.is_some_and(|deadline| deadline <= self.clock.now()) {
                 self.ended(&holding.owner, Some(LossReason::Expired));
             }
             let answer = self.noted(self.store.release(holding).await).inspect_err(|error| {

@@ -37,8 +37,7 @@ struct State {
     callers: usize,
     /// All calls so far.
     calls: u64,
-    /// The background thread has left the runtime to the callers. One whose answer is ready at once would run no task, and a series
-    /// of such calls would stop all renewals.
+    /// The next caller must run the tasks first. Otherwise a series of calls that end at once would stop all renewals.
     tasks_are_due: bool,
     background: Background,
 }

@@ -132,7 +132,7 @@ async fn look(client: &Client, lock: &LockName) -> Option<(LockState, bool)> {
     Some((state, released))
 }
 
-/// Releases the grant of a holder that has ended. Answers whether it was still there; `None` if the store does not say.
+/// Releases the grant of a holder that has ended. Answers whether it was still there; `None` if the release failed.
 async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Option<bool> {
     let Some(owner) = holder.owner else { return Some(false) };
     let holding = Holding::one(Want { name: lock.clone(), mode: holder.mode }, owner);

@@ -125,7 +125,7 @@ impl<P: Decided> Shards<'_, P> {
     }
 
     /// Call this when you have lost or released the lease of a shard. If the shard still belongs to this member,
-    /// [`next`](Shards::next) asks for it again. Without this call, the shard has no owner until the members change.
+    /// [`next`](Shards::next) asks for it again. Without this call, the shard has no owner until it passes to another member.
     pub fn lost(&mut self, shard: u32) {
         self.owned.remove(&shard);
         self.seen = None;

@@ -162,6 +162,7 @@ async fn a_group_is_listed_again_when_a_member_returns_after_all_others_have_lef
     let ((away, paused), other) = (deaf("members-back", &clock).await, open_on("members-back", &clock).await);
     let _paused = paused.members("group").unwrap().join("paused", TTL).await.unwrap();
     let last = other.members("group").unwrap().join("last", TTL).await.unwrap();
+    pass(&clock, Duration::from_millis(500)).await; // until both have listed the group
     away.store(true, Relaxed);
     while last.present().contains("paused") {
         pass(&clock, Duration::from_millis(500)).await;

@@ -91,9 +91,8 @@ async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<
 fn has_had_the_lock(paths: &LockPaths, waiter: Option<Queued>) -> Result<bool, Failure> {
     let Some(waiter) = waiter else { return Ok(false) };
     let Some(lock) = LockFile::open_to_read(&paths.file)? else { return Ok(false) };
-    let holder = lock.recorded(&paths.file)?;
-    Ok(holder
-        .is_some_and(|holder| holder.owner == Some(waiter.owner) && holder.since_unix_ms > Some(waiter.since_unix_ms)))
+    let Some(last) = lock.recorded(&paths.file)? else { return Ok(false) };
+    Ok(last.owner == Some(waiter.owner) && last.since_unix_ms > Some(waiter.since_unix_ms))
 }
 
 /// Tries, and tries again after each event of the lock's file. The file stays open meanwhile, since closing it would be

@@ -224,11 +224,8 @@ pub(crate) async fn keep<H: Hold>(
             let left = nearly_over(app, lease, ttl).await;
             // Both ends are near only if the store does not answer just before the longest time is over.
             let too_long = hold_until.since(clock.now()) <= ttl / 2;
-            losing(
-                if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" },
-                left,
-            )
-            .await;
+            let why = if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" };
+            losing(why, left).await;
             renewed(app, lease, ttl).await;
             client.tell("held", &held).await;
         }

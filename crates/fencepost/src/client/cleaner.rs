@@ -148,7 +148,6 @@ pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Erro
         unclear |= error.applied() != Applied::No;
         let pause = backoff.pause();
         if error.retry() == Retry::AfterChange || clock.now().after(pause) >= until {
-            // An earlier try may have taken effect, even if this one did not.
             return Err(error.after_unclear(unclear));
         }
         clock::sleep(clock, pause).await;

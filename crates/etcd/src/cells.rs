@@ -160,7 +160,8 @@ async fn parsed(connection: &Connection, found: &KeyValue) -> Result<Cell, Failu
 /// Completes at the first change of a key from this revision on, or if etcd cancels the watch.
 async fn watch(connection: &Connection, member: MemberChannel, key: Vec<u8>, from: i64) -> Result<(), tonic::Status> {
     let create = WatchCreateRequest { key, start_revision: from, ..Default::default() };
-    let request = member.request(open_ended(WatchRequest { create: Some(create), cancel: None }));
+    let (request, _open) = open_ended(WatchRequest { create: Some(create), cancel: None });
+    let request = member.request(request);
     let opening = api::stream(member.channel, WATCH, request);
     let opened = tokio::time::timeout(connection.timeout, opening).await;
     let mut answers: Streaming<WatchResponse> =

@@ -186,6 +186,31 @@ async fn l4_a_holder_hears_of_a_write_to_its_key() {
     assert_eq!(keys(&cluster, "fencepost/locks/"), Vec::<String>::new());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn keep_alives_and_watches_of_cells_leave_no_stream_open() {
+    let cluster = EtcdCluster::start(1);
+    let store = client(&cluster).await;
+    let (held, cell) = (take(&store, "x", ms(6000)).await, name("cell"));
+    for _ in 0..5 {
+        tokio::time::timeout(ms(200), store.cells().unwrap().changed(&cell, None)).await.unwrap_err();
+        renewed(&store, &held).await.unwrap();
+    }
+    let streams = |method: &str, service: &str| {
+        let labels =
+            format!("grpc_method=\"{method}\",grpc_service=\"etcdserverpb.{service}\",grpc_type=\"bidi_stream\"}}");
+        let count = |metric: &str| cluster.metric(0, &format!("grpc_server_{metric}{labels}")).unwrap();
+        let ended =
+            ["OK", "Canceled", "Unavailable"].map(|code| count(&format!("handled_total{{grpc_code=\"{code}\",")));
+        (count("started_total{"), ended.iter().sum::<f64>())
+    };
+    for (method, service) in [("LeaseKeepAlive", "Lease"), ("Watch", "Watch")] {
+        // One stream has the watches of all holders.
+        let have_ended =
+            async || matches!(streams(method, service), (begun, ended) if begun >= 4.0 && begun - ended <= 1.0);
+        eventually(SOON, method, have_ended).await;
+    }
+}
+
 /// The watch of a holder, or a renewal, can see the moved key before the reply comes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_does_not_take_its_own_detaching_for_a_loss() {

@@ -50,16 +50,16 @@ async fn locks_are_kept_given_back_and_handed_over_through_a_proxy() {
     let mut losses = losses(&store);
     let mut held = Vec::new();
     for number in 0..20 {
-        held.push(take(&store, &format!("{number}"), ms(6000)).await);
+        held.push(take(&store, &format!("{number}"), ms(4000)).await);
     }
     // For longer than two TTLs, and long after all are watched.
-    let until = BootClock.now().after(ms(12_500));
+    let until = BootClock.now().after(ms(9000));
     while BootClock.now() < until {
-        // All at once, as the client does. The proxy sends a keep-alive on no sooner than a third of the TTL after the last.
+        // All at once, as the client does. If the stream of the last keep-alive stayed open, the proxy would hold this one back.
         for renewal in store.renew(&held).await {
             assert!(matches!(renewal, Ok(Renewal::Renewed { .. })), "{renewal:?}");
         }
-        sleep(&BootClock, ms(2000)).await;
+        sleep(&BootClock, ms(200)).await;
     }
     let waiter = claim("0", TTL);
     let turn = queue(&store, &waiter).await;

@@ -3,8 +3,14 @@
 mod encoded;
 mod messages;
 
-use futures_util::Stream;
+use std::time::Duration;
+
+use futures_util::{
+    Stream, StreamExt,
+    stream::{iter, pending},
+};
 use prost::{Message, bytes::Bytes};
+use tokio::sync::oneshot;
 use tonic::{Request, Response, Status, Streaming, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use tonic_prost::ProstCodec;
 
@@ -200,6 +206,41 @@ where
     let mut grpc = ready(channel).await?;
     let answers = grpc.streaming(requests, PathAndQuery::from_static(method), ProstCodec::default()).await?;
     Ok(answers.into_inner())
+}
+
+/// Calls such a method with one request.
+pub(crate) async fn subscribe<Q, A>(
+    channel: Channel,
+    method: &'static str,
+    request: Request<Q>,
+) -> Result<Subscription<A>, Status>
+where
+    Q: Message + 'static,
+    A: Message + Default + 'static,
+{
+    let (open, closed) = oneshot::channel();
+    let requests = request.map(|request| iter([request]).chain(pending().take_until(closed)));
+    Ok(Subscription { answers: stream(channel, method, requests).await?, open })
+}
+
+/// The answers to one request.
+pub(crate) struct Subscription<A> {
+    answers: Streaming<A>,
+    /// `etcd grpc-proxy` answers nothing once the stream of requests has ended. But while it is open, client and server keep the call,
+    /// even if nobody reads the answers.
+    open: oneshot::Sender<()>,
+}
+
+impl<A: Send + 'static> Subscription<A> {
+    pub(crate) async fn next(&mut self) -> Result<Option<A>, Status> {
+        self.answers.message().await
+    }
+
+    /// Lets the server end the call, in the background. etcd counts a call that the client breaks off as a failed request.
+    pub(crate) fn close(self, limit: Duration) {
+        drop(self.open);
+        tokio::spawn(tokio::time::timeout(limit, self.answers.into_future()));
+    }
 }
 
 async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {

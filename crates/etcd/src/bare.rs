@@ -6,7 +6,7 @@ use fencepost_core::{
     clock::BootClock,
     error::{Error, Operation},
 };
-use tonic::{Response, Streaming};
+use tonic::Response;
 
 use crate::{
     EtcdConfig,
@@ -14,7 +14,7 @@ use crate::{
         self, NO_PUTS, TxnRequest, WATCH, WatchCreateRequest, WatchRequest, WatchResponse, changed_by, created_by,
         exactly, none_below, put, txn_if,
     },
-    connection::{Connection, requests::open_ended},
+    connection::Connection,
     failure::Failure,
 };
 
@@ -67,16 +67,14 @@ impl BareEtcd {
     pub async fn wait_behind(&self, key: &[u8]) -> Result<impl AsyncFnMut() -> Result<(), Error>, Error> {
         let watch = self.connection.ask(|member| async move {
             let create = WatchCreateRequest { key: key.to_vec(), filters: vec![NO_PUTS], ..Default::default() };
-            let (request, open) = open_ended(WatchRequest { create: Some(create), cancel: None });
-            let request = member.request(request);
-            let mut events: Streaming<WatchResponse> = api::stream(member.channel, WATCH, request).await?;
-            events.message().await?; // confirms the watch
-            Ok(Response::new((events, open)))
+            let request = member.request(WatchRequest { create: Some(create), cancel: None });
+            let mut events = api::subscribe::<_, WatchResponse>(member.channel, WATCH, request).await?;
+            events.next().await?; // confirms the watch
+            Ok(Response::new(events))
         });
-        let mut watch = watch.await.map_err(failed)?.message;
+        let mut events = watch.await.map_err(failed)?.message;
         Ok(async move || {
-            let (events, _open) = &mut watch;
-            events.message().await.ok().flatten().ok_or_else(|| failed(Failure::puzzling()))?;
+            events.next().await.ok().flatten().ok_or_else(|| failed(Failure::puzzling()))?;
             let read = self.connection.range(exactly(key).keys_only());
             tokio::try_join!(read, self.connection.keep_alive(self.lease)).map(drop).map_err(failed)
         })

@@ -14,7 +14,6 @@ use fencepost_core::{
     owner::OWNER_BYTES,
     store::BoxFuture,
 };
-use tonic::Streaming;
 
 use crate::{
     api::{
@@ -22,7 +21,7 @@ use crate::{
         exactly, put, revision,
     },
     client::Client,
-    connection::{Connection, MemberChannel, requests::open_ended},
+    connection::{Connection, MemberChannel},
     failure::{Cause, Failure},
     sessions::whole_seconds,
 };
@@ -160,13 +159,11 @@ async fn parsed(connection: &Connection, found: &KeyValue) -> Result<Cell, Failu
 /// Completes at the first change of a key from this revision on, or if etcd cancels the watch.
 async fn watch(connection: &Connection, member: MemberChannel, key: Vec<u8>, from: i64) -> Result<(), tonic::Status> {
     let create = WatchCreateRequest { key, start_revision: from, ..Default::default() };
-    let (request, _open) = open_ended(WatchRequest { create: Some(create), cancel: None });
-    let request = member.request(request);
-    let opening = api::stream(member.channel, WATCH, request);
+    let request = member.request(WatchRequest { create: Some(create), cancel: None });
+    let opening = api::subscribe::<_, WatchResponse>(member.channel, WATCH, request);
     let opened = tokio::time::timeout(connection.timeout, opening).await;
-    let mut answers: Streaming<WatchResponse> =
-        opened.map_err(|_| tonic::Status::unavailable("etcd did not answer a watch in time"))??;
-    while let Some(answer) = answers.message().await? {
+    let mut answers = opened.map_err(|_| tonic::Status::unavailable("etcd did not answer a watch in time"))??;
+    while let Some(answer) = answers.next().await? {
         // etcd cancels a watch if it has compacted the revision away.
         if !answer.events.is_empty() || answer.canceled {
             return Ok(());

@@ -3,7 +3,7 @@
 //! All requests of a client use it, so thousands of waiters cost one connection. One task at a time connects, and
 //! pauses after it has tried every member.
 
-pub(crate) mod requests;
+mod requests;
 
 use std::{
     future::Future,

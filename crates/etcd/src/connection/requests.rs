@@ -3,9 +3,7 @@
 use std::{time::Duration, vec};
 
 use fencepost_core::{clock::Sent, store::BoxFuture};
-use futures_util::{Stream, StreamExt, stream};
 use prost::{Message, bytes::Bytes};
-use tokio::sync::oneshot;
 
 use crate::{
     api::{
@@ -72,10 +70,10 @@ impl Connection {
         let sent = Sent::now(&*self.clock);
         // Each keep-alive has a stream of its own, so the client cannot take its answer for that of a later one.
         let answer = self.ask(|member| async move {
-            let (request, _open) = open_ended(LeaseRequest { id });
-            let request = member.request(request);
-            let mut answers = api::stream(member.channel, "/etcdserverpb.Lease/LeaseKeepAlive", request).await?;
-            let answer = answers.message().await?;
+            let request = member.request(LeaseRequest { id });
+            let mut answers = api::subscribe(member.channel, "/etcdserverpb.Lease/LeaseKeepAlive", request).await?;
+            let answer = answers.next().await?;
+            answers.close(self.timeout);
             answer
                 .map(tonic::Response::new)
                 .ok_or_else(|| tonic::Status::unavailable("etcd did not answer a keep-alive"))
@@ -120,11 +118,4 @@ impl Connection {
         let answer: Answer<MemberListResponse> = self.call("/etcdserverpb.Cluster/MemberList", ()).await?;
         Ok(answer.message.members)
     }
-}
-
-/// One request on a stream that stays open, since `etcd grpc-proxy` answers nothing after its end. The stream ends when the caller drops
-/// the second value. To drop the answers is not enough: client and server would keep the stream as long as their connection.
-pub(crate) fn open_ended<T: Send + 'static>(request: T) -> (impl Stream<Item = T> + Send + 'static, impl Send) {
-    let (open, dropped) = oneshot::channel::<()>();
-    (stream::iter([request]).chain(stream::pending().take_until(dropped)), open)
 }

@@ -195,18 +195,20 @@ async fn keep_alives_and_watches_of_cells_leave_no_stream_open() {
         tokio::time::timeout(ms(200), store.cells().unwrap().changed(&cell, None)).await.unwrap_err();
         renewed(&store, &held).await.unwrap();
     }
-    let streams = |method: &str, service: &str| {
+    let streams = |method: &str, service: &str, codes: &[&str]| {
         let labels =
             format!("grpc_method=\"{method}\",grpc_service=\"etcdserverpb.{service}\",grpc_type=\"bidi_stream\"}}");
         let count = |metric: &str| cluster.metric(0, &format!("grpc_server_{metric}{labels}")).unwrap();
-        let ended =
-            ["OK", "Canceled", "Unavailable"].map(|code| count(&format!("handled_total{{grpc_code=\"{code}\",")));
-        (count("started_total{"), ended.iter().sum::<f64>())
+        let ended = codes.iter().map(|code| count(&format!("handled_total{{grpc_code=\"{code}\",")));
+        (count("started_total{"), ended.sum::<f64>())
     };
-    for (method, service) in [("LeaseKeepAlive", "Lease"), ("Watch", "Watch")] {
+    // Other codes fire alerts on failed requests. A watch ends only when the client breaks it off.
+    for (method, service, codes) in
+        [("LeaseKeepAlive", "Lease", &["OK"][..]), ("Watch", "Watch", &["Canceled", "Unavailable"])]
+    {
         // One stream has the watches of all holders.
         let have_ended =
-            async || matches!(streams(method, service), (begun, ended) if begun >= 4.0 && begun - ended <= 1.0);
+            async || matches!(streams(method, service, codes), (begun, ended) if begun >= 4.0 && begun - ended <= 1.0);
         eventually(SOON, method, have_ended).await;
     }
 }

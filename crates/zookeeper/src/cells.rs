@@ -6,8 +6,8 @@
 //! the change that wrote it. A change deletes the mark that its client has seen, in the same transaction. No two
 //! changes leave the same mark.
 //!
-//! The clock is the leader's, whose time is in the answer to every write. A value that has expired stays where it is
-//! until somebody overwrites it.
+//! The clock is the leader's, whose time is in the answer to every write. A value that has expired stays until somebody
+//! overwrites it or a sweep removes it. Each client sweeps now and then, after it has written a value that expires.
 //!
 //! # Design
 //!
@@ -16,11 +16,15 @@
 //! which costs a connection each and allows TTLs of twenty ticks at most.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use fencepost_core::{
+    backoff::jitter,
     cells::{Cell, Cells, Change, Changed, Expected, Version},
     clock::{self, wall_unix_ms},
     error::{Error, Operation},
@@ -34,11 +38,19 @@ use crate::{
     client::{Client, on_another_connection},
     failure::{Failure, if_exists},
     session::Session,
-    wire::{Code, Done, Lifetime, Node, Request, Stat, Step},
+    sessions::Sessions,
+    wire::{Children, Code, Done, Lifetime, Node, Request, Stat, Step},
 };
 
 /// How often a change tries again after another client was quicker. It usually finds a conflict then.
 const TRIES: usize = 10;
+
+/// One of so many writes of a value that expires starts a sweep.
+const SWEEP_ONE_IN: f64 = 32.0;
+/// A sweep looks at so many cells, drawn at random. So in the long run, about a quarter of the stored cells have expired.
+const SWEEP_SAMPLE: usize = 128;
+/// A client does not list more cells than this, since the reply would be too long.
+const MAX_SWEPT: i32 = 100_000;
 
 /// The node of a cell.
 struct Found {
@@ -59,19 +71,18 @@ impl Found {
         Version(self.stat.modified.unsigned_abs())
     }
 
+    /// What is left of its TTL at a time of the leader's clock.
+    fn left(&self, unix_ms: i64) -> Option<Duration> {
+        let age = u64::try_from(unix_ms.saturating_sub(self.stat.modified_unix_ms)).unwrap_or(0);
+        self.ttl.map(|ttl| ttl.saturating_sub(Duration::from_millis(age)))
+    }
+
     /// `None` if it has expired by the leader's clock.
     async fn cell(&self, client: &Client, session: &Session) -> Result<Option<Cell>, Failure> {
-        let expires_in = match self.ttl {
-            None => None,
-            Some(ttl) => {
-                let age = client.leaders_time(session).await?.saturating_sub(self.stat.modified_unix_ms);
-                let left = ttl.saturating_sub(Duration::from_millis(u64::try_from(age).unwrap_or(0)));
-                if left.is_zero() {
-                    return Ok(None);
-                }
-                Some(left)
-            }
-        };
+        let expires_in = if self.ttl.is_some() { self.left(client.leaders_time(session).await?) } else { None };
+        if expires_in == Some(Duration::ZERO) {
+            return Ok(None);
+        }
         Ok(Some(Cell { value: self.value.as_slice().into(), version: self.version(), by: self.by, expires_in }))
     }
 }
@@ -166,7 +177,12 @@ impl Client {
                 None => return Ok(Changed::Done(removed(change))), // there was no cell, as expected
             }
             match session.ask(Request::transaction(&steps)).await? {
-                Done::All(Some(written)) => return Ok(Changed::Done(Version(written.modified.unsigned_abs()))),
+                Done::All(Some(written)) => {
+                    if change.ttl.is_some() && jitter() < 1.0 / SWEEP_ONE_IN {
+                        self.start_sweep(written.modified_unix_ms);
+                    }
+                    return Ok(Changed::Done(Version(written.modified.unsigned_abs())));
+                }
                 Done::All(None) => return Ok(Changed::Done(removed(change))),
                 Done::None(Code::NO_NODE) if found.is_none() => {
                     self.create_containers(&session, &self.keys.cells()).await?;
@@ -177,6 +193,17 @@ impl Client {
             }
         }
         Err(Failure::answered(Code::NO_NODE))
+    }
+
+    fn start_sweep(&self, unix_ms: i64) {
+        let Ok(sweeping) = self.sweeping.clone().try_lock_owned() else { return };
+        let (sessions, cells) = (self.sessions.clone(), self.keys.cells());
+        tokio::spawn(async move {
+            if let Err(failure) = sweep(&sessions, &cells, unix_ms).await {
+                tracing::debug!(?failure, "the client could not remove expired cells");
+            }
+            drop(sweeping);
+        });
     }
 
     /// Creates a node without data that lives until somebody deletes it.
@@ -214,6 +241,26 @@ impl Client {
             }
         }
     }
+}
+
+/// Removes some of the cells that have expired at this time of the leader's clock.
+async fn sweep(sessions: &Arc<Sessions>, cells: &str, unix_ms: i64) -> Result<(), Failure> {
+    let session = sessions.apart().await?;
+    if session.ask::<Stat>(Request::exists(cells)).await?.children > MAX_SWEPT {
+        return Ok(());
+    }
+    let names = session.ask::<Children>(Request::children(cells, false)).await?.names;
+    let from_anywhere = names.iter().cycle().skip((jitter() * names.len() as f64) as usize);
+    let paths: Vec<_> =
+        from_anywhere.take(names.len().min(SWEEP_SAMPLE)).map(|name| format!("{cells}/{name}")).collect();
+    let nodes = session.ask_all::<Node>(paths.iter().map(|path| Request::get(path, false)).collect()).await;
+    let removals = paths.iter().zip(nodes).filter_map(|(path, node)| {
+        let found = Found::of(node.ok()?, path).ok().filter(|found| found.left(unix_ms) == Some(Duration::ZERO))?;
+        // The mark is gone if somebody has written the cell since.
+        let mark = format!("{path}/{}", found.by);
+        Some(Request::transaction(&[Step::Delete { path: &mark }, Step::Delete { path }]))
+    });
+    session.ask_all::<Done>(removals.collect()).await.into_iter().try_for_each(|removed| removed.map(drop))
 }
 
 /// The answer to a removal: the version that it removed.

@@ -1,6 +1,6 @@
 //! What all operations of one client share.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Holding, Mode},
@@ -10,6 +10,7 @@ use fencepost_core::{
     name::Namespace,
     owner::Owner,
 };
+use tokio::sync::Mutex;
 
 use crate::{
     claims::Claims,
@@ -25,6 +26,8 @@ use crate::{
 
 /// How often the client begins an operation whose connection breaks.
 const TRIES: usize = 3;
+/// How long a client that closes waits for its sweep.
+const SWEEP_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Client {
     pub(crate) keys: Keys,
@@ -32,6 +35,8 @@ pub(crate) struct Client {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) claims: Arc<Claims>,
     pub(crate) listener: Arc<Listener>,
+    /// Locked while the client removes expired cells.
+    pub(crate) sweeping: Arc<Mutex<()>>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -49,7 +54,15 @@ impl Client {
         };
         let (servers, events) = (Servers::new(config)?, listener.events.clone());
         let sessions = Sessions::new(servers, config.timeout, clock.clone(), events, Arc::new(on_end));
-        Ok(Self { keys, access: config.access, sessions: Arc::new(sessions), claims, listener, clock })
+        Ok(Self {
+            keys,
+            access: config.access,
+            sessions: Arc::new(sessions),
+            claims,
+            listener,
+            sweeping: Arc::default(),
+            clock,
+        })
     }
 
     /// A session for requests that need no grant.
@@ -110,6 +123,8 @@ impl Client {
 
     /// Closes the sessions if the client holds no lock. Otherwise they run out by themselves, with the grants.
     pub(crate) async fn close(&self) {
+        // Otherwise programs that run for a moment would never sweep.
+        let _ = tokio::time::timeout(SWEEP_WITHIN, self.sweeping.lock()).await;
         let holds_nothing = self.claims.is_empty();
         for session in self.sessions.close() {
             if holds_nothing {

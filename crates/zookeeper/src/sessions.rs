@@ -109,6 +109,11 @@ impl Sessions {
         }
     }
 
+    /// A session without locks, for requests whose long replies would delay heartbeats. Cancel safe.
+    pub(crate) async fn apart(self: &Arc<Self>) -> Result<Arc<Session>, Failure> {
+        self.at((Ttl::DEFAULT, usize::MAX)).await
+    }
+
     /// Whether this session lives and is one for this TTL.
     pub(crate) fn serves(&self, ttl: Ttl, session: &Session) -> bool {
         let slots = self.slots.lock();

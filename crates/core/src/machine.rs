@@ -16,6 +16,11 @@ pub fn drift_allowance(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)
 }
 
+/// Until when a client believes in a lease: the time of the request, plus the granted TTL, minus the drift allowance (T1).
+pub fn deadline(sent: Moment, ttl: Duration) -> Moment {
+    sent.after(ttl.saturating_sub(drift_allowance(ttl)))
+}
+
 /// Something that happened to a lease.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Event {
@@ -173,10 +178,9 @@ impl LeaseMachine {
         self.lost
     }
 
-    /// Moves the deadline to the time of the request, plus the granted TTL, minus the drift allowance (T1). Never moves it back, since an
-    /// older answer can arrive after a newer one.
+    /// Never moves the deadline back, since an older answer can arrive after a newer one.
     fn extend(&mut self, sent: Sent, ttl: Duration, jitter: f64) {
-        let deadline = sent.moment().after(ttl.saturating_sub(drift_allowance(ttl)));
+        let deadline = deadline(sent.moment(), ttl);
         self.deadline = if self.granted_ttl.is_some() { self.deadline.max(deadline) } else { deadline };
         self.granted_ttl = Some(ttl);
         if !self.manual {

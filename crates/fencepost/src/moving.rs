@@ -43,7 +43,7 @@ use fencepost_core::{
     error::{Applied, Error, ErrorKind, Operation},
     fence::{Fence, clock::issued_at},
     limits::Ttl,
-    machine::drift_allowance,
+    machine::deadline,
     mutex::Mutex,
     name::LockName,
     owner::Owner,
@@ -483,5 +483,5 @@ fn earlier(a: Renewal, b: Renewal) -> Renewal {
 }
 
 fn end_of(counted_from: Sent, ttl: Option<Duration>) -> Moment {
-    ttl.map_or(Moment::END, |ttl| counted_from.moment().after(ttl.saturating_sub(drift_allowance(ttl))))
+    ttl.map_or(Moment::END, |ttl| deadline(counted_from.moment(), ttl))
 }

@@ -41,16 +41,15 @@
 use std::{
     collections::HashMap,
     sync::{Arc, MutexGuard},
-    time::Duration,
 };
 
 use fencepost_core::{
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, LossReason, Patience, Release, Renewal},
-    clock::{Clock, Moment, Sent},
+    clock::{Clock, Moment},
     error::{Applied, Error},
     fence::Fence,
     layer::StoreLayer,
-    machine::drift_allowance,
+    machine::deadline,
     mutex::Mutex,
     name::LockName,
     owner::Owner,
@@ -84,7 +83,7 @@ impl Observed {
     }
 
     fn granted(&self, owner: &Owner, grant: &Grant) {
-        let deadline = grant.ttl.map(|ttl| deadline(grant.counted_from, ttl));
+        let deadline = grant.ttl.map(|ttl| deadline(grant.counted_from.moment(), ttl));
         self.open_grants().insert(*owner, OpenGrant { since: self.clock.now(), deadline });
         metrics::counter!("fencepost_acquired_total", "store" => self.label()).increment(1);
     }
@@ -94,7 +93,7 @@ impl Observed {
             Renewal::Renewed { counted_from, ttl } => {
                 metrics::counter!("fencepost_renewals_total", "store" => self.label()).increment(1);
                 if let Some(OpenGrant { deadline: Some(until), .. }) = self.open_grants().get_mut(owner) {
-                    *until = deadline(counted_from, ttl);
+                    *until = deadline(counted_from.moment(), ttl);
                 }
             }
             Renewal::Lost(reason) => self.ended(owner, Some(reason)),
@@ -220,10 +219,6 @@ impl StoreLayer for Observed {
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
         Box::pin(async move { self.noted(self.store.force(name, if_fence).await) })
     }
-}
-
-fn deadline(counted_from: Sent, ttl: Duration) -> Moment {
-    counted_from.moment().after(ttl.saturating_sub(drift_allowance(ttl)))
 }
 
 fn count_loss(store: &'static str, reason: LossReason) {

@@ -26,4 +26,8 @@
 //! | [`layer`](crate::layer) | a store around a store |
 //! | [`scheme`](crate::scheme), [`url`](crate::url), [`registry`](crate::registry) | how a URL opens a store |
 
-pub use fencepost_core::{cells, machine::drift_allowance, store::*};
+pub use fencepost_core::{
+    cells,
+    machine::{deadline, drift_allowance},
+    store::*,
+};

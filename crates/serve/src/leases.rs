@@ -18,7 +18,7 @@ use fencepost::{
     claim::{Claim, Claimant, Holder, Holding, Release, Renewal, Want},
     clock::{Moment, wall_unix_ms},
     lock::{AnyMode, Owner},
-    store::drift_allowance,
+    store::deadline,
     url::parse_span,
 };
 use http::StatusCode;
@@ -249,7 +249,7 @@ impl App {
 
     /// What is left of a time that began at `from` in the store, or later.
     fn left(&self, from: Moment, span: Duration) -> Duration {
-        from.after(span.saturating_sub(drift_allowance(span))).since(self.now())
+        deadline(from, span).since(self.now())
     }
 
     /// How long the client may go on holding its lock.

@@ -10,7 +10,7 @@ use fencepost_core::{
     claim::{Claim, Claimed, Grant, Patience, Renewal},
     error::Error,
     layer::StoreLayer,
-    machine::drift_allowance,
+    machine::deadline,
     purpose::{Efficiency, TypedStore},
     store::{BoxFuture, Store},
 };
@@ -47,8 +47,7 @@ impl Recording {
             match answer {
                 Ok(Renewal::Renewed { counted_from, ttl }) => {
                     let from = counted_from.moment();
-                    // The rule of the lease machine (T1).
-                    let until = from.after(ttl.saturating_sub(drift_allowance(*ttl)));
+                    let until = deadline(from, *ttl);
                     What::Ok {
                         answer: Answer::Renewed,
                         fence: None,

@@ -268,6 +268,14 @@ pub enum Release {
     HeldByOther,
 }
 
+impl Release {
+    /// The answer of a call whose earlier try was `unclear`. That try may have passed the lock on, so another holder shows no loss.
+    #[must_use]
+    pub fn after_unclear(self, unclear: bool) -> Self {
+        if unclear && self == Self::HeldByOther { Self::AlreadyExpired } else { self }
+    }
+}
+
 /// Why a lease is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -69,13 +69,23 @@ impl Connection {
     /// Sends a statement. If the connection breaks, it sends the statement once more on a new one, so that the restart
     /// of a server is no error. Only for statements that can be repeated, since their condition is an owner value.
     pub(crate) async fn call(&self, statement: Statement, with: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {
-        let session = self.session().await?;
-        match self.send(&session, statement, with).await {
+        Ok(self.call_from(&self.session().await?, statement, with).await?.0)
+    }
+
+    /// The same, beginning on the given session. Also answers whether the server may have applied the statement twice.
+    pub(crate) async fn call_from(
+        &self,
+        session: &Arc<Session>,
+        statement: Statement,
+        with: &[Parameter<'_>],
+    ) -> Result<(Vec<Row>, bool), Failure> {
+        match self.send(session, statement, with).await {
             Err(first) if session.is_closed() => {
                 let again = async { self.send(&self.session().await?, statement, with).await };
-                Box::pin(again).await.map_err(|failure| failure.after(&first))
+                let rows = Box::pin(again).await.map_err(|failure| failure.after(&first))?;
+                Ok((rows, first.applied != Applied::No))
             }
-            answer => answer,
+            answer => Ok((answer?, false)),
         }
     }
 

@@ -12,7 +12,6 @@ use fencepost_core::{
     claim::{Holding, Mode, Release, Want},
     error::{Error, Operation},
 };
-use tokio_postgres::Row;
 
 use crate::{
     client::Client,
@@ -47,26 +46,22 @@ async fn send(
     let in_flight = client.batcher.begin();
     let tried = client.try_cheaply(&in_flight, holding, None).await.map_err(failed)?;
     let Batched::Alone { unclear } = tried else { return Ok(Release::Released) };
-    let answer = request(client, statement, with).await.and_then(|rows| match one_value(&rows)? {
-        "released" => Ok(Release::Released),
-        "expired" => Ok(Release::AlreadyExpired),
-        "other" => Ok(Release::HeldByOther),
-        _ => Err(Failure::unexpected_answer()),
-    });
-    answer.map_err(|failure| failed(failure).after_unclear(unclear))
+    let answer = request(client, statement, with).await.map_err(|failure| failed(failure).after_unclear(unclear))?;
+    Ok(answer.after_unclear(unclear))
 }
 
-async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {
-    let connection = &client.connection;
+async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) -> Result<Release, Failure> {
     // On the session that carried the claim, if there was one. So the server never applies a claim that was dropped
     // half way after its release.
-    match client.session().filter(|_| client.in_session) {
-        None => connection.call(statement, with).await,
-        Some(session) => match connection.send(&session, statement, with).await {
-            Err(first) if session.is_closed() => {
-                connection.call(statement, with).await.map_err(|failure| failure.after(&first))
-            }
-            answer => answer,
-        },
+    let session = match client.session().filter(|session| client.in_session && !session.is_closed()) {
+        Some(session) => session,
+        None => client.connection.session().await?,
+    };
+    let (rows, repeated) = client.connection.call_from(&session, statement, with).await?;
+    match one_value(&rows)? {
+        "released" => Ok(Release::Released),
+        "expired" => Ok(Release::AlreadyExpired),
+        "other" => Ok(Release::HeldByOther.after_unclear(repeated)),
+        _ => Err(Failure::unexpected_answer()),
     }
 }

@@ -11,7 +11,12 @@ use futures_util::future::join_all;
 use redis::Value;
 
 use crate::{
-    batch::Change, client::Client, connection::request::Delivery, failure::Failure, record::UNQUEUED, scripts, waiting,
+    batch::Change,
+    client::Client,
+    connection::request::{Delivery, Reply, Request, after_unclear},
+    failure::Failure,
+    record::UNQUEUED,
+    scripts, waiting,
 };
 
 /// Releases all locks of a holding, or its places in the queues.
@@ -46,25 +51,23 @@ pub(crate) async fn release_one(
     if !matches!(batched, Ok(Batched::Alone { .. })) {
         client.ifeq.forget(owner);
     }
-    let unclear = match batched? {
+    let mut unclear = match batched? {
         Batched::Done(true) => return Ok(Release::Released),
         Batched::Done(false) => false,
         Batched::Alone { unclear } => unclear,
     };
-    release_alone(client, name, owner)
-        .await
-        .map_err(|failure| if unclear { failure.outcome_unknown() } else { failure })
-}
-
-async fn release_alone(client: &Client, name: &LockName, owner: &Owner) -> Result<Release, Failure> {
     if let Some((key, command)) = client.ifeq.release(|| client.keys.lock(name), owner) {
-        match client.servers.ask(&key, &command).await {
-            Ok(Value::Int(1)) => return Ok(Release::Released),
+        let answer = client.servers.send(&key, Request::Command(&command), Delivery::Repeatable).await;
+        match after_unclear(unclear, answer) {
+            Ok(Reply { value: Value::Int(1), .. }) => return Ok(Release::Released),
+            Ok(reply) => unclear = reply.repeated, // there are waiters, or another client holds the lock
             Err(failure) if failure.kind == ErrorKind::Unavailable => return Err(failure),
-            Ok(_) | Err(_) => {} // there are waiters, or another client holds the lock
+            Err(_) => {}
         }
     }
-    read(&client.call(&scripts::RELEASE, name, &[unqueued(owner)], Delivery::Repeatable).await?.value)
+    let answer = client.call(&scripts::RELEASE, name, &[unqueued(owner)], Delivery::Repeatable).await;
+    let reply = after_unclear(unclear, answer)?;
+    Ok(read(&reply.value)?.after_unclear(reply.repeated))
 }
 
 /// How the record of a grant begins while nobody waits.

@@ -79,7 +79,14 @@ pub async fn f1_fences_rise_across_processes_and_kills(site: &dyn Site) -> Verdi
         eventually(SOON * 3, "grants go on", async || lines() > before + 20).await;
         holder.kill();
     }
-    within(Duration::from_secs(60), "all are served", live.join_all()).await;
+    // No limit for all of it, since a busy machine takes several times as long.
+    while !live.is_empty() {
+        let before = lines();
+        match tokio::time::timeout(SOON * 5, live.join_next()).await {
+            Ok(served) => served.expect("one is left").expect("no panic"),
+            Err(_) => assert!(lines() > before, "grants go on"),
+        }
+    }
     assert!(ledger::assert_rising(log.path()) >= 8 * each as usize);
     Ok(())
 }

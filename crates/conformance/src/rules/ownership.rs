@@ -183,6 +183,23 @@ pub async fn o3_a_release_without_an_answer_is_unknown(site: &dyn Site) -> Verdi
     Ok(())
 }
 
+/// Sent once more after its connection broke, the release finds the next holder, as if the first one had lost the lock.
+pub async fn o3_a_release_whose_reply_is_lost_reports_no_loss(site: &dyn Site) -> Verdict {
+    let (network, other) = (site.network()?, locks(site).await);
+    let ours = locks_at(site, &site.disturbed_url()?).await;
+    let mut lease = take(&ours, "x", LONG).await;
+    network.set(Condition::SlowReplies(ms(1000))); // some stores look before they change
+    let releasing = tokio::spawn(async move { lease.release().await });
+    let _next = acquired(other.lock("x").ttl(LONG).wait(SOON * 2).acquire().await);
+    network.set(Condition::Fair);
+    network.break_connections();
+    match within(LONG, "the connection breaks", releasing).await.expect("no panic") {
+        Ok(release) => assert_ne!(release, Release::HeldByOther),
+        Err(error) => assert_eq!(error.applied(), Applied::Unknown, "{error}"),
+    }
+    Ok(())
+}
+
 pub async fn o4_a_lock_is_not_reentrant_unless_asked(site: &dyn Site) -> Verdict {
     let locks = locks(site).await;
     let lease = take(&locks, "x", LONG).await;

@@ -2,12 +2,24 @@
 
 use std::{env, fmt::Write, fs, path::Path};
 
+/// A rule whose text has one of these disturbs the other clients of its server, or uses more than its namespace.
+const BEYOND_THE_NAMESPACE: &[&str] = &[
+    "site.server()",
+    "site.crowd()",
+    "site.forbidden_url()",
+    "Namespace::new",
+    "CutMessages",
+    "FlushScripts",
+    "CorruptFence",
+    "raise_fences",
+];
+
 fn main() {
     println!("cargo::rerun-if-changed=src/rules");
     let files = fs::read_dir("src/rules").expect("the folder of the rules");
     let mut files: Vec<_> = files.map(|file| file.expect("a file with rules").path()).collect();
     files.sort();
-    let (mut all, mut stopping) = (String::new(), String::new());
+    let (mut all, mut stopping, mut modest) = (String::new(), String::new(), String::new());
     for file in files {
         let module = file.file_stem().expect("a name").to_str().expect("a name of a module");
         let text = fs::read_to_string(&file).expect("a file with rules");
@@ -19,6 +31,9 @@ fn main() {
             if rule.contains("site.server()") {
                 write!(stopping, "{name:?}, ").expect("memory");
             }
+            if !BEYOND_THE_NAMESPACE.iter().any(|sign| rule.contains(sign)) {
+                write!(modest, "{name:?}, ").expect("memory");
+            }
         }
         all.push_str("; ");
     }
@@ -26,7 +41,8 @@ fn main() {
         "#[doc(hidden)] #[macro_export] macro_rules! every_rule {{\n\
          ($site:path) => {{ $crate::conformance_suite! {{ $site; {all} }} }};\n\
          }}\n\
-         const STOPPING_THE_SERVER: &[&str] = &[{stopping}];\n"
+         const STOPPING_THE_SERVER: &[&str] = &[{stopping}];\n\
+         const KEEPING_TO_THE_NAMESPACE: &[&str] = &[{modest}];\n"
     );
     let folder = env::var_os("OUT_DIR").expect("cargo runs this");
     fs::write(Path::new(&folder).join("rules.rs"), written).expect("cargo's folder");

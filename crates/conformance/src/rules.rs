@@ -22,7 +22,7 @@ pub mod time;
 pub mod together;
 pub mod waiting;
 
-// `every_rule!` and `STOPPING_THE_SERVER`, by `build.rs`.
+// `every_rule!` and the lists of rules, by `build.rs`.
 include!(concat!(env!("OUT_DIR"), "/rules.rs"));
 
 /// One test for each rule, on fresh sites of one constructor: an async function without arguments that answers a
@@ -43,7 +43,16 @@ macro_rules! conformance_suite {
 /// Whether the test that runs on this thread is of a rule that may stop the server: sites that share one server, because
 /// starting one is dear, make one of its own for it.
 pub fn runs_one_that_stops_the_server() -> bool {
+    runs_one_of(STOPPING_THE_SERVER)
+}
+
+/// Whether that test is of a rule that keeps to its namespace, so that other sites can use the server at the same time.
+pub fn runs_one_that_keeps_to_its_namespace() -> bool {
+    runs_one_of(KEEPING_TO_THE_NAMESPACE)
+}
+
+fn runs_one_of(rules: &[&str]) -> bool {
     let thread = std::thread::current();
     let running = thread.name().and_then(|test| test.rsplit("::").next()).unwrap_or_default();
-    STOPPING_THE_SERVER.contains(&running)
+    rules.contains(&running)
 }

@@ -12,6 +12,7 @@ mod postgres;
 mod redis;
 mod redlock;
 mod sentinel;
+mod tenancy;
 mod zookeeper;
 
 pub use cluster::{ClusterSite, cluster, cluster_of_its_own};
@@ -26,6 +27,7 @@ pub use postgres::{PostgresSite, postgres, postgres_session};
 pub use redis::{RedisSite, redis};
 pub use redlock::{RedlockSite, redlock};
 pub use sentinel::{SentinelSite, sentinel};
+pub use tenancy::Tenancy;
 pub use zookeeper::{ZooKeeperSite, ZooKeeperTrio, zookeeper, zookeeper_trio};
 
 /// How many connections a server has, by the kernel's account: those that are established to its port.

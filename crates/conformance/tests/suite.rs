@@ -144,12 +144,14 @@ mod zookeeper {
 }
 
 #[test]
-fn a_rule_that_stops_the_server_is_known() {
-    let stops = |name: &str| {
+fn the_rules_that_need_a_server_of_their_own_are_known() {
+    let asked = |name: &str, question: fn() -> bool| {
         let thread = std::thread::Builder::new().name(format!("store::{name}"));
-        let known = thread.spawn(fencepost_conformance::rules::runs_one_that_stops_the_server);
-        known.expect("a thread").join().expect("no panic")
+        thread.spawn(question).expect("a thread").join().expect("no panic")
     };
+    let shares = |name| asked(name, fencepost_conformance::rules::runs_one_that_keeps_to_its_namespace);
+    assert!(shares("c3_names_never_collide") && !shares("c3_namespaces_are_apart") && !shares("no_rule"));
+    let stops = |name| asked(name, fencepost_conformance::rules::runs_one_that_stops_the_server);
     assert!(stops("c2_unavailable_is_never_busy") && stops("f4_a_fence_never_goes_back"));
     assert!(!stops("c3_names_never_collide") && !stops("no_rule"));
 }

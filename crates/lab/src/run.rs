@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use fencepost_history::{Event, Findings, Kind, Options, check};
+use fencepost_servers::Templates;
 use tokio::{
     sync::{Semaphore, mpsc},
     task::JoinSet,
@@ -134,6 +135,7 @@ pub fn expected_cells() -> Vec<Cell> {
 
 /// Plays the plan, and calls `progress` with each cell that is done. The cells of the answer are in the plan's order.
 pub async fn play(plan: &Plan, progress: &mut (dyn FnMut(&Cell) + Send)) -> Vec<Cell> {
+    let _templates = Templates::shared();
     let room = Arc::new(Semaphore::new(plan.at_once.max(1)));
     let mut running = JoinSet::new();
     for (place, (scenario, subject)) in plan.cells.iter().copied().enumerate() {

@@ -187,7 +187,8 @@ impl EtcdCluster {
             .args(["--heartbeat-interval", heartbeat, "--election-timeout", election])
             .args(["--logger", "zap", "--log-level", "error"])
             .args(["--bcrypt-cost", "4"]) // on a busy machine, the default delays a login beyond its time limit
-            .args(&self.settings);
+            .args(&self.settings)
+            .env("GOGC", "400"); // with so small a heap, Go would collect garbage all the time
         member.process.start(&mut etcd, self.directory.path(), "etcd-server");
         if let (Some(relays), Some(process)) = (&self.relays, member.process.id()) {
             relays.runs_as(number, process);

@@ -26,6 +26,8 @@ mod shared;
 mod slow_disk;
 mod small_disk;
 mod survivors;
+mod templates;
+mod unprivileged;
 mod wall_clock;
 mod zookeeper;
 
@@ -46,6 +48,7 @@ pub use shared::Shared;
 pub use slow_disk::SlowDisk;
 pub use small_disk::SmallDisk;
 pub use survivors::{end_with_us, mark};
+pub use templates::Templates;
 pub use wall_clock::WallClock;
 pub use zookeeper::{Admin, Refused, TICK, ZooKeeperEnsemble, ZooKeeperServer};
 

@@ -2,7 +2,7 @@
 
 use std::{
     env, fs, io,
-    net::SocketAddr,
+    net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
@@ -14,9 +14,9 @@ use tempfile::TempDir;
 use crate::{
     lan::Place,
     log,
-    postgres::{give_away, unprivileged_program},
     process::{Process, started},
-    shared::Shared,
+    templates::Templates,
+    unprivileged::{give_away, run, unprivileged_program},
     wall_clock::WallClock,
 };
 
@@ -36,7 +36,7 @@ pub struct MysqlServer {
     settings: Vec<String>,
     process: Process,
     data: PathBuf,
-    _template: Arc<TempDir>,
+    _templates: Arc<Templates>,
     directory: TempDir,
 }
 
@@ -57,17 +57,15 @@ impl MysqlServer {
     }
 
     fn launched(settings: &[&str], clock: Option<&Arc<WallClock>>) -> Self {
-        // Making the data takes a second of a processor, and a copy a tenth.
-        static TEMPLATE: Shared<TempDir> = Shared::new();
         let settings: Vec<String> = SETTINGS.iter().chain(settings).map(|setting| (*setting).to_owned()).collect();
         started("mariadbd", |_| {
             let directory = tempfile::tempdir().expect("a temporary directory");
             give_away(directory.path());
-            let (data, template) = (directory.path().join("data"), TEMPLATE.get(template));
-            run(unprivileged_program("cp").arg("-a").arg(template.path().join("data")).arg(&data));
+            let (data, _templates) = (directory.path().join("data"), Templates::shared());
+            _templates.mysql.copy_to(&data, install);
             let place = Place::default();
             let (address, process) = (place.free_address(), Process::new(&place, clock));
-            let server = Self { address, settings: settings.clone(), process, data, _template: template, directory };
+            let server = Self { address, settings: settings.clone(), process, data, _templates, directory };
             let up = server.try_launch();
             assert!(
                 up || server.log().contains("Can't start server: Bind"),
@@ -83,7 +81,8 @@ impl MysqlServer {
         mysqld.arg(format!("--bind-address={}", self.address.ip())).arg(format!("--port={}", self.address.port()));
         mysqld.args(self.settings.iter().map(|setting| format!("--{setting}")));
         self.process.start(&mut mysqld, self.directory.path(), "mariadb-server");
-        self.process.comes_up(|_| self.ask(&[], "CREATE DATABASE IF NOT EXISTS test").is_ok())
+        let answers = || self.ask(&[], "CREATE DATABASE IF NOT EXISTS test").is_ok();
+        self.process.comes_up(|_| TcpStream::connect(self.address).is_ok() && answers()) // to ask costs a process
     }
 
     /// A copy of its data as they are. The server is stopped for it.
@@ -175,23 +174,14 @@ fn program(data: &Path) -> Command {
     program
 }
 
-/// The data that each server begins with.
-fn template() -> TempDir {
-    let template = tempfile::tempdir().expect("a temporary directory");
-    give_away(template.path());
-    let data = template.path().join("data");
+/// Makes the data that each server begins with.
+fn install(data: &Path) {
     if env::var_os("MYSQLD").is_some() {
-        run(program(&data).args(["--initialize-insecure", "--innodb-redo-log-capacity=8M"]));
+        run(program(data).args(["--initialize-insecure", "--innodb-redo-log-capacity=8M"]));
     } else {
         let mut install = unprivileged_program("mariadb-install-db");
         install.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
         install.args(["--auth-root-authentication-method=normal", "--skip-test-db", "--innodb-log-file-size=8M"]);
         run(install.arg("--skip-name-resolve"));
     }
-    template
-}
-
-fn run(command: &mut Command) {
-    let output = command.output().expect("the package mariadb-server must be installed");
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use crate::{
     log,
     port::free_address,
-    postgres::{give_away, unprivileged_program},
     process::Process,
+    unprivileged::{give_away, unprivileged_program},
 };
 
 /// A PgBouncer before a server, in transaction mode: each transaction of a client may go over another connection. It ends

@@ -1,16 +1,11 @@
 //! PostgreSQL servers of their own.
 
-mod data;
 mod protocol;
 
 use std::{
-    ffi::OsStr,
     fs,
     net::SocketAddr,
-    os::unix::{
-        fs::{PermissionsExt, chown},
-        process::CommandExt,
-    },
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
     sync::{Arc, OnceLock},
@@ -26,11 +21,10 @@ use crate::{
     patience::looks,
     process::{Process, started},
     small_disk::SmallDisk,
+    templates::Templates,
+    unprivileged::{give_away, run, unprivileged_program},
     wall_clock::WallClock,
 };
-
-/// The user and group `nobody` of every Linux: PostgreSQL refuses to run as root.
-const NOBODY: u32 = 65534;
 
 /// For speed; a process that is killed loses nothing that was written to the kernel.
 const SETTINGS: &[&str] = &["fsync=off", "full_page_writes=off", "shared_buffers=16MB", "max_connections=200"];
@@ -42,7 +36,7 @@ pub struct PostgresServer {
     settings: Vec<String>,
     process: Process,
     data: PathBuf,
-    _template: Option<Arc<TempDir>>,
+    _templates: Arc<Templates>,
     directory: TempDir,
     /// What the data are on, where that is no ordinary disk.
     _disk: Option<Arc<SmallDisk>>,
@@ -75,33 +69,29 @@ impl PostgresServer {
 
     /// Starts one with settings beyond the harness's own, as `name=value`.
     pub fn start_with(settings: &[&str]) -> Self {
-        Self::on_new_data(settings, None, &Place::default(), None, data::copied)
+        Self::on_new_data(settings, None, &Place::default(), None, copied)
     }
 
     /// Starts one with a system identifier of its own. The others have one in common, as a server and its backups do.
     pub fn start_unrelated() -> Self {
-        Self::on_new_data(&[], None, &Place::default(), None, |data| {
-            data::initialized(data);
-            None
-        })
+        Self::on_new_data(&[], None, &Place::default(), None, initialized)
     }
 
     /// Starts one on a wall clock of its own.
     pub fn start_on(clock: &Arc<WallClock>) -> Self {
-        Self::on_new_data(&[], Some(clock), &Place::default(), None, data::copied)
+        Self::on_new_data(&[], Some(clock), &Place::default(), None, copied)
     }
 
     /// Starts one on a host of a network that can be cut.
     pub fn start_in(place: &Place) -> Self {
         Self::on_new_data(&[], None, place, None, |data| {
-            let template = data::copied(data);
+            copied(data);
             if place.host().is_some() {
                 let file = data.join("pg_hba.conf");
                 let others = fs::read_to_string(&file).expect("the server's data");
                 let everybody = "host all,replication all 10.0.0.0/8 trust";
                 fs::write(&file, format!("{everybody}\n{others}")).expect("the server's data");
             }
-            template
         })
     }
 
@@ -110,7 +100,7 @@ impl PostgresServer {
         give_away(disk.path());
         // What it keeps ready for later is room that others need.
         let settings = ["min_wal_size=2MB", "max_wal_size=4MB"];
-        Self::on_new_data(&settings, None, &Place::default(), Some(disk), data::copied)
+        Self::on_new_data(&settings, None, &Place::default(), Some(disk), copied)
     }
 
     /// Starts a standby of this server, which streams from it. `name` is what `synchronous_standby_names` knows it by.
@@ -127,7 +117,6 @@ impl PostgresServer {
             let connection =
                 format!("primary_conninfo = 'host={ip} port={port} user=postgres application_name={name}'");
             fs::write(data.join("postgresql.auto.conf"), connection).expect("the standby's directory");
-            None
         });
         standby.wait_for("SELECT count(*) = 1 FROM pg_stat_wal_receiver WHERE status = 'streaming'");
         standby
@@ -230,7 +219,7 @@ impl PostgresServer {
     /// Begins anew with nothing. For a server that was killed.
     pub fn forget(&self) -> std::io::Result<()> {
         fs::remove_dir_all(&self.data)?;
-        data::initialized(&self.data);
+        initialized(&self.data);
         Ok(())
     }
 
@@ -270,7 +259,7 @@ impl PostgresServer {
         clock: Option<&Arc<WallClock>>,
         place: &Place,
         disk: Option<&Arc<SmallDisk>>,
-        make: impl Fn(&Path) -> Option<Arc<TempDir>>,
+        make: impl Fn(&Path),
     ) -> Self {
         let settings: Vec<String> = SETTINGS.iter().chain(settings).map(|setting| (*setting).to_owned()).collect();
         started("postgres", |_| {
@@ -278,10 +267,11 @@ impl PostgresServer {
             give_away(directory.path());
             let data = disk.map_or(directory.path(), |disk| disk.path()).join("data");
             let _ = fs::remove_dir_all(&data); // of an earlier try
-            let _template = make(&data);
+            let _templates = Templates::shared();
+            make(&data);
             let (address, settings, _disk) = (place.free_address(), settings.clone(), disk.cloned());
             let process = Process::new(place, clock).ending_by_quit();
-            let server = Self { address, settings, process, data, _template, directory, _disk };
+            let server = Self { address, settings, process, data, _templates, directory, _disk };
             let up = server.try_launch();
             assert!(up || server.log().contains("could not bind"), "postgres does not start: {}", server.log());
             up.then_some(server)
@@ -324,28 +314,16 @@ fn unprivileged(executable: &str) -> Command {
     unprivileged_program(directory.join(executable))
 }
 
-/// A program that refuses to run as root.
-pub(crate) fn unprivileged_program(path: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(path);
-    command.current_dir("/").env("LC_ALL", "C");
-    if is_root() {
-        command.uid(NOBODY).gid(NOBODY);
-    }
-    command
+/// Data like those of every other server that begins so.
+fn copied(data: &Path) {
+    Templates::shared().postgres.copy_to(data, initialized);
 }
 
-/// Makes a directory the property of whom such a program runs as.
-pub(crate) fn give_away(directory: &Path) {
-    if is_root() {
-        chown(directory, Some(NOBODY), Some(NOBODY)).expect("the directory is ours");
-    }
-}
-
-/// Runs to its end; answers what it wrote.
-fn run(command: &mut Command) -> Vec<u8> {
-    let output = command.output().expect("the package postgresql must be installed");
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    output.stdout
+/// Data like no other server's.
+fn initialized(data: &Path) {
+    let mut initdb = unprivileged("initdb");
+    initdb.arg("-D").arg(data).args(["-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C"]);
+    run(initdb.args(["--no-sync", "--wal-segsize=1"]));
 }
 
 /// Copies a running server's data to `to`.
@@ -364,13 +342,4 @@ fn children_of(parent: u32) -> Vec<u32> {
 
 fn signal(pid: u32, name: &str) {
     let _ = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
-}
-
-fn is_root() -> bool {
-    // The owner of what this process makes.
-    static ROOT: OnceLock<bool> = OnceLock::new();
-    *ROOT.get_or_init(|| {
-        use std::os::unix::fs::MetadataExt;
-        tempfile::tempfile().and_then(|file| file.metadata()).is_ok_and(|made| made.uid() == 0)
-    })
 }

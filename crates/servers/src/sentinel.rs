@@ -140,6 +140,13 @@ impl SentinelSet {
         self.await_other_master(old);
     }
 
+    /// Keeps the master, even if a busy machine lets it wait.
+    pub fn never_fail_over(&self) {
+        for sentinel in &self.sentinels {
+            assert_eq!(sentinel.said(&["SENTINEL", "SET", SERVICE, "down-after-milliseconds", "3600000"]), "OK");
+        }
+    }
+
     /// Waits until every sentinel that answers names another master than `old`.
     pub fn await_other_master(&self, old: SocketAddr) {
         eventually("every sentinel names the new master", || {

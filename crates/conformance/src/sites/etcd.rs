@@ -1,27 +1,32 @@
-use fencepost_core::{name::LockName, store::BoxFuture};
-use fencepost_servers::{EtcdCluster, Network};
+use fencepost_core::{
+    name::{LockName, Namespace},
+    store::BoxFuture,
+};
+use fencepost_servers::{EtcdCluster, Network, Shared};
 
+use super::Tenancy;
 use crate::site::{DoesNotApply, Server, Site, Tampering, Verdict};
 
-/// An etcd of its own, and a network in front of its first member for those who ask for one.
+/// An etcd, and a network in front of its first member for those who ask for one.
 #[derive(Debug)]
 pub struct EtcdSite {
     /// The cluster.
-    pub cluster: EtcdCluster,
+    pub cluster: Tenancy<EtcdCluster>,
     network: Network,
 }
 
-/// A fresh server.
+/// A fresh namespace on a server.
 pub async fn etcd() -> EtcdSite {
-    before(EtcdCluster::start(1)).await
+    static SHARED: Shared<EtcdCluster> = Shared::new();
+    before(Tenancy::of(&SHARED, || EtcdCluster::start(1))).await
 }
 
 /// A fresh cluster of three members that can be cut off from each other.
 pub async fn etcd_trio() -> EtcdSite {
-    before(EtcdCluster::start_apart(3).await).await
+    before(Tenancy::alone(EtcdCluster::start_apart(3).await)).await
 }
 
-async fn before(cluster: EtcdCluster) -> EtcdSite {
+async fn before(cluster: Tenancy<EtcdCluster>) -> EtcdSite {
     let network = Network::before(cluster.address(0)).await.expect("a free port");
     EtcdSite { cluster, network }
 }
@@ -42,6 +47,10 @@ impl EtcdSite {
 impl Site for EtcdSite {
     fn url(&self) -> String {
         self.cluster.url()
+    }
+
+    fn namespace(&self) -> Namespace {
+        self.cluster.namespace.clone()
     }
 
     fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
@@ -79,7 +88,7 @@ impl Site for EtcdSite {
             let keys = self.cluster.etcdctl(&["get", "--prefix", "", "--keys-only"]);
             let barriers = format!("{}/sessions/", self.namespace());
             let left = keys.lines().filter(|line| !line.is_empty() && !line.starts_with(&barriers));
-            left.map(str::to_owned).collect()
+            self.cluster.own(left.map(str::to_owned))
         })
     }
 

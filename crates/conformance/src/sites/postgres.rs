@@ -7,26 +7,29 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{name::LockName, store::BoxFuture, url::StoreUrl};
+use fencepost_core::{
+    name::{LockName, Namespace},
+    store::BoxFuture,
+    url::StoreUrl,
+};
 use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{Network, PostgresServer, Rows, Shared};
 
+use super::Tenancy;
 use crate::{
     rules,
     site::{DoesNotApply, Server, Site, Tampering, Verdict},
 };
 
-/// A database of its own, and a network in front of it for those who ask for one. Rules that stop the server have one of
-/// their own; the others share one.
+/// A database, and a network in front of it for those who ask for one.
 #[derive(Debug)]
 pub struct PostgresSite {
-    server: Arc<PostgresServer>,
-    database: String,
+    database: Tenancy<Database>,
     network: Network,
     scheme: &'static str,
 }
 
-/// A fresh database with Fencepost's tables, for leases.
+/// A fresh namespace in a database with Fencepost's tables, for leases.
 pub async fn postgres() -> PostgresSite {
     site("postgres").await
 }
@@ -37,13 +40,35 @@ pub async fn postgres_session() -> PostgresSite {
 }
 
 async fn site(scheme: &'static str) -> PostgresSite {
-    static SHARED: Shared<PostgresServer> = Shared::new();
-    let server = if rules::runs_one_that_stops_the_server() { Arc::new(fresh()) } else { SHARED.get(fresh) };
-    static DATABASES: AtomicU32 = AtomicU32::new(0);
-    let database = format!("site_{}", DATABASES.fetch_add(1, Ordering::Relaxed));
-    server.sql("postgres", &format!("CREATE DATABASE {database} TEMPLATE migrated"));
-    let network = Network::before(server.address()).await.expect("a free port");
-    PostgresSite { server, database, network, scheme }
+    static SHARED: Shared<Database> = Shared::new();
+    let database = Tenancy::of(&SHARED, Database::create);
+    let network = Network::before(database.server.address()).await.expect("a free port");
+    PostgresSite { database, network, scheme }
+}
+
+#[derive(Debug)]
+struct Database {
+    server: Arc<PostgresServer>,
+    name: String,
+}
+
+impl Database {
+    /// Rules that stop the server have one of their own; the others share one.
+    fn create() -> Self {
+        static SHARED: Shared<PostgresServer> = Shared::new();
+        static DATABASES: AtomicU32 = AtomicU32::new(0);
+        let server = if rules::runs_one_that_stops_the_server() { Arc::new(fresh()) } else { SHARED.get(fresh) };
+        let name = format!("site_{}", DATABASES.fetch_add(1, Ordering::Relaxed));
+        server.sql("postgres", &format!("CREATE DATABASE {name} TEMPLATE migrated"));
+        Self { server, name }
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        // Space; a server that was stopped has none left to give back.
+        let _ = self.server.try_sql("postgres", &format!("DROP DATABASE {} WITH (FORCE)", self.name));
+    }
 }
 
 fn fresh() -> PostgresServer {
@@ -58,29 +83,26 @@ fn fresh() -> PostgresServer {
 
 impl PostgresSite {
     fn url_at(&self, login: &str, address: SocketAddr) -> String {
-        format!("{}://{login}@{address}/{}", self.scheme, self.database)
+        format!("{}://{login}@{address}/{}", self.scheme, self.database.name)
     }
 
     fn sql(&self, text: &str) -> Rows {
-        self.server.sql(&self.database, text)
-    }
-}
-
-impl Drop for PostgresSite {
-    fn drop(&mut self) {
-        // Space; a server that was stopped has none left to give back.
-        let _ = self.server.try_sql("postgres", &format!("DROP DATABASE {} WITH (FORCE)", self.database));
+        self.database.server.sql(&self.database.name, text)
     }
 }
 
 impl Site for PostgresSite {
     fn url(&self) -> String {
-        self.url_at("postgres", self.server.address())
+        self.url_at("postgres", self.database.server.address())
+    }
+
+    fn namespace(&self) -> Namespace {
+        self.database.namespace.clone()
     }
 
     fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
-            let of = |name: &LockName| format!("WHERE name = '{name}'");
+            let of = |name: &LockName| format!("WHERE namespace = '{}' AND name = '{name}'", self.namespace());
             match how {
                 Tampering::Delete(name) => drop(self.sql(&format!("DELETE FROM fencepost.locks {}", of(name)))),
                 Tampering::MakePermanent(_) if self.scheme != "postgres" => {
@@ -106,7 +128,10 @@ impl Site for PostgresSite {
                 Tampering::PlantForeign(_) => {
                     let foreign = "INSERT INTO fencepost.locks (namespace, name, fence, owner, ttl, expires_at) \
                                    VALUES ('conformance', 'foreign', 1, '\\x00', 1, 'infinity')";
-                    self.server.try_sql(&self.database, foreign).expect_err("the table's constraints refuse it");
+                    self.database
+                        .server
+                        .try_sql(&self.database.name, foreign)
+                        .expect_err("the table's constraints refuse it");
                     return Err(DoesNotApply("the table's constraints refuse what is no record"));
                 }
                 Tampering::PlantWrongType(_) => return Err(DoesNotApply("columns have one type of content")),
@@ -119,10 +144,10 @@ impl Site for PostgresSite {
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let rows = self.sql(
-                "SELECT name || ' is held' FROM fencepost.locks AS l WHERE fencepost.is_held(l) \
-                 UNION ALL SELECT name || ' is waited for' FROM fencepost.claims",
+                "SELECT namespace || ': ' || name || ' is held' FROM fencepost.locks AS l WHERE fencepost.is_held(l) \
+                 UNION ALL SELECT namespace || ': ' || name || ' is waited for' FROM fencepost.claims",
             );
-            rows.into_iter().flatten().flatten().collect()
+            self.database.own(rows.into_iter().flatten().flatten())
         })
     }
 
@@ -139,22 +164,22 @@ impl Site for PostgresSite {
     }
 
     fn forbidden_url(&self) -> Verdict<String> {
-        Ok(self.url_at("mallory:wrong-password", self.server.address()))
+        Ok(self.url_at("mallory:wrong-password", self.database.server.address()))
     }
 }
 
 impl Server for PostgresSite {
     fn kill(&self) {
-        self.server.kill();
+        self.database.server.kill();
     }
 
     fn start(&self) {
-        self.server.launch();
+        self.database.server.launch();
     }
 
     fn connections(&self) -> usize {
         let count = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
                      AND application_name LIKE 'fencepost %'";
-        self.server.value(&self.database, count).parse().expect("a number")
+        self.database.server.value(&self.database.name, count).parse().expect("a number")
     }
 }

@@ -1,17 +1,20 @@
 use std::{net::SocketAddr, thread};
 
-use fencepost_core::store::BoxFuture;
-use fencepost_servers::{Network, RedisServer};
+use fencepost_core::{name::Namespace, store::BoxFuture};
+use fencepost_servers::{Network, RedisServer, Shared};
 
-use super::redis::{clients_of, keys_of, tamper_with};
+use super::{
+    Tenancy,
+    redis::{clients_of, keys_of, tamper_with},
+};
 use crate::site::{Server, Site, Tampering, Verdict};
 
-/// Five Redis servers of its own, and one network in front of them for those who ask for it. What is done to "the
+/// Five Redis servers, and one network in front of them for those who ask for it. What is done to "the
 /// server" is done to all five.
 #[derive(Debug)]
 pub struct RedlockSite {
     /// The servers.
-    pub servers: Vec<RedisServer>,
+    pub servers: Tenancy<Vec<RedisServer>>,
     network: Network,
     options: &'static str,
 }
@@ -20,10 +23,13 @@ pub struct RedlockSite {
 /// they are killed, so that one that restarted need not sit out a TTL.
 const OPTIONS: &str = "node_timeout=2s&restart_guard=0";
 
-/// Fresh servers.
+/// A fresh namespace.
 pub async fn redlock() -> RedlockSite {
-    let starting: Vec<_> = (0..5).map(|_| thread::spawn(RedisServer::start)).collect();
-    let servers: Vec<_> = starting.into_iter().map(|server| server.join().expect("a server")).collect();
+    static SHARED: Shared<Vec<RedisServer>> = Shared::new();
+    let servers = Tenancy::of(&SHARED, || {
+        let starting: Vec<_> = (0..5).map(|_| thread::spawn(RedisServer::start)).collect();
+        starting.into_iter().map(|server| server.join().expect("a server")).collect()
+    });
     let addresses: Vec<_> = servers.iter().map(RedisServer::address).collect();
     let network = Network::before_all(&addresses).await.expect("free ports");
     RedlockSite { servers, network, options: OPTIONS }
@@ -47,13 +53,16 @@ impl Site for RedlockSite {
         self.url_of(&addresses)
     }
 
-    fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
-        Box::pin(async move { tamper_with(&self.servers, &self.namespace(), how) })
+    fn namespace(&self) -> Namespace {
+        self.servers.namespace.clone()
     }
 
-    /// Every key there is on any server, ours or not: they belong to the site alone.
+    fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
+        Box::pin(async move { tamper_with(self.servers.iter(), &self.namespace(), how) })
+    }
+
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(async move { self.servers.iter().flat_map(|server| keys_of(server, "*")).collect() })
+        Box::pin(async move { self.servers.own(self.servers.iter().flat_map(|server| keys_of(server, "*"))) })
     }
 
     fn network(&self) -> Verdict<&Network> {

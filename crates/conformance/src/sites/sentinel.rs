@@ -1,26 +1,39 @@
-use fencepost_core::store::BoxFuture;
-use fencepost_servers::{Network, RedisServer, SentinelSet, sentinel_naming};
+use std::sync::OnceLock;
 
-use super::redis::{clients_of, keys_of, tamper_with};
-use crate::site::{Server, Site, Tampering, Verdict};
+use fencepost_core::{name::Namespace, store::BoxFuture};
+use fencepost_servers::{Network, RedisServer, SentinelSet, Shared, sentinel_naming};
 
-/// A master, two replicas and three sentinels of its own; and a sentinel that leads through a network.
+use super::{
+    Tenancy,
+    redis::{clients_of, keys_of, tamper_with},
+};
+use crate::{
+    rules,
+    site::{Server, Site, Tampering, Verdict},
+};
+
+/// A master, two replicas and three sentinels; and a sentinel that leads through a network.
 #[derive(Debug)]
 pub struct SentinelSite {
     /// The servers.
-    pub set: SentinelSet,
+    pub set: Tenancy<SentinelSet>,
     network: Network,
-    /// Names the network as the master.
-    _leading_through_it: RedisServer,
-    disturbed_url: String,
+    /// A sentinel that names the network as the master, and its URL.
+    leading_through_it: OnceLock<(RedisServer, String)>,
 }
 
-/// Fresh servers.
+/// A fresh namespace.
 pub async fn sentinel() -> SentinelSite {
-    let set = SentinelSet::start();
+    static SHARED: Shared<SentinelSet> = Shared::new();
+    let set = Tenancy::of(&SHARED, || {
+        let set = SentinelSet::start();
+        if rules::runs_one_that_keeps_to_its_namespace() {
+            set.never_fail_over();
+        }
+        set
+    });
     let network = Network::before(set.master().address()).await.expect("a free port");
-    let (leading, disturbed_url) = sentinel_naming(network.address);
-    SentinelSite { set, network, _leading_through_it: leading, disturbed_url }
+    SentinelSite { set, network, leading_through_it: OnceLock::new() }
 }
 
 impl Site for SentinelSite {
@@ -28,12 +41,16 @@ impl Site for SentinelSite {
         self.set.url()
     }
 
+    fn namespace(&self) -> Namespace {
+        self.set.namespace.clone()
+    }
+
     fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
         Box::pin(async move { tamper_with([self.set.master()], &self.namespace(), how) })
     }
 
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(async move { keys_of(self.set.master(), "*") })
+        Box::pin(async move { self.set.own(keys_of(self.set.master(), "*")) })
     }
 
     fn network(&self) -> Verdict<&Network> {
@@ -41,7 +58,7 @@ impl Site for SentinelSite {
     }
 
     fn disturbed_url(&self) -> Verdict<String> {
-        Ok(self.disturbed_url.clone())
+        Ok(self.leading_through_it.get_or_init(|| sentinel_naming(self.network.address)).1.clone())
     }
 
     fn server(&self) -> Verdict<&dyn Server> {

@@ -1,0 +1,45 @@
+//! The data that new database servers begin with. To make them takes a second of a processor, and to copy them a tenth.
+
+use std::{
+    path::Path,
+    sync::{Arc, OnceLock},
+};
+
+use tempfile::TempDir;
+
+use crate::{
+    shared::Shared,
+    unprivileged::{give_away, run, unprivileged_program},
+};
+
+/// Keeps the data that new servers of PostgreSQL and MariaDB copy. Each server does so while it lives. Keep them yourself to start
+/// one server after the other.
+#[derive(Debug, Default)]
+pub struct Templates {
+    pub(crate) postgres: Template,
+    pub(crate) mysql: Template,
+}
+
+impl Templates {
+    /// Those of this process.
+    pub fn shared() -> Arc<Self> {
+        static SHARED: Shared<Templates> = Shared::new();
+        SHARED.get(Self::default)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Template(OnceLock<TempDir>);
+
+impl Template {
+    /// `make` writes the data, when the first server needs them.
+    pub(crate) fn copy_to(&self, data: &Path, make: impl FnOnce(&Path)) {
+        let template = self.0.get_or_init(|| {
+            let template = tempfile::tempdir().expect("a temporary directory");
+            give_away(template.path());
+            make(&template.path().join("data"));
+            template
+        });
+        run(unprivileged_program("cp").arg("-a").arg(template.path().join("data")).arg(data));
+    }
+}

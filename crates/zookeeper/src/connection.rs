@@ -84,7 +84,7 @@ impl Servers {
     ) -> Result<Greeted, Failure> {
         let count = self.0.addresses.len();
         let first = self.0.next.load(Relaxed);
-        let mut said = Vec::new();
+        let (mut said, mut misconfigured) = (Vec::new(), None);
         for place in first..first + count {
             let (host, port) = &self.0.addresses[place % count];
             let address = settings::address(host, *port);
@@ -95,11 +95,14 @@ impl Servers {
                     self.0.next.store(place % count, Relaxed);
                     return Ok(greeted);
                 }
-                Ok(Err(Rejection::Everywhere(failure))) => return Err(failure),
-                Ok(Err(Rejection::Here(why))) => said.push(format!("{address} {why}")),
+                Ok(Err(Rejection::Misconfigured(failure))) => misconfigured = misconfigured.or(Some(failure)),
+                Ok(Err(Rejection::Unavailable(why))) => said.push(format!("{address} {why}")),
                 Err(_) => said.push(format!("{address} did not answer within {limit:?}")),
             }
             self.0.next.store((place + 1) % count, Relaxed);
+        }
+        if let Some(failure) = misconfigured {
+            return Err(failure);
         }
         let said = format!("no ZooKeeper server accepts the connection: {}", said.join("; "));
         Err(Failure::unreachable(said)
@@ -115,22 +118,22 @@ impl Servers {
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
         let stream = TcpStream::connect((host, port)).await.map_err(|error| match error.kind() {
-            io::ErrorKind::ConnectionRefused => Rejection::Here("refuses connections".to_owned()),
-            _ => Rejection::Here(format!("cannot be reached: {error}")),
+            io::ErrorKind::ConnectionRefused => Rejection::Unavailable("refuses connections".to_owned()),
+            _ => Rejection::Unavailable(format!("cannot be reached: {error}")),
         })?;
         let _ = stream.set_nodelay(true);
         let mut connection = Connection::over(match &self.0.tls {
             None => Box::new(stream),
             Some(tls) => {
                 let name = ServerName::try_from(host.to_owned())
-                    .map_err(|_| Rejection::Here("has no valid host name".into()))?;
+                    .map_err(|_| Rejection::Unavailable("has no valid host name".into()))?;
                 let secured = tls.connect(name, stream).await;
                 Box::new(secured.map_err(|error| match error.kind() {
                     // A server that is starting or shutting down closes the connection.
                     io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
                         closed(error)
                     }
-                    _ => Rejection::Everywhere(Failure::tls(address, &error)),
+                    _ => Rejection::Misconfigured(Failure::tls(address, &error)),
                 })?)
             }
         });
@@ -141,7 +144,7 @@ impl Servers {
         }
         connection.writer.write_all(&opening).await.map_err(closed)?;
         connection.writer.flush().await.map_err(closed)?;
-        let garbled = || Rejection::Everywhere(Failure::other_protocol(address));
+        let garbled = || Rejection::Misconfigured(Failure::other_protocol(address));
         let frame = loop {
             match connection.frames.next_within(*GREETING.end()) {
                 Err(Garbled) => return Err(garbled()),
@@ -154,16 +157,18 @@ impl Servers {
         return Ok(Greeted { connection, greeting, sent });
 
         fn closed(_: io::Error) -> Rejection {
-            Rejection::Here("closes the connection, because it has no quorum, is starting or has old data".to_owned())
+            Rejection::Unavailable(
+                "closes the connection, because it has no quorum, is starting or has old data".to_owned(),
+            )
         }
     }
 }
 
 enum Rejection {
-    /// Another server may accept the client.
-    Here(String),
-    /// All servers would reject the client for the same reason.
-    Everywhere(Failure),
+    /// The server may accept the client later.
+    Unavailable(String),
+    /// Somebody must change a setting. The other servers may be set up rightly.
+    Misconfigured(Failure),
 }
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

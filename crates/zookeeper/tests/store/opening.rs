@@ -57,6 +57,21 @@ async fn something_else_listens() {
 }
 
 #[tokio::test]
+async fn a_wrong_server_in_the_list_keeps_no_client_from_the_others() {
+    let (place, listener) = (Place::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let url = format!("zookeeper://{},{}{}", listener.local_addr().unwrap(), place.server.address(), place.chroot);
+    let other = tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let _ = stream.read(&mut [0; 100]).await;
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
+    });
+    // A client begins at a server that it draws.
+    while !other.is_finished() {
+        open(&url).await.unwrap().close().await;
+    }
+}
+
+#[tokio::test]
 async fn a_chroot_that_is_not_there() {
     let place = Place::new();
     let error = refused(&format!("{}/nowhere", place.url())).await;

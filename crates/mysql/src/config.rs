@@ -55,8 +55,6 @@ pub struct Tls {
     pub ca: Option<PathBuf>,
     /// The client's certificate and its key, where the server demands one.
     pub client: Option<(PathBuf, PathBuf)>,
-    /// Accepts a certificate of the authority with another host's name, as those that MySQL makes for itself have.
-    pub any_name: bool,
 }
 
 impl MysqlConfig {
@@ -165,28 +163,25 @@ impl Tls {
         Ok(SslOpts::default()
             .with_disable_built_in_roots(true)
             .with_root_certs(roots)
-            .with_client_identity(identity.transpose()?)
-            .with_danger_skip_domain_validation(self.any_name))
+            .with_client_identity(identity.transpose()?))
     }
 }
 
 /// Encryption always includes a check of the server's certificate, since otherwise somebody between client and server could
-/// grant locks. So `required` means `verify-full`. `preferred` leaves the choice to the server, and counts as no option. The
+/// grant locks. So `required` and `verify-ca` mean `verify-full`. `preferred` leaves the choice to the server, and counts as no option. The
 /// words are those of MySQL and of PostgreSQL.
 fn tls_options(url: &mut StoreUrl) -> Result<Option<Tls>, Error> {
     let mode = exactly_one("sslmode", url.take("sslmode"), url.take("ssl-mode"))?;
     let (ca, client) = (url.take("ca").map(PathBuf::from), client_certificate(url)?);
     let has_files = ca.is_some() || client.is_some();
-    let any_name = match mode.map(|mode| mode.to_ascii_lowercase().replace('_', "-")).as_deref() {
-        None | Some("preferred" | "disabled" | "disable") if !has_files => return Ok(None),
-        Some("disabled" | "disable") => return Err(invalid("`ca`, `cert` and `key` need `sslmode=verify-full`")),
-        None | Some("preferred" | "required" | "require" | "verify-identity" | "verify-full") => false,
-        // With the system's authorities, everybody's certificate for a domain of their own would pass.
-        Some("verify-ca") if ca.is_none() => return Err(invalid("`sslmode=verify-ca` needs the option `ca`")),
-        Some("verify-ca") => true,
-        Some(_) => return Err(invalid("the URL option `sslmode` must be verify-full, verify-ca or disable")),
-    };
-    Ok(Some(Tls { ca, client, any_name }))
+    match mode.map(|mode| mode.to_ascii_lowercase().replace('_', "-")).as_deref() {
+        None | Some("preferred" | "disabled" | "disable") if !has_files => Ok(None),
+        Some("disabled" | "disable") => Err(invalid("`ca`, `cert` and `key` need `sslmode=verify-full`")),
+        None | Some("preferred" | "required" | "require" | "verify-ca" | "verify-identity" | "verify-full") => {
+            Ok(Some(Tls { ca, client }))
+        }
+        Some(_) => Err(invalid("the URL option `sslmode` must be verify-full or disable")),
+    }
 }
 
 impl fmt::Debug for MysqlConfig {
@@ -231,7 +226,6 @@ mod tests {
             "mysql://h/db?sslmode=maybe",
             "mysql://h/db?ca=/a&sslmode=disable",
             "mysql://h/db?x=1",
-            "mysql://h/db?sslmode=verify-ca",
             "mysql://h/db?mode=forever",
         ] {
             assert!(parsed(bad).is_err(), "{bad}");
@@ -240,9 +234,8 @@ mod tests {
 
     #[test]
     fn an_encrypted_connection_checks_the_server() {
-        for (url, any_name) in [("?ssl-mode=REQUIRED", false), ("?ssl-mode=VERIFY_CA&ca=/a", true), ("?ca=/a", false)] {
-            let tls = parsed(&format!("mysql://h/db{url}")).unwrap().tls.unwrap();
-            assert_eq!(tls.any_name, any_name, "{url}");
+        for url in ["?ssl-mode=REQUIRED", "?ssl-mode=VERIFY_CA&ca=/a", "?ca=/a"] {
+            assert!(parsed(&format!("mysql://h/db{url}")).unwrap().tls.is_some(), "{url}");
         }
         assert_eq!(parsed("mysql://h/db?ssl-mode=PREFERRED").unwrap().tls, None);
     }

@@ -116,11 +116,12 @@ impl PostgresConfig {
                 "the URL option `target_session_attrs` must be read-write, because a standby grants no locks",
             ));
         }
-        if url.take("gssencmode").is_some_and(|wanted| wanted == "require") {
+        if settings.take("gssencmode").is_some_and(|wanted| wanted == "require") {
             return Err(
                 invalid("Fencepost encrypts connections with TLS, not with GSSAPI").advise("write sslmode=verify-full")
             );
         }
+        let url = &mut settings.url;
         let from_file = url.take("password_file").map(password_from).transpose()?;
         let stated = exactly_one("password", url.password().map(str::to_owned), url.take("password"))?;
         let passwords = settings.take("passfile");
@@ -191,7 +192,7 @@ fn tls_options(settings: &mut Settings<'_>) -> Result<Option<Tls>, Error> {
         return Err(invalid("`ca`, `cert` and `key` need `sslmode=verify-full`"));
     }
     // Like the certificate, it protects from somebody between client and server.
-    if settings.url.take("channel_binding").is_some_and(|wanted| wanted == "require") && !encrypted {
+    if settings.take("channel_binding").is_some_and(|wanted| wanted == "require") && !encrypted {
         return Err(invalid("`channel_binding=require` needs `sslmode=verify-full`"));
     }
     if !encrypted {
@@ -338,6 +339,14 @@ mod tests {
         assert_eq!(read_with("postgres://eve:x@h/db").unwrap().password.as_deref(), Some("x"));
         let error = read_with("postgres:?service=nowhere").unwrap_err();
         assert!(error.to_string().contains("nowhere"), "{error}");
+    }
+
+    #[test]
+    fn a_setting_outside_the_url_leads_to_no_other_server_and_to_no_plain_connection() {
+        assert_eq!(shown(&read_with("postgres://bob@/db", &[("PGHOSTADDR", "10.0.0.5")]).unwrap()), "10.0.0.5:5432");
+        for variable in ["PGCHANNELBINDING", "PGGSSENCMODE"] {
+            read_with("postgres://bob@h/db", &[(variable, "require")]).unwrap_err();
+        }
     }
 
     #[test]

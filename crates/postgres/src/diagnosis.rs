@@ -23,6 +23,7 @@ struct Server {
     settings: HashMap<String, String>,
     standbys: u32,
     certain: u32,
+    unnamed: u32,
     hidden: u32,
     missing: Option<Vec<String>>,
     now_ms: u64,
@@ -108,6 +109,10 @@ impl Server {
                     "each commit waits for a standby that is not connected, so no lock can be taken",
                 )
                 .change("start the standby, or take it out of `synchronous_standby_names`")
+        } else if self.unnamed > 0 {
+            found
+                .matters(Severity::Risk, format!("no commit waits for {} of them; {lost}", self.unnamed))
+                .change("promote only a standby that `synchronous_standby_names` names")
         } else if commit == "remote_write" {
             found
                 .matters(Severity::Risk, "if both hosts crash, the standby may lack the last grants")

@@ -41,7 +41,8 @@ pub(super) fn hosts(settings: &mut Settings<'_>) -> Result<Vec<Host>, Error> {
     let (before, stated) = (settings.url.hosts().to_vec(), settings.url.take("host"));
     let mut found = before.iter().map(|host| host_and_port(host)).collect::<Result<Vec<_>, _>>()?;
     if found.iter().all(|(name, _)| name.is_empty()) {
-        let names = stated.or_else(|| settings.outside_url("host")).unwrap_or_else(|| "127.0.0.1".to_owned());
+        let names = stated.or_else(|| settings.outside_url("host")).or_else(|| settings.outside_url("hostaddr"));
+        let names = names.unwrap_or_else(|| "127.0.0.1".to_owned());
         let named = names.split(',').map(of_option).collect::<Result<Vec<_>, _>>()?;
         let ports = found.into_iter().map(|(_, port)| port).collect();
         found = with_ports(named, ports)?;

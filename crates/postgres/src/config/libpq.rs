@@ -15,8 +15,9 @@ use fencepost_core::{
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The settings that the environment can have, and their variables.
-const VARIABLES: [(&str, &str); 11] = [
+const VARIABLES: [(&str, &str); 14] = [
     ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
     ("port", "PGPORT"),
     ("dbname", "PGDATABASE"),
     ("user", "PGUSER"),
@@ -27,6 +28,8 @@ const VARIABLES: [(&str, &str); 11] = [
     ("sslrootcert", "PGSSLROOTCERT"),
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
+    ("channel_binding", "PGCHANNELBINDING"),
+    ("gssencmode", "PGGSSENCMODE"),
 ];
 
 /// Settings that change nothing here: the client always does what they ask for, or does not use them.

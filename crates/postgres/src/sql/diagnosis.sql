@@ -3,6 +3,7 @@
 -- settings  the settings that matter for locks, as this session has them; times in milliseconds
 -- standbys  servers that stream from this one and could be promoted: no subscribers, no backups
 -- certain   those of them that a commit can wait for
+-- unnamed   those that no commit waits for
 -- hidden    those whose state this role may not see (pg_read_all_stats)
 -- missing   the rights that a role needs for locks and does not have
 -- now_ms    the server's clock
@@ -28,6 +29,7 @@ SELECT pg_catalog.json_build_object(
         SELECT pg_catalog.count(*) FROM standbys AS r
         WHERE r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[])
     ),
+    'unnamed', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.sync_state OPERATOR(pg_catalog.=) 'async'),
     'hidden', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.state IS NULL),
     'missing', (
         SELECT pg_catalog.json_agg(pg_catalog.concat(n.needed, ' ON ', n.place)) FROM (VALUES

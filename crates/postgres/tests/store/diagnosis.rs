@@ -42,6 +42,10 @@ async fn standbys_and_rights_are_told() {
     set(&server, "synchronous_standby_names", "s1");
     server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
     says(&findings(&url).await, "standbys", Severity::Ok, "1 connected");
+    let unnamed = server.standby("s2");
+    says(&findings(&url).await, "standbys", Severity::Risk, "no commit waits for 1 of them");
+    drop(unnamed);
+    server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication");
     server.sql("postgres", "ALTER ROLE postgres SET synchronous_commit = local");
     says(&findings(&url).await, "standbys", Severity::Efficiency, "set `synchronous_commit = on`");
     server.sql("postgres", "ALTER ROLE postgres SET synchronous_commit = remote_write");

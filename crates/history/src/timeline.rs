@@ -1,5 +1,7 @@
 //! From events to holds.
 
+use std::collections::HashMap;
+
 use crate::{
     event::{Answer, Holding, Verb, What},
     history::{History, Name},
@@ -24,6 +26,8 @@ pub struct Timeline {
     pub(crate) end: u64,
     /// For each name, the place of the hold whose grant it is.
     hold_of: Vec<u32>,
+    /// When an administrator last removed a grant.
+    freed: HashMap<Name, u64>,
 }
 
 /// A question without an answer yet.
@@ -97,9 +101,8 @@ impl Timeline {
                     timeline.died(at, &mut holds_by[by.index()]);
                 }
                 &What::Freed { grant, .. } => {
-                    if let Some(hold) = timeline.hold_mut(grant) {
-                        hold.sure_until = hold.sure_until.min(at);
-                    }
+                    timeline.freed.insert(grant, at);
+                    timeline.no_longer_sure(grant, at);
                 }
                 &What::Sighting { lock, grant, asked } => {
                     timeline.sightings.push(Sighting { lock, grant, asked, at, line });
@@ -137,7 +140,10 @@ impl Timeline {
         let Open { verb, grant, at: asked, .. } = question;
         match (verb, reply.answer) {
             (Verb::Acquire, Answer::Granted) => {
-                let place = match self.hold_of(grant) {
+                // The same name for a grant of another lock, or after its end, must not hide that grant.
+                let is_repeat =
+                    |hold: &Hold| hold.lock == question.lock && !(hold.closed && hold.believed_until <= asked);
+                let place = match self.hold_of(grant).filter(|place| is_repeat(&self.holds[*place])) {
                     Some(place) => {
                         self.extend(grant, reply);
                         place
@@ -155,8 +161,23 @@ impl Timeline {
                 {
                     hold.possible_until = hold.possible_until.min(reply.at);
                 }
+                if answer == Answer::NotHeld
+                    && let Some(hold) = self.hold_mut(grant)
+                {
+                    hold.believed_until = hold.believed_until.min(reply.at);
+                }
                 self.asked.push(Asked { grant, verb, asked, answered: reply.at, answer, line: reply.line });
             }
+        }
+        // The reply was on its way when an administrator removed the grant.
+        if let Some(&freed) = self.freed.get(&grant).filter(|freed| **freed >= asked) {
+            self.no_longer_sure(grant, freed);
+        }
+    }
+
+    fn no_longer_sure(&mut self, grant: Name, at: u64) {
+        if let Some(hold) = self.hold_mut(grant) {
+            hold.sure_until = hold.sure_until.min(at);
         }
     }
 
@@ -244,8 +265,11 @@ impl Timeline {
 
     fn unanswered(&mut self, by: Name, question: Open, at: u64) {
         self.unknown += 1;
-        if question.verb == Verb::Acquire {
-            self.attempt(by, question, at, question.line, Outcome::Unknown);
+        match (question.verb, self.hold_mut(question.grant)) {
+            (Verb::Acquire, _) => self.attempt(by, question, at, question.line, Outcome::Unknown),
+            // The store may apply it at any time.
+            (Verb::Renew | Verb::Downgrade, Some(hold)) => hold.possible_until = NEVER,
+            _ => {}
         }
     }
 }

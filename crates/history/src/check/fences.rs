@@ -24,9 +24,9 @@ pub(super) fn order(pass: &mut Pass<'_>) {
                 }
             }
             let Some(fence) = holds[place].fence else { continue };
-            let compared = if reads(&holds[place]) { [of_writers, None] } else { [of_writers, of_readers] };
-            let higher = |before: &usize| holds[*before].fence.is_some_and(|before| before > fence);
-            pairs.extend(compared.into_iter().flatten().filter(higher).map(|before| (before, place)));
+            let writer = of_writers.filter(|before| holds[*before].fence > Some(fence));
+            let reader = of_readers.filter(|before| !reads(&holds[place]) && holds[*before].fence >= Some(fence));
+            pairs.extend(writer.into_iter().chain(reader).map(|before| (before, place)));
         }
     }
     for (earlier, later) in once_each(pairs) {

@@ -33,7 +33,9 @@ fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
             }
             let readers = later.holding == Holding::Shared && earlier.holding == Holding::Shared;
             let one_sequence = later.shares_fences_with(earlier) && !readers;
-            if one_sequence && earlier.granted <= later.asked && later.fence.is_some() && earlier.fence > later.fence {
+            let too_high =
+                earlier.fence > later.fence || (earlier.holding == Holding::Shared && earlier.fence == later.fence);
+            if one_sequence && earlier.granted <= later.asked && later.fence.is_some() && too_high {
                 found.insert((Kind::FenceBackwards, later.granted));
             }
         }
@@ -83,7 +85,9 @@ fn judge(lives: &[Life], deeds: &[Deed], n: usize, deed: &Deed, found: &mut BTre
         (false, _, false) => found.insert((Kind::RightfulRefused, deed.at)),
         (true, false, false) => false,
     };
-    let advances = |deed: &Deed| !deed.of_reader(&lives[deed.life]);
+    let advances = |before: &Deed| {
+        !before.of_reader(&lives[before.life]) && lives[before.life].shares_fences_with(&lives[deed.life])
+    };
     let accepted = || deeds[..n].iter().filter(|before| before.taken);
     if deed.taken {
         if deed.fence.is_some() && accepted().any(|before| advances(before) && before.fence > deed.fence) {

@@ -87,6 +87,55 @@ fn a_grant_that_an_administrator_freed_may_be_given_again() {
 }
 
 #[test]
+fn a_reply_on_its_way_does_not_undo_what_an_administrator_freed() {
+    let findings = findings(&after_a(
+        r#"{"at":100,"by":"a","event":"invoke","verb":"renew","lock":"x","grant":"a1"}
+        {"at":102,"by":"lab","event":"freed","grant":"a1","why":"broken by force"}
+        {"at":103,"by":"a","event":"ok","answer":"renewed","ttl":1000,"until":1000}
+        {"at":110,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":111,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":1000,"fence":2}"#,
+    ));
+    assert_only(&findings, Kind::BeliefOverlap);
+}
+
+#[test]
+fn a_renewal_of_unknown_outcome_may_keep_the_lock_busy() {
+    let findings = findings(&after_a(
+        r#"{"at":500,"by":"a","event":"invoke","verb":"renew","lock":"x","grant":"a1"}
+        {"at":600,"by":"a","event":"unknown","why":"no reply"}
+        {"at":1200,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":1201,"by":"b","event":"fail","why":"busy"}"#,
+    ));
+    assert!(findings.list.is_empty(), "{:#?}", findings.list);
+}
+
+#[test]
+fn a_name_that_is_used_again_hides_no_grant() {
+    let findings = findings(&after_a(
+        r#"{"at":10,"by":"a","event":"invoke","verb":"release","lock":"x","grant":"a1"}
+        {"at":11,"by":"a","event":"ok","answer":"released"}
+        {"at":20,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":21,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":900,"fence":2}
+        {"at":30,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":31,"by":"a","event":"ok","answer":"granted","ttl":1000,"until":900,"fence":3}"#,
+    ));
+    assert!(findings.has(Kind::DoubleGrant), "{:#?}", findings.list);
+}
+
+#[test]
+fn a_check_that_says_not_held_ends_the_belief() {
+    let findings = findings(
+        r#"{"at":0,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":1,"by":"a","event":"ok","answer":"granted","ttl":100}
+        {"at":90,"by":"a","event":"invoke","verb":"check","lock":"x","grant":"a1"}
+        {"at":91,"by":"a","event":"ok","answer":"not-held"}
+        {"at":200,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":201,"by":"b","event":"ok","answer":"granted","ttl":100,"until":290}"#,
+    );
+    assert!(findings.list.is_empty(), "{:#?}", findings.list);
+}
+
+#[test]
 fn who_believes_beyond_the_end_overlaps_with_the_next() {
     let findings = findings(
         r#"{"at":0,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}

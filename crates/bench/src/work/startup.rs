@@ -30,13 +30,13 @@ pub(super) fn measure(target: &Target, plan: &Plan, mut outcome: Outcome, span: 
     let until = now().after(span);
     let (mut ours, mut theirs, mut differences) = (Samples::default(), Samples::default(), Vec::new());
     // The first run creates what the store needs, and the directory for the file of `flock`.
-    timed(ours_with(fencepost, target, plan, &name).arg("true"))?;
+    timed(ours_with(fencepost, target, &name).arg("true"))?;
     let mut beside = target.beside(&name);
     if beside.as_mut().is_some_and(|beside| timed(&mut beside.command).is_err()) {
         beside = None; // it is not installed
     }
     for _ in 0..ROUNDS {
-        let ran = timed(ours_with(fencepost, target, plan, &name).arg("true"))?;
+        let ran = timed(ours_with(fencepost, target, &name).arg("true"))?;
         ours.record(ran);
         if let Some(beside) = &mut beside {
             let bare = timed(&mut beside.command)?;
@@ -60,7 +60,7 @@ pub(super) fn measure(target: &Target, plan: &Plan, mut outcome: Outcome, span: 
         }
         None => outcome.notes.push("no floor: the store has no such program, or it is not installed".into()),
     }
-    memory(&mut outcome, ours_with(fencepost, target, plan, &name))?;
+    memory(&mut outcome, ours_with(fencepost, target, &name))?;
     Ok(outcome)
 }
 
@@ -90,9 +90,9 @@ fn memory(outcome: &mut Outcome, mut command: Command) -> Result<(), Error> {
     Ok(())
 }
 
-fn ours_with(fencepost: &Path, target: &Target, plan: &Plan, name: &str) -> Command {
+fn ours_with(fencepost: &Path, target: &Target, name: &str) -> Command {
     let mut command = Command::new(fencepost);
-    command.env("FENCEPOST_STORE", &plan.url).env("FENCEPOST_NAMESPACE", target.namespace().as_str());
+    command.env("FENCEPOST_STORE", &target.urls()[0]).env("FENCEPOST_NAMESPACE", target.namespace().as_str());
     command.args(["run", name, "--"]);
     command
 }
@@ -101,7 +101,9 @@ fn timed(command: &mut Command) -> Result<Duration, Error> {
     let before = now();
     let status = command.stdin(Stdio::null()).status().map_err(failed)?;
     let took = now().since(before);
-    if status.success() { Ok(took) } else { Err(failed(std::io::Error::other(format!("{command:?}: {status}")))) }
+    // Its arguments and its environment can have the store's password.
+    let program = command.get_program().display();
+    if status.success() { Ok(took) } else { Err(failed(std::io::Error::other(format!("{program}: {status}")))) }
 }
 
 fn failed(source: std::io::Error) -> Error {

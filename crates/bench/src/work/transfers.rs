@@ -171,8 +171,8 @@ async fn between(
     let workers: Vec<_> = (0..workers).map(|worker| worker.to_string()).collect();
     let cycles: Vec<_> = contestants.iter().map(|contestant| contestant as &dyn Cycle).collect();
     let series = contest_in_turns_of(TURN, span, &workers, &cycles).await?;
-    let lock_of = |bank: &'static str| {
-        let place = contestants.iter().position(|other| other.bank.name() == bank && other.way == Way::Lock);
+    let lock_of = |bank: &dyn Bank| {
+        let place = contestants.iter().position(|other| std::ptr::addr_eq(other.bank, bank) && other.way == Way::Lock);
         &series[place.expect("every bank has a lock")]
     };
     let mut transfers = Vec::new();
@@ -188,7 +188,7 @@ async fn between(
             way: *way,
             accounts: accounts.len(),
             per_second: figures.per_second(),
-            by_lock: figures.throughput_ratio(lock_of(bank.name())),
+            by_lock: figures.throughput_ratio(lock_of(*bank)),
             latency: figures.samples.latency(),
             conflicts: conflicts.get() as f64 / moved.get().max(1) as f64,
             lost,

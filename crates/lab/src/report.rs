@@ -115,7 +115,7 @@ pub fn save(cells: &[Cell], into: &Path) -> Result<(), String> {
         }
     }
     for cell in cells {
-        if let Some(trial) = cell.worst().filter(|trial| !trial.events.is_empty()) {
+        if let Some(trial) = cell.most_telling().filter(|trial| !trial.events.is_empty()) {
             let name = format!("{}.svg", cell_name(cell));
             fs::write(into.join(name), picture(&trial.events)).map_err(at)?;
         }

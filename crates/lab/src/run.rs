@@ -95,6 +95,11 @@ impl Cell {
         self.trials.iter().max_by_key(|trial| trial.verdict)
     }
 
+    /// The trial to show: the worst of those that did not come out as expected, or else the worst.
+    pub fn most_telling(&self) -> Option<&Trial> {
+        self.trials.iter().max_by_key(|trial| (trial.verdict != self.expected.verdict, trial.verdict))
+    }
+
     /// Whether every trial had the expected verdict.
     pub fn as_expected(&self) -> bool {
         !self.trials.is_empty() && self.trials.iter().all(|trial| trial.verdict == self.expected.verdict)

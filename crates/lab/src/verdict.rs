@@ -87,9 +87,13 @@ impl Verdict {
         !matches!(self, Verdict::Unknown | Verdict::Vacuous | Verdict::NotRun | Verdict::Infrastructure)
     }
 
-    /// The verdict on a history without a scenario. It is [`Vacuous`](Verdict::Vacuous) if the history has no grant.
+    /// The verdict on a history without a scenario. It is [`Vacuous`](Verdict::Vacuous) if the history has no grant and no finding.
     pub fn of_all(findings: &Findings, idle_limit: u64) -> Self {
-        if findings.measures.grants == 0 { Verdict::Vacuous } else { Verdict::of(findings, idle_limit) }
+        if findings.measures.grants == 0 && findings.list.is_empty() {
+            Verdict::Vacuous
+        } else {
+            Verdict::of(findings, idle_limit)
+        }
     }
 
     /// The verdict on the findings of a scenario's history. A lock that nobody could get for `idle_limit` nanoseconds counts as blocked.

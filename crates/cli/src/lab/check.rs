@@ -63,9 +63,9 @@ pub(super) fn check(global: &Global, verb: &Check) -> Result<Ending, Ending> {
     };
     let findings = fencepost_history::check(&history, &options);
     let verdict = Verdict::of_all(&findings, nanos(limits.longest_idle));
-    listing::show(global, &findings, |findings| described(findings, verdict));
+    let printed = listing::show(global, &findings, |findings| described(findings, verdict));
     Ok(match verdict {
-        Verdict::Ok => Ending::done(),
+        Verdict::Ok => printed,
         verdict => Ending::coded("found", verdict.exit_code()),
     })
 }

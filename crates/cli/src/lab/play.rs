@@ -64,7 +64,10 @@ pub(super) fn play(global: &Global, verb: &Run) -> Result<Ending, Ending> {
     let done = played?;
     kept(&done, verb, plan.seed)?;
     if global.json {
-        listing::print_json(&report::summary(&done));
+        let printed = listing::print_json(&report::summary(&done));
+        if printed.exit_code != 0 {
+            return Ok(printed);
+        }
     }
     Ok(ending(&done))
 }
@@ -123,7 +126,7 @@ fn told(cell: &Cell, global: &Global) {
     if global.quiet || global.json {
         return;
     }
-    let Some(trial) = cell.worst() else { return };
+    let Some(trial) = cell.most_telling() else { return };
     let name = cell.scenario.about().name;
     let expected =
         if cell.as_expected() { "as expected".into() } else { format!("expected {}", cell.expected.verdict) };

@@ -102,7 +102,13 @@ fn scenarios(text: &mut String, cells: &[Cell]) {
             line(text, &format!("{number}. {step}"));
         }
         line(text, "");
-        let mut came = grouped(row.values().map(|cell| ((cell.verdict(), cell.expected.because), cell.subject)));
+        let outcome = |cell: &Cell| match cell.most_telling().filter(|_| !cell.as_expected()) {
+            Some(trial) => {
+                (trial.verdict, format!("expected {}, since {}", cell.expected.verdict, cell.expected.because))
+            }
+            None => (cell.verdict(), cell.expected.because.to_owned()),
+        };
+        let mut came = grouped(row.values().map(|cell| (outcome(cell), cell.subject)));
         let most = came.iter().map(|(_, on)| on.len()).max().filter(|most| *most > FEW);
         came.sort_by_key(|(_, on)| Some(on.len()) == most);
         for ((verdict, because), on) in &came {

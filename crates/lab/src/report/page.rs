@@ -228,11 +228,11 @@ fn story(name: &str, cells: &[&Cell], columns: &[Subject]) -> Markup {
 }
 
 fn played(cell: &Cell) -> Markup {
-    let Some(trial) = cell.worst() else { return html! {} };
+    let Some(trial) = cell.most_telling() else { return html! {} };
     let as_expected = cell.trials.iter().filter(|trial| trial.verdict == cell.expected.verdict).count();
     html! {
         article id=(anchor(cell)) {
-            h3 { (cell.subject.title()) " " span class=(class(cell.verdict())) { (cell.verdict().word()) } }
+            h3 { (cell.subject.title()) " " span class=(class(trial.verdict)) { (trial.verdict.word()) } }
             p {
                 @if cell.as_expected() { "As expected: " } @else { "Expected " (cell.expected.verdict.word()) ", since " }
                 (cell.expected.because) "."

@@ -27,15 +27,15 @@ pub async fn in_directories(
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Outcome>, Failure> {
     let temporary = std::env::temp_dir();
-    let copies = tempfile::tempdir().map_err(at(&temporary))?;
+    let copies = Copies(tempfile::tempdir().map_err(at(&temporary))?);
     let original = directory.canonicalize().map_err(at(directory))?;
-    if copies.path().canonicalize().map_err(at(&temporary))?.starts_with(&original) {
+    if copies.0.path().canonicalize().map_err(at(&temporary))?.starts_with(&original) {
         let (of, into) = (directory.display(), temporary.display());
         return Err(Failure::Failed(format!(
             "the copies of {of} would lie in it, at {into}: set TMPDIR to a directory outside of it"
         )));
     }
-    let [here, once, other] = ["job", "once", "other"].map(|name| copies.path().join(name));
+    let [here, once, other] = ["job", "once", "other"].map(|name| copies.0.path().join(name));
     let compared = async {
         let originals = [original.clone(), std::path::absolute(directory).map_err(at(directory))?];
         let outside = copy(&originals, &here, &here).await?;
@@ -52,6 +52,22 @@ pub async fn in_directories(
     tokio::select! {
         outcome = compared => outcome.map(Some),
         () = stop => Ok(None),
+    }
+}
+
+/// The directory with the copies, which its drop removes.
+struct Copies(tempfile::TempDir);
+
+impl Drop for Copies {
+    /// Only root can remove what is in a read-only directory.
+    fn drop(&mut self) {
+        let mut directories = vec![self.0.path().to_owned()];
+        while let Some(directory) = directories.pop() {
+            let _ = fs::set_permissions(&directory, std::os::unix::fs::PermissionsExt::from_mode(0o700));
+            let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+            let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            directories.extend(below.map(|entry| entry.path()));
+        }
     }
 }
 
@@ -111,21 +127,24 @@ async fn copy(originals: &[PathBuf; 2], to: &Path, seen_as: &Path) -> Result<Vec
     // Last: some may not be written to.
     for below in directories.iter().rev() {
         let (from, to) = (root.join(below), to.join(below));
-        fs::metadata(&from).and_then(|meta| fs::set_permissions(&to, meta.permissions())).map_err(at(&from))?;
+        File::open(&to).and_then(|to| copy_metadata(&fs::metadata(&from)?, &to)).map_err(at(&from))?;
     }
     Ok(outside)
 }
 
-/// With its permissions and its time: what builds looks at that.
 async fn copy_file(source: &Path, target: &Path) -> Result<(), Failure> {
     let mut from = File::open(source).map_err(at(source))?;
     let mut to = File::create(target).map_err(at(target))?;
     while io::copy(&mut (&mut from).take(PIECE), &mut to).map_err(at(target))? > 0 {
         tokio::task::yield_now().await;
     }
-    let meta = from.metadata().map_err(at(source))?;
-    let times = meta.modified().map(|time| FileTimes::new().set_modified(time)).map_err(at(source))?;
-    to.set_times(times).and_then(|()| to.set_permissions(meta.permissions())).map_err(at(target))
+    copy_metadata(&from.metadata().map_err(at(source))?, &to).map_err(at(target))
+}
+
+/// Copies the permissions and the time, since build tools look at them.
+fn copy_metadata(from: &fs::Metadata, to: &File) -> io::Result<()> {
+    to.set_times(FileTimes::new().set_modified(from.modified()?))?;
+    to.set_permissions(from.permissions())
 }
 
 /// Whether a link at this place below the directory leads out of it, as far as its text says.

@@ -215,8 +215,10 @@ fn hosts(authority: &str) -> Result<(Login, Vec<String>, Vec<Login>), Error> {
     if parts.iter().filter(|part| part.contains('@')).count() > 1 {
         let split = parts.iter().map(|part| part.rsplit_once('@').unwrap_or(("", part)));
         let hosts = split.clone().map(|(_, host)| host.to_owned()).collect();
-        let logins = split.map(|(credentials, _)| login(credentials)).collect::<Result<_, _>>()?;
-        return Ok((Login::default(), hosts, logins));
+        let logins = split.map(|(credentials, _)| login(credentials)).collect::<Result<Vec<_>, _>>()?;
+        // Most stores have one login for all hosts, and would connect without any.
+        let common = logins.first().filter(|first| logins.iter().all(|login| login == *first)).cloned();
+        return Ok((common.unwrap_or_default(), hosts, logins));
     }
     let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
     let hosts = hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
@@ -336,6 +338,8 @@ mod tests {
         assert_eq!(url.login_of(1), (None, None));
         assert_eq!(url.login_of(2), (None, Some("hunter2")));
         assert!(!format!("{url} {url:?} {}", StoreUrl::passed_on("redlock://:hunter2@h1,:b@h2")).contains("hunter2"));
+        let repeated = StoreUrl::parse("zookeeper://a:b@h1,a:b@h2").unwrap();
+        assert_eq!((repeated.user(), repeated.password()), (Some("a"), Some("b")));
         let shared = StoreUrl::parse("redlock://a:b@c@h1,h2").unwrap();
         assert_eq!(shared.login_of(1), (Some("a"), Some("b@c")), "one login stands before all hosts");
     }

@@ -111,9 +111,13 @@ impl Diagnosis {
         let mut worst: Vec<_> = self.findings.iter().filter(|finding| finding.effect.is_some()).collect();
         worst.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         for finding in worst {
-            text.push_str(&format!("\n{}: {}\n", place(finding), finding.effect.as_deref().unwrap_or_default()));
+            text.push_str(&format!(
+                "\n{}: {}\n",
+                place(finding),
+                when::harmless(finding.effect.as_deref().unwrap_or_default())
+            ));
             if let Some(change) = &finding.change {
-                text.push_str(&format!("  change:   {change}\n"));
+                text.push_str(&format!("  change:   {}\n", when::harmless(change)));
             }
             if let Some(scenario) = finding.scenario {
                 text.push_str(&format!("  shown by: fencepost lab run {scenario} (docs/guarantees.md#{scenario})\n"));

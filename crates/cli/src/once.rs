@@ -139,10 +139,8 @@ impl Asked<'_> {
     /// The command, with what it prints passed on as it comes.
     async fn run(&self, guard: OnceGuard<Efficiency>) -> Ending {
         let began = BootClock.now();
-        let mut printed = Vec::new();
-        let mut unwritten = None;
-        let Outcome { ending, end, by_our_signal } = match self.run_and_copy(&guard, &mut printed, &mut unwritten).await
-        {
+        let mut output = Output::default();
+        let Outcome { ending, end, by_our_signal } = match self.run_and_copy(&guard, &mut output).await {
             Ok(outcome) => outcome,
             Err(ending) => {
                 // If the command still runs, the guardian ends it when this process ends.
@@ -151,7 +149,7 @@ impl Asked<'_> {
             }
         };
         let held = BootClock.now().since(began);
-        let ending = match unwritten {
+        let ending = match output.failure {
             Some(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
             Some(why) => ending.adding(why.message.unwrap_or_default()),
             None => ending,
@@ -165,29 +163,24 @@ impl Asked<'_> {
                 return ending;
             }
         };
-        let kept = guard.keep(&Printed { exit_code: result, stdout: Stdout::of(printed) }).await;
+        let kept = guard.keep(&Printed { exit_code: result, stdout: Stdout::of(output.kept) }).await;
         kept.map_or_else(|why| ending.clone().adding(why), |()| ending.clone())
     }
 
     /// Copies the output concurrently: the guardian must get renewals, losses and signals even if nobody reads stdout.
-    async fn run_and_copy(
-        &self,
-        guard: &OnceGuard<Efficiency>,
-        printed: &mut Vec<u8>,
-        unwritten: &mut Option<Ending>,
-    ) -> Result<Outcome, Ending> {
+    async fn run_and_copy(&self, guard: &OnceGuard<Efficiency>, output: &mut Output) -> Result<Outcome, Ending> {
         let ended = Notify::new();
         let mut copying = pin!(async {
             loop {
                 tokio::select! {
                     biased;
                     () = ended.notified() => break,
-                    chunk = self.reader.read(chunk) => pass_on(chunk.map_err(no_pipe)?, printed, unwritten).await,
+                    chunk = self.reader.read(chunk) => output.pass_on(chunk.map_err(no_pipe)?).await,
                 }
             }
             // Nothing of the command runs any more, so that what is in the pipe is all there is.
             while let Ok(chunk) = chunk(self.reader.as_fd()) {
-                pass_on(chunk, printed, unwritten).await;
+                output.pass_on(chunk).await;
             }
             Ok::<_, Ending>(())
         });
@@ -217,13 +210,22 @@ fn chunk(pipe: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Prints a chunk and remembers it, up to a little more than can be kept: enough to know that it cannot. What cannot be written is no
-/// reason to leave the work half done: its result is for those who ask again. The first failure is noted in `unwritten`.
-async fn pass_on(chunk: Vec<u8>, printed: &mut Vec<u8>, unwritten: &mut Option<Ending>) {
-    let room = (MAX_CELL_BYTES + 1).saturating_sub(printed.len());
-    printed.extend(chunk.iter().take(room));
-    if unwritten.is_none() {
-        *unwritten = print_all(&chunk).await.err();
+/// What the command has printed.
+#[derive(Default)]
+struct Output {
+    /// Up to a little more than the store can keep: enough to know that it cannot.
+    kept: Vec<u8>,
+    /// Why this process could not print it. The command goes on all the same, since its result is for those who ask again.
+    failure: Option<Ending>,
+}
+
+impl Output {
+    async fn pass_on(&mut self, chunk: Vec<u8>) {
+        let room = (MAX_CELL_BYTES + 1).saturating_sub(self.kept.len());
+        self.kept.extend(chunk.iter().take(room));
+        if self.failure.is_none() {
+            self.failure = print_all(&chunk).await.err();
+        }
     }
 }
 

@@ -376,11 +376,6 @@ impl Record {
         !self.holders.is_empty() || !self.waiters.is_empty()
     }
 
-    /// Whether a claim waits in the queue. Otherwise it holds the lock, or has lost its place.
-    pub fn is_queued(&self, owner: &Owner) -> bool {
-        self.waiters.iter().any(|waiter| waiter.owner == *owner)
-    }
-
     /// Who holds the lock alone.
     pub fn held_alone_by(&self) -> Option<Owner> {
         self.holders.first().filter(|hold| hold.mode == Mode::Exclusive).map(|hold| hold.owner)

@@ -290,8 +290,8 @@ impl Claims {
 
     /// Records that the client detaches a grant, and answers what that takes. `None` if this client does not hold it.
     pub(crate) fn begin_detaching(&self, owner: &Owner) -> Option<ToDetach> {
-        self.change(owner, |entry| entry.detaching = true);
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.entries.get_mut(owner)?.detaching = true;
         let entry = state.entries.get(owner)?;
         let Stage::Held { since, created, .. } = entry.stage else { return None };
         Some(ToDetach {

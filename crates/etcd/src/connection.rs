@@ -41,7 +41,6 @@ use crate::{
 /// (`--grpc-keepalive-min-time`).
 const PING_EVERY: Duration = Duration::from_secs(6);
 
-#[derive(Debug)]
 pub(crate) struct Connection {
     members: Vec<(String, Endpoint)>,
     login: Option<(String, String)>,
@@ -55,7 +54,14 @@ pub(crate) struct Connection {
     generations: watch::Sender<u64>,
 }
 
-#[derive(Debug, Default)]
+/// Without the password and the token.
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
+}
+
+#[derive(Default)]
 struct Current {
     channel: Option<MemberChannel>,
     /// The member at its other end, or the next one to try.
@@ -66,7 +72,7 @@ struct Current {
 }
 
 /// A channel to one member.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct MemberChannel {
     pub(crate) channel: Channel,
     pub(crate) generation: u64,

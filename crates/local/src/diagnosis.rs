@@ -101,7 +101,7 @@ fn files(site: &Site) -> Finding {
         closed => {
             let path = site.path.display();
             let found = unusable(format!("{closed} files in {path} are closed to this user"));
-            let open = |who| format!("run once as root: chmod -R {who}+rwX '{path}'");
+            let open = |who| format!("run once as root: chmod -R {who}+rwX {}", for_a_shell(&site.path));
             shared_with(&site.path).map(open).into_iter().fold(found, Finding::change)
         }
     }
@@ -125,6 +125,13 @@ fn space(there: &Path) -> Finding {
         .shown_by("store-is-full")
 }
 
+/// Users paste a change into a shell.
+fn for_a_shell(path: &Path) -> String {
+    let path = path.display().to_string();
+    let is_plain = path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+    if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
+}
+
 /// Who can lock, and who can break the locks of others.
 fn sharing(base: &Path) -> Option<Finding> {
     const CHECK: &str = "sharing";
@@ -133,7 +140,7 @@ fn sharing(base: &Path) -> Option<Finding> {
     Some(match (mode & 0o002 != 0, mode & 0o1000 != 0, mode & 0o020 != 0) {
         (true, false, _) => found("every user can write, and the sticky bit is not set")
             .matters(Severity::Risk, "every user can delete the file of a lock, and its holder loses the lock")
-            .change(format!("chmod 1777 {}", base.display())),
+            .change(format!("chmod 1777 {}", for_a_shell(base))),
         // This setting stops programs that open another user's file there as if to create it. Fencepost does not.
         (true, true, _) => match fs::read_to_string("/proc/sys/fs/protected_regular") {
             Ok(setting) => found(&format!("every user can lock, also with fs.protected_regular={}", setting.trim())),

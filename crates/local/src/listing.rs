@@ -93,7 +93,9 @@ pub(crate) async fn raise_fences(directory: &Arc<Directory>, above: Fence) -> Re
             && let page = lock.page(&file)?
             // A file without a name or a fence is new or damaged, and issues no lower fence.
             && let Ok(Ok(name)) = record::name_in(&file, &page).map(LockName::kept)
-            && record::holder(&page).is_some_and(|last| last.fence < Some(above))
+            // A read that overlaps a holder's write can look damaged too.
+            && let Some(last) = record::holder(&page).or_else(|| record::holder(&lock.page(&file).ok()?))
+            && last.fence < Some(above)
         {
             let paths = LockPaths { name, file };
             retry(directory, || lock.end_range(&directory.floor.lock()?, &paths)).await?;

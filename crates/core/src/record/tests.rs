@@ -35,7 +35,7 @@ fn w1_an_offer_that_nobody_confirms_passes_to_the_next() {
     queued(&mut record, at(0), &dead);
     queued(&mut record, at(0), &live);
     assert_eq!(record.release(at(100), holder.owner()).unwrap(), Release::Released);
-    assert!(!record.is_queued(dead.owner()) && record.is_queued(live.owner()));
+    assert_eq!(record.waiters.iter().map(|waiter| &waiter.owner).collect::<Vec<_>>(), [live.owner()]);
     assert_eq!(record.ends_in(at(100)), CONFIRM_WITHIN);
     record.attend(at(1100), &[*live.owner()]).unwrap();
     assert!(granted(&mut record, at(1200), &live) > first);

@@ -149,9 +149,7 @@ impl Statement {
             ),
             Self::SessionNumber => ("SELECT fencepost.session_number()", &[]),
             Self::FollowClock => ("SELECT fencepost.follow_clock()", &[]),
-            Self::RaiseFences => {
-                ("UPDATE fencepost.state SET epoch = $1 WHERE epoch OPERATOR(pg_catalog.<) $1", &[LONG])
-            }
+            Self::RaiseFences => ("UPDATE fencepost.state SET epoch = greatest(epoch, $1)", &[LONG]),
             Self::TakeSessionLock => {
                 ("SELECT pg_catalog.pg_try_advisory_lock('fencepost.locks'::pg_catalog.regclass::integer, $1)", &[INT])
             }

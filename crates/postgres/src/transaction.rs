@@ -156,6 +156,9 @@ impl<'c> Deref for Held<'_, 'c> {
 /// when the client gives up, holds back vacuum, and can report a timeout of a lock that was granted. So the client
 /// tries again every few milliseconds, and waiters get the lock in no particular order.
 ///
+/// Use the isolation level `READ COMMITTED`, or `SERIALIZABLE` in all holders. At `REPEATABLE READ`, the transaction takes its snapshot
+/// before it has the lock, and does not see what the last holder wrote.
+///
 /// # Errors
 /// Never because another holds it. [`ErrorKind::InvalidInput`] when this session has it already, or the transaction has
 /// failed before; [`ErrorKind::Misconfigured`] on a standby; [`ErrorKind::Unavailable`] when the connection broke.
@@ -194,7 +197,8 @@ pub enum RowWait {
 
 /// The statement that locks what `select` finds, without waiting.
 pub fn row_sql(select: &str, wait: RowWait) -> String {
-    format!("{select} FOR UPDATE {}", if wait == RowWait::Skip { "SKIP LOCKED" } else { "NOWAIT" })
+    // On a line of its own, since `select` may end in a comment.
+    format!("{select}\nFOR UPDATE {}", if wait == RowWait::Skip { "SKIP LOCKED" } else { "NOWAIT" })
 }
 
 /// Locks the rows that `select` finds until the transaction ends, and returns them. `select` is a statement that `FOR

@@ -116,6 +116,21 @@ pub async fn w1_a_free_lock_goes_to_its_waiter_whoever_died(site: &dyn Site) -> 
     Ok(())
 }
 
+/// No release comes that would serve the queue.
+pub async fn w1_a_dead_writer_keeps_no_reader_from_the_other_readers(site: &dyn Site) -> Verdict {
+    site.apart()?;
+    has(site, Mode::Shared).then_some(()).ok_or(DoesNotApply("the store has no shared locks"))?;
+    let (alive, doomed) = (store(site).await, Doomed::new());
+    granted(&alive, &claim_as("x", LONG, Mode::Shared)).await;
+    let dying = doomed.run(store(site)).await;
+    let _never = doomed.run(queue(&dying, &claim("x", SHORT))).await;
+    let turn = queue(&alive, &claim_as("x", LONG, Mode::Shared)).await;
+    doomed.die();
+    drop(dying);
+    within(LONG * 3 / 4, "the reader joins the other", turn).await.expect("no panic").expect("a grant");
+    Ok(())
+}
+
 /// A client that had to wait holds since the grant, not since it came.
 pub async fn a_lock_is_held_since_the_grant(site: &dyn Site) -> Verdict {
     let (a, b) = (store(site).await, store(site).await);

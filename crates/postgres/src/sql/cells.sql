@@ -19,7 +19,7 @@ DECLARE
     c     fencepost.cells;
     there boolean;
 BEGIN
-    IF NOT EXISTS (SELECT FROM fencepost.state WHERE started = pg_postmaster_start_time()) THEN
+    IF NOT EXISTS (SELECT FROM fencepost.state WHERE started = pg_postmaster_start_time() AND table_oid = tableoid) THEN
         PERFORM fencepost.find_epoch();
     END IF;
     LOOP

@@ -121,6 +121,7 @@ BEGIN
 
         -- What the name is, says whoever comes first.
         IF l.permits IS DISTINCT FROM a_of THEN
+            PERFORM fencepost.first_in_reach(l, a_owner) WHERE l.waiters > 0; -- removes dead waiters
             IF l.owner IS NULL AND l.readers = 0 AND NOT EXISTS (
                 SELECT FROM fencepost.claims AS q
                 WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner <> a_owner

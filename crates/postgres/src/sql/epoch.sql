@@ -29,8 +29,10 @@ BEGIN
     restored := s.system <> now_system OR coalesce(s.table_oid <> 'fencepost.state'::regclass, false);
     s.epoch := CASE
         WHEN (restored OR fencepost.follows_clock(s.epoch)) AND s.epoch < fencepost.now_us() THEN fencepost.now_us()
-        WHEN restored THEN s.epoch + (1000::bigint << 40) -- the clock is wrong
-        ELSE s.epoch + (greatest(now_timeline - s.timeline, 0) << 40)
+        -- The fences were raised above the time, or the clock is wrong.
+        WHEN restored THEN s.epoch + greatest(fencepost.now_us(), 1000::bigint << 40)
+        WHEN now_timeline > s.timeline THEN greatest(s.epoch, s.floor) + ((now_timeline - s.timeline) << 40)
+        ELSE s.epoch
     END;
     UPDATE fencepost.state
     SET started = pg_postmaster_start_time(), system = now_system, timeline = now_timeline, epoch = s.epoch,
@@ -55,13 +57,26 @@ BEGIN
     END IF;
 END $$;
 
--- A row that goes leaves its fence behind, whoever deletes it, and its holder is told (L4).
+-- A row that goes leaves its fence behind, whoever deletes it, and its holder is told (L4). Its waiters claim again.
 CREATE OR REPLACE FUNCTION fencepost.leave_fence() RETURNS trigger LANGUAGE plpgsql AS $$
+DECLARE
+    c fencepost.claims;
 BEGIN
     UPDATE fencepost.state SET floor = OLD.fence WHERE floor < OLD.fence;
     PERFORM fencepost.tell_loss(OLD.client, OLD.owner);
     PERFORM fencepost.evict(OLD.namespace, OLD.name);
+    FOR c IN DELETE FROM fencepost.claims AS q WHERE q.namespace = OLD.namespace AND q.name = OLD.name RETURNING q.* LOOP
+        PERFORM fencepost.wake(c.client, c.owner);
+    END LOOP;
     RETURN NULL;
+END $$;
+
+-- Tells a waiter to claim again.
+CREATE OR REPLACE FUNCTION fencepost.wake(client integer, owner bytea) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF client IS NOT NULL THEN
+        PERFORM pg_notify('fencepost_' || client, 'g' || encode(substr(owner, 1, 8), 'hex'));
+    END IF;
 END $$;
 
 -- Tells a holder that its grant is gone.

@@ -53,14 +53,24 @@ CREATE OR REPLACE FUNCTION fencepost.renew_shared(
     a_namespace text, a_name text, a_owner bytea, a_ttl bigint, a_client integer
 ) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    c fencepost.claims;
+    c     fencepost.claims;
+    until timestamptz;
 BEGIN
     SELECT * INTO c FROM fencepost.claims AS q
     WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner = a_owner AND q.holds
     FOR NO KEY UPDATE SKIP LOCKED;
     IF fencepost.is_live(c) THEN
-        UPDATE fencepost.claims AS q
-        SET ttl = a_ttl, client = a_client, expires_at = clock_timestamp() + a_ttl * interval '1 millisecond'
+        until := fencepost.end_of(a_ttl, NULL);
+        -- Before `readers_until`, nobody looks for leases that have ended.
+        IF until < c.expires_at THEN
+            PERFORM FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = a_name FOR NO KEY UPDATE SKIP LOCKED;
+            IF NOT FOUND THEN
+                RETURN 'locked';
+            END IF;
+            UPDATE fencepost.locks AS k SET readers_until = until
+            WHERE k.namespace = a_namespace AND k.name = a_name AND k.readers_until > until;
+        END IF;
+        UPDATE fencepost.claims AS q SET ttl = a_ttl, client = a_client, expires_at = until
         WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket = c.ticket AND q.owner = c.owner;
         RETURN 'renewed';
     ELSIF c.name IS NOT NULL THEN
@@ -129,9 +139,7 @@ BEGIN
         WHERE q.namespace = a_namespace AND q.name = a_name AND NOT q.holds AND q.permits > a_of
         RETURNING q.*
     LOOP
-        IF c.client IS NOT NULL THEN
-            PERFORM pg_notify('fencepost_' || c.client, 'g' || encode(substr(c.owner, 1, 8), 'hex'));
-        END IF;
+        PERFORM fencepost.wake(c.client, c.owner);
     END LOOP;
     UPDATE fencepost.locks AS k
     SET permits = a_of, waiters = (SELECT count(*) FROM fencepost.claims AS q
@@ -256,15 +264,17 @@ BEGIN
     END LOOP;
 END $$;
 
--- What became of claims, without a write: 'held', 'queued' (behind somebody who holds), 'free' (queued, and nobody holds, or
--- one of several holds no more), 'taken' (another holds), 'gone' (nobody does); and for how long their locks are held yet.
+-- What became of claims, without a write: 'held', 'queued' (behind somebody who holds), 'free' (queued, and `settle` has work:
+-- nobody holds, one of several holds no more, or the first waiter fits beside them), 'taken' (another holds), 'gone' (nobody does); and
+-- for how long their locks are held yet.
 CREATE OR REPLACE FUNCTION fencepost.look(
     a_namespace text, a_names text[], a_owners bytea[], OUT place bigint, OUT became text, OUT left_ms bigint
 ) RETURNS SETOF record LANGUAGE plpgsql AS $$
 DECLARE
     l     fencepost.locks;
+    c     fencepost.claims;
     held  boolean;
-    ended boolean;
+    due   boolean;
 BEGIN
     FOR i IN 1 .. cardinality(a_names) LOOP
         place := i;
@@ -272,10 +282,21 @@ BEGIN
             SELECT * INTO l FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = a_names[i];
             held := fencepost.is_held(l);
             left_ms := fencepost.left_of(l);
-            ended := l.readers > 0 AND EXISTS (
+            due := l.readers > 0 AND EXISTS (
                 SELECT FROM fencepost.claims AS q
                 WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.holds AND NOT fencepost.is_live(q)
             );
+            -- The waiter before it has died, or a release has passed it over while it was out of reach.
+            IF l.readers > 0 AND l.waiters > 0 AND NOT due THEN
+                FOR c IN
+                    SELECT * FROM fencepost.claims AS q WHERE q.namespace = a_namespace AND q.name = a_names[i] AND NOT q.holds
+                    ORDER BY q.ticket
+                LOOP
+                    CONTINUE WHEN NOT fencepost.in_reach(c);
+                    due := fencepost.fits(l, c);
+                    EXIT;
+                END LOOP;
+            END IF;
         END IF;
         became := CASE
             WHEN l.owner = a_owners[i] AND held THEN 'held'
@@ -284,7 +305,7 @@ BEGIN
                            AND fencepost.is_live(q)) THEN 'held'
             WHEN EXISTS (SELECT FROM fencepost.claims AS q
                          WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i])
-                THEN CASE WHEN held AND NOT ended THEN 'queued' ELSE 'free' END
+                THEN CASE WHEN held AND NOT due THEN 'queued' ELSE 'free' END
             WHEN held THEN 'taken'
             ELSE 'gone'
         END;

@@ -102,12 +102,16 @@ impl Outage {
 
     /// The pause before the next try.
     fn pause(&mut self, client: &Client) -> Duration {
+        self.goes_on(client);
+        self.backoff.pause()
+    }
+
+    fn goes_on(&mut self, client: &Client) {
         let now = client.clock.now();
         if now.since(*self.since.get_or_insert(now)) >= SHORT_OUTAGE {
             // Their claims fail in the same way and return the error to their callers, who decide how long to go on.
             client.claims.wake_queued();
         }
-        self.backoff.pause()
     }
 }
 
@@ -269,8 +273,10 @@ async fn poll(client: &Arc<Client>) -> ! {
     let mut announce_at = Moment::default();
     // The store may still count a waiter as reachable by messages. Its next claim corrects that.
     client.claims.wake_queued();
+    let mut outage = Outage::none();
     loop {
-        if let Ok(session) = client.connection.session().await {
+        let checked = async {
+            let session = client.connection.session().await?;
             let is_due = announce_at <= client.clock.now();
             if is_due && announce(client, &session, &client.claims.queued()).await.is_ok() {
                 announce_at = client.clock.now().after(CHECK_EVERY);
@@ -280,12 +286,14 @@ async fn poll(client: &Arc<Client>) -> ! {
             }
             // Only some of many holders, or waiters would miss their turn meanwhile.
             let holders = unchecked.split_off(unchecked.len().saturating_sub(CHUNK));
-            let checked = async {
-                check_waiters(client, &session).await?;
-                check_holders(client, &session, &holders).await
-            };
-            if let Err(failure) = checked.await {
+            check_waiters(client, &session).await?;
+            check_holders(client, &session, &holders).await
+        };
+        match checked.await {
+            Ok(()) => outage = Outage::none(),
+            Err(failure) => {
                 tracing::debug!(?failure, "a regular check failed");
+                outage.goes_on(client);
             }
         }
         pause(client, &mut passing_on, POLL_EVERY).await;

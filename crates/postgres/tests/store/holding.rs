@@ -5,10 +5,14 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     claim::{Claim, Claimed, LossReason, Mode, Patience, Renewal},
     error::ErrorKind,
+    limits::Ttl,
     store::Store,
 };
 
-use super::{SOON, TTL, claim, claim_as, client, eventually, granted, losses, migrated, ms, queued, renewed, within};
+use super::{
+    SOON, TTL, claim, claim_as, client, eventually, granted, losses, migrated, ms, queue, queued, release, renewed,
+    take, within,
+};
 
 fn reader(ttl: Duration) -> Arc<Claim> {
     claim_as("x", ttl, Mode::Shared)
@@ -87,4 +91,43 @@ async fn a_semaphore_of_many_permits_costs_no_more_than_one_of_few() {
     // A lock that is free again is what the next one says.
     server.sql("postgres", "DELETE FROM fencepost.claims; UPDATE fencepost.locks SET readers = 0");
     assert!(matches!(store.claim(&claim("s", TTL), Patience::Once).await, Ok(Claimed::Granted(_))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_the_waiters_at_a_deleted_row_claim_again() {
+    let server = migrated(&[]).await;
+    let store = client(&server).await;
+    take(&store, "x", TTL).await;
+    let turn = queue(&store, &claim("x", TTL)).await;
+    server.sql("postgres", "DELETE FROM fencepost.locks");
+    within(SOON, "the waiter has the lock", turn).await.unwrap().unwrap();
+    queued(&store, &claim("x", TTL)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_readers_lease_that_was_shortened_ends_early() {
+    let server = migrated(&[]).await;
+    let (store, reader) = (client(&server).await, claim_as("x", TTL, Mode::Shared));
+    granted(&store, &reader).await;
+    let brief =
+        Claim { ttl: Ttl::new(ms(100)).unwrap(), holding: reader.holding.clone(), claimant: reader.claimant.clone() };
+    renewed(&store, &Arc::new(brief)).await.unwrap();
+    tokio::time::sleep(ms(150)).await;
+    take(&store, "x", TTL).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_waiter_does_not_keep_a_name_a_semaphore() {
+    let server = migrated(&[]).await;
+    let (store, holder) = (client(&server).await, claim_as("x", TTL, Mode::Permits { count: 1, of: 1 }));
+    granted(&store, &holder).await;
+    release(&store, &holder).await;
+    server.sql(
+        "postgres",
+        "UPDATE fencepost.locks SET waiters = 1; \
+         INSERT INTO fencepost.claims (namespace, name, ticket, owner, permits, ttl, since, seen_until, missing, claimant) \
+         SELECT namespace, name, tickets, decode(repeat('07', 20), 'hex'), 1, 1000, long_ago, long_ago, long_ago, '{}' \
+         FROM fencepost.locks, LATERAL (SELECT now() - interval '1 minute' AS long_ago) AS times",
+    );
+    take(&store, "x", TTL).await;
 }

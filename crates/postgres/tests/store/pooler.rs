@@ -3,6 +3,7 @@
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     error::{Applied, ErrorKind},
+    fence::Fence,
     store::Store,
 };
 use fencepost_servers::PgBouncer;
@@ -12,7 +13,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{SOON, TTL, claim, client, eventually, granted, migrated, open, queued, renewed, within};
+use super::{SOON, TTL, claim, client, eventually, granted, migrated, ms, open, queue, queued, renewed, within};
 
 /// One that refuses our settings at the start of a connection, and one that drops them.
 pub(super) const POOLERS: [&[&str]; 2] = [&[], &["ignore_startup_parameters = options"]];
@@ -43,6 +44,27 @@ async fn leases_work_behind_a_pooler_and_waiters_poll() {
         let listening = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%' AND state = 'idle'";
         assert!(["0", "1"].contains(&&*server.value("postgres", listening)));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fences_can_be_raised_behind_a_pooler() {
+    let server = migrated(&[]).await;
+    let pooler = PgBouncer::before(server.address(), 3, &[]);
+    let (store, above) = (open(&pooler.url("postgres")).await.unwrap(), Fence::new(1000));
+    store.raise_fences(above.unwrap()).await.unwrap();
+    assert!(granted(&store, &claim("x", TTL)).await.fence > above);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c4_a_waiter_behind_a_pooler_learns_that_the_store_refuses() {
+    let server = migrated(&[]).await;
+    let pooler = PgBouncer::before(server.address(), 3, &[]);
+    let (store, waiter) = (open(&pooler.url("postgres")).await.unwrap(), claim("x", TTL));
+    granted(&store, &claim("x", TTL)).await;
+    let turn = queue(&store, &waiter).await;
+    tokio::time::sleep(ms(1000)).await; // it has found out that no messages come, and has claimed again
+    server.sql("postgres", "ALTER SCHEMA fencepost RENAME TO elsewhere");
+    within(SOON * 2, "the wait ends", turn).await.unwrap().unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,9 +3,11 @@
 use std::{os::unix::fs::PermissionsExt, process::Command, sync::Arc};
 
 use fencepost_core::{
+    cells::{Change, Changed, Expected, Version},
     claim::{Claimed, LossReason, Patience, Renewal},
     clock::BootClock,
     error::{Applied, ErrorKind},
+    fence::Fence,
     name::Namespace,
     scheme::Opening,
     store::Store,
@@ -14,7 +16,7 @@ use fencepost_core::{
 use fencepost_postgres::{PostgresStore, SCHEME, migrate};
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, open, renewed};
+use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, name, open, renewed};
 
 /// Takes the lock and gives it back.
 async fn fence(store: &dyn Store, lock: &str) -> u64 {
@@ -57,6 +59,37 @@ async fn f1_fences_rise_over_a_dump_restored_in_its_place() {
     server.sql("beside", &dump);
     let beside = open(&server.url("beside")).await.unwrap();
     assert!(fence(&*beside, "x").await > last);
+}
+
+/// A move from another store can raise the fences far above the time.
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_high_fences_and_versions_of_cells_rise_over_each_restore_of_a_dump() {
+    let server = migrated(&[]).await;
+    let store = client(&server).await;
+    store.raise_fences(Fence::new(1 << 61).unwrap()).await.unwrap();
+    let dump = server.dump("postgres");
+    let mut last = (0, Version(0));
+    for _ in 0..3 {
+        let change = Change::write(name("cell"), Expected::Absent, *b"1").unwrap();
+        let Changed::Done(version) = store.cells().unwrap().change(&change).await.unwrap() else {
+            panic!("no cell is there")
+        };
+        let fence = fence(&*store, "x").await;
+        assert!(fence > last.0 && version > last.1, "{fence} and {version:?} after {last:?}");
+        last = (fence, version);
+        server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
+        server.sql("postgres", &dump);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_raised_floor_counts_after_a_failover() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "UPDATE fencepost.state SET floor = 1::bigint << 42");
+    let standby = server.standby("s1");
+    standby.promote();
+    let unreplicated = fence(&*client(&server).await, "x").await;
+    assert!(fence(&*client(&standby).await, "x").await > unreplicated);
 }
 
 /// Recovery to a point in time ends on a new timeline, and the archive has those of earlier recoveries. Twice from one backup.

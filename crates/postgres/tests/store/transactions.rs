@@ -113,7 +113,7 @@ async fn c1_a_wait_that_is_dropped_leaves_no_statement_behind() {
 async fn rows_are_locked_and_a_busy_one_leaves_the_transaction_usable() {
     let server = data();
     let (mut a, mut b) = (connected(&server).await, connected(&server).await);
-    let (one, any) = ("SELECT id FROM orders WHERE id = $1", "SELECT id FROM orders ORDER BY id LIMIT 1");
+    let (one, any) = ("SELECT id FROM orders WHERE id = $1 -- this one", "SELECT id FROM orders ORDER BY id LIMIT 1");
     let mut first = a.transaction().await.unwrap();
     let locked = transaction::row(&mut first, one, &[&1_i64], RowWait::No).await.unwrap();
     assert_eq!(locked.acquired().unwrap().rows().len(), 1);
@@ -163,5 +163,5 @@ async fn the_statement_alone_does_the_same() {
     assert_eq!(XactAnswer::read(&ask(&b).await).unwrap(), XactAnswer::Busy);
     let mut other = b.transaction().await.unwrap();
     assert!(matches!(xact(&mut other, &name("x"), Wait::Once).await, Ok(Attempt::Busy(_))));
-    assert_eq!(transaction::row_sql("SELECT 1 FROM t", RowWait::Skip), "SELECT 1 FROM t FOR UPDATE SKIP LOCKED");
+    assert_eq!(transaction::row_sql("SELECT 1 FROM t", RowWait::Skip), "SELECT 1 FROM t\nFOR UPDATE SKIP LOCKED");
 }

@@ -51,6 +51,10 @@ use crate::{
 
 /// Takes what a claim wants, or a place in the queue.
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
+    if is_being_undone(client, claim) {
+        let said = "Redis has not answered an earlier release with the same owner value";
+        return Err(Failure::unavailable(said).error(Operation::Claim, Some(claim.name())));
+    }
     match claim.holding.wants() {
         [Want { name, mode: Mode::Exclusive }] if !client.is_fenced() => {
             claim_exclusive(client, claim, name, patience).await
@@ -232,9 +236,21 @@ async fn release_if_unreplicated(client: &Client, claim: &Claim, unreplicated: O
     let Some(failure) = unreplicated else { return Ok(()) };
     let failure = match Box::pin(release(client, &claim.holding)).await {
         Ok(_) => failure.undone("the client released the lock"),
-        Err(error) => failure.then(&format!("releasing the lock failed as well: {error}")),
+        Err(error) => {
+            if error.applied() != Applied::No {
+                client.undoing.lock().push((*claim.owner(), client.clock.now().after(claim.ttl.get())));
+            }
+            failure.then(&format!("releasing the lock failed as well: {error}"))
+        }
     };
     Err(failure.error(Operation::Claim, Some(claim.name())))
+}
+
+/// Whether such a release may still arrive. It uses another connection than claims do, and would delete a new grant.
+fn is_being_undone(client: &Client, claim: &Claim) -> bool {
+    let mut undoing = client.undoing.lock();
+    undoing.retain(|(_, until)| client.clock.now() < *until);
+    undoing.iter().any(|(owner, _)| owner == claim.owner())
 }
 
 fn granted(client: &Arc<Client>, claim: &Claim, counted_from: Sent) -> Grant {

@@ -8,8 +8,9 @@ use std::sync::{
 use fencepost_core::{
     batcher::Batcher,
     claim::Claimant,
-    clock::Clock,
+    clock::{Clock, Moment},
     error::Error,
+    mutex::Mutex,
     name::{LockName, Namespace},
     owner::Owner,
     particulars::Particulars,
@@ -42,6 +43,8 @@ pub(crate) struct Client {
     pub(crate) fenced: AtomicBool,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
+    /// Owner values whose release may still be on its way, and until when the client therefore refuses their claims.
+    pub(crate) undoing: Mutex<Vec<(Owner, Moment)>>,
     particulars: Particulars,
 }
 
@@ -59,6 +62,7 @@ impl Client {
             ifeq: IfEq::default(),
             fenced: AtomicBool::new(false),
             listens: AtomicBool::new(false),
+            undoing: Mutex::default(),
             particulars: Particulars::default(),
         })
     }

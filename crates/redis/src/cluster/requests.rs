@@ -141,7 +141,19 @@ impl Cluster {
             by_master.values().flat_map(|(master, places)| places.chunks(PIPELINE).map(move |chunk| (master, chunk)));
         let answered = join_all(batches.map(|(master, places)| async move {
             let batch = places.iter().map(|place| &calls[*place]).collect();
-            let limited = tokio::time::timeout(within, self.call_batch(master.as_ref(), script, batch)).await;
+            // With a short TTL, no request lasts long enough to run into its own time limit and ask for the map.
+            let ask_for_successor = async {
+                tokio::time::sleep(within / 2).await;
+                let _ = self.update_map(None).await;
+                std::future::pending().await
+            };
+            let answers = async {
+                tokio::select! {
+                    answers = self.call_batch(master.as_ref(), script, batch) => answers,
+                    never = ask_for_successor => never,
+                }
+            };
+            let limited = tokio::time::timeout(within, answers).await;
             let late = || {
                 Err(Failure::new(
                     ErrorKind::Unavailable,

@@ -17,11 +17,14 @@ use fencepost_core::{
     error::{Applied, ErrorKind},
     mutex::Mutex,
 };
-use redis::{AsyncConnectionConfig, Cmd, Value, aio::MultiplexedConnection, pipe};
+use redis::{AsyncConnectionConfig, Cmd, RedisError, Value, aio::MultiplexedConnection, pipe};
 use tokio::sync::Semaphore;
 
 use super::{request::SendError, server::Server};
-use crate::{config::Replicas, failure::Failure};
+use crate::{
+    config::Replicas,
+    failure::{Failure, is_deposed},
+};
 
 /// Connections that wait for replicas at once. More grants wait for one of them.
 const AT_ONCE: usize = 16;
@@ -69,6 +72,15 @@ impl Replication {
         let answers = all.query_async::<Vec<Value>>(&mut connection).await.inspect_err(|_| self.close());
         let mut answers = answers.map_err(SendError::Failed)?;
         let acknowledged = answers.pop().unwrap_or(Value::Nil);
+        let refusal = |answer: &Value| match answer {
+            Value::ServerError(error) => Some(RedisError::from(error.clone())).filter(is_deposed),
+            _ => None,
+        };
+        // The name of the server may lead to the new master by now.
+        if let Some(deposed) = answers.iter().find_map(refusal) {
+            self.close();
+            return Err(SendError::Failed(deposed));
+        }
         self.idle.lock().push((server.clone(), connection));
         Ok((answers, self.too_few(acknowledged)))
     }

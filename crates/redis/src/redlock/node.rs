@@ -9,6 +9,7 @@ use std::{
 use fencepost_core::{
     claim::{Claim, Contention, Mode, Release},
     clock::Moment,
+    error::ErrorKind,
     fence::{Fence, clock::TICK_US},
     mutex::Mutex,
     name::LockName,
@@ -231,7 +232,11 @@ impl Node {
             // A connection made in between may lead to another server than the one that answered.
             if before == generation || before == 0 {
                 let identified = self.roster.identify(self.index, &self.address, self.now(), answers);
-                let eligibility = *identified.as_ref().unwrap_or(&Eligibility::Never);
+                let eligibility = match &identified {
+                    Ok(eligibility) => *eligibility,
+                    Err(failure) if failure.kind == ErrorKind::Unavailable => return identified, // it is busy, or loads its data
+                    Err(_) => Eligibility::Never,
+                };
                 *self.identity() = Some(Identity { generation, eligibility });
                 return identified;
             }

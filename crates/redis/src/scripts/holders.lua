@@ -45,6 +45,7 @@ end
 
 -- Removes the holders of a hash whose lease has ended.
 local function expel_lapsed(lock)
+  go_on_when_full()  -- a release and a heartbeat come here before their own first write
   local fields = redis.call('HGETALL', LOCK)
   lock.earliest, lock.sample = NEVER, NOBODY
   for i = 1, #fields, 2 do

@@ -34,7 +34,7 @@ if patience == 'once' then
     end
   end
   if mine then
-    write_lock(owner, ttl, ttl, round, json)
+    write_lock(owner, ttl, ttl, held and math.max(round, lock.since) or round, json)
     return {'granted', FENCE and (last or ''), FENCE and clock_tick}
   end
   return {'busy', lock.value, lock.left, redis.call('ZCARD', QUEUE)}

@@ -7,6 +7,7 @@
 -- Replies  1
 -- A late copy changes nothing, since the fence only rises.
 
+redis.call('HDEL', KEYS[3], '')  -- for a full server, see `go_on_when_full` in queue.lua
 fence = ARGV[2]
 if not last or last < fence then keep_fence() end
 

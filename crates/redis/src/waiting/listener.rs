@@ -51,12 +51,13 @@ async fn listen(client: &Client, gap: &Notify) {
     let claims = &client.claims;
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
     let mut disconnected_since = None;
-    let mut connected_before = false;
+    let mut is_first_try = true;
     let mut polls = false;
     loop {
         if polls {
             clock::sleep(&*client.clock, TRY_AGAIN).await; // the heartbeats come often enough to replace the messages
         }
+        let may_have_missed_a_loss = !std::mem::take(&mut is_first_try);
         match connect(client).await {
             Ok((sink, stream, server)) => {
                 disconnected_since = None;
@@ -65,7 +66,7 @@ async fn listen(client: &Client, gap: &Notify) {
                 if std::mem::take(&mut polls) {
                     claims.wake_queued(); // the queue has them as waiters that poll; a new claim corrects that
                 }
-                if std::mem::replace(&mut connected_before, true) {
+                if may_have_missed_a_loss {
                     claims.doubt();
                 }
                 gap.notify_one(); // without a connection, the client may have missed a message about any lock

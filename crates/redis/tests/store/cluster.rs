@@ -348,6 +348,16 @@ async fn l4_a_replaced_master_puts_every_grant_in_doubt() {
     within(SOON, "every grant is in doubt", reporter.doubted()).await;
 }
 
+/// Each renewal gives up long before the time limit of a request.
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_renewals_alone_find_the_successor_of_a_frozen_master() {
+    let set = ClusterSet::start();
+    let store = open(&format!("{}?timeout=60s", set.url())).await.unwrap();
+    let mine = take(&store, "x", ms(2000)).await;
+    set.master_of(set.slot_of("x")).freeze();
+    within(FAILOVER, "the new master answers", async { while renewed(&store, &mine).await.is_err() {} }).await;
+}
+
 /// A client waits for a third of the TTL, and would take every answer for lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn r1_a_silent_master_keeps_no_other_lease_from_its_renewal() {

@@ -187,9 +187,14 @@ async fn c4_a_replica_given_as_the_master_is_misconfigured() {
 /// As behind the name of a service's primary, which leads to another server after a failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn l2_a_name_that_leads_to_the_new_master_is_followed_by_the_first_renewal() {
-    let (old, new) = (RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]), RedisServer::start());
+    follows_the_name("").await;
+    follows_the_name("?replicas=1&replicas_timeout=10s").await;
+}
+
+async fn follows_the_name(options: &str) {
+    let [old, new] = [(); 2].map(|()| RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]));
     let name = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let store_url = format!("redis://{}", name.local_addr().unwrap());
+    let store_url = format!("redis://{}{options}", name.local_addr().unwrap());
     let leads_to = Arc::new(Mutex::new(old.address()));
     let there = leads_to.clone();
     tokio::spawn(async move {
@@ -201,12 +206,12 @@ async fn l2_a_name_that_leads_to_the_new_master_is_followed_by_the_first_renewal
             });
         }
     });
-    let store = open(&store_url).await.unwrap();
-    let mine = take(&store, "x", TTL).await;
     let follow = |one: &RedisServer, other: &RedisServer| {
         one.cli(&["REPLICAOF", "127.0.0.1", &other.address().port().to_string()]);
     };
     follow(&new, &old);
+    let store = open(&store_url).await.unwrap();
+    let mine = take(&store, "x", TTL).await;
     super::eventually(SOON, "the replica has it", || new.cli(&["EXISTS", "fencepost:{x}"]) == "1").await;
     new.cli(&["REPLICAOF", "NO", "ONE"]);
     *leads_to.lock().unwrap() = new.address();

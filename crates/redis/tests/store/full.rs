@@ -77,6 +77,20 @@ async fn w1_a_full_server_hands_over_and_keeps_those_who_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn o3_a_full_server_takes_back_a_permit_that_has_outlived_its_first_ttl() {
+    let server = RedisServer::start();
+    let (store, permit) =
+        (client(&server).await, claim_as("sem", Duration::from_secs(1), Mode::Permits { count: 1, of: 2 }));
+    assert!(matches!(store.claim(&permit, Patience::Once).await.unwrap(), Claimed::Granted(_)));
+    fill(&server);
+    for _ in 0..6 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        assert!(all_renewed(&store.renew(std::slice::from_ref(&permit)).await));
+    }
+    assert_eq!(release(&store, &permit).await, Release::Released);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn o3_a_full_server_takes_a_lock_back_while_its_waiter_is_out_of_reach() {
     let server = RedisServer::start();
     let network = Network::before(server.address()).await.unwrap();

@@ -234,6 +234,22 @@ async fn r1_waiting_for_replicas_disturbs_no_other() {
     }
 }
 
+/// The release may arrive after a second claim, and would delete that grant.
+#[tokio::test(flavor = "multi_thread")]
+async fn o2_a_claim_is_not_repeated_while_its_undo_may_be_on_its_way() {
+    let master = RedisServer::start();
+    let store = super::open(&format!("{}?replicas=1&replicas_timeout=1s&timeout=300ms", master.url())).await.unwrap();
+    let mine = claim("x", TTL);
+    let stall = async {
+        eventually(SOON, "the grant waits for a replica", || master.cli(&["EXISTS", "fencepost:{x}"]) == "1").await;
+        master.cli(&["CLIENT", "PAUSE", "10000", "WRITE"]);
+    };
+    let (first, ()) = tokio::join!(store.claim(&mine, Patience::Once), stall);
+    assert_eq!(first.unwrap_err().applied(), Applied::Unknown);
+    let error = store.claim(&mine, Patience::Once).await.unwrap_err();
+    assert!(error.to_string().contains("an earlier release"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_undo_that_failed_leaves_the_lock_to_its_ttl() {
     let set = SentinelSet::start();

@@ -159,3 +159,18 @@ async fn o2_a_release_in_the_moment_of_a_renewal_leaves_nothing_that_is_put_back
     }
     eventually(SOON, "long before the TTL", || keys(&servers).is_empty()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l2_a_server_that_was_busy_counts_again() {
+    let servers = [RedisServer::start_with(&["--lua-time-limit", "10"])];
+    let (store, mine) = (client(&servers).await, claim("x", LONG));
+    assert!(is_granted(&once(&store, &mine).await));
+    // On a new connection, the client asks who the server is.
+    servers[0].cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    let mut script = std::net::TcpStream::connect(servers[0].address()).unwrap();
+    std::io::Write::write_all(&mut script, b"EVAL \"while true do end\" 0\r\n").unwrap();
+    eventually(SOON, "it is busy", || servers[0].cli(&["PING"]).contains("BUSY")).await;
+    renewed(&store, &mine).await.unwrap_err();
+    servers[0].cli(&["SCRIPT", "KILL"]);
+    eventually_async(SOON, "its vote counts", async || is_renewed(&renewed(&store, &mine).await)).await;
+}

@@ -193,3 +193,17 @@ async fn w3_a_client_that_takes_many_locks_does_not_queue_behind_later_waiters()
     release(&busy, &held).await;
     within(SOON, "the first waiter gets the lock", turn).await.unwrap().unwrap();
 }
+
+/// The requests of a lost round can arrive after a later round has won. They must not turn its grant into a vote of one second.
+#[test]
+fn o2_late_claims_of_an_earlier_round_leave_a_grant_as_it_is() {
+    let script = |part| std::fs::read_to_string(format!("src/scripts/{part}.lua")).unwrap();
+    let script = ["fence", "record", "queue", "holders", "quorum_vote", "quorum_claim"].map(script).concat();
+    let (server, owner) = (RedisServer::start(), "a".repeat(40));
+    for (patience, round) in [("once", "20"), ("once", "10"), ("queue", "10")] {
+        let keys = ["EVAL", &script, "3", "lock", "queue", "waiters"];
+        server.cli(&[&keys[..], &[&owner, "30000", patience, "P", "channel", "{}", round, "1"]].concat());
+    }
+    let left: u64 = server.cli(&["PTTL", "lock"]).parse().unwrap();
+    assert!(left > 20_000, "{left} ms");
+}

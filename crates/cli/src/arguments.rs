@@ -428,7 +428,8 @@ impl Refusal {
                     .find(|tip| tip.contains("similar"));
                 let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
                 // What follows NAME is a second name, or no argument at all.
-                let behind = if text.contains("<COMMAND>") {
+                let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
+                let behind = if text.contains("<COMMAND>") && said.iter().any(is_about_it) {
                     "; write the lock's name, then `--`, then the command"
                 } else {
                     ""

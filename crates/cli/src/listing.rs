@@ -8,7 +8,7 @@ use std::{slice, time::Duration};
 
 use fencepost::{
     Error, ErrorKind, LockName,
-    claim::{Forced, LockState},
+    claim::{Forced, LockState, Mode},
     clock::{self, BootClock},
     error::Retry,
     watch,
@@ -96,6 +96,10 @@ pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
             Forced::Broken(holder) => {
                 let from =
                     holder.as_ref().map_or_else(|| "its holder".into(), |holder| when::claimant(&holder.claimant));
+                let from = match holder.as_ref().map(|holder| holder.mode) {
+                    None | Some(Mode::Exclusive) => from,
+                    Some(_) => format!("all its holders, among them {from}"),
+                };
                 let fence = holder.and_then(|holder| holder.fence).map(|fence| fence.get());
                 Ending { fence, ..Ending::coded("broken", 0).saying(format!("{name} was taken from {from}")) }
             }

@@ -12,7 +12,7 @@ use fencepost::{
     cell::MAX_CELL_BYTES,
     claim::Mode,
     clock::{BootClock, Clock},
-    once::{Begun, Kept, OnceGuard, Refusal},
+    once::{Begun, Kept, NotKept, OnceGuard, Refusal},
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -163,8 +163,14 @@ impl Asked<'_> {
                 return ending;
             }
         };
-        let kept = guard.keep(&Printed { exit_code: result, stdout: Stdout::of(output.kept) }).await;
-        kept.map_or_else(|why| ending.clone().adding(why), |()| ending.clone())
+        match guard.keep(&Printed { exit_code: result, stdout: Stdout::of(output.kept) }).await {
+            Ok(()) => ending,
+            Err(NotKept::Unfit(_)) => ending.adding(format!(
+                "the store keeps no output of more than {} KiB, so later calls with this key return 65",
+                MAX_CELL_BYTES / 1024
+            )),
+            Err(why) => ending.adding(why),
+        }
     }
 
     /// Copies the output concurrently: the guardian must get renewals, losses and signals even if nobody reads stdout.

@@ -44,7 +44,7 @@ impl App {
         let left = self.kept.take_all();
         if !left.is_empty() && !self.locks.capabilities().expires {
             let count = left.len();
-            tracing::warn!(target: "fencepost", "{count} clients did not release their leases in time; the service does");
+            tracing::warn!(target: "fencepost", "the service releases the leases that their clients still hold: {count}");
             return;
         }
         for lease in left {

@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 use crate::{
     app::App,
     config::Listen,
+    files::Files,
     problem::{FORBIDDEN, Problem, UNAUTHORIZED},
 };
 
@@ -73,7 +74,20 @@ impl Tokens {
                 return Err(wrong(format!("line {number}: an earlier line has the same token")));
             }
         }
-        if tokens.is_empty() { Err(wrong("the file has no token".into())) } else { Ok(Self(tokens)) }
+        Ok(Self(tokens))
+    }
+
+    /// Reads the file, and again when it changes. It may become empty later, which revokes all tokens.
+    pub(crate) fn follow(path: &Path) -> io::Result<Files<Self>> {
+        let from = path.to_owned();
+        let tokens = Files::read(&[path.to_owned()], move || Self::read(&from))?;
+        if tokens.get().0.is_empty() {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("{}: the file has no token", path.display()),
+            ));
+        }
+        Ok(tokens)
     }
 
     fn access(&self, headers: &HeaderMap) -> Result<Access, Problem> {

@@ -111,7 +111,7 @@ impl FromStr for Listen {
             None => text
                 .parse()
                 .map(Self::Tcp)
-                .map_err(|_| "write ADDRESS:PORT, such as 127.0.0.1:7171, or unix:PATH".into()),
+                .map_err(|_| "write an IP address and a port, such as 127.0.0.1:7171, or unix:PATH".into()),
         }
     }
 }

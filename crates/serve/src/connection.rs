@@ -40,7 +40,9 @@ impl Listener {
         let told = |error: io::Error| io::Error::new(error.kind(), format!("cannot listen at {listen}: {error}"));
         match listen {
             Listen::Tcp(address) => {
-                let listener = TcpListener::bind(address).await.map_err(told)?;
+                let advised =
+                    |error: io::Error| told(io::Error::new(error.kind(), format!("{error}; choose another address")));
+                let listener = TcpListener::bind(address).await.map_err(advised)?;
                 let address = listener.local_addr()?;
                 Ok((Self::Tcp(listener), Listen::Tcp(address)))
             }

@@ -206,5 +206,5 @@ fn refused<E: std::fmt::Display>(error: serde_path_to_error::Error<E>) -> Proble
     // A field that is missing or there twice has no path. The text of serde names it: "missing field `owner`".
     let named =
         ["missing field `", "duplicate field `"].iter().find_map(|start| said.strip_prefix(start)?.split('`').next());
-    Problem::field(named.unwrap_or(if path == "." { "" } else { &path }), &*said)
+    Problem::field(named.unwrap_or(if path == "." || path == "?" { "" } else { &path }), &*said)
 }

@@ -65,7 +65,7 @@ pub(crate) struct Keep {
     #[serde(deserialize_with = "input::owner")]
     #[schema(value_type = String, pattern = "^[0-9a-fA-F]{40}$")]
     owner: Owner,
-    /// Any JSON. Later clients get it.
+    /// Any JSON. Later clients get it. Numbers keep the precision of 64-bit integers and doubles, so send others as strings.
     #[serde(default)]
     result: Value,
 }

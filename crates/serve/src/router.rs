@@ -95,7 +95,9 @@ pub(crate) fn router(app: Arc<App>) -> Router {
     router
         .route("/openapi.json", get(move || async move { ([(header::CONTENT_TYPE, "application/json")], description) }))
         .fallback(async || Problem::new(NOT_FOUND, "see /openapi.json for all pages"))
-        .method_not_allowed_fallback(async || Problem::new(METHOD, "see /openapi.json for the methods of this page"))
+        .method_not_allowed_fallback(async || {
+            Problem::new(METHOD, "the header `Allow` names the methods of this page; see /openapi.json for all pages")
+        })
         .layer(middleware::from_fn_with_state(app.clone(), auth::guard))
         .layer(DefaultBodyLimit::max(MAX_BODY))
         .layer(RequestBodyDeadlineLayer::new(BODY_WITHIN))

@@ -57,10 +57,7 @@ impl Service {
     /// file in it has no valid content; the others if a file cannot be read, or the address is in use.
     pub async fn bind(locks: Locks<Undecided>, config: Config) -> io::Result<Self> {
         config.check()?;
-        let tokens = config.tokens.as_ref().map(|path| {
-            let from = path.clone();
-            Files::read(std::slice::from_ref(path), move || Tokens::read(&from))
-        });
+        let tokens = config.tokens.as_deref().map(Tokens::follow);
         let tls = config.tls.clone().map(|Tls { certificate, key }| {
             let paths = [certificate.clone(), key.clone()];
             Files::read(&paths, move || tls::read(&certificate, &key))

@@ -163,7 +163,7 @@ pub(crate) struct Once {
     /// Keep nothing if the command fails, so that the next call runs it again
     #[arg(long)]
     pub(crate) retry_failed: bool,
-    /// Forget the kept output of an earlier run, and run the command again
+    /// Forget the kept output of an earlier run of the same command, and run it again
     #[arg(long)]
     pub(crate) again: bool,
     #[command(flatten)]

@@ -112,6 +112,8 @@ fn a_token_allows_what_its_line_says() {
     std::fs::write(file.path(), line("new", "d", "read")).unwrap();
     eventually(|| ask("GET", "/v1/locks", "d").status == 200);
     assert_eq!(ask("GET", "/v1/locks", "a").status, 401);
+    std::fs::write(file.path(), "").unwrap();
+    eventually(|| ask("GET", "/v1/locks", "d").status == 401);
 }
 
 #[test]

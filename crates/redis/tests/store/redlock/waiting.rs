@@ -197,11 +197,17 @@ async fn w3_a_client_that_takes_many_locks_does_not_queue_behind_later_waiters()
 /// The requests of a lost round can arrive after a later round has won. They must not turn its grant into a vote of one second.
 #[test]
 fn o2_late_claims_of_an_earlier_round_leave_a_grant_as_it_is() {
-    let script = |part| std::fs::read_to_string(format!("src/scripts/{part}.lua")).unwrap();
-    let script = ["fence", "record", "queue", "holders", "quorum_vote", "quorum_claim"].map(script).concat();
+    let script = concat!(
+        include_str!("../../../src/scripts/fence.lua"),
+        include_str!("../../../src/scripts/record.lua"),
+        include_str!("../../../src/scripts/queue.lua"),
+        include_str!("../../../src/scripts/holders.lua"),
+        include_str!("../../../src/scripts/quorum_vote.lua"),
+        include_str!("../../../src/scripts/quorum_claim.lua"),
+    );
     let (server, owner) = (RedisServer::start(), "a".repeat(40));
     for (patience, round) in [("once", "20"), ("once", "10"), ("queue", "10")] {
-        let keys = ["EVAL", &script, "3", "lock", "queue", "waiters"];
+        let keys = ["EVAL", script, "3", "lock", "queue", "waiters"];
         server.cli(&[&keys[..], &[&owner, "30000", patience, "P", "channel", "{}", round, "1"]].concat());
     }
     let left: u64 = server.cli(&["PTTL", "lock"]).parse().unwrap();

@@ -335,7 +335,7 @@ impl Acquire {
     }
 
     fn into_lease<P: Purpose, H: Hold>(self, machine: LeaseMachine, grant: Grant) -> Lease<P, H> {
-        let held = self.client.watchdog.add(machine, self.claim.clone(), grant.counted_from.moment());
+        let held = self.client.watchdog.add(machine, self.claim.clone());
         self.with_progress(|progress| progress.last_request = None); // from now on the lease releases it
         Lease::new(self.client.clone(), held, grant)
     }

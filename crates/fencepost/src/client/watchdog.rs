@@ -59,7 +59,7 @@ struct Schedule {
     due: BTreeSet<(Moment, ByOwner)>,
     /// When the task wakes next.
     alarm: Option<Moment>,
-    early_losses: VecDeque<(Owner, LossReason, Moment)>,
+    early_losses: VecDeque<(Owner, LossReason)>,
     closed: bool,
 }
 
@@ -77,15 +77,14 @@ impl Watchdog {
         Self(shared)
     }
 
-    /// Renews this lease from now on. The store granted it after `asked`.
-    pub(crate) fn add(&self, machine: LeaseMachine, claim: Arc<Claim>, asked: Moment) -> Arc<LeaseState> {
+    /// Renews this lease from now on.
+    pub(crate) fn add(&self, machine: LeaseMachine, claim: Arc<Claim>) -> Arc<LeaseState> {
         let state = LeaseState::of(claim, machine);
         let owner = *state.claim.owner();
         let mut schedule = self.0.schedule.lock();
         schedule.insert(&state, &self.0.changed);
-        // A loss from before the request was that of an earlier offer to the same waiter.
-        let early = schedule.early_losses.iter().find(|(lost, _, at)| *lost == owner && *at >= asked);
-        if let Some(&(_, reason, _)) = early {
+        let early = schedule.early_losses.iter().find(|(lost, _)| *lost == owner).map(|(_, reason)| *reason);
+        if let Some(reason) = early {
             self.0.advance(&mut schedule, owner, Event::Revoked(reason));
         } else if schedule.closed {
             self.0.advance(&mut schedule, owner, Event::Revoked(LossReason::Closed));
@@ -221,7 +220,7 @@ impl Shared {
         if schedule.early_losses.len() == EARLY_LOSSES {
             schedule.early_losses.pop_front();
         }
-        schedule.early_losses.push_back((owner, reason, self.clock.now()));
+        schedule.early_losses.push_back((owner, reason));
     }
 
     /// The only place where a lease's machine advances.

@@ -5,7 +5,7 @@
 //! first writes its fence alone, then reads, then writes. From the first step on, no earlier holder can change anything.
 //!
 //! The trigger does not see a statement without the column, which keeps the row's fence, or a `DELETE`, which needs
-//! `AND fence <= ?` in its condition.
+//! `AND fence <= ?` in its condition. Nor does it see `REPLACE`: write `INSERT … ON DUPLICATE KEY UPDATE`.
 
 use fencepost_core::{
     clock::BootClock,

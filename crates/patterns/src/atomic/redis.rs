@@ -95,7 +95,7 @@ impl<'a, C: ConnectionLike> Amounts<'a, C> {
     }
 
     /// Takes `amount` from the stock and records the order, in one step, and returns what is left. The order is a hash
-    /// with `amount` and `state`. It is `reserved` until you [confirm](Self::confirm) or [cancel](Self::cancel) it.
+    /// with `amount`, `stock` and `state`, so an order of several items needs a key for each. It is `reserved` until you [confirm](Self::confirm) or [cancel](Self::cancel) it.
     ///
     /// # Cancel safety
     /// Repeat it with the same order. Nothing is taken twice, and the answer is what is left now.

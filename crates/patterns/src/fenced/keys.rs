@@ -61,7 +61,8 @@ impl<'a, C: ConnectionLike> FencedKeys<'a, C> {
     }
 
     /// Runs one command on the key: `command KEY arguments…`, with at most 7,000 arguments. Do not use commands for
-    /// several keys: they would write the other keys without a check.
+    /// several keys: they would write the other keys without a check. A reply that is a number is exact only up to 2^53, since it
+    /// passes through Lua.
     ///
     /// # Errors
     /// [`Refused::Stale`] when the key has seen a newer fence. When the command itself is refused, for instance with

@@ -54,7 +54,8 @@ pub enum Put {
 ///
 /// - The store compares and writes in one step.
 /// - It replaces body and fence together.
-/// - The same key never gets the same tag again, even if the same body is written twice.
+/// - The same key never gets the same tag again, even if the same body is written twice. The ETag of S3 depends on the body alone. So on
+///   S3, store the fence and a random number in front of the body, and not in the metadata.
 pub trait Objects: fmt::Debug + Send + Sync {
     /// The error of the store.
     type Error: fmt::Display + fmt::Debug + Send;

@@ -5,11 +5,12 @@
 -- ARGV[1]  'confirmed' or 'cancelled'
 --
 -- Replies {'done'}, {'missing'}, {'not a number', 2} (the stock cannot take it back), or {'other order', amount, state} for one
--- that was settled the other way.
+-- that was settled the other way, or is of another stock.
 -- Atomic: both. A repeat answers as the first did.
 
-local order = redis.call('HMGET', KEYS[2], 'amount', 'state')
+local order = redis.call('HMGET', KEYS[2], 'amount', 'state', 'stock')
 if not order[1] then return {'missing'} end
+if (order[3] or KEYS[1]) ~= KEYS[1] then return {'other order', order[1], order[2]} end
 if order[2] == ARGV[1] then return {'done'} end
 if order[2] ~= 'reserved' then return {'other order', order[1], order[2]} end
 if ARGV[1] == 'cancelled' and not count('INCRBY', KEYS[1], order[1]) then return {'not a number', 2} end

@@ -7,7 +7,7 @@ use fencepost_patterns::{
         Refusal, postgres,
         redis::{Amounts, Scripted, Values, Watching},
     },
-    update::{CompareAndSet, Edit, Update},
+    update::{CompareAndSet, Edit, Set, Update},
 };
 use fencepost_servers::{RedisServer, Reply};
 use redis::aio::MultiplexedConnection;
@@ -381,4 +381,31 @@ async fn an_update_counts_its_conflicts_leaves_and_removes() {
     let watched = watching.key("x").update_within(1, &mut beaten).await.unwrap();
     assert_eq!(watched.written(), Err(Refusal::Contended { conflicts: 1 }));
     assert_eq!((tries, number_in(&server, "x")), (4, 4), "one try for each conflict, and nothing of ours is there");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_compares_what_was_seen_whatever_the_connection_has_watched_since() {
+    let server = RedisServer::start();
+    let mut watching = Watching::open(&redis::Client::open(server.url()).unwrap()).await.unwrap();
+    let (a, b) = (watching.key("a").read().await.unwrap().unwrap(), watching.key("b").read().await.unwrap().unwrap());
+    server.command(&["SET", "a", "another's"]);
+    let ours = b"ours".to_vec();
+    assert!(matches!(watching.key("a").set(a.seen, Some(&ours)).await.unwrap(), Set::Conflict(_)));
+    assert!(matches!(watching.key("b").set(b.seen, Some(&ours)).await.unwrap(), Set::Done));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_order_is_of_one_stock() {
+    let server = RedisServer::start();
+    let mut redis = connection(&server.url()).await;
+    server.command(&["MSET", "apples", "5", "pears", "0"]);
+    // As 280cf40 wrote it.
+    server.command(&["HSET", "older", "amount", "2", "state", "reserved"]);
+    let mut amounts = Amounts::on(&mut redis);
+    assert_eq!(amounts.reserve("apples", "order", 1).await.unwrap(), Ok(4));
+    let other = Refusal::OtherOrder { amount: 1, state: "reserved".into() };
+    assert_eq!(amounts.reserve("pears", "order", 1).await.unwrap(), Err(other.clone()));
+    assert_eq!(amounts.cancel("pears", "order").await.unwrap(), Err(other));
+    assert_eq!(amounts.reserve("apples", "older", 2).await.unwrap(), Ok(4));
+    assert_eq!(amounts.cancel("apples", "older").await.unwrap(), Ok(()));
 }

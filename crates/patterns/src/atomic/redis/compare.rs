@@ -52,6 +52,8 @@ pub struct Scripted<'a, C> {
 pub struct Watching {
     connection: MultiplexedConnection,
     in_a_cluster: bool,
+    /// The keys that the connection watches, and their values at that time. Each read and each write ends that watch.
+    watched: Option<(Vec<String>, Values)>,
 }
 
 /// One key, as [`CompareAndSet`]. Made by [`Scripted::key`] and [`Watching::key`].
@@ -114,7 +116,7 @@ impl Watching {
 
     /// With a connection that nobody else uses.
     pub fn over(connection: MultiplexedConnection) -> Self {
-        Self { connection, in_a_cluster: false }
+        Self { connection, in_a_cluster: false, watched: None }
     }
 
     /// As [`Scripted::in_a_cluster`].
@@ -195,13 +197,20 @@ impl Ways for &mut Watching {
 
     async fn get(&mut self, keys: &[String]) -> RedisResult<Values> {
         // What an update that wrote nothing still watches would be a conflict for nothing.
+        self.watched = None;
         let mut watch = redis::pipe();
         watch.cmd("UNWATCH").ignore().cmd("WATCH").arg(keys).ignore().cmd("MGET").arg(keys);
-        let (values,) = watch.query_async(&mut self.connection).await?;
+        let (values,): (Values,) = watch.query_async(&mut self.connection).await?;
+        self.watched = Some((keys.to_vec(), values.clone()));
         Ok(values)
     }
 
     async fn put(&mut self, keys: &[String], old: &Values, new: &Values) -> RedisResult<bool> {
+        let is_watched = self.watched.as_ref().is_some_and(|(watched, seen)| watched == keys && seen == old);
+        if !is_watched && self.get(keys).await? != *old {
+            return Ok(false);
+        }
+        self.watched = None;
         let mut write = redis::pipe();
         write.atomic();
         for ((key, _), new) in keys.iter().zip(old).zip(new).filter(|((_, old), new)| old != new) {

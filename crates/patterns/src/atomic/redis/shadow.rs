@@ -75,11 +75,17 @@ impl Shadow {
         connection: &mut C,
         fill: impl FnOnce(&mut Pipeline, &str),
     ) -> RedisResult<()> {
+        let had_content = self.has_content.load(Relaxed);
+        // By itself: if the reply to the commands is lost, their repeat finds the key that they have created again.
+        if had_content
+            && !redis::cmd("EXPIRE").arg(&self.key).arg(SHADOW_LASTS.as_secs()).query_async::<bool>(connection).await?
+        {
+            self.is_partial.store(true, Relaxed);
+        }
         let mut pipeline = redis::pipe();
         pipeline.atomic().cmd("EXISTS").arg(&self.key);
         fill(&mut pipeline, &self.key);
         pipeline.cmd("EXPIRE").arg(&self.key).arg(SHADOW_LASTS.as_secs());
-        let had_content = self.has_content.load(Relaxed);
         let replies: Vec<Value> = pipeline.query_async(connection).await?;
         self.is_partial.fetch_or(had_content && replies.first() == Some(&Value::Int(0)), Relaxed);
         self.has_content.store(replies.last() == Some(&Value::Int(1)), Relaxed);

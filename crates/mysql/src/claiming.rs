@@ -91,11 +91,14 @@ async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> R
     if !matches!(claim.holding.wants(), [want] if want.mode == Mode::Exclusive) {
         return Ok(None);
     }
-    let claimant = client.particulars.of(&claim.claimant, statements::json);
     let statement = match step {
         Step::Take if client.waiters.is_awaited(claim.name()) => return Ok(None),
-        Step::Take => statements::take(&client.namespace, claim, &claimant),
-        Step::Confirm => statements::confirm(&client.namespace, claim, &claimant),
+        Step::Take => {
+            statements::take(&client.namespace, claim, &client.particulars.of(&claim.claimant, statements::json))
+        }
+        // The offer may name an earlier session, and a late statement must not write one.
+        Step::Confirm if Sign::of(&claim.claimant).is_some() => return Ok(None),
+        Step::Confirm => statements::confirm(&client.namespace, claim),
     };
     let counted_from = Sent::now(&*client.clock);
     let answer = unless_conflict(client.connection.call(statement).await).map_err(of(claim))?;

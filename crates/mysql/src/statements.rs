@@ -13,7 +13,7 @@
 //!
 //! **The time is that of the statement's start,** `UTC_TIMESTAMP`. It depends on no time zone, and a statement that waited for a
 //! row sees a time that lies in the past: a lease then seems to last a little longer, which harms nobody. A late renewal
-//! does not undo a later one with the same TTL. Rejected: `SYSDATE()`, which replicas that repeat statements would evaluate again;
+//! does not undo a later one. Rejected: `SYSDATE()`, which replicas that repeat statements would evaluate again;
 //! `NOW()`, which jumps with daylight saving time.
 
 use fencepost_core::{
@@ -165,18 +165,18 @@ pub(crate) fn hand_over(namespace: &Namespace, name: &LockName, owner: &Owner) -
 pub(crate) fn renew<'a>(namespace: &Namespace, claims: impl Iterator<Item = &'a Claim> + Clone, ttl: u64) -> String {
     format!(
         "UPDATE fencepost_locks SET version = version + 1, {} \
-         WHERE namespace = {} AND name IN ({}) AND owner IN ({}) AND expires_at > {NOW} DIV 1000",
-        extend(ttl),
+         WHERE namespace = {} AND name IN ({}) AND owner IN ({}) AND ttl = {ttl} AND expires_at > {NOW} DIV 1000",
+        extend(),
         bytes(namespace.as_str()),
         list(claims.clone().map(|claim| bytes(claim.name().as_str()))),
         list(claims.map(|claim| bytes(claim.owner().as_bytes()))),
     )
 }
 
-/// Lets a lease last for `ttl` from now. A statement that has waited in the server must not undo a later one (T1).
-fn extend(ttl: u64) -> String {
-    let end = format!("{NOW} DIV 1000 + {ttl}");
-    format!("expires_at = IF(ttl = {ttl}, GREATEST(expires_at, {end}), {end}), ttl = {ttl}")
+/// Lets a lease last for its TTL from now. A statement that comes late must not undo a later one (T1). So it never shortens the
+/// lease, and a change of the TTL has the row's version as its condition.
+fn extend() -> String {
+    format!("expires_at = GREATEST(expires_at, {NOW} DIV 1000 + ttl)")
 }
 
 /// Reads one row. There is an answer with the time also if there is no row.
@@ -185,15 +185,15 @@ pub(crate) fn read(namespace: &Namespace, name: &LockName) -> String {
     format!("SELECT {NOW}, {COLUMNS} FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {row}")
 }
 
-/// Confirms a lock that was offered to a waiter. Its fence becomes the number of the answer. The claimant is written again,
-/// since the offer may name an earlier session.
-pub(crate) fn confirm(namespace: &Namespace, claim: &Claim, claimant: &str) -> String {
+/// Confirms a lock that was offered to a waiter. Its fence becomes the number of the answer.
+pub(crate) fn confirm(namespace: &Namespace, claim: &Claim) -> String {
     format!(
-        "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), {}, claimant = {claimant} \
-         WHERE {} AND owner = {} AND expires_at > {NOW} DIV 1000",
-        extend(claim.ttl.millis()),
+        "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), {} \
+         WHERE {} AND owner = {} AND ttl = {} AND expires_at > {NOW} DIV 1000",
+        extend(),
         at(namespace, claim.name()),
         bytes(claim.owner().as_bytes()),
+        claim.ttl.millis(),
     )
 }
 

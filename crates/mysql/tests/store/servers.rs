@@ -200,6 +200,22 @@ async fn t1_a_late_renewal_does_not_shorten_a_lease() {
     assert_eq!(ends(), before);
 }
 
+/// The statement for a batch has no version as its condition, so it may be a late one.
+#[tokio::test(flavor = "multi_thread")]
+async fn t1_a_late_renewal_does_not_undo_a_longer_ttl() {
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    let claims = [take(&store, "a", TTL).await, take(&store, "b", TTL).await];
+    server.sql("SET GLOBAL log_output = 'TABLE', general_log = ON");
+    store.renew(&claims).await;
+    let late = server.sql("SELECT argument FROM mysql.general_log WHERE argument LIKE 'UPDATE fencepost_locks%'");
+    server.sql("UPDATE fencepost_locks SET ttl = ttl * 10, expires_at = expires_at + ttl");
+    let ends = || server.sql("SELECT expires_at FROM fencepost_locks ORDER BY name");
+    let before = ends();
+    server.sql(&late[0]);
+    assert_eq!(ends(), before);
+}
+
 /// A second statement could fail with "not applied", and nobody would release the lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_repeated_claim_learns_its_grant_from_one_statement() {

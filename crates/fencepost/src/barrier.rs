@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     cell::{Cell, Edit},
-    client::Client,
+    client::{Client, cleaner::PendingWork},
 };
 
 /// The most parties of a latch or a barrier, which stores the name of each.
@@ -200,14 +200,20 @@ impl Barrier {
     ///
     /// # Errors
     /// [`ErrorKind::Mismatch`] if the barrier is in use with another number of parties; the others as for
-    /// [`Cell::update`](crate::cell::Cell::update). After an error, this party stops waiting in the background.
+    /// [`Cell::update`](crate::cell::Cell::update). After an error, this party stops waiting in the background. If the outcome
+    /// is unknown, the barrier may have opened with it.
     ///
     /// # Cancel safety
     /// If you drop the future, this party stops waiting in the background.
     pub async fn wait(&self, wait: Wait) -> Result<Passage, Error> {
         // If this future is dropped during the first update, the place may be taken already.
         let started = self.cell.clock().now();
-        let mut place = Place { barrier: self.clone(), party: Owner::random()?.to_string(), stage: Stage::Joining };
+        let mut place = Place {
+            barrier: self.clone(),
+            party: Owner::random()?.to_string(),
+            stage: Stage::Joining,
+            _pending: self.cell.pending(),
+        };
         let mut last = Ok(false);
         let update = self.cell.update(|found| {
             let mut round = found.unwrap_or_else(|| self.new_round());
@@ -273,6 +279,8 @@ struct Place {
     barrier: Barrier,
     party: String,
     stage: Stage,
+    /// Makes a client that closes wait until the party has left.
+    _pending: PendingWork,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -44,7 +44,7 @@ pub use fencepost_core::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::client::Client;
+use crate::client::{Client, cleaner::PendingWork};
 
 /// How long a call is tried again if the store does not answer.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
@@ -123,6 +123,11 @@ impl<T> Cell<T> {
         self.client.cleaner.run(work);
     }
 
+    /// Makes a client that closes wait until the answer is dropped.
+    pub(crate) fn pending(&self) -> PendingWork {
+        self.client.cleaner.begin()
+    }
+
     /// Completes when the value may have another version than `seen`. Cancel safe.
     pub(crate) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
         let changed = self.cells().changed(&self.key, seen);
@@ -155,7 +160,8 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
     /// not.
     ///
     /// If the store does not answer a change, the client repeats it. A cell that is empty again looks unchanged then. So a first
-    /// value can be written twice, if another client removes it between the two tries.
+    /// value can be written twice, if another client removes it between the two tries. Likewise, two clients can both
+    /// get [`Update::Removed`] for one value. To take a value for one client alone, overwrite it.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may be changed once or not.

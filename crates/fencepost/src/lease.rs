@@ -266,7 +266,9 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// Safe. Call it again, or drop the lease to release it in the background.
     pub async fn release(&mut self) -> Result<Release, Error> {
         self.release_state = ReleaseState::Started;
+        let _pending = self.held.client.cleaner.begin(); // a client that closes waits for this
         self.held.client.watchdog.forget(self.owner());
+        let was_lost = self.held.state.loss().is_some_and(|reason| reason != LossReason::Closed);
         self.held.state.report_loss(LossReason::Closed); // to its watchers
         let (store, clock) = (&*self.held.client.store, &*self.held.client.clock);
         let most = clock.now().after(RELEASE_TIMEOUT);
@@ -278,7 +280,9 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
                 Err(self.held.error(ErrorKind::Unavailable, Operation::Release, "the store did not answer in time"))
             }
         };
-        let answer = answer.map_err(|error| self.with_expiry(error))?;
+        let (answer, unclear) = answer.map_err(|error| self.with_expiry(error))?;
+        // The lease has not ended by itself, so an earlier try has released it, and its answer was lost.
+        let answer = if unclear && !was_lost && clock.now() < until { Release::Released } else { answer };
         (self.release_state, self.role) = (ReleaseState::Done, None);
         Ok(answer)
     }

@@ -243,7 +243,14 @@ impl<P: Purpose> Once<P> {
         let holding = |owner| Holding::exclusive(lock, owner);
         let lease = match acquire_lease(client.clone(), self.options(), holding).await? {
             Acquired(lease) => lease,
-            Taken(busy) => return Ok(Begun::Refused(self.refusal(busy))),
+            // The work may be done by now, and the holder only reads the result.
+            Taken(busy) => {
+                let kept = cell.fetch().await?;
+                return match kept.value.filter(|_| to_forget.is_none() || kept.seen.version() != to_forget) {
+                    Some(record) => record.answer(&self).map(Begun::after),
+                    None => Ok(Begun::Refused(self.refusal(busy))),
+                };
+            }
         };
         // The lock's previous holder may have done the work. This read also fails if the client has no right to store a result,
         // before the work begins.

@@ -51,10 +51,7 @@ use crate::{
 
 /// Takes what a claim wants, or a place in the queue.
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-    if is_being_undone(client, claim) {
-        let said = "Redis has not answered an earlier release with the same owner value";
-        return Err(Failure::unavailable(said).error(Operation::Claim, Some(claim.name())));
-    }
+    client.late_releases.check(claim, &*client.clock).map_err(|error| error.in_store(STORE))?;
     match claim.holding.wants() {
         [Want { name, mode: Mode::Exclusive }] if !client.is_fenced() => {
             claim_exclusive(client, claim, name, patience).await
@@ -237,20 +234,11 @@ async fn release_if_unreplicated(client: &Client, claim: &Claim, unreplicated: O
     let failure = match Box::pin(release(client, &claim.holding)).await {
         Ok(_) => failure.undone("the client released the lock"),
         Err(error) => {
-            if error.applied() != Applied::No {
-                client.undoing.lock().push((*claim.owner(), client.clock.now().after(claim.ttl.get())));
-            }
+            client.late_releases.note(claim, &error, &*client.clock);
             failure.then(&format!("releasing the lock failed as well: {error}"))
         }
     };
     Err(failure.error(Operation::Claim, Some(claim.name())))
-}
-
-/// Whether such a release may still arrive. It uses another connection than claims do, and would delete a new grant.
-fn is_being_undone(client: &Client, claim: &Claim) -> bool {
-    let mut undoing = client.undoing.lock();
-    undoing.retain(|(_, until)| client.clock.now() < *until);
-    undoing.iter().any(|(owner, _)| owner == claim.owner())
 }
 
 fn granted(client: &Arc<Client>, claim: &Claim, counted_from: Sent) -> Grant {

@@ -8,9 +8,9 @@ use std::sync::{
 use fencepost_core::{
     batcher::Batcher,
     claim::Claimant,
-    clock::{Clock, Moment},
+    clock::Clock,
     error::Error,
-    mutex::Mutex,
+    late_releases::LateReleases,
     name::{LockName, Namespace},
     owner::Owner,
     particulars::Particulars,
@@ -43,8 +43,8 @@ pub(crate) struct Client {
     pub(crate) fenced: AtomicBool,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
-    /// Owner values whose release may still be on its way, and until when the client therefore refuses their claims.
-    pub(crate) undoing: Mutex<Vec<(Owner, Moment)>>,
+    /// Of grants that too few replicas have. They use another connection than the claims.
+    pub(crate) late_releases: LateReleases,
     particulars: Particulars,
 }
 
@@ -62,7 +62,7 @@ impl Client {
             ifeq: IfEq::default(),
             fenced: AtomicBool::new(false),
             listens: AtomicBool::new(false),
-            undoing: Mutex::default(),
+            late_releases: LateReleases::default(),
             particulars: Particulars::default(),
         })
     }

@@ -114,7 +114,7 @@ fn any_bytes_come_back_and_too_many_are_noted() {
     let script = noting(&world, "head -c 400000 /dev/zero | tr '\\0' x");
     let first = once(&world, &[], "much", &script).ended();
     assert_eq!((first.code, first.stdout.len()), (0, 400_000));
-    assert!(first.stderr.contains("a repeated request gets no result"), "{}", first.stderr);
+    assert!(first.stderr.contains("later calls with this key return 65"), "{}", first.stderr);
     let second = once(&world, &[], "much", &script).ended();
     assert_eq!((second.code, second.stdout.len(), runs(&world)), (65, 0, 1));
     assert!(second.stderr.contains("its output was too long to store"), "{}", second.stderr);

@@ -187,7 +187,7 @@ pub async fn w2_one_release_wakes_one_waiter(site: &dyn Site) -> Verdict {
         let request = if number % 2 == 0 { b.lock("x") } else { c.lock("x") };
         waiting.spawn(request.ttl(LONG).acquire());
     }
-    eventually(SOON, "all wait", async || waiters(a.store(), "x").await == 20).await;
+    eventually(SOON * 5, "all wait", async || waiters(a.store(), "x").await == 20).await;
     drop(held);
     while !waiting.is_empty() {
         let next = within(SOON, "each release wakes a waiter", waiting.join_next()).await.expect("one is left");
@@ -210,7 +210,7 @@ pub async fn w2_waiters_share_one_connection(site: &dyn Site) -> Verdict {
     for number in 0..50 {
         waiting.spawn(b.lock(format!("{number}")).ttl(LONG).acquire());
     }
-    eventually(SOON, "all wait", async || {
+    eventually(SOON * 5, "all wait", async || {
         let states = b.store().inspect(None).await.expect("the listing");
         states.iter().map(|state| state.waiters.len()).sum::<usize>() == 50
     })

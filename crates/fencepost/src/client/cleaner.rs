@@ -130,19 +130,17 @@ impl Shared {
     }
 }
 
-/// Calls `release` again until `until`, as long as a retry can help.
+/// Calls `release` again until `until`, as long as a retry can help. Also answers whether an earlier try may have taken effect.
 pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Error>>>(
     mut release: impl FnMut() -> F,
     clock: &dyn Clock,
     until: Moment,
-) -> Result<Release, Error> {
+) -> Result<(Release, bool), Error> {
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let mut unclear = false;
     loop {
         let error = match release().await {
-            // The lease has not expired yet, so an earlier try has released it, and its answer was lost.
-            Ok(_) if unclear && clock.now() < until => return Ok(Release::Released),
-            Ok(answer) => return Ok(answer),
+            Ok(answer) => return Ok((answer, unclear)),
             Err(error) => error,
         };
         unclear |= error.applied() != Applied::No;

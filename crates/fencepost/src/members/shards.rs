@@ -154,11 +154,20 @@ impl<P: Decided> Shards<'_, P> {
         let Members { locks, name, .. } = &self.member.members;
         let request = locks.lock(format!("{name}/shard/{shard}")).ttl(self.ttl).label("shard", shard.to_string());
         self.requested.insert(shard, wanted);
+        // In a task of its own. Between two calls of `next`, a request that stood still would keep a connection from the renewals.
+        let (mut tell, told) = oneshot::channel();
+        locks.client().cleaner.run(async move {
+            tokio::select! {
+                biased;
+                () = tell.closed() => {}
+                answer = request.acquire() => drop(tell.send(answer)),
+            }
+        });
         self.requests.push(Box::pin(async move {
             tokio::select! {
                 biased; // if both are ready, the shard already belongs to another member
                 _ = unwanted => None,
-                answer = request.acquire() => Some((shard, answer)),
+                answer = told => Some((shard, answer.ok()?)),
             }
         }));
     }

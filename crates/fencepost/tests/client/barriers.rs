@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost::{Wait, barrier::Passage, clock::BootClock};
+use fencepost::{ErrorKind, Wait, barrier::Passage, clock::BootClock};
 
 use crate::{
     faults::{Call, Fate, Faulty, settle},
@@ -45,4 +45,23 @@ async fn c1_a_party_that_gave_up_does_not_count_when_its_change_arrives_late() {
     settle().await;
     locks.store().cells().unwrap().change(on_its_way.get().unwrap()).await.unwrap();
     assert_eq!(barrier.wait(Wait::Once).await.unwrap(), Passage::TimedOut);
+}
+
+#[tokio::test]
+async fn a_party_whose_client_closes_leaves_before_the_store_is_closed() {
+    let is_closed = OnceLock::new();
+    let faulty = Faulty::new("barrier-closed", BootClock::shared(), move |call| match call {
+        Call::Close if is_closed.set(()).is_ok() => Fate::Answered,
+        _ if is_closed.get().is_some() => Fate::Refused(ErrorKind::Closed),
+        _ => Fate::Answered,
+    });
+    let locks = faulty.await.locks(BootClock::shared());
+    let barrier = locks.barrier("start", 2).unwrap();
+    let waiting = tokio::spawn(async move { barrier.wait(Wait::Forever).await });
+    settle().await;
+    locks.close().await;
+    waiting.await.unwrap().unwrap_err();
+    settle().await;
+    let other = open("barrier-closed").await.barrier("start", 2).unwrap();
+    assert_eq!(other.wait(Wait::Once).await.unwrap(), Passage::TimedOut);
 }

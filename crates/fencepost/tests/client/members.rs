@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     faults::{Call, Fate, Faulty, pass},
-    open, open_on,
+    held, open, open_on,
 };
 
 const TTL: Duration = Duration::from_secs(9);
@@ -174,4 +174,18 @@ async fn a_group_is_listed_again_when_a_member_returns_after_all_others_have_lef
         pass(&clock, Duration::from_millis(500)).await;
     }
     assert_eq!(paused.groups().await.unwrap().len(), 1);
+}
+
+/// A request that stood still could keep a connection from the renewals.
+#[tokio::test]
+async fn requests_for_shards_go_on_between_two_events() {
+    let locks = open("shards-meanwhile").await;
+    let mut before = held(locks.lock("group/shard/0").acquire().await.unwrap());
+    let member = locks.members("group").unwrap().join("me", TTL).await.unwrap();
+    let mut shards = member.shards(2, Duration::from_secs(30)).unwrap();
+    let _second = shards.next().await.unwrap();
+    before.release().await.unwrap();
+    crate::faults::settle().await;
+    let first = locks.store().inspect(Some(before.name())).await.unwrap();
+    assert!(first[0].holders[0].expires_in > Some(Duration::from_secs(20)), "it has confirmed the offer: {first:?}");
 }

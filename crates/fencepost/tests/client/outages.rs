@@ -158,3 +158,31 @@ async fn o3_a_release_that_is_given_up_says_when_the_lock_comes_free() {
     let left = said.split("expires by itself in about ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok());
     assert!(left.is_some_and(|left| (20..=26).contains(&left)), "{error}");
 }
+
+#[tokio::test]
+async fn o3_a_lost_answer_does_not_hide_the_loss_of_a_lease() {
+    let scene = Scene::new("outage-lost-lease").await;
+    let mut lease = held(scene.acquire(Wait::Once).await.unwrap().unwrap());
+    scene.locks.store().force(lease.name(), None).await.unwrap();
+    lease.lost().await;
+    let _next = held(scene.acquire(Wait::Once).await.unwrap().unwrap());
+    scene.pass(Duration::from_secs(1)).await;
+    scene.unanswered.store(true, Relaxed);
+    let (release, ()) = tokio::join!(lease.release(), scene.pass(Duration::from_secs(1)));
+    assert_eq!(release.unwrap(), Release::HeldByOther);
+}
+
+#[tokio::test]
+async fn a_client_that_closes_waits_for_a_release_that_has_begun() {
+    let scene = Scene::new("outage-closing").await;
+    let mut lease = held(scene.acquire(Wait::Once).await.unwrap().unwrap());
+    scene.away.store(true, Relaxed);
+    let releasing = tokio::spawn(async move { lease.release().await });
+    scene.pass(Duration::from_millis(250)).await;
+    scene.away.store(false, Relaxed);
+    let closed = async {
+        scene.locks.close().await;
+        assert!(releasing.is_finished());
+    };
+    tokio::join!(closed, scene.pass(Duration::from_secs(2)));
+}

@@ -36,7 +36,8 @@ fn set_mode(path: &Path, mode: u32) {
 fn executable_for_all(scene: &Scene) -> PathBuf {
     set_mode(scene.directory.path(), 0o1777);
     let executable = scene.directory.path().join("test");
-    fs::copy(std::env::current_exe().unwrap(), &executable).unwrap();
+    // Not by this process: a child of another test would inherit the open copy, and nobody could run it meanwhile.
+    assert!(Command::new("cp").arg(std::env::current_exe().unwrap()).arg(&executable).status().unwrap().success());
     set_mode(&executable, 0o755);
     executable
 }

@@ -81,7 +81,7 @@ pub(crate) async fn send(
             }
             Err(failure) => {
                 if !failure.pending {
-                    pending.answered(false);
+                    pending.failed();
                 }
                 return Err(failure);
             }
@@ -91,7 +91,13 @@ pub(crate) async fn send(
         if !response.succeeded {
             let raised = response.last_read().map_or(0, |kv| kv.mod_revision);
             if raised != barrier {
-                follow_barrier(client, &session, raised).await?;
+                if (1..barrier).contains(&raised) {
+                    // Somebody has restored a snapshot. The session's requests could apply at any time now.
+                    client.sessions.lose(&session);
+                    client.sessions.revoke(&session).await;
+                } else {
+                    follow_barrier(client, &session, raised).await?;
+                }
                 continue;
             }
         }
@@ -132,7 +138,7 @@ pub(crate) async fn busy(
 
 /// Forgets a claim whose transaction has created no key.
 pub(crate) async fn not_placed(client: &Client, claim: &Claim, unclear: bool) -> Result<(), Failure> {
-    if unclear {
+    if unclear || client.claims.is_leaving(claim.owner()) {
         // etcd may still apply an earlier try, which would take the lock for nobody.
         return leave_queue(client, claim).await.map_err(|failure| failure.after_unclear(true));
     }

@@ -43,7 +43,10 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     if let Some(refusal) = claim.holding.wants().iter().find_map(|want| Refusal::of(want.mode)) {
         return Err(Failure::refused(refusal));
     }
-    let Outcome { state, session, busy } = take(client, claim, patience).await?;
+    // A request that follows the first one can fail with "not applied", and nobody would release the key.
+    let taken = take(client, claim, patience).await;
+    let Outcome { state, session, busy } =
+        taken.map_err(|failure| failure.after_unclear(client.claims.may_have_key(claim.owner())))?;
     match state {
         ClaimState::Holds(held) => grant(client, claim, &held, &session).map(Claimed::Granted),
         ClaimState::Waits(place) if patience == Patience::Queue => {
@@ -135,6 +138,8 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
         let mut called = false;
         if let (Some((place, session)), None) = (&waiting, outage) {
             called = until_called(client, claim, place, session).await;
+            // The waiter attends to its turn, but a frozen member can delay its look.
+            client.claims.set_unattended(claim.owner(), Some(client.clock.now().after(client.connection.timeout * 2)));
         }
         let place = waiting.as_ref().map(|(place, _)| place);
         // Boxed, since a waiter would keep the room for these requests as long as it waits.

@@ -106,8 +106,13 @@ impl PendingRequest<'_> {
     /// may still apply any request for the claim.
     pub(crate) fn answered(self, unclear: bool) -> bool {
         let unclear = unclear || self.unclear_before;
-        self.claims.change(&self.owner, |entry| entry.unclear = unclear);
+        self.claims.change(&self.owner, |entry| (entry.unclear, entry.answered) = (unclear, true));
         unclear
+    }
+
+    /// Records a failure after which etcd applies nothing of the request.
+    pub(crate) fn failed(self) {
+        self.claims.change(&self.owner, |entry| entry.unclear = self.unclear_before);
     }
 }
 
@@ -148,6 +153,7 @@ impl Claims {
                 watch: 0,
                 unclear: false,
                 unclear_removal: false,
+                answered: false,
                 lost: false,
                 detaching: false,
             })
@@ -360,6 +366,21 @@ impl Claims {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().entries.is_empty()
+    }
+
+    /// Whether etcd may still apply a request for the claim.
+    pub(crate) fn is_unclear(&self, owner: &Owner) -> bool {
+        self.state.lock().entries.get(owner).is_some_and(|entry| entry.unclear)
+    }
+
+    /// Whether a request that etcd has answered may have left a key.
+    pub(crate) fn may_have_key(&self, owner: &Owner) -> bool {
+        self.state.lock().entries.get(owner).is_some_and(|entry| entry.answered)
+    }
+
+    /// Whether the client is removing the claim. Its key must not serve another claim before that removal has an answer.
+    pub(crate) fn is_leaving(&self, owner: &Owner) -> bool {
+        self.state.lock().entries.get(owner).is_some_and(|entry| matches!(entry.stage, Stage::Leaving { .. }))
     }
 
     /// Records that etcd may still apply a removal of the claim.

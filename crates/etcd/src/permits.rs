@@ -319,8 +319,9 @@ async fn state_among(
         (Some(slots), _) => {
             let first = claims.0.first().map_or(&own, |first| &first.kv);
             let record = record.with_slots(&slots).with_limit(limit).held_since(client.clock.now(), &*client.clock);
+            // A late copy must not replace the slots that the claim has taken since.
             let txn = txn_if(
-                vec![created_by(&own.key, created), changed_by(&first.key, first.mod_revision)],
+                vec![changed_by(&own.key, own.mod_revision), changed_by(&first.key, first.mod_revision)],
                 vec![put(&own.key, &record.to_json(), own.lease)],
             );
             let answer = client.connection.txn(txn).await?.message;

@@ -19,7 +19,7 @@ use fencepost_core::{
 use futures_util::future::join_all;
 
 use crate::{
-    api::{KeyValue, created_by, exactly, put, txn_if},
+    api::{KeyValue, created_by, exactly, put, put_again, revision, txn_if},
     client::{Client, RENEWED_TOGETHER},
     failure::{Cause, Failure},
     queue::{Queue, why_lost},
@@ -140,12 +140,18 @@ pub(crate) async fn downgrade(client: &Client, claim: &Claim) -> Result<Renewal,
     let now = client.clock.now();
     let since = claims.held_since(owner).unwrap_or(now);
     let record = Record::new(claim, &*client.clock).shared().held_since(since, &*client.clock).to_json();
-    let txn = txn_if(
-        keys.iter().map(|key| created_by(key, created)).collect(),
-        keys.iter().map(|key| put(key, &record, session.id)).collect(),
-    );
+    // A late copy must not move the keys of a reader that was detached since.
+    let mut steps: Vec<_> = keys.iter().map(|key| put_again(key, &record)).collect();
+    // A late copy of the claim would make the reader a writer again.
+    let bars = claims.is_unclear(owner);
+    steps.extend(bars.then(|| put(&session.barrier, b"", session.id)));
+    let txn = txn_if(keys.iter().map(|key| created_by(key, created)).collect(), steps);
     let (answer, kept) = tokio::join!(client.connection.txn(txn), client.sessions.keep_alive(&session, now));
-    match answer.and_then(|answer| kept.map(|()| answer.message.succeeded)) {
+    let answer = answer.map(|answer| answer.message);
+    if let Some(done) = answer.as_ref().ok().filter(|answer| bars && answer.succeeded) {
+        session.set_barrier_revision(revision(&done.header));
+    }
+    match answer.and_then(|answer| kept.map(|()| answer.succeeded)) {
         Ok(true) => {
             let (counted_from, ttl) = session.granted();
             claims.renewed(owner, counted_from.moment().after(ttl));

@@ -25,6 +25,8 @@ pub(super) struct Entry {
     pub(super) unclear: bool,
     /// The same for a removal of it.
     pub(super) unclear_removal: bool,
+    /// Whether etcd has answered a request for the claim. Until the client forgets the claim, it may have a key then.
+    pub(super) answered: bool,
     /// Whether the client has reported its loss. A missing key is then no sign of an earlier removal.
     pub(super) lost: bool,
     /// Whether the client moves its keys from the session to an etcd lease of their own.

@@ -126,3 +126,31 @@ async fn c2_a_downgrade_whose_connection_breaks_is_of_unknown_outcome() {
     let done = async || broken.mode("x").await == Some(Mode::Shared);
     broken.unanswered("a downgrade", broken.ours.downgrade(&writer), done).await;
 }
+
+/// The write of a waiter's slot hangs, the waiter takes another slot, and then the write arrives.
+#[tokio::test(flavor = "multi_thread")]
+async fn f3_a_late_write_of_a_slot_does_not_move_its_holder() {
+    let cluster = EtcdCluster::start(1);
+    let network = Network::before(cluster.address(0)).await.unwrap();
+    let (other, store) =
+        (client(&cluster).await, open(&format!("etcd://{}?timeout=600ms", network.address)).await.unwrap());
+    let [a, b, c, waiter, next] = [(); 5].map(|()| claim_as("s", TTL, Mode::Permits { count: 1, of: 3 }));
+    for holder in [&a, &b, &c] {
+        granted(&other, holder).await;
+    }
+    let turn = queue(&store, &waiter).await;
+    sleep(&BootClock, ms(300)).await;
+    // The waiter hears of the release after 300 ms, has read the free slot after 600 ms, and then writes.
+    network.set(Condition::SlowReplies(ms(300)));
+    release(&other, &c).await;
+    sleep(&BootClock, ms(450)).await;
+    let late = ms(3000);
+    network.set(Condition::SlowRequests(late));
+    sleep(&BootClock, ms(300)).await;
+    turn.abort();
+    network.set(Condition::Fair);
+    release(&other, &b).await;
+    let ours = within(SOON * 3, "a slot", store.turn(&waiter)).await.unwrap().slots;
+    sleep(&BootClock, late).await;
+    assert_ne!(granted(&other, &next).await.slots, ours);
+}

@@ -51,12 +51,17 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
 /// next renewal.
 async fn prove(client: &Client, session: &Session, claims: &[&Claim]) -> Result<Sent, Failure> {
     let owners = claims.iter().map(|claim| claim.owner());
-    let unwatched = client.claims.watch(owners.clone());
-    if !unwatched.is_empty() {
-        // It records itself what it learns.
-        let _ = client.listener.watch(unwatched).await;
+    // Watches end with their connection, so only an answer on that one shows that no node was deleted.
+    let mut watched_on = None;
+    while watched_on != Some(session.state().connection) {
+        watched_on = Some(session.state().connection);
+        let unwatched = client.claims.watch(owners.clone());
+        if !unwatched.is_empty() {
+            // It records itself what it learns.
+            let _ = client.listener.watch(unwatched).await;
+        }
+        session.catch_up(client.keys.chroot()).await?;
     }
-    session.catch_up(client.keys.chroot()).await?;
     let counted_from = owners.filter_map(|owner| match client.claims.get(owner)?.stage {
         Stage::Held { counted_from, .. } => Some(counted_from),
         Stage::Waiting { .. } => None,

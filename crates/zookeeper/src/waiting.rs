@@ -57,7 +57,7 @@ impl Waiting<'_> {
             self.writer = Some(container::fence(found.stat.created)?);
             // Only a writer that holds the lock becomes a reader, so nobody else is ahead.
             if attempt.can_join(&found) {
-                return Ok(Ahead::Nobody);
+                return self.nobody_ahead().await;
             }
             // Else the writer has become a reader, its client has written the time of the grant, or the connection has ended.
             if !matches!(changed.await, Ok(Change::Deleted)) {
@@ -69,6 +69,12 @@ impl Waiting<'_> {
         if self.node.joined_long_queue || !client.claims.was_first(lock, &ahead) {
             return Ok(Ahead::Changed);
         }
+        self.nobody_ahead().await
+    }
+
+    /// The waiter has the lock, unless somebody has deleted its node.
+    async fn nobody_ahead(&self) -> Result<Ahead, Failure> {
+        let attempt @ Attempt { session, .. } = self.attempt;
         match session.find::<Stat>(Request::exists(&attempt.path(&self.node.name))).await? {
             Some(own) if own.session == session.id => Ok(Ahead::Nobody),
             _ => Ok(Ahead::PlaceLost),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
 import os
@@ -282,6 +283,14 @@ def _whole_number(digits: str) -> int:
     if not -(2**63) <= number < 2**64:
         raise ValueError(f"{number} needs more than 64 bits; store it as a string")
     return number
+
+
+def refuse_generator(function: Callable[..., object]) -> None:
+    """Raise `Invalid` if the body of the function runs only after its call has returned."""
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise Invalid(
+            f"{name_of(function)} is a generator, which would run without the lock; take the lock in its body"
+        )
 
 
 def name_of(function: Callable[..., object]) -> str:

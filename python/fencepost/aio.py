@@ -13,7 +13,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakKeyDictionary
 
 from fencepost import _native
-from fencepost._base import BaseElection, BaseLease, BaseLocks, Entries, Span, encode, logger, name_of, options
+from fencepost._base import (
+    BaseElection,
+    BaseLease,
+    BaseLocks,
+    Entries,
+    Span,
+    encode,
+    logger,
+    name_of,
+    options,
+    refuse_generator,
+)
 from fencepost._process import forward_log, opens
 from fencepost.errors import Busy, Error, Invalid, Unavailable
 from fencepost.states import Leader, LockState
@@ -234,6 +245,7 @@ class Locks(BaseLocks[Lock]):
         """
 
         def decorate(function: Callable[Given, Awaitable[Result]]) -> Callable[Given, Awaitable[Result | None]]:
+            refuse_generator(function)
             title = name or name_of(function)
 
             @functools.wraps(function)
@@ -270,6 +282,7 @@ class Locks(BaseLocks[Lock]):
         """Decorate a coroutine function that runs under a lock. `name` is the function's own name unless you set it."""
 
         def decorate(function: Callable[Given, Awaitable[Result]]) -> Callable[Given, Awaitable[Result]]:
+            refuse_generator(function)
             title = name or name_of(function)
             lock = self.lock(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)
 

@@ -14,7 +14,18 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from fencepost import _native, aio
-from fencepost._base import BaseElection, BaseLease, BaseLocks, Entries, Span, encode, logger, name_of, options
+from fencepost._base import (
+    BaseElection,
+    BaseLease,
+    BaseLocks,
+    Entries,
+    Span,
+    encode,
+    logger,
+    name_of,
+    options,
+    refuse_generator,
+)
 from fencepost._process import forward_log
 from fencepost.errors import Busy, Error, Invalid, Unavailable
 from fencepost.states import Leader, LockState
@@ -203,6 +214,8 @@ class Locks(BaseLocks[Lock]):
             return kept
         try:
             result = work()
+            if inspect.isawaitable(result):
+                raise Invalid("the work is a coroutine, which has not run; await `locks.aio.once` instead")
         except BaseException:
             run(begun.leave())
             raise
@@ -226,6 +239,7 @@ class Locks(BaseLocks[Lock]):
         """
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
+            refuse_generator(function)
             if inspect.iscoroutinefunction(function):
                 return self.aio.once_per(period, name, retry_failed=retry_failed)(function)  # type: ignore[return-value]
             title = name or name_of(function)
@@ -264,6 +278,7 @@ class Locks(BaseLocks[Lock]):
         """Decorate a function that runs under a lock. `name` is the function's own name unless you set it."""
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result]:
+            refuse_generator(function)
             title = name or name_of(function)
             if inspect.iscoroutinefunction(function):
                 chosen = self.aio.exclusive(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)

@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -151,3 +152,17 @@ def test_the_end_of_a_block_releases_the_other_locks_after_a_loss(tmp_path: Path
     with pytest.raises(fencepost.Lost), both:
         pass
     assert not locks.state("b").holders
+
+
+def test_work_that_would_run_later_is_refused(locks: fencepost.Locks) -> None:
+    def numbers() -> Iterator[int]:
+        yield 1
+
+    for decorate in (locks.exclusive(), locks.once_per("1h")):
+        with pytest.raises(fencepost.Invalid, match="generator"):
+            decorate(numbers)
+    later = asyncio.sleep(0)
+    with pytest.raises(fencepost.Invalid, match="coroutine"):
+        _ = locks.once("later", lambda: later)
+    later.close()
+    assert locks.once("later", lambda: 1) == 1

@@ -9,6 +9,7 @@ use crate::{
     kept::Kept,
     problem::{FULL, Problem},
     stopping::Stopping,
+    streams::Streams,
     watch::Watcher,
 };
 
@@ -22,6 +23,7 @@ pub(crate) struct App {
     pub(crate) stopping: Stopping,
     pub(crate) tokens: Option<Files<Tokens>>,
     pub(crate) kept: Kept,
+    pub(crate) streams: Streams,
     pub(crate) watcher: Watcher,
 }
 

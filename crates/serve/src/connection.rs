@@ -20,7 +20,7 @@ use tokio::{
 use crate::{auth::Access, config::Listen, problem::Problem};
 
 /// The system closes a connection whose other end does not confirm data for this long.
-const VANISHED_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const VANISHED_AFTER: Duration = Duration::from_secs(30);
 
 /// Where clients connect.
 #[derive(Debug)]

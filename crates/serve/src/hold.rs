@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use crate::{
     app::App,
     auth::Access,
-    connection::Peer,
+    connection::{Peer, VANISHED_AFTER},
     events::{self, Speaker},
     input::{self, Name, Named, Params, Taking, millis},
     problem::Problem,
@@ -62,7 +62,7 @@ pub(crate) struct Held {
     /// The numbers of the permits, from 0.
     #[serde(skip_serializing_if = "<[u32]>::is_empty")]
     slots: Vec<u32>,
-    /// The TTL that counts; the store may grant less than you asked for. Stop your work if no line comes for half of it.
+    /// The TTL that counts: a minute at most, and the store may grant less than you asked for. Stop your work if no line comes for half of it.
     ttl_ms: u64,
 }
 
@@ -213,7 +213,8 @@ pub(crate) async fn keep<H: Hold>(
         fence: lease.issued_fence().map(Fence::get),
         owner: lease.owner().to_string(),
         slots: lease.slots().to_vec(),
-        ttl_ms: millis(ttl),
+        // A client that is cut off must stop before the system closes its connection, which releases the lock.
+        ttl_ms: millis(ttl.min(VANISHED_AFTER * 2)),
     };
     let hold_until = max_hold.map_or(Moment::END, |span| clock.now().after(span));
     let losing = async |reason, left| {
@@ -242,10 +243,12 @@ pub(crate) async fn keep<H: Hold>(
         losing("the service is stopping", left).await;
         app.stopping.over(clock).await;
     };
+    let released = app.streams.until_released(*lease.owner());
     client.tell("held", &held).await;
     let reason = tokio::select! {
         biased;
         reason = lease.lost() => reason.to_string(),
+        () = released => "somebody released it by its owner value".to_owned(),
         () = stop => "the service has stopped".to_owned(),
         never = client.show_life(clock, beat(ttl)) => match never {},
     };

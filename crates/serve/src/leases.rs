@@ -199,7 +199,10 @@ impl App {
             None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await?,
         };
         match released {
-            Release::Released => Ok(()),
+            Release::Released => {
+                self.streams.released(owner);
+                Ok(())
+            }
             Release::AlreadyExpired => Err(Problem::lost(name.as_str(), "it had expired, or was released before")),
             Release::HeldByOther => Err(Problem::lost(name.as_str(), "another client holds the lock now")),
         }

@@ -43,6 +43,7 @@ mod problem;
 mod router;
 mod server;
 mod stopping;
+mod streams;
 mod tls;
 mod view;
 mod watch;

@@ -66,10 +66,10 @@ impl Service {
         let (listener, address) = Listener::bind(&config.listen).await?;
         health::recorder();
         let (stop, stopping) = Stopping::channel();
-        let (kept, watcher) = Default::default();
+        let (kept, streams, watcher) = Default::default();
         // Its clients hold the locks, and outlive it.
         let locks = locks.for_efficiency().without_takeover();
-        let app = App { locks, config, stopping, tokens, kept, watcher };
+        let app = App { locks, config, stopping, tokens, kept, streams, watcher };
         Ok(Self { app: Arc::new(app), tls: tls.map(Arc::new), listener, address, stop })
     }
 

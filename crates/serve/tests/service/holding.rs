@@ -131,3 +131,14 @@ fn a_client_that_is_losing_its_lock_learns_of_a_stop() {
     assert_eq!(holder.expect("lost")["reason"], "the service has stopped");
     world.runtime.block_on(stopped).unwrap();
 }
+
+#[test]
+fn l4_a_stream_ends_when_somebody_releases_its_lease() {
+    let directory = tempfile::tempdir().unwrap();
+    let world = World::on(&format!("file:{}", directory.path().display()));
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=1h");
+    let held = holder.expect("held");
+    assert_eq!(held["ttl_ms"], 60_000, "half of it is the time after which the system closes a dead connection");
+    assert_eq!(world.post("/v1/locks/a/release", &format!(r#"{{"owner": {}}}"#, held["owner"])).status, 204);
+    holder.expect("lost");
+}

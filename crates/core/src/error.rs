@@ -21,6 +21,7 @@ struct Inner {
     kind: ErrorKind,
     applied: Applied,
     retry: Retry,
+    owner_is_spent: bool,
     operation: Operation,
     message: String,
     advice: Option<String>,
@@ -117,6 +118,7 @@ impl Error {
             kind,
             applied: Applied::Unknown,
             retry,
+            owner_is_spent: false,
             operation,
             message: message.into(),
             advice: None,
@@ -147,6 +149,18 @@ impl Error {
     /// Sets the outcome to unknown if an earlier try of the same call was `unclear`.
     pub fn after_unclear(self, unclear: bool) -> Self {
         if unclear { self.outcome_unknown() } else { self }
+    }
+
+    /// Says that the store has sent a release within the claim. A copy of that release may still be on its way, and would delete a new
+    /// grant. So the client repeats the claim with another owner value.
+    pub fn spending_owner(mut self) -> Self {
+        self.0.owner_is_spent = true;
+        self
+    }
+
+    /// See [`spending_owner`](Error::spending_owner).
+    pub fn owner_is_spent(&self) -> bool {
+        self.0.owner_is_spent
     }
 
     /// Sets the outcome.

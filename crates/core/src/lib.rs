@@ -32,7 +32,6 @@ pub mod fence;
 pub mod fork;
 pub mod invisible;
 pub mod known_queue;
-pub mod late_releases;
 pub mod layer;
 pub mod limits;
 pub mod machine;

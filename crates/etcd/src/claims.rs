@@ -251,7 +251,7 @@ impl Claims {
         });
     }
 
-    /// Records since when it may be the turn of a waiter. `None` while it waits for others.
+    /// Records from when on a waiter that has not taken its turn counts as unattended. `None` while it waits for others.
     pub(crate) fn set_unattended(&self, owner: &Owner, since: Option<Moment>) {
         self.change(owner, |entry| {
             if let Stage::Waiting { unattended } = &mut entry.stage {

@@ -42,7 +42,6 @@ use fencepost_core::{
     diagnosis::Finding,
     error::{Applied, Error, ErrorKind, Operation},
     fence::{Fence, clock::issued_at},
-    late_releases::LateReleases,
     limits::Ttl,
     machine::deadline,
     mutex::Mutex,
@@ -81,7 +80,6 @@ pub(crate) struct MovingStore {
     floor: AtomicU64,
     /// The claims that wait in one of the stores.
     waiting: Mutex<HashSet<Owner>>,
-    late_releases: LateReleases,
 }
 
 impl MovingStore {
@@ -90,7 +88,7 @@ impl MovingStore {
         let capabilities = capabilities(step, main.capabilities(), other.capabilities());
         let (old, new) = step.old_and_new(main, other);
         let (switched, floor, waiting) = (AtomicBool::default(), AtomicU64::default(), Mutex::default());
-        Self { old, new, step, clock, capabilities, switched, floor, waiting, late_releases: LateReleases::default() }
+        Self { old, new, step, clock, capabilities, switched, floor, waiting }
     }
 
     /// The store that the URL names first.
@@ -117,7 +115,7 @@ impl MovingStore {
             }
             first.fence
         } else if let Some((old, new)) = too_low {
-            self.release_in_new(claim).await?;
+            self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
             clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
             return Ok(None);
         } else {
@@ -128,11 +126,6 @@ impl MovingStore {
         let (first_end, second_end) = (end_of(first.counted_from, first.ttl), end_of(second.counted_from, second.ttl));
         let lasting = if first_end < second_end { first.clone() } else { second };
         Ok(Some(Grant { fence, ..lasting }))
-    }
-
-    /// For a claim that comes again.
-    async fn release_in_new(&self, claim: &Claim) -> Result<Release, Error> {
-        self.new.release(&claim.holding).await.inspect_err(|error| self.late_releases.note(claim, error, &*self.clock))
     }
 
     /// Tells the clients of step 2 that fences come from the new store, while this client still has the lock in the old one.
@@ -192,7 +185,6 @@ impl MovingStore {
 
     async fn claim_both(&self, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
         self.check_support(claim)?;
-        self.late_releases.check(claim, &*self.clock).map_err(|error| error.in_store(self.capabilities.store))?;
         let first = match self.old.claim(claim, patience).await? {
             Claimed::Granted(first) => first,
             waits => return Ok(waits),
@@ -230,8 +222,8 @@ impl MovingStore {
                 second = second => second?,
                 lost = self.keep_old(claim, &first) => {
                     // The next holder in the old store would wait behind this place, while this client waits for that holder.
-                    self.release_in_new(claim).await.map_err(Error::outcome_unknown)?;
-                    return Err(lost);
+                    let failed = self.new.release(&claim.holding).await.err().map(Error::outcome_unknown);
+                    return Err(failed.unwrap_or(lost).spending_owner());
                 }
             };
             let first = first.lock().clone();

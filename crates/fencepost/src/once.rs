@@ -243,13 +243,16 @@ impl<P: Purpose> Once<P> {
         let holding = |owner| Holding::exclusive(lock, owner);
         let lease = match acquire_lease(client.clone(), self.options(), holding).await? {
             Acquired(lease) => lease,
-            // The work may be done by now, and the holder only reads the result.
             Taken(busy) => {
-                let kept = cell.fetch().await?;
-                return match kept.value.filter(|_| to_forget.is_none() || kept.seen.version() != to_forget) {
-                    Some(record) => record.answer(&self).map(Begun::after),
-                    None => Ok(Begun::Refused(self.refusal(busy))),
-                };
+                let refusal = self.refusal(busy);
+                // This refusal is final. But the work may be done by now, and the holder with the other payload only reads the result.
+                if matches!(refusal, Refusal::OtherPayload)
+                    && to_forget.is_none()
+                    && let Some(record) = cell.fetch().await?.value
+                {
+                    return record.answer(&self).map(Begun::after);
+                }
+                return Ok(Begun::Refused(refusal));
             }
         };
         // The lock's previous holder may have done the work. This read also fails if the client has no right to store a result,

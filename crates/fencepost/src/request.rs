@@ -169,7 +169,7 @@ pub(crate) async fn acquire_lease<P: Purpose, H: Hold>(
 /// One claim on its way to a grant. If it is dropped before the grant, the client releases it in the background (C1).
 struct Acquire {
     client: Arc<Client>,
-    claim: Arc<Claim>,
+    claim: Mutex<Arc<Claim>>,
     upkeep: Upkeep,
     progress: Mutex<Progress>,
     /// Makes a client that closes wait until the cleaner has the claim.
@@ -187,7 +187,7 @@ struct Progress {
 impl Acquire {
     fn new(client: Arc<Client>, claim: Claim, upkeep: Upkeep) -> Self {
         let _pending = client.cleaner.begin();
-        Self { client, claim: Arc::new(claim), upkeep, progress: Mutex::default(), _pending }
+        Self { client, claim: Mutex::new(Arc::new(claim)), upkeep, progress: Mutex::default(), _pending }
     }
 
     async fn run(&self, wait: Wait) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
@@ -215,6 +215,9 @@ impl Acquire {
                     if given_up || error.retry() == Retry::AfterChange {
                         return Err(error);
                     }
+                    if error.owner_is_spent() {
+                        self.change_owner()?;
+                    }
                     self.remember_answer(Err(error));
                     clock::sleep(&*self.client.clock, outage.backoff.pause()).await;
                 }
@@ -224,12 +227,13 @@ impl Acquire {
 
     /// Claims once, and waits for the turn if the store has queued the claim.
     async fn claim_once(&self, patience: Patience, outage: &mut Outage) -> Result<Attempt<Grant>, Error> {
+        let claim = self.claim();
         let before = self.with_progress(|progress| progress.last_request.replace(LastRequest::Unanswered));
-        match self.client.store.claim(&self.claim, patience).await {
+        match self.client.store.claim(&claim, patience).await {
             Ok(Claimed::Granted(grant)) => Ok(Attempt::Acquired(grant)),
             Ok(Claimed::Busy(busy)) => {
                 self.with_progress(|progress| progress.last_request = None);
-                if Box::pin(release_dead(&self.client, &self.claim, &busy)).await {
+                if Box::pin(release_dead(&self.client, &claim, &busy)).await {
                     return Box::pin(self.claim_once(patience, outage)).await;
                 }
                 Ok(Attempt::Busy(busy))
@@ -240,8 +244,8 @@ impl Acquire {
                 self.remember_answer(Ok(busy.clone()));
                 tokio::select! {
                     biased;
-                    grant = self.client.store.turn(&self.claim) => grant.map(Attempt::Acquired),
-                    never = Box::pin(release_dead_while_waiting(&self.client, &self.claim, busy)) => match never {},
+                    grant = self.client.store.turn(&claim) => grant.map(Attempt::Acquired),
+                    never = Box::pin(release_dead_while_waiting(&self.client, &claim, busy)) => match never {},
                 }
             }
             Err(error) if error.applied() == Applied::No => {
@@ -250,6 +254,26 @@ impl Acquire {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Leaves the claim to the cleaner, and goes on with the same one under a new owner value.
+    fn change_owner(&self) -> Result<(), Error> {
+        let mut next = (*self.claim()).clone();
+        next.holding.owner = Owner::random()?;
+        self.abandon();
+        *self.claim.lock() = Arc::new(next);
+        Ok(())
+    }
+
+    /// Has the cleaner release what the store may have of the claim.
+    fn abandon(&self) {
+        if let Some(last_request) = self.with_progress(|progress| progress.last_request.take()) {
+            self.client.cleaner.release(self.claim(), last_request);
+        }
+    }
+
+    fn claim(&self) -> Arc<Claim> {
+        self.claim.lock().clone()
     }
 
     fn start_machine(&self, grant: Grant) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
@@ -263,7 +287,7 @@ impl Acquire {
                     late.took
                 );
                 Err(Error::new(ErrorKind::LateGrant, Operation::Claim, said)
-                    .on_lock(self.claim.name())
+                    .on_lock(self.claim().name())
                     .in_store(self.client.store.capabilities().store)
                     .applied_in_full()
                     .advise("use a longer TTL; the client releases this lease"))
@@ -299,14 +323,15 @@ impl Acquire {
             _ => None,
         });
         let Some(mut busy) = queued else { return };
-        let lock = busy.lock.as_ref().unwrap_or(self.claim.name());
+        let claim = self.claim();
+        let lock = busy.lock.as_ref().unwrap_or(claim.name());
         let Ok(states) = self.client.store.inspect(Some(lock)).await else { return };
         let Some(state) = states.into_iter().next() else { return };
         // The store may have offered the lock to this claim already.
-        let mut others = state.holders.into_iter().filter(|holder| holder.owner != Some(*self.claim.owner()));
+        let mut others = state.holders.into_iter().filter(|holder| holder.owner != Some(*claim.owner()));
         let Some(holder) = others.next() else { return };
         busy.holder = Some(holder);
-        let place = state.waiters.iter().position(|waiter| waiter.claimant == *self.claim.claimant);
+        let place = state.waiters.iter().position(|waiter| waiter.claimant == *claim.claimant);
         busy.ahead = busy.ahead.and(place).map(|ahead| ahead as u64);
         self.remember_answer(Ok(busy));
     }
@@ -327,7 +352,7 @@ impl Acquire {
             None => {
                 let said = format!("the store did not answer within the waiting time of {span:?}");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said)
-                    .on_lock(self.claim.name())
+                    .on_lock(self.claim().name())
                     .in_store(self.client.store.capabilities().store)
                     .advise("if the store still grants the lock, the client releases it"))
             }
@@ -335,7 +360,7 @@ impl Acquire {
     }
 
     fn into_lease<P: Purpose, H: Hold>(self, machine: LeaseMachine, grant: Grant) -> Lease<P, H> {
-        let held = self.client.watchdog.add(machine, self.claim.clone());
+        let held = self.client.watchdog.add(machine, self.claim());
         self.with_progress(|progress| progress.last_request = None); // from now on the lease releases it
         Lease::new(self.client.clone(), held, grant)
     }
@@ -347,9 +372,7 @@ impl Acquire {
 
 impl Drop for Acquire {
     fn drop(&mut self) {
-        if let Some(last_request) = self.with_progress(|progress| progress.last_request) {
-            self.client.cleaner.release(self.claim.clone(), last_request);
-        }
+        self.abandon();
     }
 }
 

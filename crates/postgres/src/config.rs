@@ -118,7 +118,7 @@ impl PostgresConfig {
         }
         if settings.take("gssencmode").is_some_and(|wanted| wanted == "require") {
             return Err(
-                invalid("Fencepost encrypts connections with TLS, not with GSSAPI").advise("write sslmode=verify-full")
+                invalid("Fencepost encrypts connections with TLS, not with GSSAPI").advise("write sslmode=verify-full&gssencmode=disable in the URL, which also overrides a service and PGGSSENCMODE")
             );
         }
         let url = &mut settings.url;
@@ -193,7 +193,9 @@ fn tls_options(settings: &mut Settings<'_>) -> Result<Option<Tls>, Error> {
     }
     // Like the certificate, it protects from somebody between client and server.
     if settings.take("channel_binding").is_some_and(|wanted| wanted == "require") && !encrypted {
-        return Err(invalid("`channel_binding=require` needs `sslmode=verify-full`"));
+        return Err(invalid(
+            "`channel_binding=require`, from the URL, a service or PGCHANNELBINDING, needs `sslmode=verify-full`",
+        ));
     }
     if !encrypted {
         return Ok(None);

@@ -51,7 +51,6 @@ use crate::{
 
 /// Takes what a claim wants, or a place in the queue.
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-    client.late_releases.check(claim, &*client.clock).map_err(|error| error.in_store(STORE))?;
     match claim.holding.wants() {
         [Want { name, mode: Mode::Exclusive }] if !client.is_fenced() => {
             claim_exclusive(client, claim, name, patience).await
@@ -233,12 +232,9 @@ async fn release_if_unreplicated(client: &Client, claim: &Claim, unreplicated: O
     let Some(failure) = unreplicated else { return Ok(()) };
     let failure = match Box::pin(release(client, &claim.holding)).await {
         Ok(_) => failure.undone("the client released the lock"),
-        Err(error) => {
-            client.late_releases.note(claim, &error, &*client.clock);
-            failure.then(&format!("releasing the lock failed as well: {error}"))
-        }
+        Err(error) => failure.then(&format!("releasing the lock failed as well: {error}")),
     };
-    Err(failure.error(Operation::Claim, Some(claim.name())))
+    Err(failure.error(Operation::Claim, Some(claim.name())).spending_owner())
 }
 
 fn granted(client: &Arc<Client>, claim: &Claim, counted_from: Sent) -> Grant {

@@ -10,7 +10,6 @@ use fencepost_core::{
     claim::Claimant,
     clock::Clock,
     error::Error,
-    late_releases::LateReleases,
     name::{LockName, Namespace},
     owner::Owner,
     particulars::Particulars,
@@ -43,8 +42,6 @@ pub(crate) struct Client {
     pub(crate) fenced: AtomicBool,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
-    /// Of grants that too few replicas have. They use another connection than the claims.
-    pub(crate) late_releases: LateReleases,
     particulars: Particulars,
 }
 
@@ -62,7 +59,6 @@ impl Client {
             ifeq: IfEq::default(),
             fenced: AtomicBool::new(false),
             listens: AtomicBool::new(false),
-            late_releases: LateReleases::default(),
             particulars: Particulars::default(),
         })
     }

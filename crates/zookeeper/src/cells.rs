@@ -47,7 +47,7 @@ const TRIES: usize = 10;
 
 /// One of so many writes of a value that expires starts a sweep.
 const SWEEP_ONE_IN: f64 = 32.0;
-/// A sweep looks at so many cells, drawn at random. So in the long run, about a quarter of the stored cells have expired.
+/// A sweep looks at so many cells, from a random place in their listing. So in the long run, about a quarter of the stored cells have expired.
 const SWEEP_SAMPLE: usize = 128;
 /// A client does not list more cells than this, since the reply would be too long.
 const MAX_SWEPT: i32 = 100_000;

@@ -26,8 +26,8 @@ use crate::{
 
 /// How often the client begins an operation whose connection breaks.
 const TRIES: usize = 3;
-/// How long a client that closes waits for its sweep.
-const SWEEP_WITHIN: Duration = Duration::from_secs(1);
+/// How long a client that closes waits for its sweep. `Locks::close` waits a second for the store.
+const SWEEP_WITHIN: Duration = Duration::from_millis(300);
 
 pub(crate) struct Client {
     pub(crate) keys: Keys,

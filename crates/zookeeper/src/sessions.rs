@@ -35,6 +35,8 @@ const MAX_PATH_BYTES: usize = 512 << 10;
 
 /// The TTL of a session, and its number among those with this TTL.
 type Key = (Ttl, usize);
+/// See [`Sessions::apart`].
+const APART: Key = (Ttl::DEFAULT, usize::MAX);
 
 pub(crate) struct Sessions {
     servers: Servers,
@@ -111,7 +113,7 @@ impl Sessions {
 
     /// A session without locks, for requests whose long replies would delay heartbeats. Cancel safe.
     pub(crate) async fn apart(self: &Arc<Self>) -> Result<Arc<Session>, Failure> {
-        self.at((Ttl::DEFAULT, usize::MAX)).await
+        self.at(APART).await
     }
 
     /// Whether this session lives and is one for this TTL.
@@ -163,7 +165,7 @@ impl Sessions {
     }
 
     pub(crate) fn any(&self) -> Option<Arc<Session>> {
-        self.slots.lock().values().find_map(Slot::live_session).cloned()
+        self.slots.lock().iter().filter(|(key, _)| **key != APART).find_map(|(_, slot)| slot.live_session()).cloned()
     }
 
     /// Closes sessions that have no claims, except for the last one. Each costs a connection.

@@ -8,11 +8,9 @@ use std::{
 use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     purpose::Decided,
-    store::BoxFuture,
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
 use sha2::{Digest, Sha256};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::{Member, Members};
 use crate::{lease::Lease, request::Attempt};
@@ -28,21 +26,23 @@ impl<P: Decided> Member<P> {
             let said = format!("the number of shards is {count}, but must be 1 to {MAX_SHARDS}");
             return Err(Error::new(ErrorKind::InvalidInput, Operation::Claim, said).not_applied());
         }
+        let (has_answer, answered) = mpsc::unbounded_channel();
         Ok(Shards {
             member: self,
             count,
             ttl,
             owned: BTreeSet::new(),
             requested: HashMap::new(),
-            requests: FuturesUnordered::new(),
+            has_answer,
+            answered,
             seen: None,
             to_leave: Vec::new(),
         })
     }
 }
 
-/// A shard and the outcome of its lock request. `None` if the member did not want the shard any more.
-type Answer<P> = Option<(u32, Result<Attempt<Lease<P>>, Error>)>;
+/// The outcome of the request for a shard's lock.
+type Answer<P> = Result<Attempt<Lease<P>>, Error>;
 
 /// The most shards of one group.
 pub const MAX_SHARDS: u32 = 100_000;
@@ -54,9 +54,11 @@ pub struct Shards<'a, P> {
     ttl: Duration,
     /// The shards that `next` has reported as gained, and not as left.
     owned: BTreeSet<u32>,
-    /// Dropping a sender cancels the request for that shard.
-    requested: HashMap<u32, oneshot::Sender<()>>,
-    requests: FuturesUnordered<BoxFuture<'static, Answer<P>>>,
+    /// Dropping a receiver cancels the request for that shard, or releases its lease.
+    requested: HashMap<u32, oneshot::Receiver<Answer<P>>>,
+    /// Each request sends its shard after its answer.
+    has_answer: mpsc::UnboundedSender<u32>,
+    answered: mpsc::UnboundedReceiver<u32>,
     seen: Option<BTreeSet<String>>,
     to_leave: Vec<u32>,
 }
@@ -79,7 +81,7 @@ pub enum ShardEvent<P> {
 }
 
 impl<P: Decided> Shards<'_, P> {
-    /// Waits for the next change. This member gains and leaves shards only while you call it.
+    /// Waits for the next change. This member asks for new shards and leaves others only while you call it.
     ///
     /// # Errors
     /// As for [`LockRequest::acquire`](crate::lock::LockRequest::acquire) for one of the shards; the next call asks for
@@ -100,8 +102,8 @@ impl<P: Decided> Shards<'_, P> {
             let (seen, client) = (self.seen.clone().unwrap_or_default(), self.member.members.locks.client());
             let error = tokio::select! {
                 biased;
-                Some(answer) = self.requests.next() => {
-                    let Some((shard, answer)) = answer else { continue };
+                Some(shard) = self.answered.recv() => {
+                    let Some(Ok(answer)) = self.requested.get_mut(&shard).map(|told| told.try_recv()) else { continue };
                     self.requested.remove(&shard);
                     match answer {
                         Ok(Attempt::Acquired(lease)) => {
@@ -150,26 +152,21 @@ impl<P: Decided> Shards<'_, P> {
     }
 
     fn request(&mut self, shard: u32) {
-        let (wanted, unwanted) = oneshot::channel();
         let Members { locks, name, .. } = &self.member.members;
         let request = locks.lock(format!("{name}/shard/{shard}")).ttl(self.ttl).label("shard", shard.to_string());
-        self.requested.insert(shard, wanted);
-        // In a task of its own. Between two calls of `next`, a request that stood still would keep a connection from the renewals.
-        let (mut tell, told) = oneshot::channel();
+        let ((mut tell, told), has_answer) = (oneshot::channel(), self.has_answer.clone());
+        self.requested.insert(shard, told);
+        // A request that stood still between two calls of `next` could keep a connection from the renewals.
         locks.client().cleaner.run(async move {
             tokio::select! {
                 biased;
                 () = tell.closed() => {}
-                answer = request.acquire() => drop(tell.send(answer)),
+                answer = request.acquire() => {
+                    // The member may not want it any more.
+                    let _ = tell.send(answer).map(|()| has_answer.send(shard));
+                }
             }
         });
-        self.requests.push(Box::pin(async move {
-            tokio::select! {
-                biased; // if both are ready, the shard already belongs to another member
-                _ = unwanted => None,
-                answer = told => Some((shard, answer.ok()?)),
-            }
-        }));
     }
 }
 

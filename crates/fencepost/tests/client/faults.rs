@@ -39,6 +39,8 @@ pub(crate) enum Fate {
     Refused(ErrorKind),
     /// It takes effect, and its answer is lost.
     Unanswered,
+    /// The store has sent a release for it, and fails.
+    Undone,
 }
 
 /// A client of a memory space. `fate` decides what becomes of its claims, releases and cells, and hears of its other calls.
@@ -81,6 +83,7 @@ impl Faulty {
                 answer.await
             }
             Fate::Refused(kind) => Err(Error::new(kind, operation, "the store refuses it").not_applied()),
+            Fate::Undone => Err(Error::new(ErrorKind::Unavailable, operation, "it was undone").spending_owner()),
             Fate::Unanswered => {
                 answer.await?;
                 Err(Error::new(ErrorKind::Unavailable, operation, "the answer was lost"))

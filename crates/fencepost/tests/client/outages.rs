@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -12,7 +12,7 @@ use fencepost::{
     Acquired, Attempt, Correctness, Error, ErrorKind, Lease, Locks, Wait,
     cell::{Edit, Update},
     claim::Release,
-    clock::ManualClock,
+    clock::{BootClock, ManualClock},
     error::Applied,
     lock::RELEASE_TIMEOUT,
 };
@@ -185,4 +185,18 @@ async fn a_client_that_closes_waits_for_a_release_that_has_begun() {
         assert!(releasing.is_finished());
     };
     tokio::join!(closed, scene.pass(Duration::from_secs(2)));
+}
+
+#[tokio::test]
+async fn o2_a_claim_that_the_store_has_undone_is_repeated_with_another_owner_value() {
+    let (clock, undone) = (BootClock::shared(), Arc::new(OnceLock::new()));
+    let first = undone.clone();
+    let store = Faulty::new("outage-undone", clock.clone(), move |call| match call {
+        Call::Claim(claim) if first.set(claim.holding.clone()).is_ok() => Fate::Undone,
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(clock);
+    let mut lease = held(locks.lock("a").acquire().await.unwrap());
+    locks.store().release(undone.get().unwrap()).await.unwrap(); // it arrives late
+    assert_eq!(lease.release().await.unwrap(), Release::Released);
 }

@@ -192,7 +192,7 @@ async fn a_grant_that_too_few_replicas_have_is_undone() {
     for patience in [Patience::Once, Patience::Queue] {
         let error = store.claim(&claim("x", TTL), patience).await.unwrap_err();
         assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
-        assert!(error.to_string().contains("0 of 2 replicas"), "{error}");
+        assert!(error.to_string().contains("0 of 2 replicas") && error.owner_is_spent(), "{error}");
     }
     assert_eq!(set.master().cli(&["EXISTS", "fencepost:{x}"]), "0");
     let error = store.renew(std::slice::from_ref(&mine)).await.pop().unwrap().unwrap_err();
@@ -232,22 +232,6 @@ async fn r1_waiting_for_replicas_disturbs_no_other() {
     for claimed in waiting {
         assert!(matches!(within(SOON, "an answer", claimed).await.unwrap(), Ok(Claimed::Granted(_))));
     }
-}
-
-/// The release may arrive after a second claim, and would delete that grant.
-#[tokio::test(flavor = "multi_thread")]
-async fn o2_a_claim_is_not_repeated_while_its_undo_may_be_on_its_way() {
-    let master = RedisServer::start();
-    let store = super::open(&format!("{}?replicas=1&replicas_timeout=1s&timeout=300ms", master.url())).await.unwrap();
-    let mine = claim("x", TTL);
-    let stall = async {
-        eventually(SOON, "the grant waits for a replica", || master.cli(&["EXISTS", "fencepost:{x}"]) == "1").await;
-        master.cli(&["CLIENT", "PAUSE", "10000", "WRITE"]);
-    };
-    let (first, ()) = tokio::join!(store.claim(&mine, Patience::Once), stall);
-    assert_eq!(first.unwrap_err().applied(), Applied::Unknown);
-    let error = store.claim(&mine, Patience::Once).await.unwrap_err();
-    assert!(error.to_string().contains("an earlier release"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

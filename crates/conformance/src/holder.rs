@@ -201,10 +201,10 @@ impl Holder {
         self.order(&Order::LogFences { name: name.to_owned(), count, log: log.to_owned() }).await;
     }
 
-    /// Logs fences and answers when it has.
+    /// Logs fences and answers when it has, however long that takes.
     pub async fn log_fences(&mut self, name: &str, count: u64, log: &Path) {
         self.start_logging(name, count, log).await;
-        self.hear("logged the fences").await
+        self.next("logged the fences").await;
     }
 
     /// Adds to a ledger; answers how many writes were refused.

@@ -8,7 +8,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    api::{KeyValue, TxnRequest, TxnResponse, changed_by, exactly, put, revision, txn},
+    api::{KeyValue, TxnRequest, TxnResponse, changed_by, exactly, revision, txn},
     client::Client,
     failure::{Cause, Failure},
     keys::Kind,
@@ -91,13 +91,7 @@ pub(crate) async fn send(
         if !response.succeeded {
             let raised = response.last_read().map_or(0, |kv| kv.mod_revision);
             if raised != barrier {
-                if (1..barrier).contains(&raised) {
-                    // Somebody has restored a snapshot. The session's requests could apply at any time now.
-                    client.sessions.lose(&session);
-                    client.sessions.revoke(&session).await;
-                } else {
-                    follow_barrier(client, &session, raised).await?;
-                }
+                follow_barrier(client, &session, barrier, raised).await?;
                 continue;
             }
         }
@@ -106,15 +100,21 @@ pub(crate) async fn send(
     }
 }
 
-/// Another claim of this client has raised the barrier. If the barrier is gone, somebody deleted it or its session has
-/// ended. The client writes it again, and learns which.
-async fn follow_barrier(client: &Client, session: &Arc<Session>, raised: i64) -> Result<(), Failure> {
-    if raised > 0 {
-        session.set_barrier_revision(raised);
+/// The barrier has another revision than the request expected.
+async fn follow_barrier(client: &Client, session: &Arc<Session>, expected: i64, found: i64) -> Result<(), Failure> {
+    if (1..expected).contains(&found) {
+        // Somebody has restored a snapshot. The session's requests could apply at any time now.
+        client.sessions.lose(session);
+        client.sessions.revoke(session).await;
         return Ok(());
     }
-    let write = txn(vec![put(&session.barrier, b"", session.id)]);
-    match client.connection.txn(write).await {
+    if found > 0 {
+        // Another claim of this client has raised the barrier.
+        session.set_barrier_revision(found);
+        return Ok(());
+    }
+    // Somebody deleted the barrier, or its session has ended. The client writes it again, and learns which.
+    match client.connection.txn(txn(vec![session.put_barrier()])).await {
         Ok(answer) => session.set_barrier_revision(revision(&answer.message.header)),
         Err(failure) if failure.cause == Cause::SessionGone => client.sessions.lose(session),
         Err(failure) => return Err(failure),

@@ -38,7 +38,7 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
     };
     if held.unclear {
         // etcd may still apply an earlier request for the claim, and nobody would remove that claim.
-        steps.push(put(&held.session.barrier, b"", held.session.id));
+        steps.push(held.session.put_barrier());
     }
     let conditions = held.keys.iter().map(|key| created_by(key, held.created)).collect();
     let answer = client.connection.txn(txn_if(conditions, steps)).await?.message;

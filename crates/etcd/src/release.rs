@@ -20,7 +20,7 @@ use fencepost_core::{
 use futures_util::future::join_all;
 
 use crate::{
-    api::{KeyValue, created_by, delete, put, revision, txn, txn_if},
+    api::{KeyValue, created_by, delete, revision, txn, txn_if},
     claims::Leaving,
     client::Client,
     connection::Answer,
@@ -85,9 +85,8 @@ async fn remove(client: &Client, leaving: &Leaving) -> Result<bool, Failure> {
 
 async fn delete_and_bar(client: &Client, leaving: &Leaving) -> Result<Answer<bool>, Failure> {
     let session = &leaving.session;
-    let raised = put(&session.barrier, b"", session.id);
     let deletions = leaving.keys.iter().map(|key| delete(key));
-    let all = txn(std::iter::once(raised).chain(deletions).collect());
+    let all = txn(std::iter::once(session.put_barrier()).chain(deletions).collect());
     match client.connection.txn(all).await {
         Ok(Answer { message, unclear }) => {
             session.set_barrier_revision(revision(&message.header));

@@ -19,7 +19,7 @@ use fencepost_core::{
 use futures_util::future::join_all;
 
 use crate::{
-    api::{KeyValue, created_by, exactly, put, put_again, revision, txn_if},
+    api::{KeyValue, created_by, exactly, put_again, revision, txn_if},
     client::{Client, RENEWED_TOGETHER},
     failure::{Cause, Failure},
     queue::{Queue, why_lost},
@@ -144,7 +144,7 @@ pub(crate) async fn downgrade(client: &Client, claim: &Claim) -> Result<Renewal,
     let mut steps: Vec<_> = keys.iter().map(|key| put_again(key, &record)).collect();
     // A late copy of the claim would make the reader a writer again.
     let bars = claims.is_unclear(owner);
-    steps.extend(bars.then(|| put(&session.barrier, b"", session.id)));
+    steps.extend(bars.then(|| session.put_barrier()));
     let txn = txn_if(keys.iter().map(|key| created_by(key, created)).collect(), steps);
     let (answer, kept) = tokio::join!(client.connection.txn(txn), client.sessions.keep_alive(&session, now));
     let answer = answer.map(|answer| answer.message);

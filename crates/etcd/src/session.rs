@@ -32,7 +32,10 @@ use fencepost_core::{
 };
 use tokio::sync::watch;
 
-use crate::failure::Failure;
+use crate::{
+    api::{RequestOp, put},
+    failure::Failure,
+};
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -73,6 +76,11 @@ impl Session {
     pub(crate) fn renewed(&self, sent: Sent, ttl: Duration) {
         let mut state = self.state.lock();
         (state.answered, state.ttl) = (sent, ttl);
+    }
+
+    /// The step of a transaction that raises the barrier.
+    pub(crate) fn put_barrier(&self) -> RequestOp {
+        put(&self.barrier, b"", self.id)
     }
 
     /// The last revision of the barrier that the client knows.

@@ -216,7 +216,7 @@ fn hosts(authority: &str) -> Result<(Login, Vec<String>, Vec<Login>), Error> {
         let split = parts.iter().map(|part| part.rsplit_once('@').unwrap_or(("", part)));
         let hosts = split.clone().map(|(_, host)| host.to_owned()).collect();
         let logins = split.map(|(credentials, _)| login(credentials)).collect::<Result<Vec<_>, _>>()?;
-        // Most stores have one login for all hosts, and would connect without any.
+        // Most stores have one login for all hosts.
         let common = logins.first().filter(|first| logins.iter().all(|login| login == *first)).cloned();
         return Ok((common.unwrap_or_default(), hosts, logins));
     }

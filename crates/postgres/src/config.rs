@@ -11,7 +11,7 @@ use fencepost_core::{
     error::Error,
     url::{
         StoreUrl, parse_span,
-        settings::{exactly_one, fences_follow_clock, invalid, limit, password_from},
+        settings::{exactly_one, fences_follow_clock, invalid, limit, login},
     },
 };
 
@@ -99,7 +99,7 @@ impl PostgresConfig {
                     .advise("for locks inside your own transaction, see docs/stores/postgres.md"));
             }
         };
-        let user = exactly_one("user", url.user().map(str::to_owned), url.take("user"))?;
+        let (user, password) = login(url)?;
         let path = url.path().trim_start_matches('/').to_owned();
         let database = exactly_one("database", Some(path).filter(|path| !path.is_empty()), url.take("dbname"))?;
         let user = user.or_else(|| settings.outside_url("user")).or_else(|| environment("USER")).or_else(this_user);
@@ -122,10 +122,9 @@ impl PostgresConfig {
             );
         }
         let url = &mut settings.url;
-        let from_file = url.take("password_file").map(password_from).transpose()?;
-        let stated = exactly_one("password", url.password().map(str::to_owned), url.take("password"))?;
+        let password = exactly_one("password", password, url.take("password"))?;
         let passwords = settings.take("passfile");
-        config.password = exactly_one("password", stated, from_file)?
+        config.password = password
             .or_else(|| settings.outside_url("password"))
             .or_else(|| password_file::password(passwords, environment, &config.hosts, &config.database, &config.user));
         config.timeout = limit(&mut settings.url, "timeout", config.timeout)?;

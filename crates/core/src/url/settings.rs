@@ -58,8 +58,12 @@ pub fn address(host: &str, port: u16) -> String {
 /// `user` and `password_file`.
 ///
 /// # Errors
-/// [`ErrorKind::InvalidInput`] when the URL gives one of them twice, or the file has no password.
+/// [`ErrorKind::InvalidInput`] when the URL gives one of them twice, its hosts have different logins, or the file has no password.
 pub fn login(url: &mut StoreUrl) -> Result<(Option<String>, Option<String>), Error> {
+    if url.logins.iter().any(|login| *login != url.login) {
+        return Err(invalid(format!("the hosts of a `{}:` URL cannot have different logins", url.scheme))
+            .advise("write one login before the first host, with `,` as %2C and `@` as %40"));
+    }
     let user = exactly_one("user", url.user().map(str::to_owned), url.take("user"))?;
     let from_file = url.take("password_file").map(password_from).transpose()?;
     Ok((user, exactly_one("password", url.password().map(str::to_owned), from_file)?))

@@ -48,6 +48,16 @@ async fn error_for(url: &str, settings: &str) -> String {
     Locks::open(&format!("{url}?{settings}")).await.unwrap_err().to_string()
 }
 
+/// The client would connect without any login.
+#[tokio::test]
+async fn different_logins_are_refused_where_all_hosts_have_one() {
+    for scheme in ["redis+sentinel", "redis+cluster", "postgres", "etcd", "zookeeper"] {
+        let path = if scheme == "redis+sentinel" { "/service" } else { "" };
+        let error = error_for(&format!("{scheme}://ann:hunter2@h1,bob:hunter3@h2{path}"), "zzz=1").await;
+        assert!(error.contains("cannot have different logins") && !error.contains("hunter"), "{scheme}: {error}");
+    }
+}
+
 #[tokio::test]
 async fn the_pages_of_the_stores_have_the_settings_that_their_urls_take() {
     for (page, urls) in PAGES {

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use fencepost_core::clock::{BootClock, Clock, Moment};
 use tokio::{
     runtime::{Handle, Runtime},
     sync::Notify,
@@ -37,8 +38,9 @@ struct State {
     callers: usize,
     /// All calls so far.
     calls: u64,
-    /// The next caller must run the tasks first. Otherwise a series of calls that end at once would stop all renewals.
-    tasks_are_due: bool,
+    /// From then on, callers let the tasks run first. Otherwise a series of calls that end at once would stop all renewals.
+    /// `None` from then until they have run.
+    tasks_due_at: Option<Moment>,
     background: Background,
 }
 
@@ -56,7 +58,8 @@ enum Background {
 impl Driver {
     pub(super) fn start() -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, state: Mutex::default(), changed: Condvar::new(), wanted: Notify::new() })
+        let state = Mutex::new(State { tasks_due_at: Some(BootClock.now()), ..State::default() });
+        Ok(Self { runtime, state, changed: Condvar::new(), wanted: Notify::new() })
     }
 
     pub(super) fn handle(&self) -> &Handle {
@@ -99,7 +102,13 @@ impl Driver {
         if state.background == Background::Drives {
             self.wanted.notify_one();
         }
-        Caller { driver: self, runs_tasks_first: std::mem::take(&mut state.tasks_are_due) }
+        if state.tasks_due_at.take_if(|due| *due <= BootClock.now()).is_some() {
+            self.runtime.spawn(async {
+                tokio::task::yield_now().await; // until the runtime has looked at its sockets
+                self.state().tasks_due_at = Some(BootClock.now().after(PAUSE));
+            });
+        }
+        Caller { driver: self, runs_tasks_first: state.tasks_due_at.is_none() }
     }
 
     fn start_background(&'static self, state: &mut State) {
@@ -121,7 +130,6 @@ impl Driver {
                 state = self.changed.wait_timeout(state, PAUSE).unwrap_or_else(PoisonError::into_inner).0;
             }
             if state.background != Background::Drives && state.calls != calls {
-                state.tasks_are_due = true;
                 continue;
             }
             if state.callers > 0 {

@@ -82,8 +82,29 @@ fn r1_calls_that_end_at_once_do_not_stop_the_renewals() {
     }
     let locks = Locks::open("memory:blocking-busy").unwrap().fenced().unwrap();
     let Acquired(lease) = locks.acquire(locks.lock("a").ttl(Duration::from_secs(1))).unwrap() else { panic!("free") };
-    let until = BootClock.now().after(Duration::from_millis(2500));
+    let until = BootClock.now().after(Duration::from_millis(1500));
     while BootClock.now() < until {
         assert_eq!(lease.lost_within(Duration::ZERO), None);
     }
+
+    // The same if two threads overlap, so that one of them is always in a call. The first calls last, as on a busy machine.
+    let meeting = std::sync::Barrier::new(2);
+    let call = |steps, millis| {
+        locks.wait(async {
+            for _ in 0..steps {
+                std::thread::sleep(Duration::from_millis(millis));
+                meeting.wait();
+            }
+        });
+    };
+    std::thread::scope(|threads| {
+        for (first, last) in [(1, 2), (2, 1)] {
+            threads.spawn(move || {
+                call(first, 50);
+                (0..150).for_each(|_| call(2, 5));
+                call(last, 0);
+            });
+        }
+    });
+    assert_eq!(lease.lost_within(Duration::ZERO), None);
 }

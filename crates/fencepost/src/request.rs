@@ -234,6 +234,7 @@ impl Acquire {
             Ok(Claimed::Busy(busy)) => {
                 self.with_progress(|progress| progress.last_request = None);
                 if Box::pin(release_dead(&self.client, &claim, &busy)).await {
+                    self.change_owner()?; // the store may have sent a release for the refused claim
                     return Box::pin(self.claim_once(patience, outage)).await;
                 }
                 Ok(Attempt::Busy(busy))

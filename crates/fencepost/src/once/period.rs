@@ -98,6 +98,8 @@ impl OncePer {
 impl Turn {
     /// Gives the turn back, for instance because the work failed and another client should try in this period.
     ///
+    /// If the client had to repeat its claim and the first try arrives only now, the turn is taken again for one period.
+    ///
     /// # Errors
     /// As for [`Cell::update`]. The next period has a new turn in any case.
     ///

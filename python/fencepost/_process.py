@@ -55,6 +55,19 @@ def _finish() -> None:
     _forwarder.join(1)
 
 
+class _LastHandler:
+    """Finishes when `atexit` drops its handlers. Until then, these may use locks or wait for threads that do."""
+
+    is_due = False
+
+    def __call__(self) -> None:
+        self.is_due = True
+
+    def __del__(self) -> None:
+        if self.is_due:
+            _finish()
+
+
 def _finish_after_threads() -> None:
     """Wait for the threads that may still work under a lock. `multiprocessing` does so only after its finalizers."""
     if _forwarder is not None:
@@ -87,5 +100,5 @@ def _in_child() -> None:
                 os.close(int(descriptor))
 
 
-atexit.register(_finish)
+atexit.register(_LastHandler())
 os.register_at_fork(before=_before_fork, after_in_child=_in_child)

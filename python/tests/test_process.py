@@ -5,6 +5,9 @@ import gc
 import multiprocessing
 import os
 import signal
+import subprocess
+import sys
+import textwrap
 import threading
 import time
 import traceback
@@ -128,6 +131,28 @@ def test_the_interpreters_exit_releases_what_is_held(redis_locks: fencepost.Lock
     assert ended.communicate(timeout=20) == ("", "")
     assert ended.returncode == 0
     assert redis_locks.states() == []
+
+
+def test_a_handler_of_atexit_from_before_the_import_still_has_its_locks(redis_url: str, namespace: str) -> None:
+    text = f"""
+        import atexit, threading
+        ending = threading.Event()
+        atexit.register(lambda: (ending.set(), worker.join()))
+        import fencepost
+        locks = fencepost.open({redis_url!r}, namespace={namespace!r})
+        held = locks.lock("a", ttl=60).acquire()
+        def works():
+            ending.wait()
+            with locks.lock("b"):
+                held.check()
+                print("worked")
+        worker = threading.Thread(target=works, daemon=True)
+        worker.start()
+    """
+    words = [sys.executable, "-c", textwrap.dedent(text)]
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=20, check=True)
+    assert (ended.stdout, ended.stderr) == ("worked\n", "")
+    assert fencepost.open(redis_url, namespace=namespace).states() == []
 
 
 @pytest.mark.parametrize("wait", ["locks.lock('a').acquire()", "asyncio.run(locks.aio.lock('a').acquire())"])

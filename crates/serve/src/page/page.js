@@ -26,10 +26,10 @@ class Refused extends Error {
   }
 }
 
-async function ask(path, { headers, ...options } = {}) {
+async function ask(path, options = {}) {
   const token = sessionStorage.getItem("token");
-  if (token) headers = { ...headers, Authorization: `Bearer ${token}` };
-  const request = { signal: AbortSignal.timeout(20_000), cache: "no-store", headers, ...options };
+  const headers = { ...options.headers, ...(token && { Authorization: `Bearer ${token}` }) };
+  const request = { signal: AbortSignal.timeout(20_000), cache: "no-store", ...options, headers };
   const answer = await fetch(path, request).catch(() => {
     throw new Refused(0, "The service does not answer");
   });
@@ -37,6 +37,8 @@ async function ask(path, { headers, ...options } = {}) {
   if (Math.abs(difference - ahead) > 2000) ahead = difference; // the header has whole seconds
   if (answer.ok) return answer;
   const problem = await answer.json().catch(() => ({}));
+  // The user has entered another token meanwhile, and the refusal is not about that one.
+  if (answer.status === 401 && token !== sessionStorage.getItem("token")) return ask(path, options);
   throw new Refused(answer.status, problem.detail ?? `The service answered with status ${answer.status}`);
 }
 

@@ -168,15 +168,28 @@ def tokens(page):
     """The page asks for a token, says what it does not allow, and forgets it with the tab."""
     page.open(WITH_TOKENS)
     yield from page.until("document.getElementById('login').checkVisibility()", "the page does not ask for a token")
+    # A refusal of the list arrives only after the next token was entered, as on a slow network.
+    page.value("""{
+      const { fetch } = window;
+      window.fetch = async (path, request) => {
+        const answer = await fetch(path, request);
+        if (answer.status === 401 && path === 'v1/locks' && !request.method) {
+          document.title = 'refused';
+          await new Promise((done) => document.getElementById('login').addEventListener('submit', done));
+        }
+        return answer;
+      };
+    }""")
     for token, answer, within in (("a-token-of-others", "does not know this token", "#login"),
                                   ("0123456789abcdef", "only for reading", "#rights")):
         page.value("document.getElementById('token').focus()")
         page.type(token)
         page.press("Enter", 13, "\r")
         yield from page.shows(answer, within)
+        yield from page.until("document.title === 'refused'", "the page does not ask for the list")
     yield from page.shows("jobs/1")
     page.picture("token.png")
-    if page.value("document.querySelector('.break').checkVisibility()"):
+    if page.value("document.querySelector('.break')?.checkVisibility()"):
         yield "the page offers to break a lock with a token for reading"
     if page.value("localStorage.length + document.cookie.length"):
         yield "the token outlives the tab"

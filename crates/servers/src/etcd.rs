@@ -127,7 +127,6 @@ impl EtcdCluster {
     /// Ends the cutting off. Connections that lost something are broken, as a network does after a while.
     /// For a cluster that was [started apart](EtcdCluster::start_apart).
     pub fn reunite(&self, member: usize) {
-        self.relays().set(member, Condition::Cut);
         self.relays().set(member, Condition::Fair);
     }
 

@@ -38,17 +38,25 @@ pub(super) struct Relays {
 #[derive(Debug)]
 struct Between {
     /// By who connects, then by whom to.
-    conditions: Vec<Vec<watch::Sender<Condition>>>,
+    links: Vec<Vec<Link>>,
     /// Each member's process; 0 while it does not run.
     processes: Vec<AtomicU32>,
+}
+
+/// The way from one member to another.
+#[derive(Debug)]
+struct Link {
+    condition: watch::Sender<Condition>,
+    /// Changes whenever the open connections are to break.
+    breaks: watch::Sender<()>,
 }
 
 impl Relays {
     /// To members that listen there.
     pub(super) async fn to(members: &[SocketAddr]) -> std::io::Result<Self> {
-        let fair = || watch::channel(Condition::Fair).0;
+        let fair = || Link { condition: watch::Sender::new(Condition::Fair), breaks: watch::Sender::new(()) };
         let between = Arc::new(Between {
-            conditions: members.iter().map(|_| members.iter().map(|_| fair()).collect()).collect(),
+            links: members.iter().map(|_| members.iter().map(|_| fair()).collect()).collect(),
             processes: members.iter().map(|_| AtomicU32::new(0)).collect(),
         });
         let (mut addresses, mut at_work) = (Vec::new(), JoinSet::new());
@@ -67,11 +75,13 @@ impl Relays {
         self.between.processes[member].store(process, Relaxed);
     }
 
-    /// Changes what happens to everything between a member and the others.
+    /// Changes what happens to everything between a member and the others. Connections that may have lost something break.
     pub(super) fn set(&self, member: usize, condition: Condition) {
-        for (from, relays) in self.between.conditions.iter().enumerate() {
-            for (_, relay) in relays.iter().enumerate().filter(|(to, _)| (from == member) != (*to == member)) {
-                relay.send_replace(condition);
+        for (from, links) in self.between.links.iter().enumerate() {
+            for (_, link) in links.iter().enumerate().filter(|(to, _)| (from == member) != (*to == member)) {
+                if link.condition.send_replace(condition) != Condition::Fair {
+                    link.breaks.send_replace(());
+                }
             }
         }
     }
@@ -98,10 +108,11 @@ async fn accept(
         let between = between.clone();
         tokio::spawn(async move {
             let Ok(who) = who.await else { return };
-            let condition = between.conditions[who][to].subscribe();
-            let fair = *condition.borrow() != Condition::Cut;
-            if fair {
-                relay(connection, member, condition, &AtomicU64::new(0)).await;
+            let link = &between.links[who][to];
+            let (mut breaks, uncounted) = (link.breaks.subscribe(), AtomicU64::new(0));
+            tokio::select! {
+                () = relay(connection, member, link.condition.subscribe(), &uncounted) => {}
+                _ = breaks.changed() => {}
             }
         });
     }

@@ -102,20 +102,20 @@ impl ZooKeeperEnsemble {
 
     /// Cuts a server off from the others, not from its clients: nothing arrives, and connections stay open.
     pub fn cut_off(&self, server: usize) {
-        self.set(server, Condition::Silence);
+        self.relays_of(server).for_each(|relay| relay.set(Condition::Silence));
     }
 
     /// Ends the cutting off. Connections that lost something are broken, as a network does after a while.
     pub fn reunite(&self, server: usize) {
-        self.set(server, Condition::Cut);
-        self.set(server, Condition::Fair);
+        for relay in self.relays_of(server) {
+            relay.set(Condition::Fair);
+            relay.break_connections();
+        }
     }
 
-    fn set(&self, server: usize, condition: Condition) {
-        let its_own = self.relays.iter().filter(|((from, to), _)| *from == server || *to == server);
-        for relay in its_own.flat_map(|(_, pair)| pair) {
-            relay.set(condition);
-        }
+    fn relays_of(&self, server: usize) -> impl Iterator<Item = &Network> {
+        let its_own = self.relays.iter().filter(move |((from, to), _)| *from == server || *to == server);
+        its_own.flat_map(|(_, pair)| pair)
     }
 
     /// Whether every server serves by then.

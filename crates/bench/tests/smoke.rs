@@ -148,7 +148,14 @@ async fn postgres_is_measured_next_to_its_statements_and_left_clean() {
 #[tokio::test]
 async fn zookeeper_is_measured_next_to_its_requests_and_left_clean() {
     let server = ZooKeeperServer::start();
-    // The leases live longer in a longer run: a Java server that was just started answers slowly, and two heartbeats must fit into a TTL.
+    // Two heartbeats must fit into a TTL, and a Java server that was just started answers slowly. So it gets some work first, and
+    // the leases live longer in a longer run.
+    let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
+    for number in 0..200 {
+        let attempt = locks.lock(format!("warm-up-{number}")).acquire().await.unwrap();
+        attempt.acquired().unwrap().release().await.unwrap();
+    }
+    locks.close().await; // its heartbeats would be counted
     let report = measured(&Plan { total: Duration::from_secs(5), ..small(server.url()) }).await;
     assert_eq!(report.outcomes[1].against.len(), 2, "the bare requests, and kazoo's lock");
     let transactions = figure(&report, "transactions per hand-over");

@@ -56,11 +56,14 @@ pub use zookeeper::{Admin, Refused, TICK, ZooKeeperEnsemble, ZooKeeperServer};
 #[doc(no_inline)]
 pub use crate::{lan::Side as Shore, network::Condition as Weather};
 
-/// A directory for a server that waits for the disk at each write, which says nothing about a lock: in memory where there is such a
-/// place.
+/// A directory for a server's data. The speed of a disk says nothing about a lock, so it is in memory if there is room. A container
+/// often has only 64 MB there.
 fn in_memory(prefix: &str) -> tempfile::TempDir {
+    const MEMORY: &str = "/dev/shm";
+    let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|room| room.f_bavail.saturating_mul(room.f_frsize) > 1 << 30);
     let builder = || tempfile::Builder::new().prefix(prefix).to_owned();
-    builder().tempdir_in("/dev/shm").or_else(|_| builder().tempdir()).expect("a temporary directory")
+    let made = has_room.then(|| builder().tempdir_in(MEMORY).ok()).flatten();
+    made.unwrap_or_else(|| builder().tempdir().expect("a temporary directory"))
 }
 
 /// A copy of a server's data as they are.

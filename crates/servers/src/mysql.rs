@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
+    in_memory,
     lan::Place,
     log,
     process::{Process, started},
@@ -59,7 +60,7 @@ impl MysqlServer {
     fn launched(settings: &[&str], clock: Option<&Arc<WallClock>>) -> Self {
         let settings: Vec<String> = SETTINGS.iter().chain(settings).map(|setting| (*setting).to_owned()).collect();
         started("mariadbd", |_| {
-            let directory = tempfile::tempdir().expect("a temporary directory");
+            let directory = in_memory("mysql-");
             give_away(directory.path());
             let (data, _templates) = (directory.path().join("data"), Templates::shared());
             _templates.mysql.copy_to(&data, install);

@@ -16,6 +16,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
+    in_memory,
     lan::Place,
     log,
     patience::looks,
@@ -263,7 +264,7 @@ impl PostgresServer {
     ) -> Self {
         let settings: Vec<String> = SETTINGS.iter().chain(settings).map(|setting| (*setting).to_owned()).collect();
         started("postgres", |_| {
-            let directory = tempfile::tempdir().expect("a temporary directory");
+            let directory = in_memory("postgres-");
             give_away(directory.path());
             let data = disk.map_or(directory.path(), |disk| disk.path()).join("data");
             let _ = fs::remove_dir_all(&data); // of an earlier try
@@ -303,10 +304,13 @@ impl PostgresServer {
     }
 }
 
-/// An executable of the newest PostgreSQL, run as a user that PostgreSQL accepts.
+/// An executable of PostgreSQL, run as a user that PostgreSQL accepts. It is in the folder `POSTGRES_BIN`, or of Debian's newest version.
 fn unprivileged(executable: &str) -> Command {
     static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
     let directory = DIRECTORY.get_or_init(|| {
+        if let Some(directory) = std::env::var_os("POSTGRES_BIN") {
+            return directory.into();
+        }
         let installed = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let newest = installed.filter_map(|entry| entry.file_name().to_string_lossy().parse::<u32>().ok()).max();
         newest.map_or_else(PathBuf::new, |version| format!("/usr/lib/postgresql/{version}/bin").into())

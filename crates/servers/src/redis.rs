@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
+    in_memory,
     lan::Place,
     log,
     patience::looks,
@@ -79,7 +80,7 @@ impl RedisServer {
     }
 
     fn start_as(process: Process, address: SocketAddr, settings: &[&str]) -> Option<Self> {
-        let directory = tempfile::tempdir().expect("a temporary directory");
+        let directory = in_memory("redis-");
         let (port, path) = (address.port().to_string(), directory.path().to_string_lossy().into_owned());
         let ip = address.ip().to_string();
         let fixed = ["--port", &port, "--bind", &ip, "--dir", &path, "--save", "", "--appendonly", "yes"];
@@ -92,7 +93,7 @@ impl RedisServer {
 
     /// Starts a Sentinel with the lines of its configuration; `None` when it does not answer.
     pub(crate) fn start_sentinel(address: SocketAddr, lines: &str, password: Option<&str>) -> Option<Self> {
-        let directory = tempfile::tempdir().expect("a temporary directory");
+        let directory = in_memory("redis-");
         let file = directory.path().join("sentinel.conf");
         let head = format!("port {}\nbind 127.0.0.1\ndir {}\n", address.port(), directory.path().display());
         std::fs::write(&file, head + lines).expect("the configuration is written");

@@ -8,6 +8,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
+    in_memory,
     shared::Shared,
     unprivileged::{give_away, run, unprivileged_program},
 };
@@ -35,7 +36,7 @@ impl Template {
     /// `make` writes the data, when the first server needs them.
     pub(crate) fn copy_to(&self, data: &Path, make: impl FnOnce(&Path)) {
         let template = self.0.get_or_init(|| {
-            let template = tempfile::tempdir().expect("a temporary directory");
+            let template = in_memory("templates-");
             give_away(template.path());
             make(&template.path().join("data"));
             template

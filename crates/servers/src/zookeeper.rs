@@ -21,6 +21,7 @@ pub use crate::zookeeper::{
     ensemble::ZooKeeperEnsemble,
 };
 use crate::{
+    in_memory,
     lan::Place,
     log,
     process::{Process, started},
@@ -114,7 +115,7 @@ impl ZooKeeperServer {
     /// Not running yet.
     fn prepared(process: Process, lines: &[String]) -> Self {
         let address = process.place.free_address();
-        let directory = tempfile::tempdir().expect("a temporary directory");
+        let directory = in_memory("zookeeper-");
         let mut config = format!(
             "tickTime={}\ndataDir={}\nclientPortAddress={}\nclientPort={}\n",
             TICK.as_millis(),
@@ -233,6 +234,7 @@ impl ZooKeeperServer {
             // Short lived: little heap, little compiling, what is shared between virtual machines is.
             .args(["-Xmx192m", "-Xss512k", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"])
             .args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-XX:-UsePerfData"])
+            .arg("-XX:CompileThresholdScaling=10")
             // A killed process loses nothing that was written.
             .args(["-Dzookeeper.forceSync=no", "-Dzookeeper.preAllocSize=64"])
             // An election waits neither for a server that does not answer nor for a vote that went astray.

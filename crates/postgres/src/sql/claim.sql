@@ -44,7 +44,8 @@ BEGIN
       )
     RETURNING k.fence INTO issued;
     IF issued IS NOT NULL THEN
-        RETURN '{"outcome":"granted","issued":' OPERATOR(pg_catalog.||) issued OPERATOR(pg_catalog.||) '}';
+        -- Before PostgreSQL 14, the server's own `||` of a text and a number looks for an operator in the search_path.
+        RETURN pg_catalog.concat('{"outcome":"granted","issued":', issued, '}');
     END IF;
     RETURN (SELECT pg_catalog.to_json(answer) FROM fencepost.claim(
         a_namespace, a_name, a_owner, a_ttl, a_claimant, a_client, a_patience, a_hears, a_in_session,

@@ -21,7 +21,7 @@ use crate::{
     listener::Listener,
     session::Session,
     sessions::Sessions,
-    wire::{Code, Created, Lifetime, Request, Stat},
+    wire::{Code, Created, Lifetime, Request},
 };
 
 /// How often the client begins an operation whose connection breaks.
@@ -115,10 +115,8 @@ impl Client {
 
     /// Fails if the path from the URL does not exist.
     pub(crate) async fn check_chroot(&self, session: &Session) -> Result<(), Failure> {
-        match session.find::<Stat>(Request::exists(self.keys.chroot())).await? {
-            Some(_) => Ok(()),
-            None => Err(Failure::no_chroot(self.keys.chroot())),
-        }
+        let chroot = self.keys.chroot();
+        if session.has(chroot).await? { Ok(()) } else { Err(Failure::no_chroot(chroot)) }
     }
 
     /// Closes the sessions if the client holds no lock. Otherwise they run out by themselves, with the grants.

@@ -9,7 +9,7 @@ use crate::{
     client::Client,
     failure::Failure,
     session::{Session, timeout_finding},
-    wire::{Code, Done, Lifetime, Node, Request, Stat, Step},
+    wire::{Code, Done, Lifetime, Node, Request, Step},
 };
 
 /// The node with the list of the servers, since version 3.5.
@@ -24,10 +24,7 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
 /// Sends a transaction that creates an ephemeral node and then fails on purpose, so it changes nothing.
 async fn rights(client: &Client, session: &Session) -> Result<Finding, Failure> {
     let (chroot, namespace) = (client.keys.chroot(), &client.keys.namespace);
-    let parent = match session.find::<Stat>(Request::exists(namespace)).await? {
-        Some(_) => namespace,
-        None => chroot.trim_end_matches('/'),
-    };
+    let parent = if session.has(namespace).await? { namespace } else { chroot.trim_end_matches('/') };
     let path = format!("{parent}/%doctor"); // no lock has such a name
     let node = Step::Create { path: &path, data: b"", access: client.access, lifetime: Lifetime::Ephemeral };
     let fails = Step::Check { path: chroot, version: Some(i32::MAX) };

@@ -33,7 +33,7 @@ use crate::{
         heartbeat::Heartbeat,
         task::{Batch, Call, Task},
     },
-    wire::{Answer, Children, Node, Reader, Request, Stat},
+    wire::{Answer, Children, Code, Node, Reader, Request, Stat},
 };
 
 /// The limit of batches that wait for the task.
@@ -190,6 +190,14 @@ impl Session {
     /// Sends one request about a node. `None` if there is no such node.
     pub(crate) async fn find<A: Answer>(&self, request: Request) -> Result<Option<A>, Failure> {
         if_exists(self.ask(request).await)
+    }
+
+    /// Whether a node exists. Newer servers refuse the question if the client may not read the node, but only if it is there.
+    pub(crate) async fn has(&self, path: &str) -> Result<bool, Failure> {
+        match self.find::<Stat>(Request::exists(path)).await {
+            Err(failure) if failure.is(Code::NO_AUTH) => Ok(true),
+            found => Ok(found?.is_some()),
+        }
     }
 
     /// Reads a node, and sends its next change to `watcher`. If there is no such node, `watcher` gets nothing.

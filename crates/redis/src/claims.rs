@@ -75,6 +75,8 @@ pub(crate) struct Claims {
     pub(crate) cells: Bells,
     /// Whether this client gets messages. The listener sets it.
     pub(crate) messages: watch::Sender<Messages>,
+    /// Why the listener's last try to connect has failed, if it has.
+    pub(crate) why_disconnected: Mutex<Option<String>>,
     /// There is a new waiter, or a heartbeat is due sooner.
     pub(crate) changed: Notify,
     clock: Arc<dyn Clock>,
@@ -123,6 +125,7 @@ impl Claims {
         Self {
             cells: Bells::default(),
             messages: watch::Sender::new(Messages::Disconnected),
+            why_disconnected: Mutex::default(),
             changed: Notify::new(),
             clock,
             state: Mutex::default(),

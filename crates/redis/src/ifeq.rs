@@ -18,8 +18,9 @@ use std::{
 
 use fencepost_core::{claim::Claim, mutex::Mutex, owner::Owner};
 use redis::{Cmd, Value, cmd, pipe};
+use tokio::time::timeout;
 
-use crate::servers::Servers;
+use crate::{diagnosis::opening::LOOK_WITHIN, servers::Servers};
 
 const NEITHER: u8 = 0;
 const DELEX: u8 = 1;
@@ -39,8 +40,8 @@ impl IfEq {
         let mut tries = pipe();
         tries.cmd("DELEX").arg(key).arg("IFEQ").arg("-");
         tries.cmd("DELIFEQ").arg(key).arg("-");
-        // After any failure, the client uses scripts.
-        let Ok(answers) = servers.read(key, &mut tries).await else { return };
+        // After any failure, the client uses scripts. In a cluster, the key's master may be down while the others serve their locks.
+        let Ok(Ok(answers)) = timeout(LOOK_WITHIN, servers.read(key, &mut tries)).await else { return };
         let known = match &answers[..] {
             [Value::Int(_), _] => DELEX,
             [_, Value::Int(_)] => DELIFEQ,

@@ -20,8 +20,10 @@ pub(crate) const BATCH: usize = 250;
 
 /// Renews claims, with few commands for many.
 pub(crate) async fn renew(client: &Client, claims: &[&Claim]) -> Vec<Result<Renewal, Error>> {
+    // In a cluster, only `call_many` looks in time for the successor of a silent master.
     if let [claim] = claims
         && let [_] = claim.holding.wants()
+        && client.servers.is_one()
         && let Some(answer) = without_script(client, claim).await
     {
         return vec![answer];

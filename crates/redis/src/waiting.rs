@@ -46,8 +46,8 @@ pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> 
         Ok(Ok(messages)) => Ok(*messages),
         Ok(Err(_)) => Err(Failure::closed()),
         Err(_) => {
-            let said = "the client could not connect to Redis to receive messages";
-            Err(Failure::unavailable(said))
+            let why = client.claims.why_disconnected.lock().as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+            Err(Failure::unavailable(format!("the client could not connect to Redis to receive messages{why}")))
         }
     }
 }

@@ -10,8 +10,8 @@ use redis::{FromRedisValue, Value, pipe};
 use super::server;
 use crate::{connection::Connection, failure::Failure, info};
 
-/// The limit for a question whose answer can only cause a warning.
-const LOOK_WITHIN: Duration = Duration::from_millis(500);
+/// The limit for a question without whose answer the store works too.
+pub(crate) const LOOK_WITHIN: Duration = Duration::from_millis(500);
 
 /// Checks a single server, or the master behind sentinels.
 pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure> {

@@ -58,7 +58,9 @@ async fn listen(client: &Client, gap: &Notify) {
             clock::sleep(&*client.clock, TRY_AGAIN).await; // the heartbeats come often enough to replace the messages
         }
         let may_have_missed_a_loss = !std::mem::take(&mut is_first_try);
-        match connect(client).await {
+        let connected = connect(client).await;
+        *claims.why_disconnected.lock() = connected.as_ref().err().map(|failure| failure.message().to_owned());
+        match connected {
             Ok((sink, stream, server)) => {
                 disconnected_since = None;
                 backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));

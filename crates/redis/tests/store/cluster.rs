@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Claimed, Forced, LossReason, Patience, Release, Renewal},
+    claim::{Claimed, Forced, LossReason, Mode, Patience, Release, Renewal},
     clock::{BootClock, Clock, sleep},
     error::{Applied, Error, ErrorKind},
     name::Namespace,
@@ -14,7 +14,8 @@ use fencepost_redis::{ClusterConfig, RedisStore};
 use fencepost_servers::{ClusterSet, RedisServer, sentinel_naming};
 
 use super::{
-    Administered, SOON, claim, eventually, ms, name, open as open_single, queue, release, renewed, take, within,
+    Administered, SOON, claim, claim_as, eventually, ms, name, open as open_single, queue, release, renewed, take,
+    within,
 };
 
 const TTL: Duration = Duration::from_secs(60);
@@ -90,7 +91,8 @@ async fn what_cannot_be_done_while_a_slot_moves_is_done_right_after() {
     let store = open(&set.url()).await.unwrap();
     let slot = set.slot_of("x");
     let to = another(&set, slot);
-    let mine = take(&store, "x", TTL).await;
+    let mine = claim_as("x", TTL, Mode::Shared); // newer servers release a plain lock without a script
+    assert!(matches!(store.claim(&mine, Patience::Once).await.unwrap(), Claimed::Granted(_)));
     set.begin_moving(slot, to);
     let (a, b) = (store.clone(), mine.clone());
     let giving_back = tokio::spawn(async move { a.release(&b.holding).await });
@@ -319,7 +321,7 @@ async fn w1_without_sharded_messages_or_without_any() {
                   +zadd +zrem +zrange +zrank +zcard +zscore +hget +hset +hdel +hincrby +hgetall";
     let messages = "+subscribe +publish";
     for (user, rights) in [("plain", format!("{rights} {messages}")), ("mute", rights.to_owned())] {
-        let head = ["ACL", "SETUSER", user, "on", ">pw", "~fencepost:*", "&fencepost:*", "-@all"];
+        let head = ["ACL", "SETUSER", user, "on", ">pw", "~fencepost:*", "resetchannels", "&fencepost:*", "-@all"];
         let words = [&head[..], &rights.split(' ').collect::<Vec<_>>()].concat();
         set.nodes().iter().for_each(|node| assert_eq!(node.cli(&words), "OK"));
         let url = set.url().replacen("://", &format!("://{user}:pw@"), 1);
@@ -356,6 +358,15 @@ async fn r1_renewals_alone_find_the_successor_of_a_frozen_master() {
     let mine = take(&store, "x", ms(2000)).await;
     set.master_of(set.slot_of("x")).freeze();
     within(FAILOVER, "the new master answers", async { while renewed(&store, &mine).await.is_err() {} }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_master_does_not_keep_the_store_from_opening() {
+    let set = ClusterSet::start();
+    let master = set.master_of(set.slot_of("fencepost:probe"));
+    let other = set.nodes().iter().find(|node| node.address() != master.address()).unwrap();
+    master.freeze();
+    within(SOON, "opening", open(&format!("redis+cluster://{}?timeout=60s", other.address()))).await.unwrap();
 }
 
 /// A client waits for a third of the TTL, and would take every answer for lost.

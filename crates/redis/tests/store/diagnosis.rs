@@ -76,10 +76,11 @@ async fn few_rights_hide_settings_and_missing_ones_are_named() {
         assert_eq!(server.cli(&words), "OK");
         format!("redis://locks:s3cret@{}", server.address())
     };
-    let blind = Findings::at(&user(&["~fencepost:*", "&fencepost:*", "+@all", "-info", "-config"])).await;
+    let blind =
+        Findings::at(&user(&["~fencepost:*", "resetchannels", "&fencepost:*", "+@all", "-info", "-config"])).await;
     blind.says("info", Severity::Unseen, "allow `info`");
     blind.says("rights", Severity::Ok, "");
-    let half = Findings::at(&user(&["~fencepost:*", "&fencepost:*", "+@all", "-config"])).await;
+    let half = Findings::at(&user(&["~fencepost:*", "resetchannels", "&fencepost:*", "+@all", "-config"])).await;
     half.says("persistence", Severity::Unseen, "does not show `appendfsync`");
     let reader = Findings::at(&user(&["~fencepost:*", "resetchannels", "+@all", "-zadd", "-hset"])).await;
     reader.says("rights", Severity::Unusable, "allow `+zadd +hset`");
@@ -153,7 +154,9 @@ async fn slots_without_a_master_and_late_failovers_are_told() {
     found.says("failover", Severity::Risk, "set `cluster-node-timeout 5000`");
     assert_eq!(found.of_check("failover").server, Some(node.address().to_string()));
     node.cli(&["CONFIG", "SET", "cluster-require-full-coverage", "yes"]);
-    assert_eq!(node.cli(&["CLUSTER", "DELSLOTS", "7", "8"]), "OK");
+    for node in set.nodes() {
+        assert_eq!(node.cli(&["CLUSTER", "DELSLOTS", "7", "8"]), "OK");
+    }
     let found = Findings::of(cluster::open(&url).await.unwrap()).await;
     found.says("coverage", Severity::Unusable, "2 of 16384 slots have no master");
     found.says("full-coverage", Severity::Risk, "set `cluster-require-full-coverage no`");

@@ -8,7 +8,10 @@ use fencepost_core::{
 };
 use fencepost_servers::{ClusterSet, RedisServer, SentinelSet};
 
-use super::{Administered, SOON, claim, cluster, eventually, eventually_async, name, redlock, sentinel, within};
+use super::{
+    Administered, SOON, claim, cluster, eventually, eventually_async, name, redlock, scriptless::removal, sentinel,
+    within,
+};
 
 const TTL: Duration = Duration::from_secs(30);
 pub(super) const PAGE: &str = include_str!("../../../../docs/stores/redis.md");
@@ -24,6 +27,9 @@ fn documented(with: &str) -> Vec<String> {
 fn let_in(server: &RedisServer, line: &[String], more: &str) {
     let words = line.iter().map(String::as_str).chain(more.split_whitespace()).collect::<Vec<_>>();
     assert_eq!(server.cli(&words), "OK");
+    if let Some(command) = removal(server) {
+        assert_eq!(server.cli(&["ACL", "SETUSER", &line[2], &format!("+{command}")]), "OK");
+    }
 }
 
 /// Every verb once, with a waiter that hears its turn.

@@ -38,11 +38,7 @@ trait Administered {
     fn cli(&self, words: &[&str]) -> String;
 
     /// How often the server has run a command.
-    fn calls(&self, command: &str) -> u32 {
-        let stats = self.cli(&["INFO", "commandstats"]);
-        let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
-        rest.map_or(0, |(_, rest)| rest.split_once(',').unwrap().0.parse().unwrap())
-    }
+    fn calls(&self, command: &str) -> u32;
 }
 
 impl Administered for RedisServer {
@@ -56,6 +52,16 @@ impl Administered for RedisServer {
             }
         }
         lines(self.command(words))
+    }
+
+    fn calls(&self, command: &str) -> u32 {
+        // A sentinel closes all connections of a server that it promotes.
+        let words = ["INFO", "commandstats"];
+        let Reply::Text(stats) = self.try_command(&words).unwrap_or_else(|_| self.command(&words)) else {
+            panic!("the server tells no counts")
+        };
+        let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
+        rest.map_or(0, |(_, rest)| rest.split_once(',').unwrap().0.parse().unwrap())
     }
 }
 

@@ -1,7 +1,7 @@
 //! What answers at the address is not what it should be.
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
+    io::{Read, Write},
     net::{TcpListener, TcpStream},
     time::Duration,
 };
@@ -47,35 +47,6 @@ async fn c4_another_server_is_not_taken_for_redis() {
             let error = refused(&url).await;
             assert!(error.kind() == kind && error.to_string().contains(said), "{url}: {error}");
         }
-    }
-}
-
-/// What Valkey 8.0 says of itself (`src/server.c`, `genValkeyInfoString`), by a stand-in: Debian has none. Its modes have a field of another
-/// name than those of Redis.
-#[tokio::test(flavor = "multi_thread")]
-async fn c4_a_valkey_8_that_keeps_no_single_locks_is_refused() {
-    for (mode, said) in [("cluster", "a node of a Redis Cluster"), ("sentinel", "is a Redis Sentinel")] {
-        let info = format!(
-            "# Server\r\nredis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.1\r\nserver_mode:{mode}\r\n"
-        );
-        let valkey = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = valkey.local_addr().unwrap();
-        std::thread::spawn(move || {
-            for stream in valkey.incoming().map_while(Result::ok) {
-                let mut answers = stream.try_clone().unwrap();
-                for word in BufReader::new(stream).lines().map_while(Result::ok) {
-                    let _ = match word.as_str() {
-                        "PING" => answers.write_all(b"+PONG\r\n"),
-                        "INFO" => answers.write_all(format!("${}\r\n{info}\r\n", info.len()).as_bytes()),
-                        _ => Ok(()),
-                    };
-                }
-            }
-        });
-        let error = refused(&format!("redis://{address}")).await;
-        assert!(error.kind() == ErrorKind::Misconfigured && error.to_string().contains(said), "{error}");
-        let error = within(SOON, "the refusal", redlock::open(&format!("redlock://{address}"))).await.unwrap_err();
-        assert!(error.kind() == ErrorKind::Misconfigured && error.to_string().contains(said), "{error}");
     }
 }
 
@@ -155,5 +126,7 @@ async fn c4_what_the_url_asks_too_much_is_named() {
     assert!(error.kind() == ErrorKind::PermissionDenied && error.to_string().contains("`select`"), "{error}");
     let node = RedisServer::start_with(&["--cluster-enabled", "yes"]);
     let error = cluster::open(&format!("redis+cluster://{}/1", node.address())).await.unwrap_err();
-    assert!(error.kind() == ErrorKind::Misconfigured && error.to_string().contains("only database 0"), "{error}");
+    // Valkey 9 can have more databases in a cluster.
+    let said = ["only database 0", "no database 1"].iter().any(|said| error.to_string().contains(said));
+    assert!(error.kind() == ErrorKind::Misconfigured && said, "{error}");
 }

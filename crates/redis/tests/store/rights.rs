@@ -13,7 +13,7 @@ use fencepost_servers::RedisServer;
 
 use super::{
     Administered, SOON, claim, claim_all, claim_as, documented_rights::PAGE, eventually, ms, name, open, queue,
-    release, take, within,
+    release, scriptless::removal, take, within,
 };
 
 const TTL: Duration = Duration::from_secs(30);
@@ -33,7 +33,8 @@ async fn c3_a_user_limited_to_the_prefix_can_do_everything() {
     let page = PAGE.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(page.contains(COMMANDS), "the page names them");
     let server = RedisServer::start();
-    let url = with_user(&server, &format!("~fencepost:* &fencepost:* {COMMANDS}"));
+    let newer = removal(&server).map(|command| format!("+{command}")).unwrap_or_default();
+    let url = with_user(&server, &format!("~fencepost:* resetchannels &fencepost:* {COMMANDS} {newer}"));
     let (a, b) = (open(&url).await.unwrap(), open(&url).await.unwrap());
     let mine = take(&a, "x", TTL).await;
     let (first, second) = (claim("x", TTL), claim("x", TTL));
@@ -104,7 +105,7 @@ async fn looking_needs_no_right_to_write() {
 async fn waiters_poll_where_messages_are_forbidden() {
     for forbidden in ["-subscribe", "-publish", "resetchannels"] {
         let server = RedisServer::start();
-        let url = with_user(&server, &format!("~fencepost:* &fencepost:* {COMMANDS} {forbidden}"));
+        let url = with_user(&server, &format!("~fencepost:* resetchannels &fencepost:* {COMMANDS} {forbidden}"));
         let (a, b) = (open(&url).await.unwrap(), open(&url).await.unwrap());
         let mine = take(&a, "x", TTL).await;
         let (first, second) = (claim("x", TTL), claim("x", TTL));
@@ -121,7 +122,7 @@ async fn waiters_poll_where_messages_are_forbidden() {
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_waiters_who_queued_before_messages_were_forbidden_get_their_turn() {
     let server = RedisServer::start();
-    let url = with_user(&server, &format!("~fencepost:* &fencepost:* {COMMANDS}"));
+    let url = with_user(&server, &format!("~fencepost:* resetchannels &fencepost:* {COMMANDS}"));
     let (a, b) = (open(&url).await.unwrap(), open(&url).await.unwrap());
     let mine = take(&a, "x", TTL).await;
     let mut turns = Vec::new();

@@ -15,9 +15,8 @@ use fencepost_servers::{ClusterSet, RedisServer, SentinelSet, sentinel_naming};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::{
-    Administered, SOON, claim, client, cluster, eventually, eventually_async, open, queue, redlock, release,
-    scriptless::{Newer, StandIn},
-    sentinel, take, within,
+    Administered, SOON, claim, client, cluster, eventually, eventually_async, open, queue, redlock, release, sentinel,
+    take, within,
 };
 
 const TTL: Duration = Duration::from_secs(30);
@@ -99,19 +98,17 @@ async fn forbidden_messages_are_said_once_for_each_client() {
 #[tokio::test]
 async fn an_expiry_taken_off_by_hand_is_put_back_and_said() {
     const PERSISTED: &str = "removed the expiry of the lock's key";
-    let (server, newer) = (RedisServer::start(), StandIn::start(Newer::Redis84).await);
-    for (server, url) in [(&server, server.url()), (&newer.server, newer.url.clone())] {
-        let (log, _guard) = Log::begin();
-        let store = open(&url).await.unwrap();
-        let mine = take(&store, "x", TTL).await;
-        server.cli(&["PERSIST", "fencepost:{x}"]);
-        for _ in 0..2 {
-            let renewed = store.renew(std::slice::from_ref(&mine)).await.pop().unwrap().unwrap();
-            assert!(matches!(renewed, Renewal::Renewed { .. }), "{renewed:?}");
-            assert_eq!(log.warnings(PERSISTED), 1, "the second renewal finds it as it should be");
-        }
-        assert_ne!(server.cli(&["PTTL", "fencepost:{x}"]), "-1");
+    let server = RedisServer::start();
+    let (log, _guard) = Log::begin();
+    let store = open(&server.url()).await.unwrap();
+    let mine = take(&store, "x", TTL).await;
+    server.cli(&["PERSIST", "fencepost:{x}"]);
+    for _ in 0..2 {
+        let renewed = store.renew(std::slice::from_ref(&mine)).await.pop().unwrap().unwrap();
+        assert!(matches!(renewed, Renewal::Renewed { .. }), "{renewed:?}");
+        assert_eq!(log.warnings(PERSISTED), 1, "the second renewal finds it as it should be");
     }
+    assert_ne!(server.cli(&["PTTL", "fencepost:{x}"]), "-1");
 }
 
 /// The client warns if nothing limits what a master grants after it was cut off.

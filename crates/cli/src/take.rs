@@ -62,7 +62,7 @@ impl Patience {
             biased;
             answer = work => answer,
             () = BootClock.sleep_until(self.began.after(limit + ANSWER_WITHIN)) => {
-                let said = format!("the store did not answer within the waiting time of {limit:?}");
+                let said = format!("the store did not answer within the waiting time of {limit:.1?}");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Wait, said).not_applied())
             }
         }

@@ -351,7 +351,7 @@ impl Acquire {
                 Err(error.after_unclear(self.with_progress(|progress| progress.last_request.is_some())))
             }
             None => {
-                let said = format!("the store did not answer within the waiting time of {span:?}");
+                let said = format!("the store did not answer within the waiting time of {span:.1?}");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said)
                     .on_lock(self.claim().name())
                     .in_store(self.client.store.capabilities().store)

@@ -18,6 +18,8 @@ use fencepost_core::{
 };
 use tokio::sync::{Notify, watch};
 
+use crate::failure::Failure;
+
 /// The time between two heartbeats for the waiters at one lock. The scripts count a client as alive for five times as
 /// long.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
@@ -76,7 +78,7 @@ pub(crate) struct Claims {
     /// Whether this client gets messages. The listener sets it.
     pub(crate) messages: watch::Sender<Messages>,
     /// Why the listener's last try to connect has failed, if it has.
-    pub(crate) why_disconnected: Mutex<Option<String>>,
+    pub(crate) why_disconnected: watch::Sender<Option<Failure>>,
     /// There is a new waiter, or a heartbeat is due sooner.
     pub(crate) changed: Notify,
     clock: Arc<dyn Clock>,
@@ -125,7 +127,7 @@ impl Claims {
         Self {
             cells: Bells::default(),
             messages: watch::Sender::new(Messages::Disconnected),
-            why_disconnected: Mutex::default(),
+            why_disconnected: watch::Sender::new(None),
             changed: Notify::new(),
             clock,
             state: Mutex::default(),

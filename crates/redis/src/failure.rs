@@ -42,6 +42,11 @@ impl Failure {
         self
     }
 
+    /// With the advice of the failure that has caused it.
+    pub(crate) fn advise_as(self, cause: &Self) -> Self {
+        Self { advice: cause.advice, ..self }
+    }
+
     /// Adds what happened next.
     pub(crate) fn then(mut self, next: &str) -> Self {
         self.message = format!("{}, and {next}", self.message);
@@ -315,7 +320,14 @@ pub(crate) fn is_deposed(error: &RedisError) -> bool {
     matches!(Refused::by(error).code, "READONLY" | "MASTERDOWN")
 }
 
+/// How Valkey refuses a user that is limited to other databases.
+pub(crate) const NO_RIGHT_TO_DATABASE: &str = "No permissions to access database";
+
 fn no_database(number: u32, text: &str) -> Failure {
+    if text.contains(NO_RIGHT_TO_DATABASE) {
+        return denied(format!("the URL names database {number}, but the ACL does not allow this database"))
+            .advise("name one that the user's `db=` allows");
+    }
     if text.contains("no permission") {
         return denied(format!("the URL names database {number}, but the Redis ACL does not allow `select`"))
             .advise("allow `select` for this user, or use database 0");
@@ -326,7 +338,10 @@ fn no_database(number: u32, text: &str) -> Failure {
             "remove the database from the URL",
         )
     } else {
-        (format!("this Redis has no database {number}"), "use a lower number, or raise `databases` on the server")
+        (
+            format!("this Redis has no database {number}"),
+            "use a lower number, or raise `databases` on the server, in a cluster `cluster-databases`",
+        )
     };
     Failure::misconfigured(said).advise(advice)
 }

@@ -35,21 +35,21 @@ pub(crate) fn listen(client: &Arc<Client>) {
 /// Starts to listen, and waits until the client gets messages or knows that they are forbidden.
 pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> {
     listen(client);
-    let mut messages = client.claims.messages.subscribe();
+    let (mut messages, mut why_not) = (client.claims.messages.subscribe(), client.claims.why_disconnected.subscribe());
     let known = messages.wait_for(|messages| *messages != Messages::Disconnected);
-    let known = tokio::select! {
+    let is_full = |failure: &Option<Failure>| failure.as_ref().is_some_and(|failure| failure.full);
+    tokio::select! {
         biased;
         () = client.claims.until_closed() => return Err(Failure::closed()),
-        known = tokio::time::timeout(client.servers.connect_timeout(), known) => known,
-    };
-    match known {
-        Ok(Ok(messages)) => Ok(*messages),
-        Ok(Err(_)) => Err(Failure::closed()),
-        Err(_) => {
-            let why = client.claims.why_disconnected.lock().as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            Err(Failure::unavailable(format!("the client could not connect to Redis to receive messages{why}")))
-        }
+        known = known => return known.map(|messages| *messages).map_err(|_| Failure::closed()),
+        _ = why_not.wait_for(is_full) => {} // a full Redis 8 refuses to subscribe
+        () = tokio::time::sleep(client.servers.connect_timeout()) => {}
     }
+    let said = "the client could not connect to Redis to receive messages";
+    Err(match &*why_not.borrow() {
+        Some(why) => Failure::unavailable(format!("{said}: {}", why.message())).advise_as(why),
+        None => Failure::unavailable(said),
+    })
 }
 
 /// Removes a waiter.

@@ -212,18 +212,15 @@ impl Cluster {
             }
             asked.extend(nodes.next().map(|node| self.ask_for_map(node)));
         }
-        let kind = failures.iter().map(|failure| failure.kind).find(|kind| *kind != ErrorKind::Unavailable);
+        let lasting = failures.iter().find(|failure| failure.kind != ErrorKind::Unavailable);
         let reasons: BTreeSet<_> = failures.iter().map(Failure::message).collect();
         let said = format!(
             "no node of the cluster tells which node serves which slot: {}",
             Vec::from_iter(reasons).join("; ")
         );
-        let failure = Failure::new(kind.unwrap_or(ErrorKind::Unavailable), Applied::No, said);
-        Err(match failure.kind {
-            ErrorKind::Misconfigured => {
-                failure.advise("write redis: for a single server, or redis+sentinel: for one behind sentinels")
-            }
-            _ => failure,
+        Err(match lasting {
+            Some(lasting) => Failure::new(lasting.kind, Applied::No, said).advise_as(lasting),
+            None => Failure::unavailable(said),
         })
     }
 
@@ -239,7 +236,8 @@ impl Cluster {
             Ok(reply) => slots::read(reply.value, address.rsplit_once(':').map_or(&*address, |(host, _)| host)),
             Err(SendError::Failed(error)) if is_no_node(&error) => {
                 let said = format!("{address} is not a node of a Redis Cluster");
-                Err(Failure::misconfigured(said))
+                Err(Failure::misconfigured(said)
+                    .advise("write redis: for a single server, or redis+sentinel: for one behind sentinels"))
             }
             Err(SendError::Failed(error)) if is_unexplained(&error) => {
                 Err(node.explained(SendError::Failed(error)).await)

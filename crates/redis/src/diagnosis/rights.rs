@@ -4,7 +4,7 @@
 use fencepost_core::diagnosis::{Finding, Severity};
 use redis::{Value, cmd, pipe};
 
-use crate::{connection::Connection, keys::Keys};
+use crate::{connection::Connection, failure::NO_RIGHT_TO_DATABASE, keys::Keys};
 
 /// The commands, with `K` for the key.
 const HARMLESS: [&[&str]; 22] = [
@@ -31,13 +31,16 @@ const HARMLESS: [&[&str]; 22] = [
     &["EVALSHA", "0000000000000000000000000000000000000000", "0"],
     &["PING"],
 ];
+/// Only for a client with `replicas`.
+const WAIT: &[&str] = &["WAIT", "0", "1"];
 /// Locks work without it.
 const OPTIONAL: &str = "PING";
 
 /// Whether this user may do everything that locks need.
 pub(crate) async fn of(connection: &Connection, keys: &Keys) -> Finding {
     let (mut tries, key) = (pipe(), keys.probe());
-    for words in HARMLESS {
+    let commands: Vec<_> = HARMLESS.into_iter().chain((connection.replicas() > 0).then_some(WAIT)).collect();
+    for words in &commands {
         let mut command = cmd(words[0]);
         for word in &words[1..] {
             command.arg(if *word == "K" { key.as_str() } else { word });
@@ -49,11 +52,17 @@ pub(crate) async fn of(connection: &Connection, keys: &Keys) -> Finding {
         Err(failure) => return Finding::unseen("rights", failure.message()),
     };
     let mut denied = Vec::new();
-    for (words, answer) in HARMLESS.iter().zip(answers).filter(|(words, _)| words[0] != OPTIONAL) {
+    for (words, answer) in commands.iter().zip(answers).filter(|(words, _)| words[0] != OPTIONAL) {
         let Value::ServerError(error) = answer else { continue };
         if error.code() == "NOPERM" {
-            let by_key = error.details().is_some_and(|text| text.contains("key"));
-            if by_key {
+            let reason = error.details().unwrap_or_default();
+            if reason.contains(NO_RIGHT_TO_DATABASE) {
+                return denies(
+                    "the ACL does not allow this database".into(),
+                    "add its number to the user's `db=`".into(),
+                );
+            }
+            if reason.contains("key") {
                 let pattern = keys.acl_pattern();
                 return denies(format!("the ACL does not allow the keys `{pattern}`"), format!("allow `~{pattern}`"));
             }

@@ -115,9 +115,10 @@ impl ServerReport {
     /// Too few replicas for `min-replicas-to-write`.
     fn refuses_writes(&self, info: &str) -> Option<Finding> {
         let good: u32 = field(info, "min_slaves_good_slaves")?.parse().ok()?;
-        let needed: u32 = self.setting(REPLICAS_TO_WRITE)?.parse().ok()?;
+        // `INFO` has that field only if the setting is 1 or more. Few users may read the setting itself.
+        let needed: u32 = self.setting(REPLICAS_TO_WRITE).map_or(Ok(1), str::parse).ok()?;
         (good < needed).then(|| {
-            Finding::ok("min-replicas", format!("`min-replicas-to-write {needed}`, and {good} keep up"))
+            Finding::ok("min-replicas", format!("{good} replicas keep up, which is below `min-replicas-to-write`"))
                 .matters(Severity::Unusable, "Redis refuses new locks until enough replicas are connected")
                 .change("start the replicas, or lower `min-replicas-to-write`")
         })
@@ -245,7 +246,7 @@ fn replicas(info: &str, wanted: u32, replaced: bool) -> Option<Finding> {
         0 => Finding::ok("replicas", "none"),
         _ if wanted == 0 => found
             .matters(Severity::Risk, "a failover can lose a grant that the replicas do not have yet")
-            .change("add `replicas=1` to the URL, which makes it rarer")
+            .change("add `replicas=1` to the URL, which makes it rarer; an ACL must allow `+wait` then")
             .shown_by("crash-before-replication"),
         _ if wanted < connected => found
             .matters(Severity::Risk, "a failover can promote a replica that has not confirmed the grant")

@@ -24,8 +24,8 @@ pub(super) async fn check_servers(nodes: &[Arc<Node>], config: &RedlockConfig, s
     if young.len() > spare {
         let each: Vec<_> = young.iter().map(Failure::message).collect();
         tracing::warn!(
-            "too many Redlock servers restarted recently; until enough of them count again, no lock can be \
-             acquired: {}",
+            "too many Redlock servers restarted recently; until enough of them count again, no lock with the \
+             default TTL can be acquired: {}",
             each.join("; ")
         );
     }

@@ -59,7 +59,7 @@ async fn listen(client: &Client, gap: &Notify) {
         }
         let may_have_missed_a_loss = !std::mem::take(&mut is_first_try);
         let connected = connect(client).await;
-        *claims.why_disconnected.lock() = connected.as_ref().err().map(|failure| failure.message().to_owned());
+        claims.why_disconnected.send_replace(connected.as_ref().err().cloned());
         match connected {
             Ok((sink, stream, server)) => {
                 disconnected_since = None;

@@ -85,8 +85,16 @@ async fn few_rights_hide_settings_and_missing_ones_are_named() {
     let reader = Findings::at(&user(&["~fencepost:*", "resetchannels", "+@all", "-zadd", "-hset"])).await;
     reader.says("rights", Severity::Unusable, "allow `+zadd +hset`");
     reader.says("messages", Severity::Risk, "waiters poll every 200ms");
+    let impatient = format!("{}?replicas=1", user(&["~*", "+@all", "-wait"]));
+    Findings::at(&impatient).await.says("rights", Severity::Unusable, "allow `+wait`");
     let elsewhere = Findings::at(&user(&["~other:*", "&*", "+@all"])).await;
     elsewhere.says("rights", Severity::Unusable, "allow `~fencepost:*`");
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    Findings::at(&user(&["~*", "+@all", "-config"])).await.says(
+        "min-replicas",
+        Severity::Unusable,
+        "refuses new locks",
+    );
     assert_eq!(server.cli(&["KEYS", "*"]), "", "nothing is written");
 }
 

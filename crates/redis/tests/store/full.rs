@@ -108,7 +108,7 @@ async fn o3_a_full_server_takes_a_lock_back_while_its_waiter_is_out_of_reach() {
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_full_server_refuses_new_claims_and_tells_who_holds() {
     let server = RedisServer::start();
-    let (a, b) = (client(&server).await, client(&server).await);
+    let (a, b) = (client(&server).await, open(&format!("{}?connect_timeout=60s", server.url())).await.unwrap());
     let held = take(&a, "held", TTL).await;
     fill(&server);
     let busy = b.claim(&claim("held", TTL), Patience::Once).await.unwrap();
@@ -122,7 +122,7 @@ async fn c2_a_full_server_refuses_new_claims_and_tells_who_holds() {
     for (claim, patience) in
         free.iter().map(|claim| (claim, Patience::Once)).chain([(&claim("held", TTL), Patience::Queue)])
     {
-        let error = b.claim(claim, patience).await.unwrap_err();
+        let error = within(SOON, "the refusal", b.claim(claim, patience)).await.unwrap_err();
         assert!(is_refused_for_memory(&error) && error.applied() == Applied::No, "{error}");
     }
     assert_eq!(server.cli(&["KEYS", "*"]), "fencepost:{held}");

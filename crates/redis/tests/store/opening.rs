@@ -127,6 +127,8 @@ async fn c4_what_the_url_asks_too_much_is_named() {
     let node = RedisServer::start_with(&["--cluster-enabled", "yes"]);
     let error = cluster::open(&format!("redis+cluster://{}/1", node.address())).await.unwrap_err();
     // Valkey 9 can have more databases in a cluster.
-    let said = ["only database 0", "no database 1"].iter().any(|said| error.to_string().contains(said));
+    let said = ["only database 0; remove the database", "`cluster-databases`"]
+        .iter()
+        .any(|said| error.to_string().contains(said));
     assert!(error.kind() == ErrorKind::Misconfigured && said, "{error}");
 }

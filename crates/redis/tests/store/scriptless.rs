@@ -5,20 +5,22 @@ use std::{env, process::Command, time::Duration};
 
 use fencepost_core::{
     claim::{LossReason, Release, Renewal},
+    error::ErrorKind,
     store::Store,
 };
 use fencepost_servers::RedisServer;
 
-use super::{Administered, SOON, claim, client, full, queue, release, take, within};
+use super::{Administered, SOON, claim, client, full, open, queue, release, take, within};
 
 const TTL: Duration = Duration::from_secs(30);
 
 /// The beginnings of the names of the tests in which newer servers differ.
-const DIFFERENT: [&str; 8] = [
+const DIFFERENT: [&str; 9] = [
     "scriptless::on_a_newer_server::",
     "cluster::r1_renewals_alone",
     "full::c2_a_full_server_refuses",
     "cluster::c4_the_wrong_scheme",
+    "opening::c4_what_the_url",
     "redlock::c4_a_server_twice",
     "sentinel::c4_what_is_wrong",
     "rights::c3_a_user_limited",
@@ -34,7 +36,9 @@ fn newer_servers_pass_the_tests_in_which_they_differ() {
         let path = format!("{}:{}", folder.display(), env::var("PATH").unwrap());
         let mut tests = Command::new(env::current_exe().unwrap());
         let ended = tests.arg("--include-ignored").args(DIFFERENT).env("PATH", path).output().unwrap();
-        assert!(ended.status.success(), "{}: {}", folder.display(), String::from_utf8_lossy(&ended.stdout));
+        let said = String::from_utf8_lossy(&ended.stdout);
+        assert!(ended.status.success(), "{}: {said}", folder.display());
+        DIFFERENT.iter().for_each(|name| assert!(said.contains(&format!("test {name}")), "no test begins with {name}"));
     }
 }
 
@@ -90,6 +94,21 @@ mod on_a_newer_server {
         assert_eq!(release(&holder, &mine).await, Release::HeldByOther);
         let answer = other.renew(std::slice::from_ref(&theirs)).await.pop().unwrap().unwrap();
         assert!(matches!(answer, Renewal::Renewed { .. }));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs Valkey 9"]
+    async fn c4_a_database_that_the_acl_does_not_allow_is_named() {
+        let server = RedisServer::start();
+        if removal(&server) != Some("delifeq") {
+            return; // Redis has no such rule
+        }
+        assert_eq!(server.cli(&["ACL", "SETUSER", "locks", "on", ">s3cret", "~*", "&*", "+@all", "db=1"]), "OK");
+        let url = |database| format!("redis://locks:s3cret@{}/{database}", server.address());
+        let error = open(&url(2)).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::PermissionDenied && error.to_string().contains("`db=`"), "{error}");
+        let findings = open(&url(0)).await.unwrap().diagnose().await.unwrap();
+        assert!(findings.iter().any(|finding| finding.to_string().contains("`db=`")), "{findings:?}");
     }
 
     /// `SET` is refused there and the script is not.

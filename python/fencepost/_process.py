@@ -58,7 +58,7 @@ def _finish() -> None:
 class _LastHandler:
     """Finishes when `atexit` drops its handlers. Until then, these may use locks or wait for threads that do."""
 
-    is_due = False
+    is_due = False  # `atexit._clear()` drops them too, while the process goes on
 
     def __call__(self) -> None:
         self.is_due = True

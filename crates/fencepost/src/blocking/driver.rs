@@ -38,8 +38,8 @@ struct State {
     callers: usize,
     /// All calls so far.
     calls: u64,
-    /// From then on, callers let the tasks run first. Otherwise a series of calls that end at once would stop all renewals.
-    /// `None` from then until they have run.
+    /// When callers must next let the tasks run first; `None` while that run is pending. Otherwise a series of calls that end at
+    /// once would stop all renewals.
     tasks_due_at: Option<Moment>,
     background: Background,
 }

@@ -62,6 +62,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("deno run", "needs Deno; crates/denokv/tests/store/recipe.rs runs the program"),
     ("GRANT SELECT, INSERT, UPDATE ON shop.", "crates/mysql/tests/store/servers.rs reads these lines from the page"),
     ("ACL SETUSER", "crates/redis/tests/store/documented_rights.rs reads these lines from the page"),
+    ("POSTGRES_BIN=", "runs these tests"),
     ("(the facade)", "is a picture"),
     ("pip install", "builds the Python package"),
     ("fencepost.open(", PYTHON_PACKAGE),

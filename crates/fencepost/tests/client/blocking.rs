@@ -82,7 +82,7 @@ fn r1_calls_that_end_at_once_do_not_stop_the_renewals() {
     }
     let locks = Locks::open("memory:blocking-busy").unwrap().fenced().unwrap();
     let Acquired(lease) = locks.acquire(locks.lock("a").ttl(Duration::from_secs(1))).unwrap() else { panic!("free") };
-    let until = BootClock.now().after(Duration::from_millis(1500));
+    let until = BootClock.now().after(Duration::from_millis(2500));
     while BootClock.now() < until {
         assert_eq!(lease.lost_within(Duration::ZERO), None);
     }

@@ -9,7 +9,7 @@ use std::{
 use fencepost_core::error::{Applied, Error, ErrorKind};
 use fencepost_servers::RedisServer;
 
-use super::{Administered, SOON, cluster, eventually, open, redlock, sentinel, take, within};
+use super::{Administered, SOON, cluster, eventually, open, redlock, scriptless::removal, sentinel, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_server_that_accepts_and_never_answers_is_given_up() {
@@ -127,8 +127,7 @@ async fn c4_what_the_url_asks_too_much_is_named() {
     let node = RedisServer::start_with(&["--cluster-enabled", "yes"]);
     let error = cluster::open(&format!("redis+cluster://{}/1", node.address())).await.unwrap_err();
     // Valkey 9 can have more databases in a cluster.
-    let said = ["only database 0; remove the database", "`cluster-databases`"]
-        .iter()
-        .any(|said| error.to_string().contains(said));
-    assert!(error.kind() == ErrorKind::Misconfigured && said, "{error}");
+    let is_valkey_9 = removal(&node) == Some("delifeq");
+    let said = if is_valkey_9 { "`cluster-databases`" } else { "only database 0; remove the database" };
+    assert!(error.kind() == ErrorKind::Misconfigured && error.to_string().contains(said), "{error}");
 }

@@ -255,7 +255,7 @@ async fn o2_nobody_overlaps_when_answers_come_too_late() {
     let inside = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let mut stores = Vec::new();
     // On a busy machine, only the last two get the lock at all.
-    for limit in [2, 2, 2, 7, 7, 7, 12, 12, 17, 17, 100, 100] {
+    for limit in [2, 2, 2, 7, 7, 7, 12, 12, 12, 17, 17, 17, 100, 100] {
         let url = url(&servers, &format!("node_timeout={limit}ms&restart_guard=0&connect_timeout=5s"));
         // Getting acquainted has the same limit, and can take many tries.
         let opened = async {

@@ -121,7 +121,9 @@ mod on_a_newer_server {
         full::fill(&server);
         let answer = store.renew(std::slice::from_ref(&mine)).await.pop().unwrap();
         assert!(matches!(answer, Ok(Renewal::Renewed { .. })), "{answer:?}");
-        assert!(scripts(&server) >= 1);
+        let stats = server.cli(&["INFO", "commandstats"]);
+        let set = stats.lines().find(|line| line.starts_with("cmdstat_set:")).unwrap();
+        assert!(set.contains("rejected_calls=1,") && scripts(&server) >= 1, "`SET … IFEQ` came first: {stats}");
         assert_eq!(release(&store, &mine).await, Release::Released);
     }
 

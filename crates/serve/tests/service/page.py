@@ -189,7 +189,7 @@ def tokens(page):
         yield from page.until("document.title === 'refused'", "the page does not ask for the list")
     yield from page.shows("jobs/1")
     page.picture("token.png")
-    if page.value("document.querySelector('.break')?.checkVisibility()"):
+    if page.value("document.querySelector('.break').checkVisibility()"):
         yield "the page offers to break a lock with a token for reading"
     if page.value("localStorage.length + document.cookie.length"):
         yield "the token outlives the tab"

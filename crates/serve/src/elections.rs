@@ -2,7 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Json, extract::State, response::IntoResponse};
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse, sse::KeepAlive},
+};
 use fencepost::{
     Attempt, Efficiency, LockName, Wait, clock,
     election::{Campaign, Leader},
@@ -111,10 +115,10 @@ pub(crate) async fn lead(
     }
     let limit = wait.map_or(Wait::Forever, Wait::from);
     peer.vanishes_within(ttl / 2);
-    Ok(events::stream(hold::beat(ttl), move |client| async move {
+    Ok(events::stream(move |client| async move {
         let leadership = match first {
             Attempt::Acquired(leadership) => Some(leadership),
-            Attempt::Busy(busy) => hold::wait(&app, &name, &busy, &client, campaign(limit).acquire()).await,
+            Attempt::Busy(busy) => hold::wait(&app, &name, ttl, &busy, &client, campaign(limit).acquire()).await,
         };
         let Some(leadership) = leadership else { return };
         hold::keep(&app, leadership.lease(), Some(leadership.term()), limits, &client).await;
@@ -185,7 +189,7 @@ pub(crate) async fn watch(State(app): State<Arc<App>>, Name(name): Name) -> Resu
     app.stopping.refuse()?;
     let mut observer = app.locks.election(name.as_str())?.observe();
     let mut leader = observer.next().await?;
-    Ok(events::stream(Duration::from_secs(15), move |client| async move {
+    let events = events::stream(move |client| async move {
         loop {
             client.tell("leader", &Election::of(&name, leader)).await;
             let next = tokio::select! {
@@ -198,7 +202,8 @@ pub(crate) async fn watch(State(app): State<Arc<App>>, Name(name): Name) -> Resu
                 Err(error) => return client.tell("failed", &Problem::from(error)).await,
             };
         }
-    }))
+    });
+    Ok(events.keep_alive(KeepAlive::default()))
 }
 
 impl Election {

@@ -6,14 +6,10 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
 };
 
-use axum::response::sse::{Event, KeepAlive, Sse};
-use fencepost_core::{
-    clock::{self, Clock},
-    mutex::Mutex,
-};
+use axum::response::sse::{Event, Sse};
+use fencepost_core::mutex::Mutex;
 use futures_util::Stream;
 use serde::Serialize;
 
@@ -27,17 +23,14 @@ pub(crate) struct Events {
 #[derive(Clone, Default)]
 pub(crate) struct Speaker(Arc<Mutex<Option<Event>>>);
 
-/// Answers with the events that `work` tells. A comment every `beat` shows both sides that the other one is there.
-pub(crate) fn stream<W>(
-    beat: Duration,
-    work: impl FnOnce(Speaker) -> W,
-) -> Sse<impl Stream<Item = Result<Event, Infallible>>>
+/// Answers with the events that `work` tells, and with nothing else.
+pub(crate) fn stream<W>(work: impl FnOnce(Speaker) -> W) -> Sse<Events>
 where
     W: Future<Output = ()> + Send + 'static,
 {
     let told = Speaker::default();
     let work = work(told.clone());
-    Sse::new(Events { told, work: Some(Box::pin(work)) }).keep_alive(KeepAlive::new().interval(beat))
+    Sse::new(Events { told, work: Some(Box::pin(work)) })
 }
 
 impl Speaker {
@@ -50,12 +43,9 @@ impl Speaker {
         std::future::poll_fn(|_| if self.0.lock().is_none() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    /// Sends a comment after each `beat`, for work that needs them more often than the stream sends them.
-    pub(crate) async fn show_life(&self, clock: &dyn Clock, beat: Duration) -> Infallible {
-        loop {
-            clock::sleep(clock, beat).await;
-            self.0.lock().get_or_insert(Event::DEFAULT_KEEP_ALIVE);
-        }
+    /// Sends a comment, unless an event is about to leave. It shows both sides that the other one is there.
+    pub(crate) fn show_life(&self) {
+        self.0.lock().get_or_insert(Event::DEFAULT_KEEP_ALIVE);
     }
 }
 

@@ -113,10 +113,12 @@ pub(crate) async fn hold(
     }
     let limit = wait_for.map_or(Wait::Forever, Wait::from);
     peer.vanishes_within(request.ttl / 2);
-    Ok(events::stream(beat(request.ttl), move |client| async move {
+    Ok(events::stream(move |client| async move {
         let lease = match first {
             Attempt::Acquired(lease) => Some(lease),
-            Attempt::Busy(busy) => wait(&app, &request.name, &busy, &client, request.of(&app, limit).acquire()).await,
+            Attempt::Busy(busy) => {
+                wait(&app, &request.name, request.ttl, &busy, &client, request.of(&app, limit).acquire()).await
+            }
         };
         let Some(mut lease) = lease else { return };
         keep(&app, &lease, None, request.limits(), &client).await;
@@ -172,14 +174,22 @@ impl Request {
 pub(crate) async fn wait<L>(
     app: &App,
     name: &LockName,
+    ttl: Duration,
     busy: &Contention,
     client: &Speaker,
     acquire: impl Future<Output = Result<Attempt<L>, Error>>,
 ) -> Option<L> {
     let holder = busy.holder.as_ref().map(Party::holding);
     client.tell("waiting", &Waiting { name: name.to_string(), holder }).await;
+    let show_life = async {
+        loop {
+            clock::sleep(&**app.locks.clock(), beat(ttl)).await;
+            client.show_life();
+        }
+    };
     let attempt = tokio::select! {
         attempt = acquire => attempt.map_err(Problem::from),
+        never = show_life => never,
         _ = app.stopping.begun() => Err(Problem::stopping()),
     };
     match attempt {
@@ -191,7 +201,7 @@ pub(crate) async fn wait<L>(
 }
 
 /// How often a comment shows that the other side is there. A client that is gone without a word is noticed within the TTL.
-pub(crate) fn beat(ttl: Duration) -> Duration {
+fn beat(ttl: Duration) -> Duration {
     (ttl / 4).clamp(Duration::from_millis(100), Duration::from_secs(15))
 }
 
@@ -207,14 +217,20 @@ pub(crate) async fn keep<H: Hold>(
     let clock = &**app.locks.clock();
     // The store may have granted a shorter TTL.
     let ttl = lease.remaining().map_or(ttl, |left| left.min(ttl));
+    // A client that is cut off must stop before the system closes its connection, which releases the lock.
+    let told_ttl = ttl.min(VANISHED_AFTER * 2);
+    // The client works on for so long after each line, and the service may hang after any of them. So the service sends a line
+    // only if the lease lasts longer, or if the line says when it ends.
+    let trusted = told_ttl / 2;
+    let nearly_nothing = ttl / LOSING_AT;
+    let enough = trusted.max(nearly_nothing);
     let held = Held {
         name: lease.name().to_string(),
         term,
         fence: lease.issued_fence().map(Fence::get),
         owner: lease.owner().to_string(),
         slots: lease.slots().to_vec(),
-        // A client that is cut off must stop before the system closes its connection, which releases the lock.
-        ttl_ms: millis(ttl.min(VANISHED_AFTER * 2)),
+        ttl_ms: millis(told_ttl),
     };
     let hold_until = max_hold.map_or(Moment::END, |span| clock.now().after(span));
     let losing = async |reason, left| {
@@ -222,12 +238,12 @@ pub(crate) async fn keep<H: Hold>(
     };
     let warn = async {
         loop {
-            let left = nearly_over(app, lease, ttl).await;
+            let left = lasts_at_most(app, lease, nearly_nothing).await;
             // Both ends are near only if the store does not answer just before the longest time is over.
             let too_long = hold_until.since(clock.now()) <= ttl / 2;
             let why = if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" };
             losing(why, left).await;
-            renewed(app, lease, ttl).await;
+            lasts_beyond(app, lease, enough).await;
             client.tell("held", &held).await;
         }
     };
@@ -239,9 +255,16 @@ pub(crate) async fn keep<H: Hold>(
         };
         let left = end.min(hold_until).since(clock.now());
         // A lease that is nearly over may not be renewed again.
-        let left = lease.remaining().filter(|lasts| *lasts <= ttl / LOSING_AT).map_or(left, |lasts| lasts.min(left));
+        let left = lease.remaining().filter(|lasts| *lasts <= enough).map_or(left, |lasts| lasts.min(left));
         losing("the service is stopping", left).await;
         app.stopping.over(clock).await;
+    };
+    let show_life = async {
+        loop {
+            clock::sleep(clock, beat(ttl)).await;
+            lasts_beyond(app, lease, trusted).await;
+            client.show_life();
+        }
     };
     let released = app.streams.until_released(*lease.owner());
     client.tell("held", &held).await;
@@ -250,25 +273,25 @@ pub(crate) async fn keep<H: Hold>(
         reason = lease.lost() => reason.to_string(),
         () = released => "somebody released it by its owner value".to_owned(),
         () = stop => "the service has stopped".to_owned(),
-        never = client.show_life(clock, beat(ttl)) => match never {},
+        never = show_life => never,
     };
     client.tell("lost", &Lost { name: held.name.clone(), reason }).await;
 }
 
-/// Completes when little of the lease is left, and says how much.
-async fn nearly_over<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, ttl: Duration) -> Duration {
+/// Completes when at most `span` of the lease is left, and says how much.
+async fn lasts_at_most<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, span: Duration) -> Duration {
     loop {
         let Some(left) = lease.remaining() else { return std::future::pending().await };
-        match left.checked_sub(ttl / LOSING_AT) {
+        match left.checked_sub(span) {
             None | Some(Duration::ZERO) => return left,
             Some(until_then) => clock::sleep(&**app.locks.clock(), until_then).await,
         }
     }
 }
 
-/// Completes when the store has renewed a lease that was nearly over.
-async fn renewed<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, ttl: Duration) {
-    while lease.remaining().is_some_and(|left| left <= ttl / LOSING_AT) {
-        clock::sleep(&**app.locks.clock(), (ttl / 100).max(Duration::from_millis(10))).await;
+/// Completes when more than `span` of the lease is left: at once, or after a renewal.
+async fn lasts_beyond<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, span: Duration) {
+    while lease.remaining().is_some_and(|left| left <= span) {
+        clock::sleep(&**app.locks.clock(), (span / 50).max(Duration::from_millis(10))).await;
     }
 }

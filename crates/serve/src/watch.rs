@@ -7,7 +7,11 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use axum::{Json, extract::State, response::IntoResponse};
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse, sse::KeepAlive},
+};
 use fencepost::{
     Efficiency, Locks,
     claim::LockState,
@@ -118,7 +122,7 @@ pub(crate) async fn who(State(app): State<Arc<App>>, Name(name): Name) -> Result
     ))]
 pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
-    Ok(events::stream(Duration::from_secs(15), move |client| async move {
+    let events = events::stream(move |client| async move {
         loop {
             let (snapshot, mut changes) = app.watcher.subscribe(&access);
             client.tell("snapshot", &snapshot).await;
@@ -135,7 +139,8 @@ pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Resul
                 }
             }
         }
-    }))
+    });
+    Ok(events.keep_alive(KeepAlive::default()))
 }
 
 /// Looks at the store for all who watch.

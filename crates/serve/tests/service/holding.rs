@@ -71,6 +71,39 @@ fn a_store_that_does_not_answer_is_reported_before_the_lease_is_lost() {
     server.thaw();
 }
 
+/// The service can hang after any line, and its client then works on for half of the TTL.
+#[test]
+fn l1_no_sign_of_life_outlasts_the_lease() {
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=4s");
+    let trusted = Duration::from_millis(holder.expect("held")["ttl_ms"].as_u64().unwrap()) / 2;
+    assert_eq!([holder.block(), holder.block()], [":\n"; 2], "the service renews the lease between these two");
+    let mut last_sign = Instant::now();
+    server.freeze();
+    let event = loop {
+        match holder.block() {
+            sign if sign == ":\n" => last_sign = Instant::now(),
+            event => break event,
+        }
+    };
+    assert!(event.contains("losing"), "{event}");
+    holder.expect("lost");
+    let lasted = last_sign.elapsed();
+    assert!(lasted > trusted.mul_f64(0.85), "the lease ended {lasted:?} after a sign of life");
+    server.thaw();
+}
+
+#[test]
+fn a_waiter_gets_signs_of_life() {
+    let world = World::new();
+    let mut holder = world.listen("POST", "/v1/locks/a/hold");
+    holder.expect("held");
+    let mut waiter = world.listen("POST", "/v1/locks/a/hold?ttl=400ms");
+    waiter.expect("waiting");
+    assert_eq!(waiter.block(), ":\n");
+}
+
 #[test]
 fn a_client_learns_that_the_longest_time_is_nearly_over() {
     let world = World::new();

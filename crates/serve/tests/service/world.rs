@@ -193,7 +193,7 @@ impl Events {
     }
 
     /// The lines up to the next empty one.
-    fn block(&mut self) -> String {
+    pub(crate) fn block(&mut self) -> String {
         let mut block = String::new();
         loop {
             let mut line = String::new();

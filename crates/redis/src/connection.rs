@@ -211,8 +211,7 @@ impl Connection {
         let here = self.server.borrow().as_ref().is_none_or(|server| server.address == address);
         if !here {
             self.current.lock().connection = None;
-            // If that fails, the next command reports it.
-            let _ = self.connection().await;
+            self.open().await;
         }
     }
 
@@ -223,6 +222,16 @@ impl Connection {
 
     pub(crate) fn had_a_master(&self) -> bool {
         self.had_a_master.load(Relaxed)
+    }
+
+    /// Connects, unless the connection is open. If that fails, the next command reports it.
+    pub(crate) async fn open(&self) {
+        let _ = self.connection().await;
+    }
+
+    /// Whether a request would leave at once, without waiting for a new connection.
+    pub(crate) fn is_open(&self) -> bool {
+        self.current.lock().connection.is_some()
     }
 
     /// The number of connections made so far. It tells whether the server may have restarted since.

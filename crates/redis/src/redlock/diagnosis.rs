@@ -2,18 +2,22 @@
 
 use fencepost_core::{
     diagnosis::{Finding, Severity},
+    limits::Ttl,
     quorum::Quorum,
 };
 use futures_util::future::join_all;
 
 use super::{client::QuorumClient, config::RestartGuard};
-use crate::diagnosis::{rights, server::ServerReport};
+use crate::{
+    diagnosis::{rights, server::ServerReport},
+    failure::Failure,
+};
 
 /// The findings about all servers together, then about each of them.
 pub(super) async fn diagnose(client: &QuorumClient) -> Vec<Finding> {
     let asked = join_all(client.nodes.iter().map(|node| ServerReport::ask(&node.connection, &*client.clock))).await;
     let away = asked.iter().filter(|answer| answer.is_err()).count();
-    let mut findings = vec![number(&client.quorum, away), guard(client.guard)];
+    let mut findings = vec![number(&client.quorum, away), guard(client).await];
     for (node, answer) in client.nodes.iter().zip(asked) {
         let of_node = match answer {
             Ok(report) => {
@@ -49,12 +53,23 @@ fn number(quorum: &Quorum, away: usize) -> Finding {
     }
 }
 
-fn guard(guard: RestartGuard) -> Finding {
-    match guard {
-        RestartGuard::Off => Finding::ok("restart-guard", "`restart_guard=0`")
+/// Whether servers vote after a restart, and which of them do not vote yet.
+async fn guard(client: &QuorumClient) -> Finding {
+    if client.guard == RestartGuard::Off {
+        return Finding::ok("restart-guard", "`restart_guard=0`")
             .matters(Severity::Risk, "a server that restarts without its data can grant a held lock again")
             .change("remove `restart_guard` from the URL, unless every server has `appendfsync always`")
-            .shown_by("redlock-node-forgets"),
-        _ => Finding::ok("restart-guard", "a server that has just restarted does not vote"),
+            .shown_by("redlock-node-forgets");
     }
+    for node in client.nodes.iter().filter(|node| node.connection.is_open()) {
+        node.eligibility().await;
+    }
+    let span = client.guard.span(Ttl::DEFAULT.get());
+    let young: Vec<_> = client.nodes.iter().filter_map(|node| node.restarted_recently(span)).collect();
+    if young.len() <= client.quorum.spare() {
+        return Finding::ok("restart-guard", "a server that has just restarted does not vote");
+    }
+    Finding::ok("restart-guard", young.iter().map(Failure::message).collect::<Vec<_>>().join("; "))
+        .matters(Severity::Risk, "until a majority counts, no lock with the default TTL can be taken")
+        .change("wait for that, and restart servers one at a time")
 }

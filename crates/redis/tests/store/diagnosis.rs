@@ -187,6 +187,8 @@ async fn the_servers_of_redlock_are_told() {
     found.says("restart-guard", Severity::Risk, "can grant a held lock again");
     found.says("eviction", Severity::Risk, "evicts keys");
     assert_eq!(found.of_check("eviction").server.as_ref(), Some(&hosts[1]));
+    let guarded = redlock::open(&format!("redlock://{}?restart_guard=1h", hosts.join(","))).await.unwrap();
+    Findings::of(guarded).await.says("restart-guard", Severity::Risk, "counts again in");
     servers[0].kill();
     eventually(SOON, "it is gone", || servers[0].pid().is_none()).await;
     Findings::of(store.clone()).await.says("servers", Severity::Risk, "if one more stops");

@@ -7,6 +7,9 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll};
 
+use futures_util::FutureExt;
+use tokio::task::coop::unconstrained;
+
 /// The requests that have no answer yet.
 pub(super) struct Requests<F>(Vec<Pin<Box<F>>>);
 
@@ -33,7 +36,10 @@ impl<F: Future + Send + 'static> Requests<F> {
         .await
     }
 
+    /// Lets the requests go on without the caller. Those that can leave do so before this returns, so the caller's next request
+    /// does not overtake them.
     pub(super) fn finish_in_background(mut self) {
+        self.0.retain_mut(|request| unconstrained(request).now_or_never().is_none());
         if !self.0.is_empty() {
             tokio::spawn(async move { while self.next().await.is_some() {} });
         }

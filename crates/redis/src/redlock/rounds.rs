@@ -42,7 +42,8 @@ pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
 /// a vote for the claim. A server for which `ask` returns `None` votes against it. The lease counts from the returned moment.
 ///
 /// The requests without an answer go on in the background, so that the client notices a server that does not answer any
-/// more.
+/// more. A request that had to wait for a connection ends with the round. Otherwise it could leave after the release, and
+/// its record would stay for a whole TTL.
 pub(super) async fn run<T, F>(
     client: &QuorumClient,
     claim: &Claim,
@@ -56,12 +57,19 @@ where
     let (ttl, longest) = (claim.ttl.get(), client.guard.span(claim.ttl.get()));
     let sent = Sent::now(&*client.clock);
     let mut round = Round::begin(client.quorum, sent);
-    let mut asked = Requests::new();
+    let (mut asked, mut connecting) = (Requests::new(), Requests::new());
     for node in &client.nodes {
         match ask(node.clone()) {
             Some(request) => {
+                let requests = if node.connection.is_open() {
+                    &mut asked
+                } else {
+                    let connection = node.connection.clone();
+                    tokio::spawn(async move { connection.open().await }); // for the next round
+                    &mut connecting
+                };
                 let node = node.clone();
-                asked.push(async move {
+                requests.push(async move {
                     let answer = request.await;
                     let vote = match &answer {
                         Ok(answer) if accepts(answer) => node.vote(ttl, longest).await,
@@ -80,14 +88,16 @@ where
     let limit = tokio::time::sleep(client.quorum.node_limit);
     tokio::pin!(limit);
     let verdict = loop {
-        let event = tokio::select! {
+        let voted = tokio::select! {
             biased;
-            Some((node, vote, answer)) = asked.next() => {
-                answers[node] = Some(answer);
-                Event::Voted { node, vote }
-            }
-            () = &mut limit => Event::Tick,
+            Some(voted) = asked.next() => Some(voted),
+            Some(voted) = connecting.next() => Some(voted),
+            () = &mut limit => None,
         };
+        let event = voted.map_or(Event::Tick, |(node, vote, answer)| {
+            answers[node] = Some(answer);
+            Event::Voted { node, vote }
+        });
         // The timer of the runtime can end a moment before the limit on the boot clock.
         let now = client.clock.now();
         let now = if event == Event::Tick { now.max(round.limit()) } else { now };

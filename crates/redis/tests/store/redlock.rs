@@ -88,6 +88,34 @@ async fn c2_a_minority_that_says_nothing_costs_no_time() {
     eventually(SOON, "what they were sent while they stood still is given back", || keys(&servers).is_empty()).await;
 }
 
+/// The release could overtake it, and then the record would stay for a whole TTL.
+#[tokio::test(flavor = "multi_thread")]
+async fn c1_a_claim_that_waits_for_a_connection_is_not_sent_after_its_round() {
+    let servers = servers(3);
+    // With a database to select, a connection opens only if the server answers.
+    let url = url(&servers, &format!("{HEALTHY}&connect_timeout=30s")).replace('?', "/1?");
+    let store = open(&url).await.unwrap();
+    let slow = &servers[2];
+    let has = |name: &str| {
+        let found = slow.try_commands(&[&["SELECT", "1"], &["KEYS", &format!("*{name}*")]]).unwrap().remove(1);
+        found != Reply::List(Vec::new())
+    };
+    // The client notices that the connection is broken, and gets no new one.
+    slow.kill();
+    store.inspect(None).await.unwrap();
+    slow.launch();
+    slow.freeze();
+    tokio::time::sleep(ms(1_500)).await; // the pause between two tries to connect
+    assert!(is_granted(&once(&store, &claim("early", LONG)).await));
+    slow.thaw();
+    let mut later = (0..).map(|number| claim(&format!("later/{number}"), LONG));
+    eventually_async(SOON, "it gets claims again", async || {
+        is_granted(&once(&store, &later.next().unwrap()).await) && has("later")
+    })
+    .await;
+    assert!(!has("early"));
+}
+
 /// The page on Redlock says so for a change of servers while clients run.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_with_one_server_more_or_less_exclude_each_other() {

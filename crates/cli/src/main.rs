@@ -33,7 +33,10 @@ mod watched;
 mod when;
 mod wire;
 
-use std::io::{IsTerminal, Write};
+use std::{
+    io::{IsTerminal, Write},
+    pin::{Pin, pin},
+};
 
 use clap::CommandFactory;
 
@@ -178,6 +181,8 @@ fn answer_until_signal(global: &arguments::Global, work: impl Future<Output = Re
 
 /// Runs `work` on a runtime of this one thread.
 fn block_on(work: impl Future<Output = Result<Ending, Ending>>) -> Ending {
+    // With one type for the work of all verbs, the runtime is compiled once.
+    let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return Ending::internal(format!("cannot start: {error}")),

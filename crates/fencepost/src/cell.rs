@@ -25,40 +25,35 @@
 //!
 //! [`CompareAndSet`] does the same for Redis keys and PostgreSQL rows of your own: see [`patterns::atomic`](crate::patterns::atomic).
 
+mod raw;
+
 use std::{fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 
-use fencepost_core::{
-    backoff::Backoff,
-    cells::{self, Cells, Change, Changed, Expected, Version},
-    clock::{self, Clock},
-    error::{Applied, Error, ErrorKind, Operation, Retry},
-    limits::Ttl,
-    name::LockName,
-    owner::Owner,
-    store::BoxFuture,
-    update::{Found, Set, Shown},
-};
 pub use fencepost_core::{
     cells::MAX_CELL_BYTES,
     update::{CompareAndSet, Edit, MAX_CONFLICTS, Refusal, Update},
 };
+use fencepost_core::{
+    cells::{self, Change, Changed, Expected, Version},
+    clock::Clock,
+    error::{Error, ErrorKind},
+    limits::Ttl,
+    name::LockName,
+    owner::Owner,
+    update::{Found, Set, Shown},
+};
 use serde::{Serialize, de::DeserializeOwned};
 
+use self::raw::RawCell;
 use crate::client::{Client, cleaner::PendingWork};
-
-/// How long a call is tried again if the store does not answer.
-const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
 
 /// A small value that processes share. Made by [`Locks::cell`](crate::Locks::cell).
 ///
 /// The store keeps it as JSON, which can have up to [`MAX_CELL_BYTES`]. Each change is one compare-and-set, so it needs
 /// no lock.
 pub struct Cell<T> {
-    client: Arc<Client>,
-    key: LockName,
+    pub(crate) raw: RawCell,
     expires: Expires<T>,
-    /// Whether it works while the client closes.
-    while_closing: bool,
     value: PhantomData<fn() -> T>,
 }
 
@@ -75,19 +70,7 @@ pub(crate) type Versioned<T> = Found<T, Expected>;
 impl<T> Cell<T> {
     /// The cell `name` of a primitive. An election and a latch of the same name have different cells.
     pub(crate) fn new(client: Arc<Client>, kind: &'static str, name: &LockName) -> Result<Self, Error> {
-        if client.store.cells().is_none() {
-            let store = client.store.capabilities().store;
-            return Err(Error::new(
-                ErrorKind::Unsupported,
-                Operation::Update,
-                format!("{store} cannot store the values that this feature needs"),
-            )
-            .not_applied()
-            .on_lock(name)
-            .in_store(store)
-            .advise("use a store that can, as listed in docs/primitives.md"));
-        }
-        Ok(Self { client, key: name.of_kind(kind), expires: Expires::Never, while_closing: false, value: PhantomData })
+        Ok(Self { raw: RawCell::new(client, kind, name)?, expires: Expires::Never, value: PhantomData })
     }
 
     /// The same cell, but its value expires this long after each change, on the store's clock.
@@ -107,35 +90,28 @@ impl<T> Cell<T> {
     /// The same cell for clean-up work, which can change it while the client closes. The client waits for work
     /// [in the background](Cell::in_background).
     pub(crate) fn while_closing(&self) -> Self {
-        Self { while_closing: true, ..self.clone() }
-    }
-
-    fn cells(&self) -> &dyn Cells {
-        self.client.store.cells().expect("a store that had cells when the cell was made")
+        let mut cell = self.clone();
+        cell.raw.while_closing = true;
+        cell
     }
 
     pub(crate) fn clock(&self) -> &dyn Clock {
-        &*self.client.clock
+        &*self.raw.client.clock
     }
 
     /// Runs `work` to its end, even if the caller is dropped.
     pub(crate) fn in_background(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.client.cleaner.run(work);
+        self.raw.client.cleaner.run(work);
     }
 
     /// Makes a client that closes wait until the answer is dropped.
     pub(crate) fn pending(&self) -> PendingWork {
-        self.client.cleaner.begin()
+        self.raw.client.cleaner.begin()
     }
 
     /// Completes when the value may have another version than `seen`. Cancel safe.
     pub(crate) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
-        let changed = self.cells().changed(&self.key, seen);
-        tokio::select! {
-            biased;
-            error = self.client.closed() => Err(error),
-            changed = changed => changed.map_err(Error::not_applied),
-        }
+        self.raw.changed_since(seen).await
     }
 }
 
@@ -156,7 +132,7 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
     ///
     /// # Errors
     /// As for [`read`](Cell::read), and [`ErrorKind::InvalidInput`] if the new value is too long. After an
-    /// [`Unavailable`](ErrorKind::Unavailable) with an [unknown](Applied::Unknown) outcome, the value may be changed or
+    /// [`Unavailable`](ErrorKind::Unavailable) with an [unknown](fencepost_core::error::Applied::Unknown) outcome, the value may be changed or
     /// not.
     ///
     /// If the store does not answer a change, the client repeats it. A cell that is empty again looks unchanged then. So a first
@@ -192,15 +168,12 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
 
     /// Reads the value with its version.
     pub(crate) async fn fetch(&self) -> Result<Versioned<T>, Error> {
-        let (_, found) = self.with_retries(|| self.cells().read(&self.key)).await.map_err(Error::not_applied)?;
-        self.decoded(found)
+        self.decoded(self.raw.read().await?)
     }
 
     /// Like [`fetch`](Cell::fetch), but fails if this client has no right to write the value.
     pub(crate) async fn fetch_to_change(&self) -> Result<Versioned<T>, Error> {
-        let (_, found) =
-            self.with_retries(|| self.cells().read_to_change(&self.key)).await.map_err(Error::not_applied)?;
-        self.decoded(found)
+        self.decoded(self.raw.read_to_change().await?)
     }
 
     /// Writes `value` if nobody has changed the cell since `found`. Otherwise answers the newer value.
@@ -217,7 +190,7 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
     }
 
     async fn set(&self, expected: Expected, value: Option<&T>) -> Result<Changed, Error> {
-        self.apply(self.change(expected, value)?).await
+        self.raw.apply(self.change(expected, value)?).await
     }
 
     fn change(&self, expected: Expected, value: Option<&T>) -> Result<Change, Error> {
@@ -227,68 +200,24 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
             Expires::By(after) => value.map(after),
         };
         let value = value.map(|value| self.encoded(value)).transpose()?;
-        Ok(Change { key: self.key.clone(), expected, value, ttl, by: Owner::random()? })
-    }
-
-    async fn apply(&self, change: Change) -> Result<Changed, Error> {
-        match (self.with_retries(|| self.cells().change(&change)).await?, change.expected) {
-            // The value is gone, as the caller wanted: an earlier try or another client has removed it.
-            ((true, Changed::Conflict(None)), Expected::Version(version)) if change.value.is_none() => {
-                Ok(Changed::Done(version))
-            }
-            // An earlier try may have taken effect, and another client has overwritten it since.
-            ((true, Changed::Conflict(_)), _) => Err(self
-                .error(
-                    ErrorKind::Unavailable,
-                    "the store did not answer a change, and another client has changed the value since",
-                )
-                .advise("read the value to see whether the change took effect")),
-            ((_, answer), _) => Ok(answer),
-        }
-    }
-
-    /// Repeats a call while the store is out of reach. The `bool` says whether an earlier try may have taken effect.
-    pub(crate) async fn with_retries<'a, A>(
-        &self,
-        mut call: impl FnMut() -> BoxFuture<'a, Result<A, Error>>,
-    ) -> Result<(bool, A), Error> {
-        let until = self.client.clock.now().after(OUTAGE_LIMIT);
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-        let mut unclear = false;
-        loop {
-            let answer = tokio::select! {
-                biased;
-                error = self.client.closed(), if !self.while_closing => return Err(error),
-                answer = call() => answer,
-            };
-            match answer {
-                Ok(answer) => return Ok((unclear, answer)),
-                Err(error) if error.retry() == Retry::Later && self.client.clock.now() < until => {
-                    unclear |= error.applied() != Applied::No;
-                    tokio::select! {
-                        error = self.client.closed(), if !self.while_closing => {
-                            return Err(if unclear { error } else { error.not_applied() });
-                        }
-                        () = clock::sleep(&*self.client.clock, backoff.pause()) => {}
-                    }
-                }
-                Err(error) => return Err(error.after_unclear(unclear)),
-            }
-        }
+        Ok(Change { key: self.raw.key.clone(), expected, value, ttl, by: Owner::random()? })
     }
 
     fn encoded(&self, value: &T) -> Result<Arc<[u8]>, Error> {
         let json = serde_json::to_vec(value).map_err(|source| {
-            self.error(ErrorKind::InvalidInput, "the value cannot be written as JSON").not_applied().caused_by(source)
+            self.raw
+                .error(ErrorKind::InvalidInput, "the value cannot be written as JSON")
+                .not_applied()
+                .caused_by(source)
         })?;
         if json.len() > MAX_CELL_BYTES {
             let said = format!("a value of {} bytes is too long; the limit is {}", json.len(), MAX_CELL_BYTES);
-            return Err(self.error(ErrorKind::InvalidInput, said).not_applied());
+            return Err(self.raw.error(ErrorKind::InvalidInput, said).not_applied());
         }
         // JSON with more than 127 levels can be written, and nobody could read it again.
         serde_json::from_slice::<T>(&json).map_err(|source| {
             let said = "the value cannot be read again after it is written as JSON";
-            self.error(ErrorKind::InvalidInput, said).not_applied().caused_by(source)
+            self.raw.error(ErrorKind::InvalidInput, said).not_applied().caused_by(source)
         })?;
         Ok(json.into())
     }
@@ -298,13 +227,9 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
         let value = cell.map(|cell| serde_json::from_slice(&cell.value)).transpose();
         let value = value.map_err(|source| {
             let said = "the stored value has another type than this program expects";
-            self.error(ErrorKind::Corrupt, said).not_applied().caused_by(source)
+            self.raw.error(ErrorKind::Corrupt, said).not_applied().caused_by(source)
         })?;
         Ok(Found { value, seen })
-    }
-
-    fn error(&self, kind: ErrorKind, said: impl Into<String>) -> Error {
-        Error::new(kind, Operation::Update, said).on_lock(&self.key).in_store(self.client.store.capabilities().store)
     }
 }
 
@@ -321,7 +246,7 @@ impl<T: Serialize + DeserializeOwned + Send> CompareAndSet for Cell<T> {
         // Before the first await, so that `T` need not be `Sync`.
         let change = self.change(seen, new);
         async move {
-            match self.apply(change?).await? {
+            match self.raw.apply(change?).await? {
                 Changed::Done(_) => Ok(Set::Done),
                 Changed::Conflict(now) => Ok(Set::Conflict(Some(self.decoded(now)?))),
             }
@@ -335,8 +260,7 @@ impl<T: Serialize + DeserializeOwned + Send> CompareAndSet for Cell<T> {
 
 impl<T> Clone for Cell<T> {
     fn clone(&self) -> Self {
-        let (client, key, expires) = (self.client.clone(), self.key.clone(), self.expires.clone());
-        Self { client, key, expires, while_closing: self.while_closing, value: PhantomData }
+        Self { raw: self.raw.clone(), expires: self.expires.clone(), value: PhantomData }
     }
 }
 
@@ -353,6 +277,6 @@ impl<T> Clone for Expires<T> {
 
 impl<T> fmt::Debug for Cell<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cell").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("Cell").field("key", &self.raw.key).finish_non_exhaustive()
     }
 }

@@ -398,7 +398,7 @@ async fn keep_detached(
     value: serde_json::Result<serde_json::Value>,
 ) -> Result<Result<(), NotKept>, Error> {
     let (lock, owner) = (holding.name(), Some(holding.owner));
-    let (_, states) = cell.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
+    let (_, states) = cell.raw.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
     let holder = states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == owner);
     let Some(Holder { claimant: by, .. }) = holder else {
         if let Some(record) = cell.read().await? {

@@ -89,6 +89,7 @@ struct Prepared {
 impl Session {
     /// Connects to one host, and checks that it is PostgreSQL and no standby. `path` becomes the `search_path`. Without
     /// it, and behind a pooler, the role's own counts.
+    #[inline(never)]
     pub(crate) fn connect<'a>(
         config: &'a PostgresConfig,
         host: &'a Host,

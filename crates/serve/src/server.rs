@@ -7,6 +7,7 @@ use fencepost::{
     Locks, Undecided,
     clock::{self, Clock, Moment},
 };
+use fencepost_core::store::BoxFuture;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ServerConfig;
@@ -87,25 +88,45 @@ impl Service {
 
     /// Like [`run`](Service::run). If `at_once` completes after `stop`, the grace is over. It is not polled before.
     pub async fn run_until(self, stop: impl Future<Output = ()>, at_once: impl Future<Output = ()>) {
-        let Self { app, tls, listener, stop: stopping, address } = self;
+        let (app, stopping) = (self.app.clone(), self.stop.clone());
+        let clock = &**app.locks.clock();
+        let set_the_end = async {
+            stop.await;
+            let end = clock.now().after(app.config.grace);
+            stopping.send_replace(Some(end));
+            at_once.await;
+            stopping.send_replace(Some(end.min(clock.now())));
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = set_the_end => {}
+            () = self.accept_until_the_end() => {}
+        }
+    }
+
+    /// In a box, so that this crate compiles the server, and not the program that awaits it.
+    #[inline(never)]
+    fn accept_until_the_end(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept())
+    }
+
+    async fn accept(self) {
+        let Self { app, tls, listener, stop, address } = self;
         let clock = app.locks.clock().clone();
         let (router, probes) = (router::router(app.clone()), router::probes(app.clone()));
         let most = room(app.config.connections);
         let mut connections = JoinSet::new();
         let _upkeep = upkeep(app.clone(), tls.clone());
-        tokio::pin!(stop, at_once);
-        let mut end: Option<Moment> = None;
-        while end.is_none() || !connections.is_empty() || app.must_wait() {
+        let mut ends = stop.subscribe();
+        loop {
+            let end = *ends.borrow_and_update();
+            if end.is_some() && connections.is_empty() && !app.must_wait() {
+                break;
+            }
             tokio::select! {
-                () = &mut stop, if end.is_none() => {
-                    end = Some(clock.now().after(app.config.grace));
-                    stopping.send_replace(end);
-                }
-                () = &mut at_once, if end.is_some_and(|end| end > clock.now()) => {
-                    end = Some(clock.now());
-                    stopping.send_replace(end);
-                }
-                () = clock.sleep_until(end.map_or(Moment::END, |end: Moment| end.after(LAST_WORDS))) => break,
+                Ok(()) = ends.changed() => {}
+                () = clock.sleep_until(end.map_or(Moment::END, |end| end.after(LAST_WORDS))) => break,
                 Some(_) = connections.join_next() => {}
                 () = app.kept.changed(), if end.is_some() => {}
                 accepted = listener.accept(), if connections.len() < most + SPARE_CONNECTIONS => match accepted {
@@ -160,25 +181,31 @@ async fn follow<T>(files: Option<&Files<T>>, clock: &dyn Clock) {
     }
 }
 
+/// A connection of any kind. With one type for all kinds, the HTTP server is compiled once.
+trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
+
 async fn serve(app: Arc<App>, router: Router, stream: Stream, tls: Option<Arc<ServerConfig>>, peer: Peer) {
-    // In boxes, so that a connection without TLS takes no room for it.
-    match (stream, tls) {
-        (Stream::Tcp(stream), None) => Box::pin(answer(&app, router, stream, peer)).await,
-        (Stream::Unix(stream), _) => Box::pin(answer(&app, router, stream, peer)).await,
+    let stream: Box<dyn Io> = match (stream, tls) {
+        (Stream::Tcp(stream), None) => Box::new(stream),
+        (Stream::Unix(stream), _) => Box::new(stream),
         (Stream::Tcp(stream), Some(tls)) => {
             let accepted = tokio::select! {
+                // In a box, so that a connection without TLS takes no room for it.
                 accepted = Box::pin(TlsAcceptor::from(tls).accept(stream)) => accepted,
                 () = clock::sleep(&**app.locks.clock(), HEAD_WITHIN) => return,
             };
             match accepted {
-                Ok(stream) => Box::pin(answer(&app, router, stream, peer)).await,
-                Err(error) => tracing::debug!(%error, "a client does not agree on TLS"),
+                Ok(stream) => Box::new(stream),
+                Err(error) => return tracing::debug!(%error, "a client does not agree on TLS"),
             }
         }
-    }
+    };
+    answer(&app, router, stream, peer).await;
 }
 
-async fn answer(app: &App, router: Router, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, peer: Peer) {
+async fn answer(app: &App, router: Router, stream: Box<dyn Io>, peer: Peer) {
     let service = service_fn(move |request| {
         let mut request = names::in_one_part(request);
         request.extensions_mut().insert(peer.clone());

@@ -39,6 +39,7 @@ enum Reply {
 }
 
 /// Connects once more, without a login, and finds the reason. `None` if a Redis answers, or if there is no answer.
+#[inline(never)]
 pub(crate) fn cause(config: &RedisConfig) -> BoxFuture<'_, Option<Failure>> {
     Box::pin(async move {
         let address = config.address();

@@ -39,6 +39,7 @@ impl Server {
     }
 
     /// A connection for commands.
+    #[inline(never)]
     pub(crate) fn connect<'a>(
         &'a self,
         settings: &'a AsyncConnectionConfig,

@@ -1,0 +1,116 @@
+//! A cell as the store sees it: bytes with a version. The client repeats each call while the store is out of reach.
+
+use std::{sync::Arc, time::Duration};
+
+use fencepost_core::{
+    backoff::Backoff,
+    cells::{Cell, Cells, Change, Changed, Expected, Version},
+    clock,
+    error::{Applied, Error, ErrorKind, Operation, Retry},
+    name::LockName,
+    store::BoxFuture,
+};
+
+use crate::client::Client;
+
+/// How long a call is tried again if the store does not answer.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
+
+/// What the cells of all types share, so that it is compiled once.
+#[derive(Clone)]
+pub(crate) struct RawCell {
+    pub(super) client: Arc<Client>,
+    pub(super) key: LockName,
+    /// Whether it works while the client closes.
+    pub(super) while_closing: bool,
+}
+
+impl RawCell {
+    pub(super) fn new(client: Arc<Client>, kind: &'static str, name: &LockName) -> Result<Self, Error> {
+        if client.store.cells().is_none() {
+            let store = client.store.capabilities().store;
+            return Err(Error::new(
+                ErrorKind::Unsupported,
+                Operation::Update,
+                format!("{store} cannot store the values that this feature needs"),
+            )
+            .not_applied()
+            .on_lock(name)
+            .in_store(store)
+            .advise("use a store that can, as listed in docs/primitives.md"));
+        }
+        Ok(Self { client, key: name.of_kind(kind), while_closing: false })
+    }
+
+    pub(super) async fn read(&self) -> Result<Option<Cell>, Error> {
+        Ok(self.with_retries(|| self.cells().read(&self.key)).await.map_err(Error::not_applied)?.1)
+    }
+
+    pub(super) async fn read_to_change(&self) -> Result<Option<Cell>, Error> {
+        Ok(self.with_retries(|| self.cells().read_to_change(&self.key)).await.map_err(Error::not_applied)?.1)
+    }
+
+    pub(super) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
+        let changed = self.cells().changed(&self.key, seen);
+        tokio::select! {
+            biased;
+            error = self.client.closed() => Err(error),
+            changed = changed => changed.map_err(Error::not_applied),
+        }
+    }
+
+    pub(super) async fn apply(&self, change: Change) -> Result<Changed, Error> {
+        match (self.with_retries(|| self.cells().change(&change)).await?, change.expected) {
+            // The value is gone, as the caller wanted: an earlier try or another client has removed it.
+            ((true, Changed::Conflict(None)), Expected::Version(version)) if change.value.is_none() => {
+                Ok(Changed::Done(version))
+            }
+            // An earlier try may have taken effect, and another client has overwritten it since.
+            ((true, Changed::Conflict(_)), _) => Err(self
+                .error(
+                    ErrorKind::Unavailable,
+                    "the store did not answer a change, and another client has changed the value since",
+                )
+                .advise("read the value to see whether the change took effect")),
+            ((_, answer), _) => Ok(answer),
+        }
+    }
+
+    /// Repeats a call while the store is out of reach. The `bool` says whether an earlier try may have taken effect.
+    pub(crate) async fn with_retries<'a, A>(
+        &self,
+        mut call: impl FnMut() -> BoxFuture<'a, Result<A, Error>>,
+    ) -> Result<(bool, A), Error> {
+        let until = self.client.clock.now().after(OUTAGE_LIMIT);
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        let mut unclear = false;
+        loop {
+            let answer = tokio::select! {
+                biased;
+                error = self.client.closed(), if !self.while_closing => return Err(error),
+                answer = call() => answer,
+            };
+            match answer {
+                Ok(answer) => return Ok((unclear, answer)),
+                Err(error) if error.retry() == Retry::Later && self.client.clock.now() < until => {
+                    unclear |= error.applied() != Applied::No;
+                    tokio::select! {
+                        error = self.client.closed(), if !self.while_closing => {
+                            return Err(if unclear { error } else { error.not_applied() });
+                        }
+                        () = clock::sleep(&*self.client.clock, backoff.pause()) => {}
+                    }
+                }
+                Err(error) => return Err(error.after_unclear(unclear)),
+            }
+        }
+    }
+
+    pub(super) fn error(&self, kind: ErrorKind, said: impl Into<String>) -> Error {
+        Error::new(kind, Operation::Update, said).on_lock(&self.key).in_store(self.client.store.capabilities().store)
+    }
+
+    fn cells(&self) -> &dyn Cells {
+        self.client.store.cells().expect("a store that had cells when the cell was made")
+    }
+}

@@ -75,7 +75,7 @@ impl ServerReport {
                     grants_without_replicas(info)
                         .unwrap_or_else(|| Finding::ok("min-replicas", "`min-replicas-to-write` is set"))
                 };
-                findings.extend(self.refuses_writes(info).or_else(|| wanted.then(set)));
+                findings.extend(self.refuses_writes().or_else(|| wanted.then(set)));
             }
             Err(why) => findings.push(unseen_info(why)),
         }
@@ -113,8 +113,8 @@ impl ServerReport {
     }
 
     /// Too few replicas for `min-replicas-to-write`.
-    fn refuses_writes(&self, info: &str) -> Option<Finding> {
-        let good: u32 = field(info, "min_slaves_good_slaves")?.parse().ok()?;
+    pub(crate) fn refuses_writes(&self) -> Option<Finding> {
+        let good: u32 = field(self.info.as_ref().ok()?, "min_slaves_good_slaves")?.parse().ok()?;
         // `INFO` has that field only if the setting is 1 or more. Few users may read the setting itself.
         let needed: u32 = self.setting(REPLICAS_TO_WRITE).map_or(Ok(1), str::parse).ok()?;
         (good < needed).then(|| {

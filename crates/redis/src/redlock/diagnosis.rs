@@ -7,7 +7,7 @@ use fencepost_core::{
 };
 use futures_util::future::join_all;
 
-use super::{client::QuorumClient, config::RestartGuard};
+use super::{client::QuorumClient, config::RestartGuard, roster::Eligibility};
 use crate::{
     diagnosis::{rights, server::ServerReport},
     failure::Failure,
@@ -17,20 +17,35 @@ use crate::{
 pub(super) async fn diagnose(client: &QuorumClient) -> Vec<Finding> {
     let asked = join_all(client.nodes.iter().map(|node| ServerReport::ask(&node.connection, &*client.clock))).await;
     let away = asked.iter().filter(|answer| answer.is_err()).count();
-    let mut findings = vec![number(&client.quorum, away), guard(client).await];
+    let mut findings = vec![number(&client.quorum, away), guard(client, away).await];
+    let (mut of_nodes, mut unusable) = (Vec::new(), 0);
     for (node, answer) in client.nodes.iter().zip(asked) {
-        let of_node = match answer {
+        let of_node: Vec<_> = match answer {
             Ok(report) => {
                 let clock = report.clock().map(|clock| clock.shown_by("redlock-clock-jump"));
                 let rights = rights::of(&node.connection, &node.client.keys).await;
                 let effect = "if most servers have a wrong clock, the resource can reject new holders";
                 let fences = if client.is_fenced() { report.fences(effect) } else { None };
-                report.memory().into_iter().chain(clock).chain(fences).chain([rights]).collect()
+                report
+                    .memory()
+                    .into_iter()
+                    .chain(report.refuses_writes())
+                    .chain(clock)
+                    .chain(fences)
+                    .chain([rights])
+                    .collect()
             }
             Err(failure) => vec![Finding::unseen("server", failure.message())],
         };
-        findings.extend(of_node.into_iter().map(|finding| finding.on(node.address.clone())));
+        unusable += usize::from(of_node.iter().any(|finding| finding.severity == Severity::Unusable));
+        of_nodes.extend(of_node.into_iter().map(|finding| finding.on(node.address.clone())));
     }
+    if away + unusable <= client.quorum.spare() {
+        // The others are a majority.
+        let fatal = of_nodes.iter_mut().filter(|finding| finding.severity == Severity::Unusable);
+        fatal.for_each(|finding| finding.severity = Severity::Risk);
+    }
+    findings.extend(of_nodes);
     findings
 }
 
@@ -54,19 +69,28 @@ fn number(quorum: &Quorum, away: usize) -> Finding {
 }
 
 /// Whether servers vote after a restart, and which of them do not vote yet.
-async fn guard(client: &QuorumClient) -> Finding {
+async fn guard(client: &QuorumClient, away: usize) -> Finding {
+    const FORGETS: &str = "a server that restarts without its data can grant a held lock again";
     if client.guard == RestartGuard::Off {
         return Finding::ok("restart-guard", "`restart_guard=0`")
-            .matters(Severity::Risk, "a server that restarts without its data can grant a held lock again")
+            .matters(Severity::Risk, FORGETS)
             .change("remove `restart_guard` from the URL, unless every server has `appendfsync always`")
             .shown_by("redlock-node-forgets");
     }
+    let (mut young, mut ageless) = (Vec::new(), Vec::new());
     for node in client.nodes.iter().filter(|node| node.connection.is_open()) {
-        node.eligibility().await;
+        if matches!(node.eligibility().await, Some(Eligibility::Unknown)) {
+            ageless.push(&*node.address);
+        }
+        young.extend(node.restarted_recently(client.guard.span(Ttl::DEFAULT.get())));
     }
-    let span = client.guard.span(Ttl::DEFAULT.get());
-    let young: Vec<_> = client.nodes.iter().filter_map(|node| node.restarted_recently(span)).collect();
-    if young.len() <= client.quorum.spare() {
+    if !ageless.is_empty() {
+        return Finding::ok("restart-guard", format!("the client cannot read the uptime of {}", ageless.join(", ")))
+            .matters(Severity::Risk, FORGETS)
+            .change("give the user the right `+info`")
+            .shown_by("redlock-node-forgets");
+    }
+    if young.is_empty() || young.len() + away <= client.quorum.spare() {
         return Finding::ok("restart-guard", "a server that has just restarted does not vote");
     }
     Finding::ok("restart-guard", young.iter().map(Failure::message).collect::<Vec<_>>().join("; "))

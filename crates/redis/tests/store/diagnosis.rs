@@ -177,6 +177,19 @@ async fn slots_without_a_master_and_late_failovers_are_told() {
 }
 
 #[tokio::test]
+async fn redlock_is_unusable_only_if_no_majority_grants() {
+    let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
+    let hosts: Vec<_> = servers.iter().map(|server| server.address().to_string()).collect();
+    let url = format!("redlock://{}?node_timeout=1s", hosts.join(","));
+    for (server, severity) in servers.iter().zip([Severity::Risk, Severity::Unusable]) {
+        server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+        Findings::of(redlock::open(&url).await.unwrap()).await.says("min-replicas", severity, "refuses new locks");
+    }
+    servers[2].cli(&["ACL", "SETUSER", "default", "-info"]);
+    Findings::of(redlock::open(&url).await.unwrap()).await.says("restart-guard", Severity::Risk, &hosts[2]);
+}
+
+#[tokio::test]
 async fn the_servers_of_redlock_are_told() {
     let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
     let hosts: Vec<_> = servers.iter().map(|server| server.address().to_string()).collect();

@@ -13,7 +13,7 @@ use redis::Cmd;
 use super::{
     client::{QuorumClient, only_exclusive},
     node::{Answer, Node},
-    rounds::{self, Answers, contention, granted, retract, trace_of_claim, trace_of_set, undecided},
+    rounds::{self, Answers, contention, granted, retract, trace_of_claim, trace_of_set, undecided, won},
     voting,
 };
 use crate::{claims::Messages, record};
@@ -45,7 +45,7 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
     let (sent, verdict, answers) = rounds::run(client, claim, ask, |taken| *taken).await;
     match (verdict, patience) {
         (Verdict::Won { ttl }, _) => {
-            Ok(Claimed::Granted(granted(client, claim, round, (sent, ttl), std::iter::empty())?))
+            Ok(Claimed::Granted(granted(client, claim, won(round, &answers), (sent, ttl), std::iter::empty())?))
         }
         (Verdict::Lost(Defeat::Outvoted), Patience::Once) => {
             let (sent, verdict, answers) = Box::pin(ask_once(client, claim, round)).await;
@@ -95,11 +95,12 @@ async fn answered_once(
 ) -> Result<Claimed, Error> {
     let defeat = match verdict {
         Verdict::Won { ttl } => {
+            let won = won(round, &answers);
             let known = answers.into_iter().flatten().filter_map(|answer| match answer {
                 Ok(Answer::Granted(known)) => Some(known),
                 _ => None,
             });
-            return Ok(Claimed::Granted(granted(client, claim, round, (sent, ttl), known)?));
+            return Ok(Claimed::Granted(granted(client, claim, won, (sent, ttl), known)?));
         }
         Verdict::Lost(defeat) => defeat,
     };

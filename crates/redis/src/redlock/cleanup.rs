@@ -9,6 +9,7 @@ use super::{
     node::Node,
     pending::{PendingRelease, What},
 };
+use crate::claims::Notice;
 
 /// For how long the client repeats a release at least. A server that was stopped applies old requests when it continues.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -25,7 +26,17 @@ pub(super) fn release_later(
     ttl: Duration,
     unclear: bool,
 ) {
-    let work = CleaningUp::begin(node.now(), ttl.max(PATIENCE), unclear);
+    add(node, name, owner, what, CleaningUp::begin(node.now(), ttl.max(PATIENCE), unclear));
+}
+
+/// Repeats a release a moment after the server has confirmed it, since a claim without an answer may arrive after it.
+pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What) {
+    let mut work = CleaningUp::begin(node.now(), PATIENCE, true);
+    work.answered(node.now(), true);
+    add(node, name, owner, what, work);
+}
+
+fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What, work: CleaningUp) {
     if node.pending.add(PendingRelease { name: name.clone(), owner: *owner, what, work }) {
         tokio::spawn(work_off(node.clone()));
     }
@@ -42,7 +53,12 @@ async fn work_off(node: Arc<Node>) {
             }
         };
         let answer = match release.what {
-            What::Rounds(round) => node.retract(&release.name, &release.owner, round).await,
+            What::Rounds(round) => {
+                let answer = node.retract(&release.name, &release.owner, round).await;
+                // The claim may wait by now, and has then lost its place here.
+                node.client.claims.wake(&release.owner, Notice::ClaimAgain);
+                answer
+            }
             What::Everything => node.release(&release.name, &release.owner).await,
         };
         match answer {

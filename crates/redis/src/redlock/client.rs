@@ -14,6 +14,7 @@ use fencepost_core::{
     owner::Owner,
     quorum::Quorum,
 };
+use tokio::sync::watch;
 
 use super::{
     admission::Admission,
@@ -39,8 +40,18 @@ pub(super) struct QuorumClient {
     /// By lock. They order its queue.
     pub(super) tickets: Stamps,
     /// The round in which each lease was won, until its release.
-    won: Mutex<HashMap<Owner, u64>>,
+    won: Mutex<HashMap<Owner, Won>>,
     places: Mutex<HashMap<Owner, Places>>,
+    /// Each release has a receiver until all servers have answered it.
+    pub(super) releasing: watch::Sender<()>,
+}
+
+/// The round in which a lease was won.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Won {
+    pub(super) round: u64,
+    /// The [`bit`] of each server at which the claim may still arrive.
+    pub(super) unanswered: u32,
 }
 
 impl QuorumClient {
@@ -56,6 +67,7 @@ impl QuorumClient {
             renewals: Arc::default(),
             won: Mutex::default(),
             places: Mutex::default(),
+            releasing: watch::Sender::new(()),
         }
     }
 
@@ -64,13 +76,13 @@ impl QuorumClient {
         self.nodes.first().is_some_and(|node| node.client.is_fenced())
     }
 
-    pub(super) fn note_won(&self, owner: &Owner, round: u64) {
-        self.won.lock().insert(*owner, round);
+    pub(super) fn note_won(&self, owner: &Owner, won: Won) {
+        self.won.lock().insert(*owner, won);
     }
 
     /// `None` for a lease that another process took.
     pub(super) fn round_won(&self, owner: &Owner) -> Option<u64> {
-        self.won.lock().get(owner).copied()
+        self.won.lock().get(owner).map(|won| won.round)
     }
 
     /// The places of the waiters that are not asking for them now.
@@ -78,11 +90,11 @@ impl QuorumClient {
         self.places.lock()
     }
 
-    /// Removes a waiter or holder.
-    pub(super) fn forget(&self, owner: &Owner) {
+    /// Removes a waiter or holder. Answers how a holder won its lease.
+    pub(super) fn forget(&self, owner: &Owner) -> Option<Won> {
         self.nodes.iter().for_each(|node| waiting::leave(&node.client, owner));
         self.places().remove(owner);
-        self.won.lock().remove(owner);
+        self.won.lock().remove(owner)
     }
 
     /// Starts to listen for messages from every server. A holder learns by them that somebody broke its lock (L4).
@@ -110,6 +122,11 @@ impl QuorumClient {
             None => error,
         }
     }
+}
+
+/// A server's bit in a set of servers. Only a configuration that no URL allows has more servers than bits; they then share bits.
+pub(super) fn bit(node: usize) -> u32 {
+    1 << (node % u32::BITS as usize)
 }
 
 /// The name of the one lock that a holding is about.

@@ -9,8 +9,8 @@ use fencepost_core::{
 };
 
 use super::{
-    cleanup::release_later,
-    client::{QuorumClient, only_exclusive},
+    cleanup::{release_again, release_later},
+    client::{QuorumClient, bit, only_exclusive},
     node::Node,
     pending::What,
     requests::Requests,
@@ -23,20 +23,24 @@ pub(super) const TRIES: u32 = 4;
 /// Releases a lock. If a server does not confirm it in time, the client repeats it in the background.
 pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<Release, Error> {
     let name = only_exclusive(holding)?;
-    client.forget(&holding.owner);
-    client.renewals.note_release(&holding.owner);
+    let unanswered = client.forget(&holding.owner).map_or(0, |won| won.unanswered);
+    let _releasing = client.renewals.note_release(holding.owner);
     let _admitted = client.admission.releases.acquire().await;
     let owner = holding.owner;
     let ask = |node: &Arc<Node>, tries: u32| {
         let (node, name) = (node.clone(), name.clone());
         async move {
             let answer = node.release(&name, &owner).await;
-            if let Err(failure) = &answer
-                && failure.kind == ErrorKind::Unavailable
-                && tries == 1
-            {
-                let unclear = failure.applied != Applied::No;
-                release_later(&node, &name, &owner, What::Everything, Ttl::DEFAULT.get(), unclear);
+            let claim_may_come = unanswered & bit(node.index) != 0;
+            match &answer {
+                Err(failure) if failure.kind == ErrorKind::Unavailable && tries == 1 => {
+                    let unclear = claim_may_come || failure.applied != Applied::No;
+                    release_later(&node, &name, &owner, What::Everything, Ttl::DEFAULT.get(), unclear);
+                }
+                Ok(Release::AlreadyExpired | Release::HeldByOther) if claim_may_come => {
+                    release_again(&node, &name, &owner, What::Everything);
+                }
+                _ => {}
             }
             (node.index, answer, tries)
         }
@@ -61,9 +65,16 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
             else => break,
         }
     }
-    asked.finish_in_background();
+    asked.finish_in_background(client.releasing.subscribe());
     let release = outcome.agreed(needed).or_else(|| outcome.mixed(needed));
     release.ok_or_else(|| client.failed(Operation::Release, Some(name), &outcome.failures))
+}
+
+/// Waits a short time for the servers that have not answered a release yet. A release can need a second request, and without
+/// that a program that ends at once would leave its record there.
+pub(super) async fn finish_all(client: &QuorumClient) {
+    // A silent server's records expire.
+    let _ = tokio::time::timeout(client.quorum.node_limit * TRIES, client.releasing.closed()).await;
 }
 
 /// What the servers answered to a release.

@@ -36,12 +36,15 @@ impl<F: Future + Send + 'static> Requests<F> {
         .await
     }
 
-    /// Lets the requests go on without the caller. Those that can leave do so before this returns, so the caller's next request
-    /// does not overtake them.
-    pub(super) fn finish_in_background(mut self) {
+    /// Lets the requests go on without the caller, and keeps `guard` until they have ended. It first sends every request that has
+    /// a connection, so the caller's next request does not overtake it.
+    pub(super) fn finish_in_background(mut self, guard: impl Send + 'static) {
         self.0.retain_mut(|request| unconstrained(request).now_or_never().is_none());
         if !self.0.is_empty() {
-            tokio::spawn(async move { while self.next().await.is_some() {} });
+            tokio::spawn(async move {
+                while self.next().await.is_some() {}
+                drop(guard);
+            });
         }
     }
 }

@@ -8,8 +8,8 @@
 //! away. It does not count as a vote in the renewal that found it missing. In later renewals it counts like any other,
 //! under the restart guard: a server that may have forgotten a promise does not count until all such promises have ended.
 //!
-//! A renewal must not restore a released lease (O2). So a release marks the lease while a renewal is under way, and then
-//! the client restores nothing. After a release by another process, or if a request arrives very late, records can stay
+//! A renewal must not restore a released lease (O2). So a release marks the lease for every renewal that overlaps it, and
+//! then the client restores nothing. After a release by another process, or if a request arrives very late, records can stay
 //! at a minority of the servers: until the next renewal finds the lease gone, or for one TTL.
 //!
 //! # Design
@@ -27,13 +27,13 @@ use fencepost_core::{claim::Claim, error::Applied, mutex::Mutex, owner::Owner};
 
 use super::{cleanup::release_later, node::Node, pending::What};
 
-/// The leases whose renewal is under way.
+/// The leases whose renewal or release is under way.
 #[derive(Debug, Default)]
 pub(super) struct Renewals(Mutex<HashMap<Owner, UnderWay>>);
 
 #[derive(Debug, Default)]
 struct UnderWay {
-    renewals: usize,
+    calls: usize,
     released: bool,
 }
 
@@ -44,19 +44,38 @@ pub(super) struct Renewing {
     claims: Vec<Arc<Claim>>,
 }
 
+/// The release of a lease, until it is dropped.
+pub(super) struct Releasing<'a> {
+    all: &'a Renewals,
+    owner: Owner,
+}
+
 impl Renewals {
     /// The caller calls this before it sends the first request.
     pub(super) fn begin(self: &Arc<Self>, claims: &[Arc<Claim>]) -> Renewing {
         let mut under_way = self.lock();
-        claims.iter().for_each(|claim| under_way.entry(*claim.owner()).or_default().renewals += 1);
+        claims.iter().for_each(|claim| under_way.entry(*claim.owner()).or_default().calls += 1);
         drop(under_way);
         Renewing { all: self.clone(), claims: claims.to_vec() }
     }
 
-    /// Notes a release. The caller calls this before it sends the first request.
-    pub(super) fn note_release(&self, owner: &Owner) {
-        if let Some(under_way) = self.lock().get_mut(owner) {
-            under_way.released = true;
+    /// Notes a release. The caller calls this before it sends the first request, and keeps the answer until a quorum has answered.
+    pub(super) fn note_release(&self, owner: Owner) -> Releasing<'_> {
+        let mut under_way = self.lock();
+        let of_this = under_way.entry(owner).or_default();
+        (of_this.calls, of_this.released) = (of_this.calls + 1, true);
+        Releasing { all: self, owner }
+    }
+
+    fn end<'a>(&self, owners: impl IntoIterator<Item = &'a Owner>) {
+        let mut under_way = self.lock();
+        for owner in owners {
+            if let Some(of_this) = under_way.get_mut(owner) {
+                of_this.calls -= 1;
+                if of_this.calls == 0 {
+                    under_way.remove(owner);
+                }
+            }
         }
     }
 
@@ -95,14 +114,12 @@ impl Renewing {
 
 impl Drop for Renewing {
     fn drop(&mut self) {
-        let mut under_way = self.all.lock();
-        for claim in &self.claims {
-            if let Some(of_this) = under_way.get_mut(claim.owner()) {
-                of_this.renewals -= 1;
-                if of_this.renewals == 0 {
-                    under_way.remove(claim.owner());
-                }
-            }
-        }
+        self.all.end(self.claims.iter().map(|claim| claim.owner()));
+    }
+}
+
+impl Drop for Releasing<'_> {
+    fn drop(&mut self) {
+        self.all.end([&self.owner]);
     }
 }

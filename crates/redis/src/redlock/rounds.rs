@@ -26,8 +26,8 @@ use fencepost_core::{
 use futures_util::{FutureExt, future::join_all};
 
 use super::{
-    cleanup::release_later,
-    client::QuorumClient,
+    cleanup::{release_again, release_later},
+    client::{QuorumClient, Won, bit},
     config::STORE,
     node::{Answer, Known, Node},
     pending::What,
@@ -42,8 +42,7 @@ pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
 /// a vote for the claim. A server for which `ask` returns `None` votes against it. The lease counts from the returned moment.
 ///
 /// The requests without an answer go on in the background, so that the client notices a server that does not answer any
-/// more. A request that had to wait for a connection ends with the round. Otherwise it could leave after the release, and
-/// its record would stay for a whole TTL.
+/// more. A request that had to wait for a connection ends with the round, or it could be sent long after the release.
 pub(super) async fn run<T, F>(
     client: &QuorumClient,
     claim: &Claim,
@@ -105,8 +104,14 @@ where
             break verdict;
         }
     };
-    asked.finish_in_background();
+    asked.finish_in_background(());
     (sent, verdict, answers)
+}
+
+/// A claim that has won its round with these answers.
+pub(super) fn won<T>(round: u64, answers: &Answers<T>) -> Won {
+    let unanswered = answers.iter().enumerate().filter(|(_, answer)| !matches!(answer, Some(Ok(_))));
+    Won { round, unanswered: unanswered.fold(0, |all, (node, _)| all | bit(node)) }
 }
 
 /// What a lost round may have left at a server.
@@ -152,9 +157,10 @@ pub(super) async fn retract<T>(
     let left = client.nodes.iter().zip(traces).filter(|(_, trace)| *trace != Trace::Nothing);
     join_all(left.map(|(node, trace)| async move {
         let answer = tokio::time::timeout(limit, node.retract(name, owner, round)).await;
-        let (confirmed, unclear) = (matches!(answer, Ok(Ok(_))), trace == Trace::Unclear);
-        if !confirmed || unclear {
-            release_later(node, name, owner, What::Rounds(round), claim.ttl.get(), unclear && !confirmed);
+        match (answer, trace == Trace::Unclear) {
+            (Ok(Ok(_)), false) => {}
+            (Ok(Ok(_)), true) => release_again(node, name, owner, What::Rounds(round)),
+            (_, unclear) => release_later(node, name, owner, What::Rounds(round), claim.ttl.get(), unclear),
         }
     }))
     .await;
@@ -164,7 +170,7 @@ pub(super) async fn retract<T>(
 pub(super) fn granted(
     client: &QuorumClient,
     claim: &Claim,
-    round: u64,
+    won: Won,
     (sent, ttl): (Sent, Duration),
     known: impl Iterator<Item = Known>,
 ) -> Result<Grant, Error> {
@@ -174,7 +180,7 @@ pub(super) fn granted(
         let failure = || Failure::clock_shows_no_fence().error(Operation::Claim, Some(claim.name())).in_store(STORE);
         tell_fence(client, claim, fence.ok_or_else(failure)?);
     }
-    client.note_won(claim.owner(), round);
+    client.note_won(claim.owner(), won);
     client.listen();
     Ok(Grant::new(sent, Some(client.quorum.drift.granted(ttl)), fence))
 }

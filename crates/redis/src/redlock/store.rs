@@ -131,7 +131,10 @@ impl Store for RedlockStore {
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { self.client.nodes.iter().for_each(|node| node.client.close()) })
+        Box::pin(async {
+            release::finish_all(&self.client).await;
+            self.client.nodes.iter().for_each(|node| node.client.close());
+        })
     }
 }
 

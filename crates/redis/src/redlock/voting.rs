@@ -23,7 +23,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::{
     cleanup::release_later,
-    client::QuorumClient,
+    client::{QuorumClient, Won},
     node::{Answer, Node},
     pending::What,
     places::{Place, Places, vote_lasts},
@@ -120,7 +120,8 @@ pub(super) async fn confirm(client: &QuorumClient, claim: &Claim, places: &mut P
         places.at.fill(Place::None(now));
         return Ok(None);
     };
-    let grant = granted(client, claim, number, (sent, ttl), answers.into_iter().flatten().flatten().flatten())?;
+    let won = Won { round: number, unanswered: 0 }; // a late confirmation writes no record
+    let grant = granted(client, claim, won, (sent, ttl), answers.into_iter().flatten().flatten().flatten())?;
     for (node, place) in client.nodes.iter().zip(&places.at) {
         if place.is_vote(now) {
             waiting::leave(&node.client, claim.owner());

@@ -75,6 +75,8 @@ struct Turn<'a> {
 #[derive(Debug, Default)]
 struct PlaceRequest {
     under_way: bool,
+    /// A message or a lost round has changed the place since the request was sent, so its answer may be out of date.
+    outdated: bool,
     failure: Option<Failure>,
 }
 
@@ -97,7 +99,7 @@ impl<'a> Turn<'a> {
         let now = self.client.clock.now();
         for (node, (request, place)) in self.requests.iter_mut().zip(&self.places.at).enumerate() {
             if !request.under_way && place.due().is_some_and(|due| due <= now) {
-                request.under_way = true;
+                (request.under_way, request.outdated) = (true, false);
                 self.asked.push(ask_for_place(self.client, node, self.claim, &self.places));
             }
         }
@@ -114,6 +116,7 @@ impl<'a> Turn<'a> {
 
     /// The tickets bring split votes together. The random pause keeps two waiters from trying at the same time again.
     fn round_lost(&mut self) {
+        self.requests.iter_mut().for_each(|request| request.outdated = true);
         self.pause_until = self.client.clock.now().after(self.client.quorum.node_limit.mul_f64(jitter()));
         if let Some(known) = self.client.places().get_mut(self.claim.owner()) {
             *known = self.places.clone();
@@ -149,6 +152,7 @@ impl<'a> Turn<'a> {
     }
 
     fn noticed(&mut self, node: usize, notice: Notice) {
+        self.requests[node].outdated = true;
         self.places.at[node] = match notice {
             Notice::HandedOver => new_vote(self.client, self.claim, node),
             Notice::ClaimAgain => Place::None(self.client.clock.now()),
@@ -156,7 +160,11 @@ impl<'a> Turn<'a> {
     }
 
     fn answered(&mut self, node: usize, answer: Result<Answer, Failure>) {
-        self.places.at[node] = place(self.client, self.claim, node, answer.as_ref());
-        self.requests[node] = PlaceRequest { under_way: false, failure: answer.err() };
+        self.places.at[node] = match place(self.client, self.claim, node, answer.as_ref()) {
+            // A waiter that believed this would sleep on its own vote.
+            Place::Queued if self.requests[node].outdated => Place::None(self.client.clock.now()),
+            place => place,
+        };
+        self.requests[node] = PlaceRequest { failure: answer.err(), ..PlaceRequest::default() };
     }
 }

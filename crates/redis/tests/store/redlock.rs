@@ -15,7 +15,7 @@ use fencepost_core::{
     url::StoreUrl,
 };
 use fencepost_redis::redlock::{RedlockConfig, RedlockStore};
-use fencepost_servers::{RedisServer, Reply};
+use fencepost_servers::{Condition, Network, RedisServer, Reply};
 use tokio::task::JoinSet;
 
 use super::{Administered, SOON, claim, eventually, eventually_async, ms, within};
@@ -114,6 +114,44 @@ async fn c1_a_claim_that_waits_for_a_connection_is_not_sent_after_its_round() {
     })
     .await;
     assert!(!has("early"));
+}
+
+/// A client of three servers. The last one is behind the network.
+async fn client_with_network(servers: &[RedisServer]) -> (RedlockStore, Network) {
+    let network = Network::before(servers[2].address()).await.unwrap();
+    let url = url(servers, HEALTHY).replace(&servers[2].address().to_string(), &network.address.to_string());
+    (Arc::into_inner(open(&url).await.unwrap()).unwrap(), network)
+}
+
+/// A server that does not know the script yet needs a second request.
+#[tokio::test(flavor = "multi_thread")]
+async fn c1_a_client_that_closes_finishes_its_release_at_a_slow_server() {
+    let servers = servers(3);
+    let (store, network) = client_with_network(&servers).await;
+    network.set(Condition::SlowReplies(ms(200)));
+    let claim = claim("x", LONG);
+    assert!(is_granted(&once(&store, &claim).await));
+    eventually(SOON, "it is everywhere", || keys(&servers).len() == 3).await;
+    assert_eq!(store.release(&claim.holding).await.unwrap(), Release::Released);
+    store.close().await;
+    assert_eq!(keys(&servers), [""; 0]);
+}
+
+/// Here, the claim is late because the server has to learn its script first.
+#[tokio::test(flavor = "multi_thread")]
+async fn c1_a_claim_that_arrives_after_its_release_leaves_nothing() {
+    let servers = servers(3);
+    let (store, network) = client_with_network(&servers).await;
+    let store = store.with_clock_fences();
+    let (first, held) = (claim("first", LONG), claim("x", LONG));
+    store.release(&first.holding).await.unwrap();
+    eventually(SOON, "it knows the script of a release", || servers[2].calls("eval") == 1).await;
+    network.set(Condition::SlowReplies(ms(200)));
+    assert!(is_granted(&store.claim(&held, Patience::Once).await));
+    assert_eq!(store.release(&held.holding).await.unwrap(), Release::Released);
+    let has_lock = |server: &RedisServer| server.cli(&["EXISTS", "fencepost:{x}"]) == "1";
+    eventually(SOON, "the scripts of the claim and of its fence arrive", || servers[2].calls("eval") >= 3).await;
+    eventually(SOON, "long before the TTL", || !servers.iter().any(has_lock)).await;
 }
 
 /// The page on Redlock says so for a change of servers while clients run.

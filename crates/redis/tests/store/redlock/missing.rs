@@ -160,6 +160,22 @@ async fn o2_a_release_in_the_moment_of_a_renewal_leaves_nothing_that_is_put_back
     eventually(SOON, "long before the TTL", || keys(&servers).is_empty()).await;
 }
 
+/// Beside another release, a release waits for a batch. A renewal does not.
+#[tokio::test]
+async fn o2_a_renewal_that_overtakes_the_release_puts_nothing_back() {
+    let servers = servers(3);
+    let store = client(&servers).await;
+    let (held, other) = (claim("x", LONG), claim("other", LONG));
+    assert!(is_granted(&once(&store, &held).await) && is_renewed(&renewed(&store, &held).await));
+    eventually(SOON, "all know the script of a renewal", || servers.iter().all(|s| s.calls("eval") == 1)).await;
+    servers[0].cli(&["DEL", "fencepost:{x}"]);
+    let (_, released, renewal) =
+        tokio::join!(store.release(&other.holding), store.release(&held.holding), renewed(&store, &held));
+    assert!(released.is_ok() && is_renewed(&renewal), "{released:?} {renewal:?}");
+    tokio::time::sleep(ms(300)).await; // nothing announces that no record comes
+    assert_eq!(keys(&servers), [""; 0]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn l2_a_server_that_was_busy_counts_again() {
     let servers = [RedisServer::start_with(&["--lua-time-limit", "10"])];

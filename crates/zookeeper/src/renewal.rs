@@ -47,8 +47,8 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
     answers
 }
 
-/// Waits for a newer proof than the one from which the leases count, unless that one is recent enough to last until the
-/// next renewal.
+/// Waits for a newer proof than the one from which the oldest of the leases counts, unless that one is recent enough to last
+/// until the next renewal. That lease has no time to wait for a proof that the younger ones would gain from.
 async fn prove(client: &Client, session: &Session, claims: &[&Claim]) -> Result<Sent, Failure> {
     let owners = claims.iter().map(|claim| claim.owner());
     // Watches end with their connection, so only an answer on that one shows that no node was deleted.
@@ -66,7 +66,7 @@ async fn prove(client: &Client, session: &Session, claims: &[&Claim]) -> Result<
         Stage::Held { counted_from, .. } => Some(counted_from),
         Stage::Waiting { .. } => None,
     });
-    let Some(counted_from) = counted_from.max() else { return Ok(session.state().proven) }; // all of them are lost
+    let Some(counted_from) = counted_from.min() else { return Ok(session.state().proven) }; // all of them are lost
     let limit = session.timeout * 3 / 10;
     let is_recent = |proven: Sent| client.clock.now().since(proven.moment()) < limit;
     tokio::select! {

@@ -239,3 +239,23 @@ async fn l1_a_holder_learns_that_the_server_has_shortened_its_session() {
     let lost = within(SOON, "the holder is told", told.recv()).await;
     assert_eq!(lost, Some((*held.owner(), LossReason::SessionExpired)));
 }
+
+#[tokio::test]
+async fn r1_an_old_lease_does_not_wait_for_the_heartbeat_that_a_young_one_needs() {
+    let (place, ttl) = (Place::new(), ms(4_000));
+    let store = place.store().await;
+    let old = claim("old", ttl);
+    let old_proof = granted(&store, &old).await.counted_from;
+    let (young, young_proof) = loop {
+        let young = claim("young", ttl);
+        let proof = granted(&store, &young).await.counted_from;
+        if proof > old_proof {
+            break (young, proof);
+        }
+        release(&store, &young).await;
+        tokio::time::sleep(ms(20)).await;
+    };
+    BootClock.sleep_until(young_proof.moment().after(ttl / 3)).await; // the watchdog renews it then
+    let renewal = store.renew(&[old, young]).await.remove(0).unwrap();
+    assert_eq!(renewal, Renewal::Renewed { counted_from: young_proof, ttl });
+}

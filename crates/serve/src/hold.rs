@@ -201,8 +201,9 @@ pub(crate) async fn wait<L>(
 }
 
 /// How often a comment shows that the other side is there. A client that is gone without a word is noticed within the TTL.
+/// If the comments stop because the lease nears its end, `losing` comes before the client takes the silence for a hang.
 fn beat(ttl: Duration) -> Duration {
-    (ttl / 4).clamp(Duration::from_millis(100), Duration::from_secs(15))
+    (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(15))
 }
 
 /// Holds the lease until it is lost or the service stops, and tells the client. If the client closes the connection, this future
@@ -219,11 +220,12 @@ pub(crate) async fn keep<H: Hold>(
     let ttl = lease.remaining().map_or(ttl, |left| left.min(ttl));
     // A client that is cut off must stop before the system closes its connection, which releases the lock.
     let told_ttl = ttl.min(VANISHED_AFTER * 2);
-    // The client works on for so long after each line, and the service may hang after any of them. So the service sends a line
-    // only if the lease lasts longer, or if the line says when it ends.
-    let trusted = told_ttl / 2;
-    let nearly_nothing = ttl / LOSING_AT;
-    let enough = trusted.max(nearly_nothing);
+    // After each line, the client works for this long, even if the service hangs. So the service sends a line only if the lease
+    // lasts longer, or if the line says when it ends.
+    let silence_limit = told_ttl / 2;
+    let warn_at = ttl / LOSING_AT;
+    let recovered_at = silence_limit.max(warn_at);
+    let look_every = (ttl / 100).max(Duration::from_millis(10));
     let held = Held {
         name: lease.name().to_string(),
         term,
@@ -238,12 +240,16 @@ pub(crate) async fn keep<H: Hold>(
     };
     let warn = async {
         loop {
-            let left = lasts_at_most(app, lease, nearly_nothing).await;
-            // Both ends are near only if the store does not answer just before the longest time is over.
-            let too_long = hold_until.since(clock.now()) <= ttl / 2;
-            let why = if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" };
-            losing(why, left).await;
-            lasts_beyond(app, lease, enough).await;
+            let mut left = lasts_at_most(app, lease, warn_at).await;
+            // A late renewal can add so little that the client is still losing the lock, only later.
+            while left <= recovered_at {
+                // Both ends are near only if the store does not answer just before the longest time is over.
+                let too_long = hold_until.since(clock.now()) <= ttl / 2;
+                let why =
+                    if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" };
+                losing(why, left).await;
+                left = renewed(app, lease, left, look_every).await;
+            }
             client.tell("held", &held).await;
         }
     };
@@ -255,14 +261,16 @@ pub(crate) async fn keep<H: Hold>(
         };
         let left = end.min(hold_until).since(clock.now());
         // A lease that is nearly over may not be renewed again.
-        let left = lease.remaining().filter(|lasts| *lasts <= enough).map_or(left, |lasts| lasts.min(left));
+        let left = lease.remaining().filter(|lasts| *lasts <= recovered_at).map_or(left, |lasts| lasts.min(left));
         losing("the service is stopping", left).await;
         app.stopping.over(clock).await;
     };
     let show_life = async {
         loop {
             clock::sleep(clock, beat(ttl)).await;
-            lasts_beyond(app, lease, trusted).await;
+            while lasts_for(app, lease) <= silence_limit {
+                clock::sleep(clock, look_every).await;
+            }
             client.show_life();
         }
     };
@@ -289,9 +297,24 @@ async fn lasts_at_most<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, span: D
     }
 }
 
-/// Completes when more than `span` of the lease is left: at once, or after a renewal.
-async fn lasts_beyond<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, span: Duration) {
-    while lease.remaining().is_some_and(|left| left <= span) {
-        clock::sleep(&**app.locks.clock(), (span / 50).max(Duration::from_millis(10))).await;
+/// Completes when the store has renewed a lease of which `left` was left, and says how much is left then.
+async fn renewed<H: Hold>(
+    app: &App,
+    lease: &Lease<Efficiency, H>,
+    mut left: Duration,
+    look_every: Duration,
+) -> Duration {
+    loop {
+        clock::sleep(&**app.locks.clock(), look_every).await;
+        let before = std::mem::replace(&mut left, lease.remaining().unwrap_or(Duration::MAX));
+        if left > before {
+            return left;
+        }
     }
+}
+
+/// How long the client holds the lock at least, without another renewal.
+fn lasts_for<H: Hold>(app: &App, lease: &Lease<Efficiency, H>) -> Duration {
+    let until_stop = app.stopping.at().unwrap_or(Moment::END).since(app.locks.clock().now());
+    lease.remaining().map_or(until_stop, |left| left.min(until_stop))
 }

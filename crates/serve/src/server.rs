@@ -100,18 +100,18 @@ impl Service {
         };
         tokio::select! {
             biased;
-            () = set_the_end => {}
-            () = self.accept_until_the_end() => {}
+            never = set_the_end => never,
+            () = self.run_boxed() => {}
         }
     }
 
     /// In a box, so that this crate compiles the server, and not the program that awaits it.
     #[inline(never)]
-    fn accept_until_the_end(self) -> BoxFuture<'static, ()> {
-        Box::pin(self.accept())
+    fn run_boxed(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept_until_stopped())
     }
 
-    async fn accept(self) {
+    async fn accept_until_stopped(self) {
         let Self { app, tls, listener, stop, address } = self;
         let clock = app.locks.clock().clone();
         let (router, probes) = (router::router(app.clone()), router::probes(app.clone()));

@@ -78,7 +78,7 @@ fn l1_no_sign_of_life_outlasts_the_lease() {
     let world = World::on(&server.url());
     let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=4s");
     let trusted = Duration::from_millis(holder.expect("held")["ttl_ms"].as_u64().unwrap()) / 2;
-    assert_eq!([holder.block(), holder.block()], [":\n"; 2], "the service renews the lease between these two");
+    assert_eq!(holder.block(), ":\n");
     let mut last_sign = Instant::now();
     server.freeze();
     let event = loop {
@@ -92,6 +92,18 @@ fn l1_no_sign_of_life_outlasts_the_lease() {
     let lasted = last_sign.elapsed();
     assert!(lasted > trusted.mul_f64(0.85), "the lease ended {lasted:?} after a sign of life");
     server.thaw();
+}
+
+#[test]
+fn l1_no_sign_of_life_outlasts_the_grace() {
+    let mut world = World::set_up(None, |config| config.grace = Duration::from_millis(900));
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=2s");
+    holder.expect("held");
+    let stopped = world.stop();
+    holder.expect("losing");
+    let next = holder.block();
+    assert!(next.contains("lost"), "{next}");
+    world.runtime.block_on(stopped).unwrap();
 }
 
 #[test]

@@ -30,10 +30,11 @@ pub(super) fn release_later(
 }
 
 /// Repeats a release a moment after the server has confirmed it, since a claim without an answer may arrive after it.
-pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What) {
+/// What a later round with this owner value has won stays.
+pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, round: u64) {
     let mut work = CleaningUp::begin(node.now(), PATIENCE, true);
     work.answered(node.now(), true);
-    add(node, name, owner, what, work);
+    add(node, name, owner, What::Rounds(round), work);
 }
 
 fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What, work: CleaningUp) {

@@ -47,7 +47,7 @@ pub(super) struct QuorumClient {
 }
 
 /// The round in which a lease was won.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Won {
     pub(super) round: u64,
     /// The [`bit`] of each server at which the claim may still arrive.

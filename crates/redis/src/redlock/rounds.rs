@@ -159,7 +159,7 @@ pub(super) async fn retract<T>(
         let answer = tokio::time::timeout(limit, node.retract(name, owner, round)).await;
         match (answer, trace == Trace::Unclear) {
             (Ok(Ok(_)), false) => {}
-            (Ok(Ok(_)), true) => release_again(node, name, owner, What::Rounds(round)),
+            (Ok(Ok(_)), true) => release_again(node, name, owner, round),
             (_, unclear) => release_later(node, name, owner, What::Rounds(round), claim.ttl.get(), unclear),
         }
     }))

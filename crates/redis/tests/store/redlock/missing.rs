@@ -164,11 +164,13 @@ async fn o2_a_release_in_the_moment_of_a_renewal_leaves_nothing_that_is_put_back
 #[tokio::test]
 async fn o2_a_renewal_that_overtakes_the_release_puts_nothing_back() {
     let servers = servers(3);
-    let store = client(&servers).await;
+    let (store, network) = client_with_network(&servers).await;
     let (held, other) = (claim("x", LONG), claim("other", LONG));
-    assert!(is_granted(&once(&store, &held).await) && is_renewed(&renewed(&store, &held).await));
+    assert!(is_granted(&once(&store, &held).await) && is_granted(&once(&store, &other).await));
+    assert!(is_renewed(&renewed(&store, &other).await));
     eventually(SOON, "all know the script of a renewal", || servers.iter().all(|s| s.calls("eval") == 1)).await;
     servers[0].cli(&["DEL", "fencepost:{x}"]);
+    network.set(Condition::SlowReplies(ms(200))); // so the renewal wins after the release has ended at that server
     let (_, released, renewal) =
         tokio::join!(store.release(&other.holding), store.release(&held.holding), renewed(&store, &held));
     assert!(released.is_ok() && is_renewed(&renewal), "{released:?} {renewal:?}");

@@ -56,6 +56,7 @@ mod stamps;
 mod store;
 mod voting;
 mod waiting;
+mod won;
 
 use std::sync::Arc;
 

@@ -13,8 +13,9 @@ use redis::Cmd;
 use super::{
     client::{QuorumClient, only_exclusive},
     node::{Answer, Node},
-    rounds::{self, Answers, contention, granted, retract, trace_of_claim, trace_of_set, undecided, won},
+    rounds::{self, Answers, contention, granted, retract, trace_of_claim, trace_of_set, undecided},
     voting,
+    won::Won,
 };
 use crate::{claims::Messages, record};
 
@@ -44,9 +45,13 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
     };
     let (sent, verdict, answers) = rounds::run(client, claim, ask, |taken| *taken).await;
     match (verdict, patience) {
-        (Verdict::Won { ttl }, _) => {
-            Ok(Claimed::Granted(granted(client, claim, won(round, &answers), (sent, ttl), std::iter::empty())?))
-        }
+        (Verdict::Won { ttl }, _) => Ok(Claimed::Granted(granted(
+            client,
+            claim,
+            Won::by_claims(round, &answers),
+            (sent, ttl),
+            std::iter::empty(),
+        )?)),
         (Verdict::Lost(Defeat::Outvoted), Patience::Once) => {
             let (sent, verdict, answers) = Box::pin(ask_once(client, claim, round)).await;
             drop(admitted); // the next step waits for a server that is silent
@@ -95,7 +100,7 @@ async fn answered_once(
 ) -> Result<Claimed, Error> {
     let defeat = match verdict {
         Verdict::Won { ttl } => {
-            let won = won(round, &answers);
+            let won = Won::by_claims(round, &answers);
             let known = answers.into_iter().flatten().filter_map(|answer| match answer {
                 Ok(Answer::Granted(known)) => Some(known),
                 _ => None,

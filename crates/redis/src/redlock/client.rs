@@ -23,6 +23,7 @@ use super::{
     places::Places,
     restoring::Renewals,
     stamps::Stamps,
+    won::Won,
 };
 use crate::{failure::Failure, waiting};
 
@@ -44,14 +45,6 @@ pub(super) struct QuorumClient {
     places: Mutex<HashMap<Owner, Places>>,
     /// Each release has a receiver until all servers have answered it.
     pub(super) releasing: watch::Sender<()>,
-}
-
-/// The round in which a lease was won.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Won {
-    pub(super) round: u64,
-    /// The [`bit`] of each server at which the claim may still arrive.
-    pub(super) unanswered: u32,
 }
 
 impl QuorumClient {
@@ -122,11 +115,6 @@ impl QuorumClient {
             None => error,
         }
     }
-}
-
-/// A server's bit in a set of servers. Only a configuration that no URL allows has more servers than bits; they then share bits.
-pub(super) fn bit(node: usize) -> u32 {
-    1 << (node % u32::BITS as usize)
 }
 
 /// The name of the one lock that a holding is about.

@@ -10,7 +10,7 @@ use fencepost_core::{
 
 use super::{
     cleanup::{release_again, release_later},
-    client::{QuorumClient, Won, bit, only_exclusive},
+    client::{QuorumClient, only_exclusive},
     node::Node,
     pending::What,
     requests::Requests,
@@ -23,7 +23,7 @@ pub(super) const TRIES: u32 = 4;
 /// Releases a lock. If a server does not confirm it in time, the client repeats it in the background.
 pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<Release, Error> {
     let name = only_exclusive(holding)?;
-    let Won { round, unanswered } = client.forget(&holding.owner).unwrap_or_default();
+    let won = client.forget(&holding.owner).unwrap_or_default();
     let _releasing = client.renewals.note_release(holding.owner);
     let _admitted = client.admission.releases.acquire().await;
     let owner = holding.owner;
@@ -31,14 +31,14 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
         let (node, name) = (node.clone(), name.clone());
         async move {
             let answer = node.release(&name, &owner).await;
-            let claim_may_come = unanswered & bit(node.index) != 0;
+            let claim_may_come = won.may_arrive_at(node.index);
             match &answer {
                 Err(failure) if failure.kind == ErrorKind::Unavailable && tries == 1 => {
                     let unclear = claim_may_come || failure.applied != Applied::No;
                     release_later(&node, &name, &owner, What::Everything, Ttl::DEFAULT.get(), unclear);
                 }
                 Ok(Release::AlreadyExpired | Release::HeldByOther) if claim_may_come => {
-                    release_again(&node, &name, &owner, round);
+                    release_again(&node, &name, &owner, won.round);
                 }
                 _ => {}
             }

@@ -27,11 +27,12 @@ use futures_util::{FutureExt, future::join_all};
 
 use super::{
     cleanup::{release_again, release_later},
-    client::{QuorumClient, Won, bit},
+    client::QuorumClient,
     config::STORE,
     node::{Answer, Known, Node},
     pending::What,
     requests::Requests,
+    won::Won,
 };
 use crate::failure::Failure;
 
@@ -106,12 +107,6 @@ where
     };
     asked.finish_in_background(());
     (sent, verdict, answers)
-}
-
-/// A claim that has won its round with these answers.
-pub(super) fn won<T>(round: u64, answers: &Answers<T>) -> Won {
-    let unanswered = answers.iter().enumerate().filter(|(_, answer)| !matches!(answer, Some(Ok(_))));
-    Won { round, unanswered: unanswered.fold(0, |all, (node, _)| all | bit(node)) }
 }
 
 /// What a lost round may have left at a server.

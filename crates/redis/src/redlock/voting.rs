@@ -23,11 +23,12 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::{
     cleanup::release_later,
-    client::{QuorumClient, Won},
+    client::QuorumClient,
     node::{Answer, Node},
     pending::What,
     places::{Place, Places, vote_lasts},
     rounds::{self, Answers, contention, granted, retract, trace_of_claim, undecided},
+    won::Won,
 };
 use crate::{claims::Notice, failure::Failure, waiting};
 
@@ -120,7 +121,7 @@ pub(super) async fn confirm(client: &QuorumClient, claim: &Claim, places: &mut P
         places.at.fill(Place::None(now));
         return Ok(None);
     };
-    let won = Won { round: number, unanswered: 0 }; // a late confirmation writes no record
+    let won = Won::by_confirmations(number);
     let grant = granted(client, claim, won, (sent, ttl), answers.into_iter().flatten().flatten().flatten())?;
     for (node, place) in client.nodes.iter().zip(&places.at) {
         if place.is_vote(now) {

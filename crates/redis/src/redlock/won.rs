@@ -1,0 +1,34 @@
+//! What a client remembers of the round in which it won a lease.
+
+use crate::failure::Failure;
+
+/// The round in which a lease was won.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Won {
+    pub(super) round: u64,
+    /// The bit of each server at which the claim may still arrive.
+    unanswered: u32,
+}
+
+impl Won {
+    /// By a round of claims, with the answer of each server that came before the verdict.
+    pub(super) fn by_claims<T>(round: u64, answers: &[Option<Result<T, Failure>>]) -> Self {
+        let unanswered = answers.iter().enumerate().filter(|(_, answer)| !matches!(answer, Some(Ok(_))));
+        Self { round, unanswered: unanswered.fold(0, |all, (node, _)| all | bit(node)) }
+    }
+
+    /// By a round of confirmations. One that arrives late writes no record.
+    pub(super) fn by_confirmations(round: u64) -> Self {
+        Self { round, unanswered: 0 }
+    }
+
+    /// Whether the claim may still arrive at the server with this index.
+    pub(super) fn may_arrive_at(self, node: usize) -> bool {
+        self.unanswered & bit(node) != 0
+    }
+}
+
+/// No URL names more servers than there are bits. In a configuration that has more, servers share a bit.
+fn bit(node: usize) -> u32 {
+    1 << (node % u32::BITS as usize)
+}

@@ -89,8 +89,8 @@ pub(crate) struct Lost {
 /// Take a lock and hold it while the connection is open
 ///
 /// The answer is a stream of events. `waiting`: another client holds the lock. `held`: you hold it. `losing`: you will lose
-/// it, unless `held` comes again. `lost`: stop your work. `busy` and `failed`: you did not get it; the data is a problem
-/// document. Closing the connection releases the lock.
+/// it, unless `held` or another `losing` comes. `lost`: stop your work. `busy` and `failed`: you did not get it; the data is a
+/// problem document. Closing the connection releases the lock.
 #[utoipa::path(post, path = "/v1/locks/{name}/hold", tag = "locks",
     params(Named, Taking),
     responses(

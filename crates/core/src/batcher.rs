@@ -18,7 +18,7 @@ use std::{
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::name::LockName;
+use crate::{name::LockName, task};
 
 /// The most requests in one batch. The server works on one batch while the client reads the answers to another. It is well below
 /// etcd's limit of 128 operations in a transaction.
@@ -80,7 +80,7 @@ impl<C: SendBatch> Batcher<C> {
     pub fn start(connection: Option<Arc<C>>) -> Self {
         let (entries, received) = mpsc::unbounded_channel();
         if let Some(connection) = connection {
-            tokio::spawn(gather(connection, received));
+            task::spawn(gather(connection, received));
         }
         Self { entries, in_flight: AtomicUsize::new(0) }
     }
@@ -136,7 +136,7 @@ async fn gather<C: SendBatch>(connection: Arc<C>, mut entries: mpsc::UnboundedRe
             tokio::task::yield_now().await; // the runtime may have put this task before others that are ready
         }
         let others = iter::from_fn(|| entries.try_recv().ok());
-        tokio::spawn(send(connection.clone(), iter::once(first).chain(others).take(MAX_BATCH).collect()));
+        task::spawn(send(connection.clone(), iter::once(first).chain(others).take(MAX_BATCH).collect()));
     }
 }
 

@@ -14,7 +14,7 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`per_lock`], [`presence`], [`schedule`], [`single_flight`] |
+//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`per_lock`], [`presence`], [`schedule`], [`single_flight`], [`task`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
@@ -51,6 +51,7 @@ pub mod schedule;
 pub mod scheme;
 pub mod single_flight;
 pub mod store;
+pub mod task;
 pub mod update;
 pub mod url;
 mod user;

@@ -6,6 +6,7 @@ use fencepost_core::{
     claim::{Claim, Claimed, Grant, Patience},
     error::Error,
     record::records,
+    task,
 };
 
 use crate::{client::Client, waiting};
@@ -15,7 +16,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        tokio::spawn(waiting::attend(client.clone()));
+        task::spawn(waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

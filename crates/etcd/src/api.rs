@@ -5,6 +5,7 @@ mod messages;
 
 use std::time::Duration;
 
+use fencepost_core::task;
 use futures_util::{
     Stream, StreamExt,
     stream::{iter, pending},
@@ -239,7 +240,7 @@ impl<A: Send + 'static> Subscription<A> {
     /// Lets the server end the call, in the background. etcd counts a call that the client breaks off as a failed request.
     pub(crate) fn close(self, limit: Duration) {
         drop(self.open);
-        tokio::spawn(tokio::time::timeout(limit, self.answers.into_future()));
+        task::spawn(async move { drop(tokio::time::timeout(limit, self.answers.into_future()).await) });
     }
 }
 

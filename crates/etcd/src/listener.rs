@@ -70,7 +70,7 @@ impl Listener {
         let (commands, received) = mpsc::unbounded_channel();
         let new_holders = Arc::new(NewHolders::default());
         let task = Task::new(connection, claims, clock, commands.downgrade(), new_holders.clone());
-        tokio::spawn(task.run(received));
+        fencepost_core::task::spawn(task.run(received));
         Self { commands, new_holders, ids: AtomicU64::new(FIRST_WAITER) }
     }
 

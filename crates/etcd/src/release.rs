@@ -16,6 +16,7 @@ use std::{
 use fencepost_core::{
     claim::{Claim, Holding, Release},
     clock::sleep,
+    task,
 };
 use futures_util::future::join_all;
 
@@ -145,7 +146,7 @@ async fn delete_claim(client: &Client, kv: &KeyValue) -> Result<bool, Failure> {
 pub(crate) fn release_forgotten(client: &Arc<Client>) {
     let runs = &client.releases_forgotten;
     if !runs.load(Acquire) && !runs.swap(true, AcqRel) {
-        tokio::spawn(search_forgotten(client.clone()));
+        task::spawn(search_forgotten(client.clone()));
     }
 }
 

@@ -9,6 +9,7 @@ use fencepost_core::{
     limits::Ttl,
     mutex::Mutex,
     single_flight::SingleFlight,
+    task,
 };
 use tokio::sync::watch;
 
@@ -139,7 +140,7 @@ impl Sessions {
         let (barrier, ttl) = (self.keys.barrier(lease.id), Duration::from_secs(ttl));
         let session = Arc::new(Session::new(lease.id, barrier, sent, ttl, self.clock.clone()));
         slot.install(Some(session.clone()));
-        tokio::spawn(self.clone().keep(slot.clone(), session.clone()));
+        task::spawn(self.clone().keep(slot.clone(), session.clone()));
         Ok(session)
     }
 

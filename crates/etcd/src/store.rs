@@ -13,6 +13,7 @@ use fencepost_core::{
     name::{LockName, Namespace},
     purpose::{Correctness, TypedStore},
     store::{BoxFuture, Guard, LossReporter, Store},
+    task,
 };
 use futures_util::TryFutureExt;
 
@@ -59,7 +60,7 @@ impl EtcdStore {
         // One key: for a range, the server would go through every lock since its last compaction.
         let first_read = client.connection.range(exactly(&client.keys.all())).await;
         first_read.map_err(|failure| failure.error(Operation::Open, None).not_applied())?;
-        tokio::spawn(diagnosis::warn_of_other_recipe(client.clone()));
+        task::spawn(diagnosis::warn_of_other_recipe(client.clone()));
         Ok(Self { client, capabilities: crate::capabilities_of(config.recipe) })
     }
 }

@@ -13,6 +13,7 @@ use fencepost_core::{
     claim::{Claim, Grant},
     clock::{self, BootClock},
     owner::Owner,
+    task,
 };
 
 use crate::{
@@ -107,7 +108,7 @@ fn watch_if_it_lasts(client: &Arc<Client>) {
     let due = Due(Arc::downgrade(client));
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => {
-            runtime.spawn(async move {
+            task::spawn_on(&runtime, async move {
                 clock::sleep(&BootClock, SHORT).await;
                 due.check_regularly().await;
             });

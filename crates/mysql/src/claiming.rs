@@ -8,6 +8,7 @@ use fencepost_core::{
     error::{Error, Operation},
     fence::Fence,
     record::{Record, records},
+    task,
 };
 
 use crate::{
@@ -75,7 +76,7 @@ async fn ask(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        tokio::spawn(waiting::attend(client.clone()));
+        task::spawn(waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

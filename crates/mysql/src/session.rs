@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::clock::Clock;
+use fencepost_core::{clock::Clock, task};
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
 
@@ -71,7 +71,7 @@ impl Session {
             return Err(Failure::read_only(address));
         }
         let (to, requests) = mpsc::channel(QUEUE);
-        tokio::spawn(drive(connection, requests, timeout, clock));
+        task::spawn(drive(connection, requests, timeout, clock));
         Ok(Self { requests: to, sign: None })
     }
 

@@ -14,6 +14,7 @@ use fencepost_core::{
     purpose::{Correctness, TypedStore},
     record::records,
     store::{BoxFuture, LossReporter, Store},
+    task,
 };
 
 use crate::{
@@ -91,7 +92,7 @@ impl MysqlStore {
         let client = Client::new(config, namespace, clock)?;
         let session = client.connection.session().await.map_err(|failure| failure.error(Operation::Open, None))?;
         if let Some(sign) = session.sign {
-            tokio::spawn(listener::listen(client.clone(), sign));
+            task::spawn(listener::listen(client.clone(), sign));
         }
         let capabilities = if config.mode == Mode::Session { session_capabilities() } else { capabilities() };
         Ok(Self { client, capabilities })

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{mutex::Mutex, owner::Owner};
+use fencepost_core::{mutex::Mutex, owner::Owner, task};
 
 use crate::{
     session::{Parameter, Session},
@@ -47,10 +47,10 @@ impl AbandonedSessions {
         all.retain(|earlier| earlier.strong_count() > 0);
         all.push(Arc::downgrade(&abandoned));
         // The server answers an empty script after everything before it: first the claims, then the copies.
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _ = tokio::time::timeout(FOLLOWED_FOR, session.script("")).await;
             abandoned.lock().session = None;
-            session.script("").await
+            let _ = session.script("").await;
         });
     }
 

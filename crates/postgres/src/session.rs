@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{backoff::Backoff, store::BoxFuture};
+use fencepost_core::{backoff::Backoff, store::BoxFuture, task};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{OnceCell, mpsc},
@@ -259,7 +259,7 @@ where
     T::Stream: Send + 'static,
 {
     let (client, connection) = settings.connect(tls).await?;
-    tokio::spawn(drive(connection, unconfirmed, messages));
+    task::spawn(drive(connection, unconfirmed, messages));
     Ok(client)
 }
 

@@ -37,6 +37,8 @@ use std::{
 };
 
 pub(crate) use self::listener::{CHECK_EVERY, POLL_EVERY, pooler};
+use fencepost_core::task;
+
 use crate::{
     client::{Client, Messages},
     failure::Failure,
@@ -49,7 +51,7 @@ const WORTH_LISTENING: Duration = Duration::from_millis(300);
 pub(crate) fn listen(client: &Arc<Client>) {
     client.listens_soon.store(true, Relaxed);
     if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
-        tokio::spawn(listener::run(client.clone()));
+        task::spawn(listener::run(client.clone()));
     }
 }
 
@@ -59,7 +61,7 @@ pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
         return;
     }
     let client = client.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         client.sleep(WORTH_LISTENING).await;
         if client.claims.holds_anything() {
             listen(&client);

@@ -21,7 +21,7 @@ use fencepost::{
     clock::{self, BootClock, Clock, Moment},
     election::{Election, Leader},
 };
-use fencepost_core::mutex::Mutex;
+use fencepost_core::{mutex::Mutex, task};
 use http::{Method, header};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -111,7 +111,7 @@ impl LeaderPage {
         let address = listener.local_addr().map_err(told)?;
         let known = Arc::new(Known { name, ours: Mutex::default(), seen: Mutex::default() });
         let mut tasks = JoinSet::new();
-        tasks.spawn(serve(listener, known.clone()));
+        task::spawn_in(&mut tasks, serve(listener, known.clone()));
         Ok(Self { address, known, tasks })
     }
 
@@ -126,7 +126,7 @@ impl LeaderPage {
     /// [`Unsupported`](fencepost::ErrorKind::Unsupported) if the store has no elections.
     pub fn observe(&mut self, locks: &Locks<Efficiency>) -> Result<(), Error> {
         let election = locks.election(self.known.name.as_str())?;
-        self.tasks.spawn(observe(self.known.clone(), locks.clone(), election));
+        task::spawn_in(&mut self.tasks, observe(self.known.clone(), locks.clone(), election));
         Ok(())
     }
 
@@ -149,7 +149,7 @@ async fn serve(listener: TcpListener, known: Arc<Known>) {
         tokio::select! {
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(answer(stream, known.clone()))),
+                Ok((stream, _)) => drop(task::spawn_in(&mut connections, answer(stream, known.clone()))),
                 // Most often there are too many open files, and some will close.
                 Err(_) => clock::sleep(&BootClock, Duration::from_millis(100)).await,
             },

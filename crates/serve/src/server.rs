@@ -7,7 +7,7 @@ use fencepost::{
     Locks, Undecided,
     clock::{self, Clock, Moment},
 };
-use fencepost_core::store::BoxFuture;
+use fencepost_core::{store::BoxFuture, task};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ServerConfig;
@@ -133,7 +133,7 @@ impl Service {
                     Ok((stream, peer)) => {
                         let tls = tls.as_ref().map(|files| files.get());
                         let router = if connections.len() < most { &router } else { &probes };
-                        connections.spawn(serve(app.clone(), router.clone(), stream, tls, peer));
+                        task::spawn_in(&mut connections, serve(app.clone(), router.clone(), stream, tls, peer));
                     }
                     Err(error) => {
                         // Most often there are too many open files, and some will close.
@@ -165,8 +165,8 @@ fn upkeep(app: Arc<App>, tls: Option<Arc<Files<ServerConfig>>>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let watching = app.clone();
     // A task of its own: a long list of locks must not delay the end of a lease.
-    tasks.spawn(async move { watching.watcher.watch(&watching.locks).await });
-    tasks.spawn(async move {
+    task::spawn_in(&mut tasks, async move { watching.watcher.watch(&watching.locks).await });
+    task::spawn_in(&mut tasks, async move {
         let clock = &**app.locks.clock();
         let (tokens, tls) = (follow(app.tokens.as_ref(), clock), follow(tls.as_deref(), clock));
         tokio::join!(app.kept.end_those_due(clock), tokens, tls, health::sum_up(clock));

@@ -31,6 +31,7 @@ use fencepost_core::{
     name::LockName,
     owner::{OWNER_BYTES, Owner},
     store::BoxFuture,
+    task,
 };
 use tokio::sync::oneshot;
 
@@ -198,7 +199,7 @@ impl Client {
     fn start_sweep(&self, unix_ms: i64) {
         let Ok(sweeping) = self.sweeping.clone().try_lock_owned() else { return };
         let (sessions, cells) = (self.sessions.clone(), self.keys.cells());
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(failure) = sweep(&sessions, &cells, unix_ms).await {
                 tracing::debug!(?failure, "the client could not remove expired cells");
             }

@@ -7,7 +7,7 @@
 
 use std::sync::{Arc, Weak};
 
-use fencepost_core::{claim::LossReason, clock::Clock, owner::Owner, store::Losses};
+use fencepost_core::{claim::LossReason, clock::Clock, owner::Owner, store::Losses, task};
 use futures_util::future::join_all;
 use tokio::{sync::mpsc, task::JoinHandle};
 
@@ -35,7 +35,7 @@ impl Listener {
     pub(crate) fn start(keys: Keys, claims: Arc<Claims>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (events, received) = mpsc::unbounded_channel();
         let listener = Arc::new(Self { claims, clock, events, losses: Losses::default() });
-        tokio::spawn(listen(Arc::downgrade(&listener), keys, received));
+        task::spawn(listen(Arc::downgrade(&listener), keys, received));
         listener
     }
 
@@ -53,7 +53,7 @@ impl Listener {
     /// goes on even if the caller is dropped (C1).
     pub(crate) fn watch(self: &Arc<Self>, grants: Vec<(Owner, OwnClaim)>) -> JoinHandle<()> {
         let listener = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             for batch in grants.chunks(BATCH) {
                 join_all(batch.iter().map(|(owner, claim)| listener.watch_one(owner, claim))).await;
             }

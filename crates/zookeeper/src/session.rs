@@ -114,7 +114,7 @@ impl Session {
             watchers: HashMap::new(),
             events,
         };
-        tokio::spawn(task.run(greeted.connection));
+        fencepost_core::task::spawn(task.run(greeted.connection));
         Ok(Self {
             id: greeting.session,
             timeout,

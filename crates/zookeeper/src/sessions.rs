@@ -19,6 +19,7 @@ use fencepost_core::{
     limits::Ttl,
     mutex::Mutex,
     single_flight::SingleFlight,
+    task,
 };
 use tokio::sync::watch;
 
@@ -154,7 +155,7 @@ impl Sessions {
         let session = Session::open(servers, ttl, self.answer_within, self.clock.clone(), events).await?;
         let session = Arc::new(session);
         let (id, over, on_end) = (session.id, session.over(), self.on_end.clone());
-        tokio::spawn(async move { on_end(id, over.await) });
+        task::spawn(async move { on_end(id, over.await) });
         // A slot stays while a task opens its session, unless the store is closed.
         let kept = self.slots.lock().get_mut(&key).map(|slot| slot.session = Some(session.clone()));
         if kept.is_none() {
@@ -192,7 +193,7 @@ impl Sessions {
         });
         drop(slots);
         for session in ended {
-            tokio::spawn(async move { session.close().await });
+            task::spawn(async move { session.close().await });
         }
     }
 

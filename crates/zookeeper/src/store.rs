@@ -20,6 +20,7 @@ use fencepost_core::{
     name::{LockName, Namespace},
     purpose::{Correctness, TypedStore},
     store::{BoxFuture, Guard, LossReporter, Store},
+    task,
 };
 use futures_util::TryFutureExt;
 
@@ -68,7 +69,7 @@ impl ZooKeeperStore {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
         let client = Arc::new(Client::new(config, namespace, clock)?);
-        tokio::spawn(upkeep::run(Arc::downgrade(&client)));
+        task::spawn(upkeep::run(Arc::downgrade(&client)));
         let checked = async { client.check_chroot(&*client.sessions.get(Ttl::DEFAULT).await?).await };
         checked.await.map_err(|failure| failure.error(Operation::Open, None))?;
         // Curator's mutex has neither readers nor permits.

@@ -18,6 +18,7 @@ use std::{
 use fencepost_core::{
     clock::{self, Moment},
     owner::Owner,
+    task,
 };
 
 use crate::{
@@ -85,7 +86,7 @@ fn round(client: &Arc<Client>) -> Moment {
     });
     // Each in its own task, because a session that does not answer must not delay the others.
     for (owner, claim) in to_remove {
-        tokio::spawn(remove(client.clone(), owner, claim));
+        task::spawn(remove(client.clone(), owner, claim));
     }
     if !to_watch.is_empty() {
         drop(client.listener.watch(to_watch));

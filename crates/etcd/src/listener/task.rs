@@ -21,6 +21,7 @@ use fencepost_core::{
     clock::{self, Clock, Moment},
     error::Applied,
     owner::Owner,
+    task,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tonic::{Status, Streaming};
@@ -358,7 +359,7 @@ impl Task {
         }
         if !waited.is_empty() {
             let (connection, clock) = (self.connection.clone(), self.clock.clone());
-            tokio::spawn(async move { held_since::write(&connection, &*clock, &waited).await });
+            task::spawn(async move { held_since::write(&connection, &*clock, &waited).await });
         }
     }
 
@@ -392,7 +393,7 @@ impl Task {
         }
         let (waiter, from, reading) = (waiter.clone(), *from, self.reading.clone());
         let (connection, commands) = (self.connection.clone(), self.commands.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _reading = reading.acquire().await;
             match (waiter.key_has_stayed(&connection, from).await, commands.upgrade()) {
                 (Ok(false), Some(commands)) => drop(commands.send(Command::Missed { id })),
@@ -452,7 +453,7 @@ impl Task {
         let Some(key) = key else { return self.forget(id) };
         let (connection, claims) = (self.connection.clone(), self.claims.clone());
         let (clock, commands, reading) = (self.clock.clone(), self.commands.clone(), self.reading.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             clock::sleep(&*clock, READ_AFTER).await;
             let _reading = reading.acquire().await;
             let from = match connection.range(exactly(&key).keys_only()).await {

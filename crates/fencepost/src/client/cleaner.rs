@@ -15,6 +15,7 @@ use fencepost_core::{
     clock::{self, Clock, Moment},
     error::{Applied, Error, Retry},
     store::Store,
+    task,
 };
 use tokio::{
     runtime::Handle,
@@ -72,13 +73,13 @@ impl Cleaner {
     /// the cleaner tries until the client is closed.
     pub(crate) fn release(&self, claim: Arc<Claim>, last_request: LastRequest) {
         let work = self.begin();
-        self.0.runtime.spawn(async move { work.0.release(&claim, last_request).await });
+        task::spawn_on(&self.0.runtime, async move { work.0.release(&claim, last_request).await });
     }
 
     /// Runs other background work to its end.
     pub(crate) fn run(&self, work: impl Future<Output = ()> + Send + 'static) {
         let pending = self.begin();
-        self.0.runtime.spawn(async move {
+        task::spawn_on(&self.0.runtime, async move {
             work.await;
             drop(pending);
         });

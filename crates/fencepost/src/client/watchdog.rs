@@ -26,6 +26,7 @@ use fencepost_core::{
     mutex::Mutex,
     owner::{Owner, OwnerHasher},
     store::{LossReporter, Store},
+    task,
 };
 use tokio::{
     runtime::Handle,
@@ -73,7 +74,7 @@ impl Watchdog {
         runtime: &Handle,
     ) -> Self {
         let shared = Arc::new(Shared { store, clock, cleaner, schedule: Mutex::default(), changed: Notify::new() });
-        runtime.spawn(shared.clone().watch(losses, doubts));
+        task::spawn_on(runtime, shared.clone().watch(losses, doubts));
         Self(shared)
     }
 
@@ -147,7 +148,7 @@ impl Shared {
                 (batches, schedule.alarm)
             };
             for claims in batches {
-                tokio::spawn(self.clone().renew(claims));
+                task::spawn(self.clone().renew(claims));
             }
             tokio::select! {
                 () = self.changed.notified() => {}

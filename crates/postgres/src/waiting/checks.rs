@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{claim::LossReason, name::LockName, owner::Owner};
+use fencepost_core::{claim::LossReason, name::LockName, owner::Owner, task};
 use tokio::task::JoinSet;
 use tokio_postgres::Row;
 
@@ -85,7 +85,7 @@ pub(super) async fn pass_on_ended(client: &Arc<Client>, passing_on: &mut JoinSet
         if passing_on.len() >= PASSED_ON_AT_ONCE {
             passing_on.join_next().await;
         }
-        passing_on.spawn(pass_on(client.clone(), name));
+        task::spawn_in(passing_on, pass_on(client.clone(), name));
     }
 }
 

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{error::ErrorKind, mutex::Mutex};
+use fencepost_core::{error::ErrorKind, mutex::Mutex, task};
 use redis::{
     AsyncConnectionConfig, ProtocolVersion, PushInfo, PushKind, ServerErrorKind, Value,
     aio::{MultiplexedConnection, SendError},
@@ -163,7 +163,7 @@ impl Subscriptions {
         let (this, channel) = (self.this.clone(), channel.to_owned());
         // Without a runtime the client is ending, and its connections with it.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
+            task::spawn_on(&runtime, async move {
                 tokio::time::sleep(LINGER).await;
                 if let Some(subscriptions) = this.upgrade() {
                     subscriptions.unsubscribe_if_unused(&channel).await;

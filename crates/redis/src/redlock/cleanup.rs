@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp};
+use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp, task};
 
 use super::{
     node::Node,
@@ -39,7 +39,7 @@ pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, ro
 
 fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What, work: CleaningUp) {
     if node.pending.add(PendingRelease { name: name.clone(), owner: *owner, what, work }) {
-        tokio::spawn(work_off(node.clone()));
+        task::spawn(work_off(node.clone()));
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use fencepost_core::{owner::Owner, store::LossReporter};
+use fencepost_core::{owner::Owner, store::LossReporter, task};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::node::Node;
@@ -21,7 +21,7 @@ pub(super) fn pass_on(nodes: &[Arc<Node>], spare: usize, to: &LossReporter) -> J
         let (reporter, mut reports) = LossReporter::channel();
         node.client.claims.losses.report_to(reporter.clone());
         let (sender, index, to) = (sender.clone(), node.index, to.clone());
-        tasks.spawn(async move {
+        task::spawn_in(&mut tasks, async move {
             loop {
                 tokio::select! {
                     report = reports.recv() => match report {
@@ -34,7 +34,7 @@ pub(super) fn pass_on(nodes: &[Arc<Node>], spare: usize, to: &LossReporter) -> J
         });
     }
     let to = to.clone();
-    tasks.spawn(async move {
+    task::spawn_in(&mut tasks, async move {
         let mut reports = Reports::default();
         while let Some((node, owner, reason)) = receiver.recv().await {
             if reports.add(node, owner) > spare {

@@ -7,6 +7,7 @@ use fencepost_core::{
     clock::{Moment, Sent, wall_unix_ms},
     error::{Error, Operation},
     quorum::{Action, Event, Round, Verdict, Vote},
+    task,
 };
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
@@ -88,7 +89,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
         let missing = won.iter().copied().filter(|(place, _)| matches!(&*words[*place], "deleted" | "taken"));
         renewing.restore(&node, missing.collect()).await;
     };
-    tokio::spawn(async move {
+    task::spawn(async move {
         for answer in answered {
             restore(answer).await;
         }

@@ -7,6 +7,7 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll};
 
+use fencepost_core::task;
 use futures_util::FutureExt;
 use tokio::task::coop::unconstrained;
 
@@ -41,7 +42,7 @@ impl<F: Future + Send + 'static> Requests<F> {
     pub(super) fn finish_in_background(mut self, guard: impl Send + 'static) {
         self.0.retain_mut(|request| unconstrained(request).now_or_never().is_none());
         if !self.0.is_empty() {
-            tokio::spawn(async move {
+            task::spawn(async move {
                 while self.next().await.is_some() {}
                 drop(guard);
             });

@@ -22,6 +22,7 @@ use fencepost_core::{
         clock::{Tag, next_by_majority},
     },
     quorum::{Action, Defeat, Event, Round, Verdict, Vote},
+    task,
 };
 use futures_util::{FutureExt, future::join_all};
 
@@ -65,7 +66,7 @@ where
                     &mut asked
                 } else {
                     let connection = node.connection.clone();
-                    tokio::spawn(async move { connection.open().await }); // for the next round
+                    task::spawn(async move { connection.open().await }); // for the next round
                     &mut connecting
                 };
                 let node = node.clone();
@@ -186,9 +187,9 @@ pub(super) fn granted(
 fn tell_fence(client: &QuorumClient, claim: &Claim, fence: Fence) {
     for node in &client.nodes {
         let (node, name, owner) = (node.clone(), claim.name().clone(), *claim.owner());
-        let mut telling = Box::pin(async move { node.note_fence(&name, &owner, fence).await });
+        let mut telling = Box::pin(async move { drop(node.note_fence(&name, &owner, fence).await) });
         if (&mut telling).now_or_never().is_none() {
-            tokio::spawn(telling);
+            task::spawn(telling);
         }
     }
 }

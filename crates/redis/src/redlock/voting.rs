@@ -18,6 +18,7 @@ use fencepost_core::{
     presence::Presence,
     quorum::{Defeat, Verdict},
     store::BoxFuture,
+    task,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
@@ -127,7 +128,7 @@ pub(super) async fn confirm(client: &QuorumClient, claim: &Claim, places: &mut P
         if place.is_vote(now) {
             waiting::leave(&node.client, claim.owner());
         } else {
-            tokio::spawn(take_late_vote(node.clone(), shared.clone(), number, lost_before));
+            task::spawn(take_late_vote(node.clone(), shared.clone(), number, lost_before));
         }
     }
     client.places().remove(claim.owner());

@@ -9,6 +9,7 @@ use std::{
 use fencepost_core::{
     backoff::Backoff,
     clock::{self, Clock},
+    task,
 };
 use futures_util::StreamExt;
 use tokio::task::JoinSet;
@@ -39,7 +40,9 @@ impl Watch {
             connection: Arc::downgrade(connection),
             clock: clock.clone(),
         };
-        Self(sentinels.iter().map(|sentinel| listener(sentinel).run()).collect())
+        let mut tasks = JoinSet::new();
+        sentinels.iter().for_each(|sentinel| task::spawn_in(&mut tasks, listener(sentinel).run()));
+        Self(tasks)
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{error::ErrorKind, mutex::Mutex, name::LockName, owner::Owner};
+use fencepost_core::{error::ErrorKind, mutex::Mutex, name::LockName, owner::Owner, task};
 use redis::{FromRedisValue, cmd};
 use tokio::{
     sync::{Notify, Semaphore},
@@ -61,7 +61,7 @@ impl Heartbeats {
         let slots =
             self.slots.entry(client.servers.master_of(&key)).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
         let (client, slots, pending) = (client.clone(), slots.clone(), self.pending.clone());
-        self.tasks.spawn(async move {
+        task::spawn_in(&mut self.tasks, async move {
             let _slot = slots.acquire().await;
             pending.lock().remove(&name);
             Box::pin(heartbeat(&client, &name)).await; // boxed, so that a task that waits stays small

@@ -151,8 +151,8 @@ impl Error {
         if unclear { self.outcome_unknown() } else { self }
     }
 
-    /// Says that the store has sent a release within the claim. A copy of that release may still be on its way, and would delete a new
-    /// grant. So the client repeats the claim with another owner value.
+    /// Says that the store needs a new owner value for a repeated claim. The client then releases what the old one has. A store that
+    /// has sent a release within the claim says so: a copy of that release may still be on its way, and would delete a new grant.
     pub fn spending_owner(mut self) -> Self {
         self.0.owner_is_spent = true;
         self

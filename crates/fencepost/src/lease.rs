@@ -1,6 +1,6 @@
 //! The guard of a lock that is held.
 
-use std::{any::Any, future::Future, marker::PhantomData, sync::Arc, time::Duration};
+use std::{any::Any, future::Future, marker::PhantomData, mem, sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
@@ -330,12 +330,12 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
 
     /// The same grant as a guard of another type.
     fn retyped<T: Hold>(mut self, state: Arc<LeaseState>) -> Lease<P, T> {
-        self.release_state = ReleaseState::Done; // the new guard releases the lock
+        let release_state = mem::replace(&mut self.release_state, ReleaseState::Done); // the new guard releases the lock
         Lease {
             held: LeaseWatcher { client: self.held.client.clone(), state },
             fence: self.fence,
             slots: self.slots.clone(),
-            release_state: ReleaseState::NotStarted,
+            release_state,
             role: self.role.take(),
             kind: PhantomData,
         }

@@ -44,7 +44,7 @@ use std::{
 
 use fencepost_core::{
     claim::Claimant,
-    clock,
+    clock::{self, Moment},
     error::{Error, ErrorKind, Operation},
     limits::Ttl,
     mutex::Mutex,
@@ -165,8 +165,9 @@ impl<P: Purpose> Members<P> {
         let mut detector = FailureDetector::default();
         let mut taken_by: Option<Entry> = None;
         loop {
+            let alive_until = client.clock.now().after(ttl.get());
             match self.try_join(id, &entry, &mut detector).await? {
-                JoinOutcome::Joined(register) => return Ok(self.joined(id, entry, register, detector)),
+                JoinOutcome::Joined(register) => return Ok(self.joined(id, entry, register, detector, alive_until)),
                 JoinOutcome::Full => {
                     let said = format!("the group already has {MAX_MEMBERS} members, which is the limit");
                     return Err(Error::new(ErrorKind::Unsupported, Operation::Update, said).not_applied());
@@ -212,7 +213,14 @@ impl<P: Purpose> Members<P> {
         Ok(outcome)
     }
 
-    fn joined(&self, id: &str, entry: Entry, register: Register, detector: FailureDetector) -> Member<P> {
+    fn joined(
+        &self,
+        id: &str,
+        entry: Entry,
+        register: Register,
+        detector: FailureDetector,
+        alive_until: Moment,
+    ) -> Member<P> {
         let (view, _) = watch::channel(names(&register));
         let (alive, gone) = oneshot::channel();
         let heartbeat = Heartbeat {
@@ -224,6 +232,7 @@ impl<P: Purpose> Members<P> {
             entry,
             detector: Mutex::new(detector),
             view: view.clone(),
+            alive_until: watch::Sender::new(alive_until),
         };
         heartbeat.list_group();
         self.locks.client().cleaner.run(heartbeat.keep(gone));
@@ -254,8 +263,8 @@ impl<P: Purpose> Member<P> {
         &self.id
     }
 
-    /// The ids of all members, as this member sees them. Its own id is missing if the others took it for dead, or its
-    /// locks are closed.
+    /// The ids of all members, as this member sees them. Its own id is missing while the others may take it for dead,
+    /// because the store has confirmed no heartbeat for its TTL, and after its locks are closed.
     pub fn present(&self) -> BTreeSet<String> {
         self.view.borrow().clone()
     }

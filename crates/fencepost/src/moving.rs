@@ -15,6 +15,10 @@
 //! **Every client takes the lock in the old store first.** So no two clients wait for each other, and the new store learns the
 //! fence of the old one before it issues its own. Rejected: both at once, where two clients can each get one of them.
 //!
+//! **A claim that fails between the two stores begins again under a new owner value.** The cleaner releases what the old value has in
+//! both. Rejected: the same claim again. Its lock in the old store can expire meanwhile, and the next holder there would wait behind
+//! it in the new store.
+//!
 //! **Fences change stores between two steps in which all clients hold both locks.** The fences of etcd and ZooKeeper are
 //! revisions, which nobody can raise to those of another store. So one step with both stores is not enough: its fences would
 //! be too high for clients of the step before, or too low for those of the step after. The first client of step 3 leaves a mark
@@ -37,7 +41,7 @@ use std::{
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource, FreedOnDeath},
     cells::{Change, Expected},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Mode, Patience, Release, Renewal, Want},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Mode, Patience, Release, Renewal, Want},
     clock::{self, Clock, Moment, Sent},
     diagnosis::Finding,
     error::{Applied, Error, ErrorKind, Operation},
@@ -115,7 +119,7 @@ impl MovingStore {
             }
             first.fence
         } else if let Some((old, new)) = too_low {
-            self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
+            self.new.release(&claim.holding).await?;
             clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
             return Ok(None);
         } else {
@@ -207,7 +211,7 @@ impl MovingStore {
                 }
             }
         };
-        claimed.await.map_err(Error::outcome_unknown)
+        claimed.await.map_err(between_stores)
     }
 
     async fn turn_in_both(&self, claim: &Claim) -> Result<Grant, Error> {
@@ -220,11 +224,7 @@ impl MovingStore {
             };
             let second = tokio::select! {
                 second = second => second?,
-                lost = self.keep_old(claim, &first) => {
-                    // The next holder in the old store would wait behind this place, while this client waits for that holder.
-                    let failed = self.new.release(&claim.holding).await.err().map(Error::outcome_unknown);
-                    return Err(failed.unwrap_or(lost).spending_owner());
-                }
+                lost = self.keep_old(claim, &first) => return Err(lost),
             };
             let first = first.lock().clone();
             if let Some(grant) = self.unite(claim, &first, second).await? {
@@ -311,12 +311,16 @@ impl MovingStore {
     async fn break_both(&self, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
         let mut answer = Forced::NotHeld;
         for (store, other) in [(&self.new, &self.old), (&self.old, &self.new)] {
-            let holders = store.inspect(Some(name)).await?.into_iter().flat_map(|state| state.holders);
+            let (here, there) = try_join(store.inspect(Some(name)), other.inspect(Some(name))).await?;
+            let [here, there] = [here, there].map(|states| states.into_iter().flat_map(|state| state.holders));
             match store.force(name, if_fence).await? {
                 Forced::NotHeld => {}
                 Forced::OtherFence(fence) => answer = Forced::OtherFence(fence),
                 Forced::Broken(holder) => {
-                    for (owner, mode) in holders.filter_map(|holder| Some((holder.owner?, holder.mode))) {
+                    // Readers of the step before have the lock only in the other store.
+                    let is_reader = |holder: &Holder| holder.mode == Mode::Shared;
+                    let readers = there.filter(|other| is_reader(other) && holder.as_ref().is_some_and(is_reader));
+                    for (owner, mode) in here.chain(readers).filter_map(|holder| Some((holder.owner?, holder.mode))) {
                         other
                             .release(&Holding::one(Want { name: name.clone(), mode }, owner))
                             .await
@@ -347,7 +351,7 @@ impl Store for MovingStore {
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
         Box::pin(async {
-            let grant = self.turn_in_both(claim).await.map_err(Error::outcome_unknown)?;
+            let grant = self.turn_in_both(claim).await.map_err(between_stores)?;
             self.waiting.lock().remove(claim.owner());
             Ok(grant)
         })
@@ -445,6 +449,11 @@ impl Store for MovingStore {
             join(self.old.close(), self.new.close()).await;
         })
     }
+}
+
+/// The error of a claim that may have a lock or a place in either store.
+fn between_stores(error: Error) -> Error {
+    error.outcome_unknown().spending_owner()
 }
 
 /// Takes the lock in one store, or waits for it. A repeated claim confirms a lock that the client has there already.

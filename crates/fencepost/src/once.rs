@@ -212,10 +212,14 @@ impl<P: Purpose> Once<P> {
             Begun::Refused(refusal) => return Ok(Ran::Refused(refusal)),
         };
         match attempt.lease.run(work).await? {
-            Ok(value) => Ok(match attempt.keep(&value).await {
-                Ok(()) => Ran::Now(value),
-                Err(why) => Ran::NotKept { value, why },
-            }),
+            Ok(value) => {
+                // JSON has `null` for a number that is not finite, and no repetition could read that.
+                let json = serde_json::to_value(&value).and_then(|json| T::deserialize(&json).map(|_| json));
+                Ok(match attempt.keep_json(json).await {
+                    Ok(()) => Ran::Now(value),
+                    Err(why) => Ran::NotKept { value, why },
+                })
+            }
             Err(error) => {
                 attempt.leave().await;
                 Ok(Ran::Failed(error))
@@ -429,7 +433,7 @@ impl Place {
         let kept = match value {
             Ok(value) => self.write(Outcome::Result(value)).await,
             Err(source) => {
-                let said = "the result cannot be written as JSON";
+                let said = "the result cannot be written as JSON and read again";
                 Err(Error::new(ErrorKind::InvalidInput, Operation::Update, said).not_applied().caused_by(source))
             }
         };
@@ -475,7 +479,11 @@ impl<P: Purpose> OnceGuard<P> {
     /// # Cancel safety
     /// If you drop the future, the result may be kept or not.
     pub async fn keep<T: Serialize>(self, value: &T) -> Result<(), NotKept> {
-        let kept = self.place.keep(serde_json::to_value(value)).await;
+        self.keep_json(serde_json::to_value(value)).await
+    }
+
+    async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        let kept = self.place.keep(json).await;
         self.leave().await;
         kept
     }

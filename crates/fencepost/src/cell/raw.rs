@@ -50,12 +50,25 @@ impl RawCell {
         Ok(self.with_retries(|| self.cells().read_to_change(&self.key)).await.map_err(Error::not_applied)?.1)
     }
 
+    /// A wait can last for hours, so each outage has its own limit: that of the read after it.
     pub(super) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
-        let changed = self.cells().changed(&self.key, seen);
+        let changed = async {
+            let mut backoff = backoff();
+            loop {
+                match self.cells().changed(&self.key, seen).await {
+                    Err(error) if error.retry() == Retry::Later => {}
+                    changed => return changed.map_err(Error::not_applied),
+                }
+                clock::sleep(&*self.client.clock, backoff.pause()).await;
+                if self.read().await?.map(|cell| cell.version) != seen {
+                    return Ok(());
+                }
+            }
+        };
         tokio::select! {
             biased;
             error = self.client.closed() => Err(error),
-            changed = changed => changed.map_err(Error::not_applied),
+            changed = changed => changed,
         }
     }
 
@@ -82,7 +95,7 @@ impl RawCell {
         mut call: impl FnMut() -> BoxFuture<'a, Result<A, Error>>,
     ) -> Result<(bool, A), Error> {
         let until = self.client.clock.now().after(OUTAGE_LIMIT);
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        let mut backoff = backoff();
         let mut unclear = false;
         loop {
             let answer = tokio::select! {
@@ -113,4 +126,8 @@ impl RawCell {
     fn cells(&self) -> &dyn Cells {
         self.client.store.cells().expect("a store that had cells when the cell was made")
     }
+}
+
+fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(20), Duration::from_secs(1))
 }

@@ -10,6 +10,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    convert::Infallible,
     pin::pin,
     sync::{Arc, MutexGuard},
     time::Duration,
@@ -34,10 +35,37 @@ pub(super) struct Heartbeat {
     pub(super) entry: Entry,
     pub(super) detector: Mutex<FailureDetector>,
     pub(super) view: watch::Sender<BTreeSet<String>>,
+    /// From this moment on, the others may take this member for dead: a TTL after it sent its last confirmed heartbeat.
+    pub(super) alive_until: watch::Sender<Moment>,
 }
 
 impl Heartbeat {
-    pub(super) async fn keep(mut self, gone: oneshot::Receiver<()>) {
+    pub(super) async fn keep(self, gone: oneshot::Receiver<()>) {
+        tokio::select! {
+            biased;
+            never = self.hide_self_when_overdue() => match never {},
+            () = self.beat_until(gone) => {}
+        }
+    }
+
+    /// A member that is cut off from the store reads nothing, so only its own clock can tell it.
+    async fn hide_self_when_overdue(&self) -> Infallible {
+        let mut alive_until = self.alive_until.subscribe();
+        loop {
+            let until = *alive_until.borrow_and_update();
+            self.client.clock.sleep_until(until).await;
+            if self.is_overdue() {
+                self.hide_self();
+            }
+            let _ = alive_until.changed().await; // the sender lives in `self`
+        }
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.client.clock.now() >= *self.alive_until.borrow()
+    }
+
+    async fn beat_until(&self, gone: oneshot::Receiver<()>) {
         let client = self.client.clone();
         let mut over = pin!(async move {
             tokio::select! {
@@ -45,7 +73,7 @@ impl Heartbeat {
                 _ = client.closed() => {}
             }
         });
-        let mut version = None;
+        let (mut version, mut beats) = (None, 0);
         let mut beat_at = self.client.clock.now().after(self.pause());
         loop {
             let changed = self.cell.changed_since(version);
@@ -54,7 +82,8 @@ impl Heartbeat {
                 () = &mut over => break,
                 () = self.client.clock.sleep_until(beat_at) => {
                     beat_at = self.client.clock.now().after(self.pause());
-                    match self.beat().await {
+                    beats += 1;
+                    match self.beat(beats).await {
                         Beat::Shown => {}
                         // The others may have left meanwhile, and the last of them has taken the group off the list.
                         Beat::Back => self.list_group(),
@@ -99,7 +128,7 @@ impl Heartbeat {
         });
     }
 
-    /// Removes this member from its own view, because its heartbeat has ended.
+    /// Removes this member from its own view.
     fn hide_self(&self) {
         self.view.send_if_modified(|view| view.remove(&self.id));
     }
@@ -124,8 +153,8 @@ impl Heartbeat {
     }
 
     /// Writes a heartbeat, and removes dead members in the same change.
-    async fn beat(&mut self) -> Beat {
-        self.entry.beat += 1;
+    async fn beat(&self, beat: u64) -> Beat {
+        let (entry, sent) = (Entry { beat, ..self.entry.clone() }, self.client.clock.now());
         let mut outcome = Beat::Shown;
         let beat = self.cell.update(|found| {
             let mut register = found.unwrap_or_default();
@@ -138,11 +167,13 @@ impl Heartbeat {
             if outcome == Beat::Replaced {
                 return Edit::Leave;
             }
-            register.members.insert(self.id.clone(), self.entry.clone());
+            register.members.insert(self.id.clone(), entry.clone());
             Edit::Write(register)
         });
-        if let Err(error) = beat.await {
-            tracing::debug!(%error, "the store did not answer a member's heartbeat");
+        match beat.await {
+            Ok(Update::Written { .. }) => self.alive_until.send_modify(|until| *until = sent.after(self.ttl())),
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "the store did not answer a member's heartbeat"),
         }
         outcome
     }
@@ -150,7 +181,8 @@ impl Heartbeat {
     /// Updates the view. This member is in it only while the others see it as alive.
     fn show(&self, register: &Register) {
         let mut names = names(register);
-        if register.members.get(&self.id).is_none_or(|there| there.incarnation != self.entry.incarnation) {
+        let own = register.members.get(&self.id);
+        if self.is_overdue() || own.is_none_or(|there| there.incarnation != self.entry.incarnation) {
             names.remove(&self.id);
         }
         self.view.send_if_modified(|view| {
@@ -164,8 +196,12 @@ impl Heartbeat {
         self.detector.lock()
     }
 
+    fn ttl(&self) -> Duration {
+        Duration::from_millis(self.entry.ttl_ms)
+    }
+
     fn pause(&self) -> Duration {
-        (Duration::from_millis(self.entry.ttl_ms) / 3).mul_f64(1.0 - jitter() / 5.0)
+        (self.ttl() / 3).mul_f64(1.0 - jitter() / 5.0)
     }
 }
 

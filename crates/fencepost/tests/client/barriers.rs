@@ -1,6 +1,9 @@
 use std::{
     future::pending,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -64,4 +67,19 @@ async fn a_party_whose_client_closes_leaves_before_the_store_is_closed() {
     settle().await;
     let other = open("barrier-closed").await.barrier("start", 2).unwrap();
     assert_eq!(other.wait(Wait::Once).await.unwrap(), Passage::TimedOut);
+}
+
+#[tokio::test]
+async fn a_party_waits_on_after_the_store_has_failed_for_a_moment() {
+    let failed = AtomicBool::new(false);
+    let faulty = Faulty::new("barrier-failure", BootClock::shared(), move |call| match call {
+        Call::Changed if !failed.swap(true, Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let barrier = faulty.await.locks(BootClock::shared()).barrier("start", 2).unwrap();
+    let waiting = tokio::spawn(async move { barrier.wait(Wait::Forever).await });
+    settle().await;
+    let last = open("barrier-failure").await.barrier("start", 2).unwrap().wait(Wait::Once).await;
+    assert_eq!(waiting.await.unwrap().unwrap(), Passage::Open { last: false });
+    assert_eq!(last.unwrap(), Passage::Open { last: true });
 }

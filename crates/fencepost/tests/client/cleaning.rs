@@ -147,3 +147,18 @@ async fn c2_a_try_without_an_answer_outweighs_an_earlier_refusal() {
     pass(&clock, 2 * TTL).await;
     assert_eq!(waiting.await.unwrap().unwrap_err().applied(), Applied::Unknown);
 }
+
+#[tokio::test]
+async fn c1_a_release_that_was_cancelled_goes_on_after_the_lease_has_changed_its_type() {
+    let scene = Scene::with_an_abandoned_place("retyped").await;
+    let mut lease = held(scene.locks.lock("b").ttl(60 * TTL).acquire().await.unwrap());
+    let name = lease.name().clone();
+    tokio::select! {
+        released = lease.release() => panic!("the store refuses it: {released:?}"),
+        () = settle() => {}
+    }
+    scene.store.refuses_releases.store(false, Relaxed);
+    drop(lease.in_any_mode());
+    scene.pass(5 * TTL).await;
+    assert_eq!(scene.locks.store().inspect(Some(&name)).await.unwrap(), []);
+}

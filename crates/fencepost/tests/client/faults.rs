@@ -24,6 +24,8 @@ pub(crate) enum Call<'a> {
     Release,
     Inspect,
     /// Of a cell.
+    Read,
+    /// Of a cell.
     Change(&'a Change),
     /// Waiting for a change of a cell.
     Changed,
@@ -145,7 +147,7 @@ impl StoreLayer for Faulty {
 
 impl Cells for Faulty {
     fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        self.inner_cells().read(key)
+        Box::pin(self.ended(Operation::Update, Call::Read, self.inner_cells().read(key)))
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {

@@ -189,3 +189,27 @@ async fn requests_for_shards_go_on_between_two_events() {
     let first = locks.store().inspect(Some(before.name())).await.unwrap();
     assert!(first[0].holders[0].expires_in > Some(Duration::from_secs(20)), "it has confirmed the offer: {first:?}");
 }
+
+#[tokio::test]
+async fn a_member_that_is_cut_off_owns_nothing_once_the_others_take_it_for_dead() {
+    let (clock, away) = (ManualClock::new(), Arc::new(AtomicBool::new(false)));
+    let is_away = away.clone();
+    let store = Faulty::new("members-cut", Arc::new(clock.clone()), move |call| match call {
+        Call::Read | Call::Change(_) if is_away.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let cut_off = locks.members("group").unwrap().join("cut off", TTL).await.unwrap();
+    let other = open_on("members-cut", &clock).await.members("group").unwrap().join("other", TTL).await.unwrap();
+    pass(&clock, TTL * 2).await;
+    let key = (0..).map(|key: u32| key.to_string()).find(|key| !other.owns(key)).unwrap();
+    assert!(cut_off.owns(&key));
+    away.store(true, Relaxed);
+    while !other.owns(&key) {
+        pass(&clock, Duration::from_millis(250)).await;
+    }
+    assert!(!cut_off.owns(&key));
+    away.store(false, Relaxed);
+    pass(&clock, TTL).await;
+    assert!(cut_off.owns(&key) && !other.owns(&key));
+}

@@ -1,6 +1,6 @@
 //! Clients that move from one store to another, in four steps.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use fencepost::{
     Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks,
@@ -8,6 +8,7 @@ use fencepost::{
     clock::{BootClock, sleep},
     error::Applied,
 };
+use fencepost_servers::{Condition, Network, RedisServer};
 
 use crate::{held, open};
 
@@ -191,4 +192,44 @@ async fn a_waiter_that_loses_the_old_lock_gives_up_its_place_in_the_new_store() 
     for waiter in waiters {
         tokio::time::timeout(Duration::from_secs(10), waiter).await.expect("each gets its turn").unwrap();
     }
+}
+
+/// The waiter gets the lock in the new store, and then cannot leave its mark in the old one.
+#[tokio::test]
+async fn a_waiter_that_is_cut_off_from_the_old_store_keeps_no_lock_in_the_new_one() {
+    let (redis, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let (network, new) =
+        (Network::before(redis.address()).await.unwrap(), format!("file:{}", directory.path().display()));
+    let waits = |old: SocketAddr| {
+        let url = format!("{new}?moving_from=redis://{old}?fence=clock");
+        tokio::spawn(async move {
+            drop(held(at(&url).await.lock("x").ttl(Duration::from_secs(2)).acquire().await.unwrap()))
+        })
+    };
+    let moved = at(&new).await;
+    let mut holder = held(moved.lock("x").acquire().await.unwrap());
+    let cut_off = waits(network.address);
+    while moved.store().inspect(None).await.unwrap()[0].waiters.is_empty() {
+        sleep(&BootClock, Duration::from_millis(5)).await;
+    }
+    let next = waits(redis.address());
+    sleep(&BootClock, Duration::from_millis(100)).await; // until the first one waits for nothing but the new store
+    network.set(Condition::Cut);
+    holder.release().await.unwrap();
+    tokio::time::timeout(Duration::from_secs(10), next).await.expect("the next one gets both locks").unwrap();
+    network.set(Condition::Fair);
+    tokio::time::timeout(Duration::from_secs(10), cut_off).await.expect("each gets its turn").unwrap();
+}
+
+#[tokio::test]
+async fn breaking_a_lock_ends_the_readers_of_both_steps() {
+    let urls = steps("broken-readers");
+    let mut readers = Vec::new();
+    for url in &urls[..2] {
+        readers.push(at(url).await.read_write("x").read().acquire().await.unwrap());
+    }
+    let both = at(&urls[1]).await;
+    let broken = both.store().force(&LockName::new("x").unwrap(), None).await.unwrap();
+    assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
+    assert_eq!(both.store().inspect(None).await.unwrap(), []);
 }

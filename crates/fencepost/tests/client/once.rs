@@ -90,3 +90,13 @@ async fn a_repeated_keep_finds_its_own_result() {
     }
     assert!(matches!(locks.once("sum").keep(&owner, &8).await, Err(NotKept::AnotherWas)));
 }
+
+/// In JSON it is `null`, which no repetition could read as a number.
+#[tokio::test]
+async fn a_result_that_cannot_be_read_again_is_not_kept() {
+    let locks = open("once-unreadable").await;
+    let run = async || locks.once("ratio").run(async { Ok::<_, Infallible>(f64::NAN) }).await.unwrap();
+    let (first, second) = (run().await, run().await);
+    assert!(matches!(first, Ran::NotKept { why: NotKept::Unfit(_), .. }), "{first:?}");
+    assert!(matches!(second, Ran::Refused(_)), "{second:?}");
+}

@@ -37,7 +37,7 @@ impl Scene {
         let (unanswered, away): (Arc<AtomicBool>, Arc<AtomicBool>) = Default::default();
         let (is_unanswered, is_away) = (unanswered.clone(), away.clone());
         let store = Faulty::new(space, Arc::new(clock.clone()), move |call| match call {
-            Call::Renew(_) | Call::Changed | Call::Close => Fate::Answered,
+            Call::Renew(_) | Call::Read | Call::Changed | Call::Close => Fate::Answered,
             _ if is_unanswered.swap(false, Relaxed) => Fate::Unanswered,
             _ if is_away.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
             _ => Fate::Answered,

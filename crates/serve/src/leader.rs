@@ -149,7 +149,7 @@ async fn serve(listener: TcpListener, known: Arc<Known>) {
         tokio::select! {
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                Ok((stream, _)) => drop(task::spawn_in(&mut connections, answer(stream, known.clone()))),
+                Ok((stream, _)) => task::spawn_in(&mut connections, answer(stream, known.clone())),
                 // Most often there are too many open files, and some will close.
                 Err(_) => clock::sleep(&BootClock, Duration::from_millis(100)).await,
             },

@@ -15,6 +15,7 @@ mod moving {
             o2_a_stale_release_changes_nothing
             o2_a_stale_renewal_changes_nothing
             o2_a_renewal_never_creates
+            o2_an_owner_value_counts_only_for_its_own_lock
             o2_a_repeated_claim_answers_as_the_first
             o3_a_release_says_what_it_found
             o3_another_client_gives_back_by_the_owner_value

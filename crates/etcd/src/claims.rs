@@ -5,7 +5,7 @@ mod entry;
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Claim, LossReason},
+    claim::{Claim, Holding, LossReason},
     clock::Moment,
     known_queue::{KnownQueue, LONG},
     mutex::Mutex,
@@ -328,6 +328,12 @@ impl Claims {
 
     pub(crate) fn session(&self, owner: &Owner) -> Option<Arc<Session>> {
         self.state.lock().entries.get(owner).map(|entry| entry.session.clone())
+    }
+
+    /// Whether this client has a claim with this owner value on this lock.
+    pub(crate) fn has(&self, holding: &Holding) -> bool {
+        let state = self.state.lock();
+        state.entries.get(&holding.owner).is_some_and(|entry| entry.locks().any(|lock| lock.name == *holding.name()))
     }
 
     /// Begins the removal of a claim. From now on, no holder believes in it.

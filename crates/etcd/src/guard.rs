@@ -7,20 +7,26 @@ use std::fmt;
 /// which it writes, so that data beside the lock need no fence.
 ///
 /// `Display` writes it as `etcdctl txn` reads it. With a client of your own it is the comparison `create_revision(key)
-/// == create_revision`.
+/// == create_revision`. A grant of several locks has one comparison for each of its [`keys`](Self::keys).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdGuard {
-    pub(crate) key: Vec<u8>,
+    /// One for each lock.
+    pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) create_revision: i64,
 }
 
 impl EtcdGuard {
-    /// The holder's key.
+    /// The holder's key. Of several locks, that of the first one.
     pub fn key(&self) -> &[u8] {
-        &self.key
+        self.keys().next().unwrap_or_default()
     }
 
-    /// The revision that created it, which is the fence.
+    /// The holder's key for each lock. Somebody can break one lock and leave the others.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.keys.iter().map(Vec::as_slice)
+    }
+
+    /// The revision that created the keys, which is the fence.
     pub fn create_revision(&self) -> i64 {
         self.create_revision
     }
@@ -28,7 +34,10 @@ impl EtcdGuard {
 
 impl fmt::Display for EtcdGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = String::from_utf8_lossy(&self.key).replace('\\', "\\\\").replace('"', "\\\"");
-        write!(f, "create(\"{key}\") = \"{}\"", self.create_revision)
+        let comparison = |key| {
+            let key = String::from_utf8_lossy(key).replace('\\', "\\\\").replace('"', "\\\"");
+            format!("create(\"{key}\") = \"{}\"", self.create_revision)
+        };
+        f.write_str(&self.keys().map(comparison).collect::<Vec<_>>().join("\n"))
     }
 }

@@ -37,7 +37,8 @@ const EVERY: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 64;
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Failure> {
-    let removed = match client.claims.leave(&holding.owner, client.clock.now()) {
+    let leaving = client.claims.has(holding).then(|| client.claims.leave(&holding.owner, client.clock.now()));
+    let removed = match leaving.flatten() {
         Some(leaving) => {
             client.listener.forget_holder(leaving.watches.clone());
             remove(client, &leaving).await?

@@ -125,7 +125,7 @@ impl Store for EtcdStore {
 
     fn guard(&self, holding: &Holding) -> Option<Guard> {
         let (keys, create_revision) = self.client.claims.held_keys(&holding.owner)?;
-        Some(Box::new(EtcdGuard { key: keys.into_iter().next()?, create_revision }))
+        Some(Box::new(EtcdGuard { keys, create_revision }))
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

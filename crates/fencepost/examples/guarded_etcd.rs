@@ -42,7 +42,7 @@ pub async fn story(url: &str) -> Result<Vec<String>, Box<dyn Error>> {
 }
 
 /// Whether the cluster took the write.
-fn written(members: &str, guard: &EtcdGuard, value: &str) -> Result<bool, Box<dyn Error>> {
+pub fn written(members: &str, guard: &EtcdGuard, value: &str) -> Result<bool, Box<dyn Error>> {
     let mut etcdctl = Command::new("etcdctl")
         .env("ETCDCTL_API", "3")
         .args(["--endpoints", members, "txn"])

@@ -113,7 +113,7 @@ impl Found {
         let held = lock.is_held(path)?;
         let page = lock.page(path)?;
         let seats = record::seats_in(&page);
-        if page.is_empty() || !(held || seats != Seats::None) {
+        if record::is_new(&page) || !(held || seats != Seats::None) {
             return Ok(()); // free, or its first taker is at work
         }
         let Ok(name) = LockName::kept(record::name_in(path, &page)?) else { return Ok(()) };

@@ -186,9 +186,9 @@ impl LockFile {
         self.write_issued(path, &Issued { seats: Seats::Permits(of), ..last }, claimant)
     }
 
-    /// Which seats the record says that there may be.
+    /// Which seats the record says that there may be. A read that overlaps a holder's write can look damaged, so this reads again.
     pub(crate) fn seats(&self, paths: &LockPaths) -> Result<Seats, Failure> {
-        Ok(match self.content(paths)? {
+        Ok(match self.content(paths).or_else(|_| self.content(paths))? {
             Content::Used { last, .. } => last.seats,
             Content::New => Seats::None,
         })

@@ -174,9 +174,7 @@ pub(crate) fn length(marks: u64) -> u64 {
 
 /// Reads the part for takers. An error if the file belongs to another lock or is damaged.
 pub(crate) fn read(path: &Path, bytes: &[u8], name: &str) -> Result<Content, Failure> {
-    // The file was just created, or the machine failed before its first page reached the disk. In both cases, the next
-    // fence comes from a new range.
-    if bytes.iter().all(|byte| *byte == 0) {
+    if is_new(bytes) {
         return Ok(Content::New);
     }
     let found = name_in(path, bytes)?;
@@ -190,6 +188,12 @@ pub(crate) fn read(path: &Path, bytes: &[u8], name: &str) -> Result<Content, Fai
         return Err(corrupt(path, "has a counter outside its valid range"));
     }
     Ok(Content::Used { identity: Identity { inode: u64_at(bytes, 16), born: u64_at(bytes, 24) }, last })
+}
+
+/// Whether the file was just created, or the machine failed before its first page reached the disk. In both cases, the next
+/// fence comes from a new range.
+pub(crate) fn is_new(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
 }
 
 /// The name of the lock that a file belongs to.

@@ -22,7 +22,8 @@ use crate::{
 pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<Release, Failure> {
     let (held, ticket) = {
         let mut state = client.claims.state();
-        (state.held.remove(&holding.owner), state.waiting.remove(&holding.owner))
+        let is_held = state.held.get(&holding.owner).is_some_and(|held| held.paths.name == *holding.name());
+        (is_held.then(|| state.held.remove(&holding.owner)).flatten(), state.waiting.remove(&holding.owner))
     };
     if let Some(held) = held {
         return release_held(client, &holding.owner, *held);

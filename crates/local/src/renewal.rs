@@ -20,7 +20,7 @@ use crate::{
 
 pub(crate) fn renew(client: &Client, claim: &Claim) -> Result<Renewal, Error> {
     let mut state = client.claims.state();
-    let Some(held) = state.held.get_mut(claim.owner()) else {
+    let Some(held) = state.held.get_mut(claim.owner()).filter(|held| held.paths.name == *claim.name()) else {
         return Ok(Renewal::Lost(LossReason::Deleted));
     };
     client.claims.check(claim.owner(), held);

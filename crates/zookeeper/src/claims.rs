@@ -12,8 +12,10 @@ use fencepost_core::{
     fence::Fence,
     known_queue::{KnownQueue, LONG},
     mutex::Mutex,
+    name::LockName,
     owner::{Owner, OwnerMap},
 };
+use percent_encoding::percent_decode_str;
 use tokio::sync::Notify;
 
 use crate::{keys::ClaimNode, queue::Queue, session::Session};
@@ -108,6 +110,11 @@ pub(crate) enum Stage {
 }
 
 impl OwnClaim {
+    /// Whether it is a claim on this lock.
+    pub(crate) fn is_on(&self, name: &LockName) -> bool {
+        self.lock.rsplit('/').next().is_some_and(|own| percent_decode_str(own).eq(name.as_str().bytes()))
+    }
+
     pub(crate) fn path(&self) -> Option<String> {
         self.node.as_ref().map(|node| format!("{}/{}", self.lock, node.name))
     }

@@ -19,6 +19,9 @@ use crate::{
 };
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Failure> {
+    if client.claims.get(&holding.owner).is_some_and(|own| !own.is_on(holding.name())) {
+        return on_another_connection(|| delete_nodes(client, holding, None, false)).await;
+    }
     let claim = client.claims.give_up(&holding.owner);
     let again = AtomicBool::new(false);
     let released = on_another_connection(|| delete_nodes(client, holding, claim.as_ref(), again.swap(true, Relaxed)));

@@ -34,7 +34,7 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
     let mut answers = Vec::with_capacity(claims.len());
     for claim in claims {
         // The client may have learned of a loss meanwhile.
-        let held = client.claims.held(claim.owner());
+        let held = client.claims.held(claim.owner()).filter(|held| held.is_on(claim.name()));
         answers.push(match held.and_then(|held| Some((proofs.get(&held.session.id)?, held))) {
             None => why_lost(client, claim).await.map(Renewal::Lost),
             Some((Err(failure), _)) => Err(failure.clone()),

@@ -1,8 +1,10 @@
 //! O1 to O4: whose a grant is, and what somebody else can do to it.
 
+use std::sync::Arc;
+
 use fencepost::{ErrorKind, Wait};
 use fencepost_core::{
-    claim::{Claimed, Forced, Holding, LossReason, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Holding, LossReason, Patience, Release, Renewal},
     error::Applied,
 };
 use fencepost_servers::Condition;
@@ -84,6 +86,20 @@ pub async fn o2_a_renewal_never_creates(site: &dyn Site) -> Verdict {
     }
     let left = site.leftovers().await;
     assert!(left.is_empty(), "a renewal created {left:?}");
+    Ok(())
+}
+
+pub async fn o2_an_owner_value_counts_only_for_its_own_lock(site: &dyn Site) -> Verdict {
+    let store = store(site).await;
+    let held = claim("x", LONG);
+    granted(&store, &held).await;
+    let mistaken = Arc::new(Claim { holding: Holding::exclusive(name("y"), *held.owner()), ..Claim::clone(&held) });
+    if store.capabilities().expires {
+        let answer = renewed(&store, &mistaken).await.expect("an answer");
+        assert!(matches!(answer, Renewal::Lost(_)), "{answer:?}");
+    }
+    assert_eq!(store.release(&mistaken.holding).await.expect("an answer"), Release::AlreadyExpired);
+    assert_eq!(store.release(&held.holding).await.expect("an answer"), Release::Released);
     Ok(())
 }
 

@@ -136,7 +136,7 @@ impl LockTable {
     /// Extends a hold; never creates one (O2).
     pub(super) fn renew(&mut self, now: Moment, claim: &Claim, counted_from: Sent) -> Renewal {
         self.settle_all(now, &claim.holding);
-        if self.confirm(now, claim, counted_from).is_some() {
+        if !self.holds_another(&claim.holding) && self.confirm(now, claim, counted_from).is_some() {
             return Renewal::Renewed { counted_from, ttl: claim.ttl.get() };
         }
         let in_the_way = |want: &Want| self.holders_of(&want.name).any(|hold| conflict(&hold.party.holding, want));
@@ -187,12 +187,18 @@ impl LockTable {
         if self.leave_queue(now, &holding.owner) {
             return Release::Released;
         }
-        if self.holds.contains_key(&holding.owner) {
+        if self.holds.contains_key(&holding.owner) && !self.holds_another(holding) {
             self.drop_hold(now, &holding.owner);
             return Release::Released;
         }
         let held = holding.wants().iter().any(|want| self.holders_of(&want.name).next().is_some());
         if held { Release::HeldByOther } else { Release::AlreadyExpired }
+    }
+
+    /// Whether the owner value is that of a grant of other locks.
+    fn holds_another(&self, holding: &Holding) -> bool {
+        let is_named = |want: &Want| want.name == *holding.name();
+        self.holds.get(&holding.owner).is_some_and(|hold| !hold.party.holding.wants().iter().any(is_named))
     }
 
     pub(super) fn inspect(&mut self, now: Moment, only: Option<&LockName>) -> Vec<LockState> {

@@ -1,6 +1,8 @@
 //! The examples that write data of their own on condition that the lock is held.
 
-use fencepost_servers::{EtcdCluster, ZooKeeperServer};
+use fencepost::{LockName, Locks};
+use fencepost_etcd::EtcdGuard;
+use fencepost_servers::{Condition, EtcdCluster, Network, ZooKeeperServer};
 
 #[path = "../../examples/guarded_etcd.rs"]
 #[allow(dead_code, unreachable_pub)] // its `main`
@@ -23,4 +25,19 @@ async fn an_etcd_transaction_with_the_guard_needs_the_lock() {
 async fn a_zookeeper_transaction_with_the_guard_needs_the_lock() {
     let server = ZooKeeperServer::shared();
     assert_eq!(guarded_zookeeper::story(&server.url()).await.unwrap(), TOLD);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_etcd_guard_of_several_locks_needs_each_of_them() {
+    let cluster = EtcdCluster::start(1);
+    let member = cluster.url().replace("etcd://", "");
+    let network = Network::before(member.parse().unwrap()).await.unwrap();
+    let locks = Locks::open(&format!("etcd://{}", network.address)).await.unwrap().fenced().unwrap();
+    let both = locks.several(["a", "b"]).acquire().await.unwrap().acquired().unwrap();
+    let guard: EtcdGuard = both.leases()[0].guard().unwrap();
+    assert!(guarded_etcd::written(&member, &guard, "17").unwrap());
+    network.set(Condition::Silence); // the holder does not hear of the loss, and keeps the other lock
+    let other = Locks::open(&cluster.url()).await.unwrap();
+    other.store().force(&LockName::new("b").unwrap(), None).await.unwrap();
+    assert!(!guarded_etcd::written(&member, &guard, "3").unwrap());
 }

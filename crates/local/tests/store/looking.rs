@@ -95,3 +95,15 @@ async fn f4_a_directory_in_use_never_looks_abandoned() {
     granted(&scene.store(), &claim("x")).await;
     assert!(age() < Duration::from_secs(3600));
 }
+
+/// A newcomer has made and marked the file, and its first taker has not written yet.
+#[tokio::test]
+async fn a_held_file_without_a_record_is_not_damaged() {
+    let scene = Scene::new();
+    let store = scene.store();
+    fs::create_dir_all(scene.file("")).unwrap();
+    let file = fs::File::create(scene.file("x.lock")).unwrap();
+    file.set_len(4097).unwrap();
+    rustix::fs::flock(&file, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    assert_eq!(store.inspect(None).await.unwrap(), []);
+}

@@ -60,9 +60,14 @@ impl Heartbeat {
         self.step = Step::Committing(now);
     }
 
+    /// When the client must send the next `sync`. Each delay is missing twice from what is left of the leases.
+    pub(crate) fn due_at(&self) -> Moment {
+        if self.step == Step::Resting { self.rests_since.after(self.interval) } else { Moment::END }
+    }
+
     /// Whether the client must send the `sync` now.
     pub(crate) fn begin(&mut self, now: Moment) -> bool {
-        let due = self.step == Step::Resting && now >= self.rests_since.after(self.interval);
+        let due = now >= self.due_at();
         if due {
             self.step = Step::Synchronizing;
         }

@@ -210,7 +210,7 @@ impl Task {
                     if let Err(ended) = self.check_time(&mut unsent) {
                         return ended;
                     }
-                    tick = clock::sleep(&*self.clock, rhythm);
+                    tick = self.clock.sleep_until(self.clock.now().after(rhythm).min(self.heartbeat.due_at()));
                 }
             }
         }

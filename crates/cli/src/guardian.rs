@@ -60,7 +60,7 @@ use crate::{
     arguments::{Global, Guarded, Taking},
     fork, signals,
     terminal::Terminal,
-    wire::{Ended, Line, Order, Report, Start},
+    wire::{Ended, Line, Order, Report, Start, Told},
 };
 
 /// What listings of processes call it, where they do not show the command line.
@@ -98,16 +98,26 @@ fn guard(line: Line, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
     tree::adopt_orphans()?;
     fork::hear_of_children()?;
     let children = signals::of_children()?;
-    let mut line = Some(line);
+    let (mut line, mut unreleased) = (Some(line), None);
     while let Some(listening) = line {
-        line = guard_once(listening, job, mask, &children)?;
+        line = guard_once(listening, job, mask, &children, &mut unreleased)?;
+    }
+    if let Some(told) = unreleased {
+        release::for_the_dead(job, &told);
     }
     Ok(())
 }
 
 /// Waits for the order to start and guards that command to its end. Answers the line unless the other side is gone.
-fn guard_once(line: Line, job: &Job<'_>, mask: SigSet, children: &SignalFd) -> io::Result<Option<Line>> {
-    let Some(Due { start, locks, lost, signals }) = wait_for_start(&line)? else { return Ok(None) };
+/// `unreleased` is the grant that the guardian must release if the other side is killed.
+fn guard_once(
+    line: Line,
+    job: &Job<'_>,
+    mask: SigSet,
+    children: &SignalFd,
+    unreleased: &mut Option<Told>,
+) -> io::Result<Option<Line>> {
+    let Some(Due { start, locks, lost, signals }) = wait_for_start(&line, unreleased)? else { return Ok(None) };
     let not_started = |locks: Vec<OwnedFd>, why| {
         drop(locks);
         line.send(&why, &[])
@@ -118,7 +128,7 @@ fn guard_once(line: Line, job: &Job<'_>, mask: SigSet, children: &SignalFd) -> i
         not_started(locks, Report::NotStarted(too_many))?;
         return Ok(Some(line));
     }
-    let plan = Plan::new(job.guarded.on_lost, job.guarded.grace(job.taking), start.deadline.map(Moment::from_nanos))
+    let plan = Plan::new(job.guarded.on_lost, start.grace, start.deadline.map(Moment::from_nanos))
         .ending_with_supervisor(start.ends_with_supervisor);
     if lost || !plan.may_start(BootClock.now()) {
         not_started(locks, Report::TooLate)?;
@@ -147,8 +157,8 @@ fn guard_once(line: Line, job: &Job<'_>, mask: SigSet, children: &SignalFd) -> i
     guardian.report(&Report::Started(command.as_raw_pid()));
     signals.into_iter().for_each(|signal| guardian.pass_on(signal));
     guardian.watch()?;
-    if guardian.line.is_none() && guardian.unkillable.is_empty() {
-        release::for_the_dead(job, &start.told, guardian.plan.deadline());
+    if !guardian.unkillable.is_empty() {
+        *unreleased = None;
     }
     Ok(guardian.line)
 }
@@ -163,13 +173,16 @@ struct Due {
 }
 
 /// `None` when the other side is gone: nothing is started for nobody.
-fn wait_for_start(line: &Line) -> io::Result<Option<Due>> {
+fn wait_for_start(line: &Line, unreleased: &mut Option<Told>) -> io::Result<Option<Due>> {
     let mut due: Option<Due> = None;
     loop {
         match (line.receive::<Order>(), &mut due) {
             (Ok(Some((Order::Start(start), locks))), _) => {
+                // Without a deadline, the kernel or the server frees the lock.
+                *unreleased = start.deadline.map(|_| start.told.clone());
                 due = Some(Due { start, locks, lost: false, signals: Vec::new() });
             }
+            (Ok(Some((Order::Done, _))), _) => *unreleased = None,
             (Ok(Some((Order::Deadline(deadline), _))), Some(due)) => due.start.deadline = Some(deadline),
             (Ok(Some((Order::Lost, _))), Some(due)) => due.lost = true,
             (Ok(Some((Order::Signal(signal), _))), Some(due)) => due.signals.push(signal),
@@ -305,7 +318,7 @@ impl Guardian<'_> {
                     let step = self.plan.lost(now);
                     step.into_iter().for_each(|step| self.take(step));
                 }
-                Ok(Some((Order::Start(_), _))) => {}
+                Ok(Some((Order::Start(_) | Order::Done, _))) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Ok(None) | Err(_) => {
                     self.line = None;
@@ -321,7 +334,9 @@ impl Guardian<'_> {
         if let Some(group) = self.own_group() {
             let _ = rustix::process::kill_process_group(group, signal);
         } else if self.end.is_none() {
-            tree::signal_all(signal, |group| group == self.job);
+            // A command such as `timeout` leaves the group that it has joined.
+            let present = rustix::process::getpgid(Some(self.command)).ok();
+            tree::signal_all(signal, |group| group == self.job || group == present);
         } else {
             tree::signal_all(signal, tree::any_group);
         }

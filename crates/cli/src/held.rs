@@ -1,6 +1,6 @@
 //! What a command runs under.
 
-use std::{io, os::fd::OwnedFd};
+use std::{io, os::fd::OwnedFd, time::Duration};
 
 use fencepost::{
     Efficiency, Error, Fence, Lease, LockName,
@@ -20,6 +20,9 @@ pub(crate) trait Held {
     /// When the first lease ends unless it is renewed; `None` on stores that do not expire leases.
     fn deadline(&self) -> Option<Moment>;
 
+    /// The shortest TTL that the store has granted; `None` on stores that do not expire leases.
+    fn ttl(&self) -> Option<Duration>;
+
     /// Completes when the first lease is lost, with the lock's name and the reason. Cancel safe.
     fn lost(&self) -> BoxFuture<'_, (LockName, LossReason)>;
 
@@ -37,6 +40,10 @@ impl<H: Hold> Held for Lease<Efficiency, H> {
 
     fn deadline(&self) -> Option<Moment> {
         Lease::deadline(self)
+    }
+
+    fn ttl(&self) -> Option<Duration> {
+        Lease::ttl(self)
     }
 
     fn lost(&self) -> BoxFuture<'_, (LockName, LossReason)> {
@@ -59,6 +66,10 @@ impl Held for Several<Efficiency> {
 
     fn deadline(&self) -> Option<Moment> {
         self.leases().iter().filter_map(Lease::deadline).min()
+    }
+
+    fn ttl(&self) -> Option<Duration> {
+        self.leases().iter().filter_map(Lease::ttl).min()
     }
 
     fn lost(&self) -> BoxFuture<'_, (LockName, LossReason)> {

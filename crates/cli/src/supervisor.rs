@@ -101,7 +101,9 @@ impl Job<'_> {
                     "warning: with --on-lost ignore, the command continues without the lock if the lease is lost",
                 );
             }
-            with_it(&supervisor).await
+            let ending = with_it(&supervisor).await;
+            supervisor.tell(&Order::Done);
+            ending
         });
         await_end(&guardian);
         ending
@@ -189,6 +191,7 @@ impl Supervisor<'_> {
             descriptors: locks.len(),
             ends_with_supervisor: self.freed_on_death.get() == FreedOnDeath::AtOnce && locks.is_empty(),
             deadline: held.deadline().map(Moment::as_nanos),
+            grace: self.job.guarded.grace_under(self.job.taking, held.ttl()),
             job: job.map(Pid::as_raw_pid),
             terminal: job.is_none() && self.terminal.as_ref().is_some_and(Terminal::is_ours),
         };

@@ -4,6 +4,7 @@ use std::{
     io::{self, IoSlice, IoSliceMut},
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
+    time::Duration,
 };
 
 use rustix::{
@@ -33,6 +34,8 @@ pub(crate) enum Order {
     Signal(i32),
     /// The lease is lost for certain.
     Lost,
+    /// `fencepost` ends by itself, and has tried to release what it held.
+    Done,
 }
 
 /// What the command is started with.
@@ -45,6 +48,8 @@ pub(crate) struct Start {
     pub(crate) ends_with_supervisor: bool,
     /// The lease's end in nanoseconds of the boot clock, where it has one.
     pub(crate) deadline: Option<u64>,
+    /// The time between TERM and KILL.
+    pub(crate) grace: Duration,
     /// The process group that the command joins; one of its own when there is none.
     pub(crate) job: Option<i32>,
     /// Whether the command's own group gets the terminal.

@@ -164,6 +164,11 @@ impl LeaseMachine {
         Some(self.deadline.min(self.hold_until)).filter(|at| *at != NEVER)
     }
 
+    /// The TTL that the store has granted; `None` if grants do not expire.
+    pub fn ttl(&self) -> Option<Duration> {
+        self.granted_ttl
+    }
+
     /// When to send the next tick; `None` if nothing happens by itself.
     pub fn wake_at(&self) -> Option<Moment> {
         if self.lost.is_some() {

@@ -173,6 +173,12 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         self.held.state.claim.owner()
     }
 
+    /// The TTL that the store has granted. It can differ from the one that you asked for. `None` if the store does not expire
+    /// leases.
+    pub fn ttl(&self) -> Option<Duration> {
+        self.held.state.ttl()
+    }
+
     /// When the lease ends without a renewal, on the client's clock. `None` if the store does not expire leases.
     pub fn deadline(&self) -> Option<Moment> {
         self.held.state.deadline()

@@ -209,8 +209,14 @@ pub(crate) struct Guarded {
 }
 
 impl Guarded {
+    /// The grace under a lease. A store can grant a shorter TTL than `taking` asks for, and its renewals need most of that.
+    pub(crate) fn grace_under(&self, taking: &Taking, granted: Option<Duration>) -> Duration {
+        let shorter = granted.filter(|granted| *granted < taking.ttl.get());
+        self.grace(taking).min(shorter.map_or(Duration::MAX, |granted| granted / 3))
+    }
+
     /// The grace asked for, or the default for this TTL.
-    pub(crate) fn grace(&self, taking: &Taking) -> Duration {
+    fn grace(&self, taking: &Taking) -> Duration {
         let lasting = taking.max_hold.map_or(taking.ttl.get(), |most| most.min(taking.ttl.get()));
         self.grace.unwrap_or((lasting / 6).min(Duration::from_secs(10)))
     }

@@ -65,7 +65,7 @@ impl<'a> Report<'a> {
         let term = leadership.term();
         #[cfg(feature = "serve")]
         if let Some(page) = &self.page {
-            let ends_early = self.elect.guarded.grace(&self.elect.taking);
+            let ends_early = self.elect.guarded.grace_under(&self.elect.taking, leadership.lease().ttl());
             page.leads(leadership.lease().watcher(), term, &*self.elect.word, ends_early);
         }
         self.say(&format!("this process leads {}, term {term}", self.elect.name));

@@ -79,11 +79,6 @@ impl Plan {
         self.deadline = Some(deadline);
     }
 
-    /// When the lease ends unless it is extended; `None` where nothing ends it.
-    pub(crate) fn deadline(&self) -> Option<Moment> {
-        self.deadline
-    }
-
     /// The lease is lost for certain. Answers what is to be done at once.
     pub(crate) fn lost(&mut self, now: Moment) -> Option<Step> {
         if self.on_lost == OnLost::Ignore {
@@ -156,8 +151,11 @@ impl Plan {
         }
     }
 
-    /// Begins the end: KILL follows after `grace`. An end that has begun goes on as it was.
+    /// Begins the end: KILL follows after `grace`. An end that has begun can only come sooner.
     fn end(&mut self, now: Moment, grace: Duration) -> Option<Step> {
+        if let Phase::Ending { kill_at } = &mut self.phase {
+            *kill_at = now.after(grace).min(*kill_at);
+        }
         if !matches!(self.phase, Phase::Running | Phase::Lingering { .. }) {
             return None;
         }
@@ -191,6 +189,13 @@ mod tests {
 
     fn plan(on_lost: OnLost) -> Plan {
         Plan::new(on_lost, Duration::from_millis(400), Some(at(10_000)))
+    }
+
+    #[test]
+    fn a_grace_that_has_begun_ends_with_a_lock_that_ends_with_its_supervisor() {
+        let mut plan = plan(OnLost::Term).ending_with_supervisor(true);
+        assert_eq!((plan.due(at(9_600)), plan.orphaned(at(9_610))), (Some(Step::Term), None));
+        assert_eq!(plan.due(at(9_610)), Some(Step::Kill));
     }
 
     #[test]

@@ -2,18 +2,16 @@
 
 use fencepost::{
     claim::{Holding, Want},
-    clock::{BootClock, Clock, Moment},
+    clock::{BootClock, Clock},
     lock::{Owner, RELEASE_TIMEOUT},
 };
 
 use super::Job;
 use crate::{exit::Ending, take, wire::Told};
 
-/// Releases the locks of `told`, unless the lease ends first. Nobody is left who could be told of an error.
-pub(super) fn for_the_dead(job: &Job<'_>, told: &Told, deadline: Option<Moment>) {
-    // Without a deadline, the kernel or the server has freed the lock already.
-    let Some(deadline) = deadline else { return };
-    let until = deadline.min(BootClock.now().after(RELEASE_TIMEOUT));
+/// Releases the locks of `told`. Nobody is left who could be told of an error.
+pub(super) fn for_the_dead(job: &Job<'_>, told: &Told) {
+    let until = BootClock.now().after(RELEASE_TIMEOUT);
     crate::block_on(async {
         let locks = take::browse_until(job.global, until).await?;
         for holding in holdings(job, told) {

@@ -211,3 +211,15 @@ fn warnings_are_told_unasked_and_steps_when_asked_for() {
     assert_eq!(world.finish(&["-q", "run", "a", "--", "true"]).stderr, "");
     world.tells_its_own_steps();
 }
+
+#[test]
+fn the_guardian_releases_for_a_fencepost_that_is_killed_after_its_command() {
+    let (_server, world) = World::on_redis(&[]);
+    let mut running = world.run(&["--ttl", "60s"], "a", "echo $$; exec sleep 1000");
+    let child = running.line_pid();
+    running.signal(Signal::STOP);
+    rustix::process::kill_process(child, Signal::KILL).unwrap();
+    eventually(|| rustix::process::test_kill_process(child).is_err());
+    running.signal(Signal::KILL);
+    assert_eq!(world.finish(&["run", "--wait", "10s", "a", "--", "true"]).code, 0);
+}

@@ -156,6 +156,19 @@ fn a_stop_that_is_sent_to_one_process_stops_its_command_and_not_the_script() {
     typist.sees("code 143.");
 }
 
+/// The command of a script joins the script's process group, and `timeout` leaves it.
+#[test]
+fn a_signal_reaches_a_command_that_has_made_its_own_process_group() {
+    let world = World::new();
+    let lines = "$FENCEPOST run a -- timeout 60 sh -c 'echo $$ >&3; exec sleep 60' 3>pid & F=$!
+        until [ -s pid ]; do sleep 0.01; done
+        kill -TERM $F; wait $F; echo code $?.\n";
+    std::fs::write(world.directory.path().join("script"), lines).unwrap();
+    let mut typist = Typist::at(&world);
+    typist.types(&format!("cd {}; bash script\n", world.directory.path().display()));
+    typist.sees("code 143.");
+}
+
 #[test]
 fn the_quit_key_ends_elect_and_leaves_the_key_of_once_free() {
     let world = World::new();

@@ -5,6 +5,7 @@ use std::{
     cmp::Ordering,
     hash::{Hash, Hasher},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use fencepost_core::{
@@ -33,6 +34,10 @@ impl LeaseState {
     /// When the lease ends unless it is renewed.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         self.machine.lock().deadline()
+    }
+
+    pub(crate) fn ttl(&self) -> Option<Duration> {
+        self.machine.lock().ttl()
     }
 
     /// When the watchdog must look at it next.

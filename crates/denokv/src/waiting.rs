@@ -75,7 +75,7 @@ async fn next_event(client: &Client, bell: &mut Option<Watching>) -> Result<(), 
             waiters.note_message();
             look(client).await
         }
-        () = database.clock.sleep_until(waiters.next_due()) => waiters.attend(client).await.map(drop),
+        () = database.clock.sleep_until(waiters.next_due()) => waiters.attend(client, |name, seen| waiters.note(name, seen)).await.map(drop),
         () = database.clock.sleep_until(ask_at) => database.read(vec![values::all_parts(&client.bell_key())]).await.map(drop),
         () = waiters.came.notified() => Ok(()), // its lock may need a look sooner
     }

@@ -101,5 +101,5 @@ async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
     let ended = client.ended(signs.iter().map(|(_, sign)| *sign).collect()).await;
     let ended = ended.map_err(|failure| failure.error(Operation::Wait, None))?;
     signs.iter().filter(|(_, sign)| ended.contains(sign)).for_each(|(name, _)| client.waiters.look_soon(name));
-    Ok(client.waiters.attend(client).await? || changed)
+    Ok(client.waiters.attend(client, |name, seen| client.waiters.note(name, seen)).await? || changed)
 }

@@ -223,25 +223,22 @@ pub async fn row<'a, 'c>(
         RowWait::No | RowWait::Skip => Wait::Once,
         RowWait::AtMost(span) => Wait::from(span),
     });
-    loop {
-        let savepoint = transaction.transaction().await.map_err(|error| failed(&error, None))?;
+    // A rollback keeps its savepoint, so all tries share one. Nested ones would each get a transaction id.
+    let savepoint = transaction.savepoint("fencepost_row").await.map_err(|error| failed(&error, None))?;
+    let rows = loop {
         match savepoint.query(&text, with).await {
-            Ok(rows) => {
-                savepoint.commit().await.map_err(|error| failed(&error, None))?;
-                if wait == RowWait::Skip && rows.is_empty() {
-                    return Ok(Attempt::Busy(Contention::default()));
-                }
-                return Ok(Attempt::Acquired(Held { transaction, rows }));
-            }
+            Ok(rows) => break Some(rows).filter(|rows| wait != RowWait::Skip || !rows.is_empty()),
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                savepoint.rollback().await.map_err(|error| failed(&error, None))?;
+                savepoint.batch_execute("ROLLBACK TO fencepost_row").await.map_err(|error| failed(&error, None))?;
                 if !retries.pause().await {
-                    return Ok(Attempt::Busy(Contention::default()));
+                    break None;
                 }
             }
             Err(error) => return Err(failed(&error, None)),
         }
-    }
+    };
+    savepoint.commit().await.map_err(|error| failed(&error, None))?;
+    Ok(rows.map_or_else(|| Attempt::Busy(Contention::default()), |rows| Attempt::Acquired(Held { transaction, rows })))
 }
 
 fn failed(error: &tokio_postgres::Error, name: Option<&LockName>) -> Error {

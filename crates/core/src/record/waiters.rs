@@ -191,10 +191,15 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     }
 
     /// Extends the places that need it, and passes on the locks whose leases have ended. False if no lock needed a look.
+    /// `note` gets each lock as it is then, and must call [`note`](Self::note).
     ///
     /// # Errors
     /// Those of the store. Pause before the next call.
-    pub async fn attend<R: Records<Version = V>>(&self, records: &R) -> Result<bool, Error> {
+    pub async fn attend<R: Records<Version = V>>(
+        &self,
+        records: &R,
+        note: impl Fn(&LockName, &Seen<V>),
+    ) -> Result<bool, Error> {
         let now = self.clock.now();
         let mut outcome = Ok(false);
         for (name, to_refresh) in self.due(now) {
@@ -203,7 +208,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
                     if !to_refresh.is_empty() {
                         self.with(&name, |lock| lock.refresh_at = now.after(REFRESH_EVERY));
                     }
-                    self.note(&name, &seen);
+                    note(&name, &seen);
                     outcome = outcome.and(Ok(true));
                 }
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),

@@ -87,6 +87,26 @@ async fn sessions_end_when_the_server_restarts_or_steps_down() {
     assert!(is_busy(&leases, "x").await, "a replica cannot tell whether a session lives");
 }
 
+/// The waiter sees the session of the first reader end, while nobody leaves the queue.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_stays_calm_after_one_of_two_readers_has_gone() {
+    let server = MysqlServer::start();
+    let (gone, staying, waiter) = (in_session(&server).await, in_session(&server).await, client(&server).await);
+    let first = claim_as("x", TTL, Mode::Shared);
+    granted(&gone, &first).await;
+    granted(&staying, &claim_as("x", TTL, Mode::Shared)).await;
+    let _turn = queue(&waiter, &claim("x", TTL)).await;
+    release(&gone, &first).await;
+    gone.close().await;
+    let questions =
+        || server.sql("SHOW GLOBAL STATUS LIKE 'Questions'")[0].replace("Questions", "").trim().parse::<u32>().unwrap();
+    tokio::time::sleep(ms(500)).await;
+    let before = questions();
+    tokio::time::sleep(ms(1000)).await;
+    let asked = questions() - before;
+    assert!(asked < 80, "{asked} statements in a second");
+}
+
 async fn in_session(server: &MysqlServer) -> Arc<MysqlStore> {
     open(&format!("{}?mode=session", server.url())).await.unwrap()
 }

@@ -188,13 +188,15 @@ async fn receive(
 async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outage) -> Failure {
     let mut passing_on = JoinSet::new();
     let (mut checked_at, mut pauses_until) = (None, client.clock.now());
+    let mut failed = 0; // checks in a row
     client.claims.announce_all_again();
     loop {
         if pauses_until <= client.clock.now() {
             match check(client, session, &mut checked_at).await {
-                Ok(true) => *outage = Outage::none(),
+                Ok(true) => (*outage, failed) = (Outage::none(), 0),
                 Ok(false) => {}
-                Err(failure) if outlasts(client, session, &failure) => {
+                Err(failure) if outlasts(client, session, &failure, failed + 1) => {
+                    failed += 1;
                     tracing::debug!(?failure, "a regular check failed");
                     client.claims.announce_all_again();
                     pauses_until = client.clock.now().after(outage.pause(client));
@@ -254,11 +256,12 @@ async fn check(client: &Client, session: &Arc<Session>, checked_at: &mut Option<
 
 /// Whether the client keeps a session after a failed check. If the server cancelled the statement, or it waited too
 /// long for another transaction, the connection is not broken; and its end would lose the grants that live by it.
-fn outlasts(client: &Client, session: &Session, failure: &Failure) -> bool {
+/// Requests that wait behind each other time out together, so no more timeouts count than checks have `failed` in a row.
+fn outlasts(client: &Client, session: &Session, failure: &Failure, failed: u32) -> bool {
     let holds = client.in_session && client.claims.holds_anything();
     let most_timeouts = if holds { MAX_TIMEOUTS } else { 1 };
     !session.is_closed()
-        && session.timeouts.load(Relaxed) < most_timeouts
+        && session.timeouts.load(Relaxed).min(failed) < most_timeouts
         && (holds || failure.kind == ErrorKind::Unavailable)
 }
 

@@ -12,7 +12,8 @@ use fencepost_servers::PostgresServer;
 use tokio_postgres::NoTls;
 
 use super::{
-    SOON, TTL, claim, client, config, eventually, granted, losses, migrated, ms, name, open, queued, renewed, within,
+    SOON, TTL, claim, client, config, eventually, granted, losses, migrated, ms, name, open, queued, release, renewed,
+    take, within,
 };
 
 async fn session(server: &PostgresServer) -> Arc<PostgresStore> {
@@ -291,4 +292,25 @@ async fn a_database_with_fake_advisory_locks_is_refused() {
         open(&format!("{}?mode=session", server.url("postgres"))).await.expect_err("locks there exclude nobody");
     assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
     assert!(error.to_string().contains("advisory lock"), "{error}");
+}
+
+/// The claims time out together, and the regular check waits behind them. The connection is healthy all the time.
+#[tokio::test(flavor = "multi_thread")]
+async fn l4_claims_that_wait_for_a_locked_row_end_no_session() {
+    let server = migrated(&[]).await;
+    let store = open(&format!("{}?mode=session&timeout=1s", server.url("postgres"))).await.unwrap();
+    let mut lost = losses(&store);
+    take(&store, "x", TTL).await;
+    release(&store, &*take(&store, "y", TTL).await).await;
+    let administrator = server.administrator();
+    let locking = std::thread::spawn(move || {
+        let lock = "SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE";
+        administrator.sql("postgres", &format!("BEGIN; {lock}; SELECT pg_sleep(4); COMMIT"))
+    });
+    let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    eventually(SOON, "the row is locked", async || server.value("postgres", sleeps) == "1").await;
+    let claims: Vec<_> = (0..5).map(|_| claim("y", TTL)).collect();
+    futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
+    locking.join().unwrap();
+    assert_eq!(lost.try_recv().ok(), None);
 }

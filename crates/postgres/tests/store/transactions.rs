@@ -129,6 +129,8 @@ async fn rows_are_locked_and_a_busy_one_leaves_the_transaction_usable() {
     let (outcome, ended) = tokio::join!(waiting, first.commit());
     ended.unwrap();
     assert!(matches!(outcome, Ok(Attempt::Acquired(held)) if held.rows().len() == 1), "it passes on");
+    let levels = "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND pid = pg_backend_pid()";
+    assert_eq!(second.query_one(levels, &[]).await.unwrap().get::<_, i64>(0), 1, "no try has left its savepoint");
     second.commit().await.unwrap();
     assert_eq!(server.value("postgres", "SELECT state FROM orders WHERE id = 3"), "mine");
 }

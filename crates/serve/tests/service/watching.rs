@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencepost_servers::RedisServer;
+use fencepost_servers::{EtcdCluster, RedisServer};
 use serde_json::json;
 
 use crate::world::{World, eventually};
@@ -94,4 +94,16 @@ fn clients_that_come_and_go_do_not_let_the_service_look_more_often() {
     }
     let most = 2 + u32::try_from(began.elapsed().as_millis() / 500).unwrap();
     assert!(looks() - before <= most, "{} looks, {most} would do", looks() - before);
+}
+
+/// The service releases the permit by its owner value, and etcd reports no loss to the client that does so.
+#[test]
+fn l4_a_stream_hears_at_once_that_its_own_service_has_broken_its_permit() {
+    let cluster = EtcdCluster::start(1);
+    let world = World::on(&cluster.url());
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=60s&permits=1&of=2");
+    holder.expect("held");
+    let seen = json!({ "if_holders": [world.get("/v1/locks/a").json()["holders"][0]["id"]] });
+    assert_eq!(world.post("/v1/locks/a/break", &seen.to_string()).json()["broken"], true);
+    assert_eq!(holder.told_within(Duration::from_secs(5)).trim(), "event: lost");
 }

@@ -125,16 +125,24 @@ class Entries(Generic[Held]):
 
     def __init__(self) -> None:
         self._entered: list[tuple[Hashable, Held]] = []
+        self._strangers = 0
 
     def push(self, who: Hashable, lease: Held) -> None:
         self._entered.append((who, lease))
 
-    def pop(self, who: Hashable) -> Held:
+    def pop(self, who: Hashable) -> list[Held]:
+        """Note that a block has ended, and return the leases to release now.
+
+        A framework may end a block in another thread than the one that entered it. Then any of the leases can be that
+        block's, so one more stays held until all blocks have ended.
+        """
         with self._guard:
-            # A framework may leave a block in another thread than the one that entered it.
-            last = len(self._entered) - 1
-            mine = (place for place in range(last, -1, -1) if self._entered[place][0] == who)
-            return self._entered.pop(next(mine, last))[1]
+            mine = [place for place, (entered, _) in enumerate(self._entered) if entered == who]
+            ended = [self._entered.pop(place) for place in mine[-1:]]
+            self._strangers += not mine
+            if self._strangers >= len(self._entered):
+                ended, self._entered, self._strangers = ended + self._entered, [], 0
+            return [lease for _, lease in ended]
 
 
 os.register_at_fork(after_in_child=Entries.forked)
@@ -296,7 +304,8 @@ def refuse_generator(function: Callable[..., object]) -> None:
 def name_of(function: Callable[..., object]) -> str:
     """Return the name of a function, the same in each process that runs the same program."""
     module = function.__module__
-    if module == "__main__":
+    # A spawned child of multiprocessing runs the script under the second name.
+    if module in ("__main__", "__mp_main__"):
         main = sys.modules[module]
         spec = getattr(main, "__spec__", None)
         module = spec.name if spec else Path(getattr(main, "__file__", module)).stem

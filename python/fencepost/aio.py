@@ -60,6 +60,7 @@ class Lease(BaseLease):
         """
         working, lost = asyncio.ensure_future(work), asyncio.ensure_future(self.lost.wait())
         try:
+            self.check()  # the work has not begun yet
             await asyncio.wait((working, lost), return_when=asyncio.FIRST_COMPLETED)
             if not working.done():
                 self.check()
@@ -132,7 +133,8 @@ class Lock:
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
     ) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
-        await self._entries.pop(asyncio.current_task()).__aexit__(kind, error, at)
+        for lease in self._entries.pop(asyncio.current_task()):
+            await lease.__aexit__(kind, error, at)
 
 
 class Election(BaseElection[Lock]):

@@ -101,7 +101,8 @@ class Loss:
 class Lock:
     """A request for a lock: use it in a `with` statement, or call `acquire`.
 
-    Several threads can use one request. Each entry takes a lease of its own.
+    Several threads can use one request. Each entry takes a lease of its own. If a block can end in another thread
+    than it began in, as a dependency of FastAPI can, write `with request.acquire():`.
     """
 
     def __init__(self, begin: Callable[[], _native.Call]) -> None:
@@ -119,7 +120,8 @@ class Lock:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
-        self._entries.pop(threading.get_ident()).__exit__(kind, error, at)
+        for lease in self._entries.pop(threading.get_ident()):
+            lease.__exit__(kind, error, at)
 
 
 class Election(BaseElection[Lock]):

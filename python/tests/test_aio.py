@@ -149,3 +149,19 @@ def test_both_kinds_of_locks_have_the_same_methods() -> None:
         if kind == "Lease":
             del tasks["run"]  # nothing can cancel a thread
         assert threads == tasks
+
+
+def test_l2_work_does_not_begin_under_a_lost_lease(redis_locks: fencepost.Locks) -> None:
+    begun: list[str] = []
+
+    async def work() -> None:
+        begun.append("work")
+
+    async def late() -> None:
+        lease = await redis_locks.aio.lock("a", max_hold=0.05).acquire()
+        await lease.lost.wait()
+        with pytest.raises(fencepost.Lost):
+            await lease.run(work())
+
+    asyncio.run(late())
+    assert not begun

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from pathlib import Path
 
@@ -159,3 +160,14 @@ def test_metrics_count_locks(redis_locks: fencepost.Locks) -> None:
     with redis_locks.lock("a"):
         assert fencepost.metrics()[name] == before + 1
     assert 'fencepost_held_seconds_sum{store="Redis"}' in fencepost.metrics()
+
+
+def test_a_block_that_ends_in_another_thread_releases_no_lease_of_another_block(locks: fencepost.Locks) -> None:
+    request = locks.semaphore("pool", 2, wait=0)
+    with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
+        first, second = one.submit(request.__enter__).result(), other.submit(request.__enter__).result()
+        request.__exit__(None, None, None)
+        first.check()
+        second.check()
+        other.submit(request.__exit__, None, None, None).result()
+    assert not locks.state("pool").holders

@@ -209,3 +209,23 @@ def test_the_threads_of_a_child_keep_their_locks_after_its_target_has_returned(p
         child.kill()
     """)
     assert parent.communicate()[0] == "done\n"
+
+
+def test_a_function_of_a_script_has_the_same_lock_in_a_spawned_child(tmp_path: Path) -> None:
+    script = tmp_path / "job.py"
+    text = """
+        import fencepost, multiprocessing
+        locks = fencepost.open("memory:job")
+
+        @locks.exclusive()
+        def work():
+            print(bool(locks.state("job.work").holders), flush=True)
+
+        if __name__ == "__main__":
+            work()
+            child = multiprocessing.get_context("spawn").Process(target=work)
+            child.start()
+            child.join()
+    """
+    script.write_text(textwrap.dedent(text))
+    assert subprocess.run([sys.executable, script], capture_output=True, text=True).stdout == "True\nTrue\n"

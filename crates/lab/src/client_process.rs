@@ -2,7 +2,9 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
+    ffi::OsString,
     net::SocketAddr,
+    os::unix::ffi::OsStringExt,
     path::PathBuf,
     process::Stdio,
     sync::{Arc, Mutex, PoisonError},
@@ -357,16 +359,17 @@ fn command(role: &Role, agent: &AgentCommand) -> Result<Command, Stop> {
 /// one. The answers are kept, because starting Python takes long.
 fn python_with(module: &str) -> Option<PathBuf> {
     static FOUND: Mutex<BTreeMap<String, Option<PathBuf>>> = Mutex::new(BTreeMap::new());
-    let knows_it = |python: &PathBuf| {
-        let mut import = std::process::Command::new(python);
-        import
-            .args(["-c", &format!("import {module}")])
-            .stderr(Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success())
+    // What is on the path may be a script that finds the program, and takes longer than Python to start.
+    let program_that_knows_it = |python: PathBuf| {
+        let ask = format!("import sys, {module}; print(sys.executable, end='')");
+        let answer = std::process::Command::new(python).args(["-c", &ask]).output().ok()?;
+        answer.status.success().then(|| PathBuf::from(OsString::from_vec(answer.stdout)))
     };
     let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
-    found.entry(module.to_owned()).or_insert_with(|| deployment::all_found("python3").find(knows_it)).clone()
+    found
+        .entry(module.to_owned())
+        .or_insert_with(|| deployment::all_found("python3").find_map(program_that_knows_it))
+        .clone()
 }
 
 /// Reads the process's output until the process ends.

@@ -129,26 +129,49 @@ impl Default for Drift {
 /// Decides whether a store has run for long enough to count. After a restart it may have forgotten its promises. Once
 /// it has run for the longest TTL in use, all of them have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probation {
-    /// The latest moment at which the store can have started.
-    pub started: Moment,
+pub struct Uptime {
+    answered: Moment,
+    /// By then. It can be longer than the client's own clock has run.
+    at_least: Duration,
 }
 
-impl Probation {
+impl Uptime {
     /// For a store that reports its uptime in whole seconds, which may be a second too long. `answered` is the moment
     /// at which its answer arrived.
-    pub fn from_uptime(answered: Moment, uptime_seconds: u64) -> Self {
-        let at_least = Duration::from_secs(uptime_seconds.saturating_sub(1));
-        let since = answered.as_nanos().saturating_sub(u64::try_from(at_least.as_nanos()).unwrap_or(u64::MAX));
-        Self { started: Moment::from_nanos(since) }
+    pub fn reported(answered: Moment, seconds: u64) -> Self {
+        Self { answered, at_least: Duration::from_secs(seconds.saturating_sub(1)) }
     }
 
     /// Whether the store counts at `now`, if leases last for `longest` at most.
-    pub fn is_over(&self, now: Moment, longest: Duration) -> bool {
+    pub fn counts(&self, now: Moment, longest: Duration) -> bool {
         self.left(now, longest).is_zero()
     }
 
     /// The time until the store counts.
+    pub fn left(&self, now: Moment, longest: Duration) -> Duration {
+        longest.saturating_sub(self.at_least).saturating_sub(now.since(self.answered))
+    }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `Uptime`: with this, no store seems older than the client's machine")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probation {
+    pub started: Moment,
+}
+
+#[expect(deprecated)]
+impl Probation {
+    pub fn from_uptime(answered: Moment, uptime_seconds: u64) -> Self {
+        let at_least = Uptime::reported(answered, uptime_seconds).at_least;
+        let since = answered.as_nanos().saturating_sub(u64::try_from(at_least.as_nanos()).unwrap_or(u64::MAX));
+        Self { started: Moment::from_nanos(since) }
+    }
+
+    pub fn is_over(&self, now: Moment, longest: Duration) -> bool {
+        self.left(now, longest).is_zero()
+    }
+
     pub fn left(&self, now: Moment, longest: Duration) -> Duration {
         longest.saturating_sub(now.since(self.started))
     }

@@ -149,14 +149,17 @@ impl Connection {
         commands: Vec<Cmd>,
         delivery: Delivery,
     ) -> Result<(Vec<Value>, Option<Failure>), SendError> {
-        let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
         if let (Delivery::Replicated, Some(replication)) = (delivery, &self.replication) {
+            // First, because the master can change while the request waits for its turn.
+            let _turn = replication.turn().await;
+            let (_, generation) = self.connection().await.map_err(SendError::Unsent)?;
             let server = self.server.borrow().clone().ok_or_else(|| SendError::Unsent(Failure::closed()))?;
             return match replication.send(&server, commands).await {
                 Err(SendError::Failed(error)) => self.judge(Err(error), generation).map_err(SendError::Failed),
                 answer => answer,
             };
         }
+        let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
         let mut all = pipe();
         for command in commands {
             all.add_command(command);

@@ -8,7 +8,7 @@ use fencepost_core::{
     claim::{Grant, Renewal},
     clock::{Moment, Sent},
     machine::{self, LeaseMachine, Upkeep},
-    quorum::{self, CleaningUp, Defeat, Errand, Probation, Quorum, Round, Verdict, Vote},
+    quorum::{self, CleaningUp, Defeat, Errand, Quorum, Round, Uptime, Verdict, Vote},
 };
 
 use crate::{
@@ -152,7 +152,7 @@ impl Client {
         random: &mut Rng,
     ) -> Vec<Deed> {
         let now = self.clock(now);
-        let counts = !self.guarded || Probation::from_uptime(now, uptime).is_over(now, self.ttl);
+        let counts = !self.guarded || Uptime::reported(now, uptime).counts(now, self.ttl);
         let vote = match reply {
             Reply::Yes if counts => Vote::For { ttl: self.ttl },
             Reply::Yes => Vote::Unknown,

@@ -233,7 +233,13 @@ impl Cluster {
         }
         let address = node.destination();
         match answer {
-            Ok(reply) => slots::read(reply.value, address.rsplit_once(':').map_or(&*address, |(host, _)| host)),
+            Ok(reply) => {
+                match slots::read(reply.value, address.rsplit_once(':').map_or(&*address, |(host, _)| host))? {
+                    // It has left the cluster, or has not joined it yet. With its map, the client would forget all other nodes.
+                    ranges if ranges.is_empty() => Err(Failure::unavailable(format!("{address} knows no slots"))),
+                    ranges => Ok(ranges),
+                }
+            }
             Err(SendError::Failed(error)) if is_no_node(&error) => {
                 let said = format!("{address} is not a node of a Redis Cluster");
                 Err(Failure::misconfigured(said)

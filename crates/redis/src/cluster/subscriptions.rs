@@ -33,7 +33,7 @@ use crate::{
     connection::{
         Connection,
         request::{Delivery, Request},
-        server::Server,
+        server::{PING_EVERY, Server},
     },
     failure::Failure,
 };
@@ -234,6 +234,7 @@ impl Subscriptions {
         let server = Server::speaking(ProtocolVersion::RESP3, &cluster.node_at(&address)?)
             .map_err(|error| Failure::unavailable(error.to_string()))?;
         let connection = server.connect(&settings).await?;
+        task::spawn(ping_until_lost(self.this.clone(), address.clone(), number));
         // If two tasks connected at once, both use the first connection.
         Ok(self.state.lock().connections.entry(address).or_insert(PushConnection { number, connection }).clone())
     }
@@ -303,6 +304,20 @@ impl Subscriptions {
         state.channels.retain(|_, subscribed| *subscribed != number);
         if state.channels.len() < before {
             let _ = self.sender.send(ShardMessage::Gap);
+        }
+    }
+}
+
+/// A firewall can forget an idle connection. The server would then pass over the waiters, and the client would not know.
+async fn ping_until_lost(subscriptions: Weak<Subscriptions>, address: String, number: u64) {
+    loop {
+        tokio::time::sleep(PING_EVERY).await;
+        let Some(subscriptions) = subscriptions.upgrade() else { return };
+        let known = subscriptions.state.lock().connections.get(&address).cloned();
+        let Some(mut push) = known.filter(|known| known.number == number) else { return };
+        // A refusal is an answer too.
+        if push.connection.send_packed_command(&cmd("PING")).await.is_err() {
+            return subscriptions.lose(number);
         }
     }
 }

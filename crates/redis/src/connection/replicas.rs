@@ -18,7 +18,7 @@ use fencepost_core::{
     mutex::Mutex,
 };
 use redis::{AsyncConnectionConfig, Cmd, RedisError, Value, aio::MultiplexedConnection, pipe};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{request::SendError, server::Server};
 use crate::{
@@ -49,7 +49,12 @@ impl Replication {
         self.wanted.count
     }
 
-    /// Sends commands to `server` and waits for the replicas. A command that fails has its error among the answers.
+    /// Waits until one more request may wait for replicas. The semaphore is never closed.
+    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.permits.acquire().await.ok()
+    }
+
+    /// Sends commands to `server` and waits for the replicas, in the caller's [`turn`](Self::turn). A command that fails has its error among the answers.
     ///
     /// If the caller drops it half-way, its connection is closed, so that no other grant waits behind it.
     pub(crate) async fn send(
@@ -57,8 +62,6 @@ impl Replication {
         server: &Arc<Server>,
         commands: impl IntoIterator<Item = Cmd>,
     ) -> Result<(Vec<Value>, Option<Failure>), SendError> {
-        // The semaphore is never closed.
-        let _permit = self.permits.acquire().await.map_err(|_| SendError::Unsent(Failure::closed()))?;
         let mut connection = match self.take_idle(server) {
             Some(connection) => connection,
             None => server.connect(&self.settings).await.map_err(SendError::Unsent)?,

@@ -108,7 +108,7 @@ pub(crate) fn is_unexplained(error: &RedisError) -> bool {
 }
 
 /// A connection for messages can be dead without having been closed. A ping finds out.
-const PING_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const PING_EVERY: Duration = Duration::from_secs(5);
 
 /// Completes when a connection for messages no longer answers within `limit`.
 pub(crate) async fn until_dead(mut sink: PubSubSink, clock: &dyn Clock, limit: Duration) {

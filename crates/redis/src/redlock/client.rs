@@ -74,8 +74,8 @@ impl QuorumClient {
     }
 
     /// `None` for a lease that another process took.
-    pub(super) fn round_won(&self, owner: &Owner) -> Option<u64> {
-        self.won.lock().get(owner).map(|won| won.round)
+    pub(super) fn won(&self, owner: &Owner) -> Option<Won> {
+        self.won.lock().get(owner).copied()
     }
 
     /// The places of the waiters that are not asking for them now.

@@ -11,7 +11,7 @@ use fencepost_core::{
 };
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
-use super::{client::QuorumClient, node::Node};
+use super::{client::QuorumClient, node::Node, won::Won};
 use crate::{failure::Failure, renewal::BATCH};
 
 /// Renews claims.
@@ -29,7 +29,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
         [
             claim.owner().to_string(),
             claim.ttl.millis().to_string(),
-            client.round_won(claim.owner()).unwrap_or(0).to_string(),
+            client.won(claim.owner()).map_or(0, |won| won.round).to_string(),
         ]
     });
     let arguments: Arc<[String]> = arguments.collect();
@@ -81,9 +81,10 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
             None => leases.iter_mut().for_each(|lease| lease.feed(now.max(lease.round.limit()), Event::Tick)),
         }
     }
-    let round = |claim: &Claim| client.round_won(claim.owner()).unwrap_or_else(|| wall_unix_ms(&*client.clock));
+    let of_another_process = Won::by_confirmations(wall_unix_ms(&*client.clock));
     let won = leases.iter().enumerate().filter(|(_, lease)| lease.is_won());
-    let won: Vec<_> = won.map(|(place, _)| (place, round(&claims[place]))).collect();
+    let won: Vec<_> =
+        won.map(|(place, _)| (place, client.won(claims[place].owner()).unwrap_or(of_another_process))).collect();
     let restore = async move |(node, words): (Arc<Node>, Vec<String>)| {
         // "taken" may mean the vote of a waiter that asked the server first after it lost its data.
         let missing = won.iter().copied().filter(|(place, _)| matches!(&*words[*place], "deleted" | "taken"));

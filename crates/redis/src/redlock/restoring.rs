@@ -25,7 +25,7 @@ use std::{
 
 use fencepost_core::{claim::Claim, error::Applied, mutex::Mutex, owner::Owner};
 
-use super::{cleanup::release_later, node::Node, pending::What};
+use super::{cleanup::release_later, node::Node, pending::What, won::Won};
 
 /// The leases whose renewal or release is under way.
 #[derive(Debug, Default)]
@@ -86,14 +86,18 @@ impl Renewals {
 
 impl Renewing {
     /// Writes the records that a server lacks, one after the other: there may be thousands, and the server has just started.
-    /// `missing` has the index and the round of claims that a quorum renewed.
-    pub(super) async fn restore(&self, node: &Arc<Node>, missing: Vec<(usize, u64)>) {
-        for (place, round) in missing {
+    /// `missing` has the index of each claim that a quorum renewed.
+    pub(super) async fn restore(&self, node: &Arc<Node>, missing: Vec<(usize, Won)>) {
+        for (place, won) in missing {
             let claim = &self.claims[place];
             if self.was_released(claim) {
                 continue;
             }
-            let answer = node.restore(claim, round).await;
+            let answer = node.restore(claim, won.round).await;
+            if let (Ok(true), Some(fence)) = (&answer, won.fence) {
+                // For `break --if-fence`. The next grant does not depend on it.
+                let _ = node.note_fence(claim.name(), claim.owner(), fence).await;
+            }
             if self.was_released(claim) {
                 let unclear = answer.is_err_and(|failure| failure.applied != Applied::No);
                 release_later(node, claim.name(), claim.owner(), What::Everything, claim.ttl.get(), unclear);

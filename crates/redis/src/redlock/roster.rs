@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencepost_core::{clock::Moment, error::ErrorKind, mutex::Mutex, quorum::Probation};
+use fencepost_core::{clock::Moment, error::ErrorKind, mutex::Mutex, quorum::Uptime};
 use redis::{FromRedisValue, Value, pipe};
 
 use crate::{connection::Connection, failure::Failure, info};
@@ -11,7 +11,7 @@ use crate::{connection::Connection, failure::Failure, info};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Eligibility {
     /// Once it has been up for long enough.
-    Since(Probation),
+    Since(Uptime),
     /// Always, since it does not say when it started.
     Unknown,
     /// Never: it is a replica, or another server of the URL by another name.
@@ -22,7 +22,7 @@ impl Eligibility {
     /// Whether a vote counts at `now` for leases of at most `longest`.
     pub(super) fn counts(self, now: Moment, longest: Duration) -> bool {
         match self {
-            Self::Since(probation) => probation.is_over(now, longest),
+            Self::Since(uptime) => uptime.counts(now, longest),
             Self::Unknown => true,
             Self::Never => false,
         }
@@ -46,7 +46,7 @@ struct Member {
     address: String,
     run_id: String,
     /// Since when it has been up, by its first answer. It measures that by its wall clock, which somebody may set.
-    up: Option<Probation>,
+    up: Option<Uptime>,
 }
 
 impl Roster {
@@ -84,7 +84,7 @@ impl Roster {
         }
         // Negative if somebody set the server's clock back.
         let seconds = field("uptime_in_seconds").and_then(|text| text.parse::<i64>().ok());
-        let up = seconds.map(|seconds| Probation::from_uptime(now, u64::try_from(seconds).unwrap_or(0)));
+        let up = seconds.map(|seconds| Uptime::reported(now, u64::try_from(seconds).unwrap_or(0)));
         let up = match field("run_id") {
             Some(run_id) => self.enter(index, address, run_id, up).map_err(|twin| {
                 Failure::misconfigured(format!("{address} and {twin} are the same server"))
@@ -96,13 +96,7 @@ impl Roster {
     }
 
     /// Notes the server, and returns since when it has been up. The error is its other name.
-    fn enter(
-        &self,
-        index: usize,
-        address: &str,
-        run_id: &str,
-        up: Option<Probation>,
-    ) -> Result<Option<Probation>, String> {
+    fn enter(&self, index: usize, address: &str, run_id: &str, up: Option<Uptime>) -> Result<Option<Uptime>, String> {
         let mut members = self.0.lock();
         if let Some(known) = members.iter().find(|member| member.run_id == run_id) {
             return if known.index == index { Ok(known.up) } else { Err(known.address.clone()) };

@@ -176,7 +176,7 @@ pub(super) fn granted(
         let failure = || Failure::clock_shows_no_fence().error(Operation::Claim, Some(claim.name())).in_store(STORE);
         tell_fence(client, claim, fence.ok_or_else(failure)?);
     }
-    client.note_won(claim.owner(), won);
+    client.note_won(claim.owner(), won.with_fence(fence));
     client.listen();
     Ok(Grant::new(sent, Some(client.quorum.drift.granted(ttl)), fence))
 }

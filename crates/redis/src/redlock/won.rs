@@ -1,11 +1,14 @@
 //! What a client remembers of the round in which it won a lease.
 
+use fencepost_core::fence::Fence;
+
 use crate::failure::Failure;
 
 /// The round in which a lease was won.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Won {
     pub(super) round: u64,
+    pub(super) fence: Option<Fence>,
     /// The bit of each server at which the claim may still arrive.
     unanswered: u32,
 }
@@ -14,12 +17,16 @@ impl Won {
     /// By a round of claims, with the answer of each server that came before the verdict.
     pub(super) fn by_claims<T>(round: u64, answers: &[Option<Result<T, Failure>>]) -> Self {
         let unanswered = answers.iter().enumerate().filter(|(_, answer)| !matches!(answer, Some(Ok(_))));
-        Self { round, unanswered: unanswered.fold(0, |all, (node, _)| all | bit(node)) }
+        Self { round, fence: None, unanswered: unanswered.fold(0, |all, (node, _)| all | bit(node)) }
     }
 
     /// By a round of confirmations. One that arrives late writes no record.
     pub(super) fn by_confirmations(round: u64) -> Self {
-        Self { round, unanswered: 0 }
+        Self { round, fence: None, unanswered: 0 }
+    }
+
+    pub(super) fn with_fence(self, fence: Option<Fence>) -> Self {
+        Self { fence, ..self }
     }
 
     /// Whether the claim may still arrive at the server with this index.

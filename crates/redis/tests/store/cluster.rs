@@ -416,3 +416,33 @@ async fn c2_a_crowd_at_a_silent_cluster_waits_for_one_limit() {
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     }
 }
+
+/// After `redis-cli --cluster del-node`, the node runs on and knows no slots.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_the_url_that_has_left_the_cluster_is_not_believed() {
+    let set = ClusterSet::start();
+    let slot = set.slot_of("x");
+    let (master, gone) = (set.master_of(slot), set.replica_of(slot));
+    let store = open(&format!("redis+cluster://{}", gone.address())).await.unwrap();
+    let id = gone.cli(&["CLUSTER", "MYID"]);
+    set.nodes().iter().for_each(|node| drop(node.cli(&["CLUSTER", "FORGET", &id])));
+    assert_eq!(gone.cli(&["CLUSTER", "RESET", "HARD"]), "OK");
+    for _ in 0..30 {
+        // The client asks any node for the slots after a broken connection, unless it has just done so.
+        sleep(&BootClock, ms(60)).await;
+        master.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+        assert_eq!(release(&store, &*take(&store, "x", TTL).await).await, Release::Released);
+    }
+}
+
+/// Otherwise a firewall forgets the connection, and the waiter is out of reach without knowing it.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_the_connection_of_a_subscription_is_tried_regularly() {
+    let set = ClusterSet::start();
+    let store = open(&set.url()).await.unwrap();
+    take(&store, "x", TTL).await;
+    let _turn = queue(&store, &claim("x", TTL)).await;
+    let master = set.master_of(set.slot_of("x"));
+    let is_tried = |client: &str| client.contains("ssub=1") && client.contains("cmd=ping");
+    eventually(SOON * 3, "a ping", || master.cli(&["CLIENT", "LIST"]).lines().any(is_tried)).await;
+}

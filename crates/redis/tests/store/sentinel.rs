@@ -14,7 +14,7 @@ use fencepost_redis::{RedisStore, SentinelConfig};
 use fencepost_servers::{RedisServer, SERVICE, SentinelSet, sentinel_naming};
 use futures_util::future::join_all;
 
-use super::{Administered, SOON, claim, eventually, ms, open as open_single, queue, release, take, within};
+use super::{Administered, SOON, claim, eventually, ms, open as open_single, queue, release, renewed, take, within};
 
 /// Longer than a failover takes on a loaded machine.
 const TTL: Duration = Duration::from_secs(60);
@@ -279,4 +279,22 @@ async fn w1_heartbeats_that_hang_at_a_former_master_delay_none_to_the_new_one() 
     let has_heartbeats = |server: &RedisServer| server.calls("evalsha") + server.calls("eval") >= 70;
     let others = || set.servers().iter().filter(|server| server.address() != old.address()).any(has_heartbeats);
     eventually(FAILOVER, "the new master gets them", others).await;
+}
+
+/// Sixteen requests at a time wait for replicas, so the others have waited since before the failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_claims_that_queued_for_a_frozen_master_delay_no_renewal_at_the_new_one() {
+    let set = SentinelSet::start();
+    let store = open(&format!("{}?replicas=1", set.url())).await.unwrap();
+    let held = take(&store, "x", TTL).await;
+    let old = set.master();
+    old.freeze();
+    for number in 0..500 {
+        let store = store.clone();
+        tokio::spawn(async move { store.claim(&claim(&number.to_string(), TTL), Patience::Once).await });
+    }
+    set.await_other_master(old.address());
+    let answered = async { while renewed(&store, &held).await.is_err() {} };
+    within(FAILOVER * 2, "an answer of the new master", answered).await;
+    old.thaw();
 }

@@ -1,9 +1,10 @@
 //! Records that a server has lost, and those that are put back.
 
-use fencepost_core::error::Retry;
+use fencepost_core::{claim::Forced, error::Retry};
 use fencepost_servers::WallClock;
 
 use super::*;
+use crate::steps;
 
 /// The counter-example of a server that forgets, and the guard against it. A holds three of five, the other two being
 /// away; one of the three restarts empty.
@@ -191,4 +192,23 @@ async fn l2_a_server_that_was_busy_counts_again() {
     renewed(&store, &mine).await.unwrap_err();
     servers[0].cli(&["SCRIPT", "KILL"]);
     eventually_async(SOON, "its vote counts", async || is_renewed(&renewed(&store, &mine).await)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_record_that_is_put_back_has_its_fence() {
+    let servers = servers(3);
+    let store = Arc::new(Arc::into_inner(client(&servers).await).unwrap().with_clock_fences());
+    let held = claim("x", LONG);
+    let grant = steps::granted(&store, &held).await;
+    let record = |server: &RedisServer| server.cli(&["GET", "fencepost:{x}"]);
+    for server in &servers[..2] {
+        eventually_async(SOON, "it has the fence", async || record(server).contains("\"fence\":")).await;
+        server.cli(&["FLUSHALL"]);
+        eventually_async(SOON, "the record is there again", async || {
+            is_renewed(&steps::renewed(&store, &held).await) && record(server).contains("\"fence\":")
+        })
+        .await;
+    }
+    let broken = store.force(held.name(), grant.fence).await.unwrap();
+    assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
 }

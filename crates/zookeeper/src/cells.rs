@@ -196,6 +196,16 @@ impl Client {
         Err(Failure::answered(Code::NO_NODE))
     }
 
+    /// Fails if this client may not change cells. The server checks the right before it finds that no node can be created twice.
+    async fn check_right_to_change(&self, key: &LockName) -> Result<(), Failure> {
+        let (session, path) = (self.any_session().await?, self.keys.cell(key));
+        match session.ask(Request::transaction(&[self.persistent(&path), self.persistent(&path)])).await? {
+            Done::None(Code::NODE_EXISTS | Code::NO_NODE) => Ok(()),
+            Done::None(code) => Err(Failure::answered(code)),
+            Done::All(_) => Err(Failure::puzzling()),
+        }
+    }
+
     fn start_sweep(&self, unix_ms: i64) {
         let Ok(sweeping) = self.sweeping.clone().try_lock_owned() else { return };
         let (sessions, cells) = (self.sessions.clone(), self.keys.cells());
@@ -277,6 +287,14 @@ impl Cells for Client {
         Box::pin(async move {
             let read = on_another_connection(|| self.read_cell(key)).await;
             read.map_err(|failure| failure.error(Operation::Update, Some(key)))
+        })
+    }
+
+    fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
+        Box::pin(async move {
+            let allowed = on_another_connection(|| self.check_right_to_change(key)).await;
+            allowed.map_err(|failure| failure.error(Operation::Update, Some(key)).not_applied())?;
+            self.read(key).await
         })
     }
 

@@ -249,7 +249,7 @@ impl Claims {
         self.state.lock().locks.get(lock).is_some_and(|known| known.first.as_deref() == Some(node))
     }
 
-    /// Records a grant that counts from `proven`. A repeated claim keeps what the first one was granted. `None` if the
+    /// Records a grant that counts from `proven`. A repeated claim keeps its fence and its slots. `None` if the
     /// claim is gone.
     pub(crate) fn hold(&self, owner: &Owner, proven: Sent, granted: Granted) -> Option<Granted> {
         let since = self.clock.now();
@@ -261,7 +261,9 @@ impl Claims {
             known.first = Some(name.clone());
         }
         let granted = claim.granted.get_or_insert(granted).clone();
-        if matches!(claim.stage, Stage::Waiting { .. }) {
+        if let Stage::Held { counted_from, .. } = &mut claim.stage {
+            *counted_from = (*counted_from).max(proven);
+        } else {
             claim.stage = Stage::Held { since, counted_from: proven, watched_on: None };
             self.changed.notify_one();
         }

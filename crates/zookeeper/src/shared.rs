@@ -36,9 +36,11 @@ pub(crate) async fn fence(
         Some(container) => container,
         None => Container::read(attempt.session, attempt.lock).await?,
     };
-    match writer {
-        Some(writer) if container.data.fence.is_none() => write_fence(attempt, node, writer).await.map(|()| writer),
-        _ => container.fence(),
+    let known = container.fence()?;
+    // A writer that came after the mark, and has written no fence, has left without the lock.
+    match writer.filter(|writer| container.data.fence.is_none() && *writer < known) {
+        Some(writer) => write_fence(attempt, node, writer).await.map(|()| writer),
+        None => Ok(known),
     }
 }
 

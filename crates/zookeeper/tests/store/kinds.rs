@@ -351,3 +351,15 @@ async fn a_holder_of_permits_behind_a_waiter_is_listed_and_broken() {
     assert_eq!((shown.holders.len(), shown.waiters.len()), (1, 1));
     assert!(matches!(store.force(late.name(), None).await.unwrap(), Forced::Broken(_)));
 }
+
+#[tokio::test]
+async fn f3_a_writer_that_never_held_gives_no_reader_its_fence() {
+    let place = Place::new();
+    let (store, other) = (place.store().await, place.store().await);
+    let (first, impatient) = (granted(&store, &reader()).await, writer());
+    queued(&other, &impatient).await;
+    let turn = queue(&store, &reader()).await;
+    tokio::time::sleep(ms(300)).await; // until it watches the writer
+    release(&other, &impatient).await;
+    assert_eq!(within(SOON, "its turn", turn).await.unwrap().unwrap().fence, first.fence);
+}

@@ -32,6 +32,7 @@ async fn looking_needs_no_right_to_write_and_what_is_refused_is_not_done() {
     for change in changes(Expected::Absent) {
         let cell = cells.read(&change.key).await.unwrap().expect("it is there");
         assert_eq!(cell.expires_in.is_some(), change.ttl.is_some());
+        assert_eq!(cells.read_to_change(&change.key).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
         let change = Change { expected: Expected::as_read(Some(&cell)), ..change };
         let new = Change { key: name("new"), expected: Expected::Absent, ..change.clone() };
         for refused in [change, new] {

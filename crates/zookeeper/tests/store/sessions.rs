@@ -259,3 +259,15 @@ async fn r1_an_old_lease_does_not_wait_for_the_heartbeat_that_a_young_one_needs(
     let renewal = store.renew(&[old, young]).await.remove(0).unwrap();
     assert_eq!(renewal, Renewal::Renewed { counted_from: young_proof, ttl });
 }
+
+#[tokio::test]
+async fn t1_a_repeated_claim_is_held_for_as_long_as_its_answer_says() {
+    let place = Place::new();
+    let (store, held) = (place.store().await, claim("x", ms(3_000)));
+    granted(&store, &held).await;
+    tokio::time::sleep(ms(2_000)).await;
+    let again = granted(&store, &held).await;
+    let end = again.counted_from.moment().after(again.ttl.unwrap());
+    eventually(SOON * 2, "nobody renews it", async || place.nodes("x").is_empty()).await;
+    assert!(now() >= end, "it was removed {:?} before its end", end.since(now()));
+}

@@ -63,6 +63,7 @@ pub struct Amounts<S = String> {
     look: S,
     /// Reads and locks two rows in the order of their keys.
     lock: S,
+    /// Changes both rows in one statement, so that no caller can stop between them.
     change: S,
 }
 
@@ -79,7 +80,10 @@ impl Amounts {
         let lock = format!(
             "SELECT {key} = $1, {number} FROM {table} WHERE {key} = $1 OR {key} = $2 ORDER BY {key} FOR UPDATE"
         );
-        let change = format!("UPDATE {table} SET {number} = {number} + $2::bigint WHERE {key} = $1");
+        let change = format!(
+            "UPDATE {table} SET {number} = {number} + CASE WHEN {key} = $1 THEN -$3::bigint ELSE $3::bigint END \
+             WHERE {key} = $1 OR {key} = $2"
+        );
         Self { take, look, lock, change }
     }
 
@@ -126,7 +130,7 @@ impl<S: ToStatement + Send + Sync> Amounts<S> {
     /// keys, so transfers cannot deadlock.
     ///
     /// # Cancel safety
-    /// Nothing changes before the transaction commits.
+    /// If you drop the future, the transaction has the whole transfer or nothing of it.
     pub async fn transfer<K: Key>(
         &self,
         transaction: &Transaction<'_>,
@@ -152,8 +156,7 @@ impl<S: ToStatement + Send + Sync> Amounts<S> {
             return Ok(Err(Refusal::Insufficient { has }));
         }
         let Some(sum) = gets.checked_add(amount) else { return Ok(Err(Refusal::Overflow { has: gets })) };
-        transaction.execute(&self.change, &[from, &-amount]).await?;
-        transaction.execute(&self.change, &[to, &amount]).await?;
+        transaction.execute(&self.change, &[from, to, &amount]).await?;
         Ok(Ok((has - amount, sum)))
     }
 }

@@ -66,9 +66,11 @@ pub const FENCING_TOKEN: &str = "fencing-token";
 /// use fencepost_patterns::fenced::http::FencingLayer;
 ///
 /// # let directory = tempfile::tempdir()?;
-/// // One resource for each order: /orders/1001/items belongs to /orders/1001.
-/// let layer = FencingLayer::open(directory.path())?
-///     .resource(|request| request.uri.path().split('/').take(3).collect::<Vec<_>>().join("/"));
+/// // One resource for each order, however it is spelled: /orders/%31001/items belongs to /orders/1001.
+/// let layer = FencingLayer::open(directory.path())?.resource(|request| {
+///     let order = request.uri.path().split('/').take(3).collect::<Vec<_>>().join("/");
+///     percent_encoding::percent_decode_str(&order).decode_utf8_lossy().into_owned()
+/// });
 /// // let service = Router::new().route(…).layer(layer);
 /// # let _ = layer;
 /// # Ok(())
@@ -116,7 +118,8 @@ pub struct Fencing<S> {
 
 impl FencingLayer {
     /// A layer that stores the newest fences in this directory, which it creates if necessary. The resource is the
-    /// whole path.
+    /// whole path as the client has spelled it: `/a@b` and `/a%40b` are two. If clients can differ in that, decode the path in
+    /// [`resource`](Self::resource).
     ///
     /// # Errors
     /// If the directory cannot be created.

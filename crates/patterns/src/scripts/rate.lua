@@ -23,5 +23,5 @@ end
 local after = due + ARGV[1] * ARGV[3]
 local left = ARGV[2] - (after - now)
 if left < 0 then return {0, -left} end
-store(after)
+if after > now then store(after) end
 return {1, left}

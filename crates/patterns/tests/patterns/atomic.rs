@@ -409,3 +409,19 @@ async fn an_order_is_of_one_stock() {
     assert_eq!(amounts.reserve("apples", "older", 2).await.unwrap(), Ok(4));
     assert_eq!(amounts.cancel("apples", "older").await.unwrap(), Ok(()));
 }
+
+#[tokio::test]
+async fn c1_a_transfer_that_is_cancelled_is_whole_or_not_at_all() {
+    let database = database();
+    database.sql(
+        "INSERT INTO accounts VALUES ('a', 10), ('b', 0);
+         CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN NEW; END';
+         CREATE TRIGGER slowly BEFORE UPDATE ON accounts FOR EACH ROW EXECUTE FUNCTION slowly()",
+    );
+    let (mut client, accounts) = (client(&database.url()).await, accounts());
+    let transaction = client.transaction().await.unwrap();
+    let transfer = accounts.transfer(&transaction, &"a", &"b", 3);
+    tokio::time::timeout(std::time::Duration::from_millis(500), transfer).await.unwrap_err();
+    transaction.commit().await.unwrap();
+    assert_eq!(database.value("SELECT sum(balance) FROM accounts"), "10");
+}

@@ -106,6 +106,7 @@ async fn decides_as_it_says(place: &Where) {
     let mut limiter = Limiter::at(place).await;
     let slow = Rate::new(3, Duration::from_secs(3 * 3600), 3).unwrap();
     assert_eq!(limiter.ask("a", slow, 4).await, Decision::Denied { retry_in: Duration::MAX });
+    assert_eq!(limiter.ask("a", slow, 0).await, Decision::Through { left: 3 });
     for left in [2, 1, 0] {
         assert_eq!(limiter.ask("a", slow, 1).await, Decision::Through { left });
     }

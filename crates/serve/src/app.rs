@@ -1,5 +1,7 @@
 //! What all requests share.
 
+use std::time::Duration;
+
 use fencepost::{Efficiency, Locks};
 
 use crate::{
@@ -39,6 +41,12 @@ impl App {
     /// Whether there are leases that would end with this process, which their clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
         self.kept.count() > 0 && !self.locks.capabilities().expires
+    }
+
+    /// How much of `remaining` a lease by hand has. Where the store has no TTLs, it ends with this process.
+    pub(crate) fn until_stop(&self, remaining: Duration) -> Duration {
+        let stop = self.stopping.at().filter(|_| !self.locks.capabilities().expires);
+        stop.map_or(remaining, |stop| stop.since(self.locks.clock().now()).min(remaining))
     }
 
     /// Leaves the leases by hand that the service keeps to end after their TTL, where the store has TTLs.

@@ -170,7 +170,7 @@ impl App {
         } else {
             self.kept.insert(lease, ttl, self.now())
         };
-        Ok(Granted::new(&name, &owner, fence, &slots, remaining))
+        Ok(Granted::new(&name, &owner, fence, &slots, self.until_stop(remaining)))
     }
 
     /// Gives the client of a lease its TTL again.
@@ -180,7 +180,7 @@ impl App {
             Some(remaining) => remaining?,
             None => self.renew_in_store(name, owner, &holder, asked_at).await?,
         };
-        Ok(Granted::new(name, owner, holder.fence, &holder.slots, remaining))
+        Ok(Granted::new(name, owner, holder.fence, &holder.slots, self.until_stop(remaining)))
     }
 
     pub(crate) async fn check(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
@@ -189,7 +189,7 @@ impl App {
             Some(remaining) => remaining,
             None => self.left_in_store(name, &holder, asked_at)?,
         };
-        Ok(Granted::new(name, owner, holder.fence, &holder.slots, remaining))
+        Ok(Granted::new(name, owner, holder.fence, &holder.slots, self.until_stop(remaining)))
     }
 
     pub(crate) async fn release(&self, name: &LockName, owner: &Owner) -> Result<(), Problem> {

@@ -86,13 +86,17 @@ fn tls_needs_a_certificate_that_clients_trust() {
 #[test]
 fn a_service_that_stops_waits_for_leases_by_hand_that_would_end_with_it() {
     let mut world = World::set_up(None, |config| config.grace = Duration::from_secs(10));
-    let lease = world.post("/v1/locks/a/take", r#"{"ttl": "10s"}"#).json();
+    let lease = world.post("/v1/locks/a/take", r#"{"ttl": "1m"}"#).json();
     let began = Instant::now();
     let stopped = world.stop();
     eventually(|| world.get("/readyz").status == 503);
     assert_eq!(world.post("/v1/locks/b/take", "").problem()["type"], "/problems/stopping");
     assert!(world.runtime.block_on(world.locks.lock("a").wait(Duration::ZERO).acquire()).unwrap().acquired().is_none());
     let mine = json!({ "owner": lease["owner"] }).to_string();
+    for verb in ["renew", "check"] {
+        let answer = world.post(&format!("/v1/locks/a/{verb}"), &mine).json();
+        assert!(answer["remaining_ms"].as_u64().unwrap() <= 10_000, "it ends with the grace: {answer}");
+    }
     assert_eq!(world.post("/v1/locks/a/release", &mine).status, 204);
     world.runtime.block_on(stopped).unwrap();
     assert!(began.elapsed() < Duration::from_secs(8), "it ended as soon as nobody held a lock");

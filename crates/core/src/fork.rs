@@ -14,7 +14,9 @@
 //!
 //! let parents = SOCKETS.get();
 //! // if fork() == 0 {
+//! # fastrand::seed(1);
 //! fork::in_child();
+//! # assert_ne!(fastrand::get_seed(), 1, "the child draws numbers of its own");
 //! assert!(!std::ptr::eq(SOCKETS.get(), parents));
 //! ```
 
@@ -29,6 +31,8 @@ static FORKS: AtomicUsize = AtomicUsize::new(0);
 /// Makes the library usable in the child of a fork. Call it in the child, before any other thread starts.
 pub fn in_child() {
     FORKS.fetch_add(1, Ordering::Relaxed);
+    // Otherwise all children of one parent draw the same numbers. No secret comes from them.
+    fastrand::seed(getrandom::u64().unwrap_or_else(|_| std::process::id().into()));
 }
 
 /// How many forks lie between the process that loaded this library and this one. What was made at another number is not

@@ -32,7 +32,7 @@ pub(crate) struct Client {
     pub(crate) waiters: Waiters<Version>,
     pub(crate) losses: Losses,
     lines: Lines,
-    /// The number of this client's bell. If two clients have the same one, each looks more often than it has to.
+    /// The number of this client's bell. Two clients with the same one would not wake each other.
     bell: u32,
 }
 

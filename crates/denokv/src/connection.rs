@@ -8,6 +8,7 @@
 
 use std::{
     fmt,
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -33,7 +34,10 @@ use hyper_util::{
 };
 use prost::Message;
 use serde::Deserialize;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::{
+    sync::{Mutex, Semaphore, SemaphorePermit},
+    time::{Sleep, sleep},
+};
 
 use crate::{
     config::{DenoKvConfig, Tls},
@@ -199,7 +203,7 @@ impl Database {
     pub(crate) async fn watch(&self, key: &[u8]) -> Result<Watching, Error> {
         let request = Watch { keys: vec![WatchKey { key: key.to_vec() }] };
         let answer = self.in_time(async { self.send("watch", &request).await }).await?;
-        Ok(Watching { body: answer.into_body(), rest: Vec::new() })
+        Ok(Watching { body: answer.into_body(), rest: Vec::new(), silent: Box::pin(sleep(SILENCE)) })
     }
 
     /// The server's time now.
@@ -323,6 +327,8 @@ impl Database {
 pub(crate) struct Watching {
     body: Incoming,
     rest: Vec<u8>,
+    /// Counts from the last message, however often a caller gives up waiting.
+    silent: Pin<Box<Sleep>>,
 }
 
 impl Watching {
@@ -340,8 +346,12 @@ impl Watching {
                     continue;
                 }
             }
-            let frame = tokio::time::timeout(SILENCE, self.body.frame()).await;
-            let frame = frame.map_err(|_| unavailable("the server sends no messages any more"))?;
+            let frame = tokio::select! {
+                biased;
+                frame = self.body.frame() => frame,
+                () = &mut self.silent => return Err(unavailable("the server sends no messages any more")),
+            };
+            self.silent.set(sleep(SILENCE));
             let frame =
                 frame.ok_or_else(|| unavailable("the server ended the messages"))?.map_err(|error| broken(&error))?;
             self.rest.extend_from_slice(&frame.into_data().unwrap_or_default());

@@ -69,13 +69,14 @@ async fn next_event(client: &Client, bell: &mut Option<Watching>) -> Result<(), 
         None => bell.insert(database.watch(&client.bell_key()).await?),
     };
     let ask_at = database.time.ask_at(database.clock.now()).unwrap_or(Moment::END);
+    let note = |name: &_, seen: &_| waiters.note(name, seen);
     tokio::select! {
         rung = bell.next() => {
             rung?;
             waiters.note_message();
             look(client).await
         }
-        () = database.clock.sleep_until(waiters.next_due()) => waiters.attend(client, |name, seen| waiters.note(name, seen)).await.map(drop),
+        () = database.clock.sleep_until(waiters.next_due()) => waiters.attend(client, note).await.map(drop),
         () = database.clock.sleep_until(ask_at) => database.read(vec![values::all_parts(&client.bell_key())]).await.map(drop),
         () = waiters.came.notified() => Ok(()), // its lock may need a look sooner
     }

@@ -16,7 +16,10 @@ use tokio_rustls::{
     },
 };
 
-use super::{TTL, claim, granted, open, steps::release};
+use super::{
+    TTL, claim, granted, open,
+    steps::{ms, queue, release, within},
+};
 
 /// A proxy without TLS, or with it, that passes on what the server says after `edit`.
 async fn proxy(server: SocketAddr, tls: Option<TlsAcceptor>, edit: fn(&mut [u8])) -> SocketAddr {
@@ -89,4 +92,48 @@ async fn t2_answers_without_a_date_are_refused() {
     let error = open(&format!("denokv://{}?token={}", address.await, server.token())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
     assert!(error.to_string().contains("`Date`"), "{error}");
+}
+
+/// The waiter extends its place every ten seconds, which must not begin the time limit of the watch anew.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_watch_that_falls_silent_is_made_again() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("denokv://{}?token={}", listener.local_addr().unwrap(), server.token());
+    let (address, (watched, mut watches)) = (server.address(), tokio::sync::mpsc::unbounded_channel());
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let watched = watched.clone();
+            tokio::spawn(silence_watch(client, address, move || watched.send(()).unwrap_or_default()));
+        }
+    });
+    let store = open(&url).await.unwrap();
+    granted(&store, &claim("x", TTL)).await;
+    let _turn = queue(&store, &claim("x", TTL)).await;
+    watches.recv().await.unwrap();
+    within(TTL / 2, "a second watch", watches.recv()).await.unwrap();
+}
+
+/// Passes everything on until a second after a request for a watch. Then it keeps the connection open, and passes on nothing.
+async fn silence_watch(mut client: TcpStream, server: SocketAddr, watched: impl Fn()) -> io::Result<()> {
+    let ((mut from, mut to), (mut answers, mut requests)) =
+        (client.split(), TcpStream::connect(server).await?.into_split());
+    let until_watch = async {
+        let (mut buffer, mut length) = (vec![0; 64 * 1024], 0);
+        while !buffer[..length].windows(6).any(|word| word == b"/watch") {
+            length = from.read(&mut buffer).await?;
+            if length == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            requests.write_all(&buffer[..length]).await?;
+        }
+        watched();
+        let _ = tokio::time::timeout(ms(1_000), copy(&mut from, &mut requests)).await;
+        io::Result::Ok(())
+    };
+    tokio::select! {
+        ended = until_watch => ended?,
+        ended = copy(&mut answers, &mut to) => return ended.map(drop),
+    }
+    std::future::pending().await
 }

@@ -15,9 +15,9 @@
 //! **Every client takes the lock in the old store first.** So no two clients wait for each other, and the new store learns the
 //! fence of the old one before it issues its own. Rejected: both at once, where two clients can each get one of them.
 //!
-//! **A claim that fails between the two stores begins again under a new owner value.** The cleaner releases what the old value has in
-//! both. Rejected: the same claim again. Its lock in the old store can expire meanwhile, and the next holder there would wait behind
-//! it in the new store.
+//! **A claim that may have lost the lock in the old store begins again under a new owner value.** The cleaner releases what the old
+//! value has in both stores. Otherwise the next holder in the old store would wait behind it in the new one. Rejected: a new value after
+//! each failure of the new store, since the client would wait behind its own earlier try and report the lock as busy.
 //!
 //! **Fences change stores between two steps in which all clients hold both locks.** The fences of etcd and ZooKeeper are
 //! revisions, which nobody can raise to those of another store. So one step with both stores is not enough: its fences would
@@ -84,6 +84,8 @@ pub(crate) struct MovingStore {
     floor: AtomicU64,
     /// The claims that wait in one of the stores.
     waiting: Mutex<HashSet<Owner>>,
+    /// The claims that have got the lock in the old store, and so may have it or a place in the new one.
+    half_way: Mutex<HashSet<Owner>>,
 }
 
 impl MovingStore {
@@ -91,13 +93,19 @@ impl MovingStore {
     pub(crate) fn new(step: Step, main: Arc<dyn Store>, other: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         let capabilities = capabilities(step, main.capabilities(), other.capabilities());
         let (old, new) = step.old_and_new(main, other);
-        let (switched, floor, waiting) = (AtomicBool::default(), AtomicU64::default(), Mutex::default());
-        Self { old, new, step, clock, capabilities, switched, floor, waiting }
+        let (switched, floor, waiting, half_way) = Default::default();
+        Self { old, new, step, clock, capabilities, switched, floor, waiting, half_way }
     }
 
     /// The store that the URL names first.
     fn main(&self) -> &dyn Store {
         if self.step == Step::Two { &*self.old } else { &*self.new }
+    }
+
+    /// Notes that a claim is no longer under way. Answers whether it waited.
+    fn forget(&self, owner: &Owner) -> bool {
+        self.half_way.lock().remove(owner);
+        self.waiting.lock().remove(owner)
     }
 
     fn is_fenced(&self) -> bool {
@@ -119,7 +127,7 @@ impl MovingStore {
             }
             first.fence
         } else if let Some((old, new)) = too_low {
-            self.new.release(&claim.holding).await?;
+            self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
             clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
             return Ok(None);
         } else {
@@ -187,12 +195,30 @@ impl MovingStore {
             .advise("if resources check fences, raise those of the new store first, as docs/moving.md says")
     }
 
+    /// Takes the lock in the old store, or confirms that the claim still has it.
+    async fn claim_old(&self, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
+        match self.old.claim(claim, patience).await {
+            Ok(Claimed::Granted(grant)) => Ok(Claimed::Granted(grant)),
+            answer if self.half_way.lock().contains(claim.owner()) => {
+                Err(answer.err().unwrap_or_else(|| self.lost_old(claim)).outcome_unknown().spending_owner())
+            }
+            answer => answer,
+        }
+    }
+
+    fn lost_old(&self, claim: &Claim) -> Error {
+        let said = "this client lost the lock in the old store while it waited for the one in the new store";
+        let error = Error::new(ErrorKind::Unavailable, Operation::Wait, said).spending_owner();
+        error.on_lock(claim.name()).in_store(self.old.capabilities().store)
+    }
+
     async fn claim_both(&self, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
         self.check_support(claim)?;
-        let first = match self.old.claim(claim, patience).await? {
+        let first = match self.claim_old(claim, patience).await? {
             Claimed::Granted(first) => first,
             waits => return Ok(waits),
         };
+        self.half_way.lock().insert(*claim.owner());
         // From here on, an error leaves the lock in the old store.
         let claimed = async {
             self.prepare(first.fence).await?;
@@ -211,16 +237,17 @@ impl MovingStore {
                 }
             }
         };
-        claimed.await.map_err(between_stores)
+        claimed.await.map_err(Error::outcome_unknown)
     }
 
     async fn turn_in_both(&self, claim: &Claim) -> Result<Grant, Error> {
         loop {
-            let first = Mutex::new(turn_in(&*self.old, claim).await?);
+            let first = Mutex::new(turn_in(&*self.old, claim, self.claim_old(claim, Patience::Queue).await?).await?);
+            self.half_way.lock().insert(*claim.owner());
             let fence = first.lock().fence;
             let second = async {
                 self.prepare(fence).await?;
-                turn_in(&*self.new, claim).await
+                turn_in(&*self.new, claim, self.new.claim(claim, Patience::Queue).await?).await
             };
             let second = tokio::select! {
                 second = second => second?,
@@ -251,10 +278,7 @@ impl MovingStore {
                 Some(Err(_)) | None => self.clock.now() >= end_of(counted_from, Some(ttl)),
             };
             if lost {
-                let said = "this client lost the lock in the old store while it waited for the one in the new store";
-                return Error::new(ErrorKind::Unavailable, Operation::Wait, said)
-                    .on_lock(claim.name())
-                    .in_store(self.old.capabilities().store);
+                return self.lost_old(claim);
             }
         }
     }
@@ -311,15 +335,17 @@ impl MovingStore {
     async fn break_both(&self, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
         let mut answer = Forced::NotHeld;
         for (store, other) in [(&self.new, &self.old), (&self.old, &self.new)] {
-            let (here, there) = try_join(store.inspect(Some(name)), other.inspect(Some(name))).await?;
-            let [here, there] = [here, there].map(|states| states.into_iter().flat_map(|state| state.holders));
+            let (here, there) = join(store.inspect(Some(name)), other.inspect(Some(name))).await;
+            let holders = |states: Vec<LockState>| states.into_iter().flat_map(|state| state.holders);
+            let here = holders(here?);
             match store.force(name, if_fence).await? {
                 Forced::NotHeld => {}
                 Forced::OtherFence(fence) => answer = Forced::OtherFence(fence),
                 Forced::Broken(holder) => {
                     // Readers of the step before have the lock only in the other store.
                     let is_reader = |holder: &Holder| holder.mode == Mode::Shared;
-                    let readers = there.filter(|other| is_reader(other) && holder.as_ref().is_some_and(is_reader));
+                    let readers = holders(there.map_err(Error::outcome_unknown)?)
+                        .filter(|there| is_reader(there) && holder.as_ref().is_some_and(is_reader));
                     for (owner, mode) in here.chain(readers).filter_map(|holder| Some((holder.owner?, holder.mode))) {
                         other
                             .release(&Holding::one(Want { name: name.clone(), mode }, owner))
@@ -342,8 +368,10 @@ impl Store for MovingStore {
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
         Box::pin(async move {
             let claimed = self.claim_both(claim, patience).await;
-            if let Ok(Claimed::Queued(_)) = &claimed {
-                self.waiting.lock().insert(*claim.owner());
+            match &claimed {
+                Ok(Claimed::Queued(_)) => _ = self.waiting.lock().insert(*claim.owner()),
+                Ok(Claimed::Granted(_) | Claimed::Busy(_)) => _ = self.forget(claim.owner()),
+                Err(_) => {}
             }
             claimed
         })
@@ -351,8 +379,8 @@ impl Store for MovingStore {
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
         Box::pin(async {
-            let grant = self.turn_in_both(claim).await.map_err(between_stores)?;
-            self.waiting.lock().remove(claim.owner());
+            let grant = self.turn_in_both(claim).await.map_err(Error::outcome_unknown)?;
+            self.forget(claim.owner());
             Ok(grant)
         })
     }
@@ -369,7 +397,7 @@ impl Store for MovingStore {
         Box::pin(async {
             let new = self.new.release(holding).await;
             let old = self.old.release(holding).await;
-            let waited = self.waiting.lock().remove(&holding.owner);
+            let waited = self.forget(&holding.owner);
             // If only one store has released the lock, a repeat finds it gone there. That is no loss.
             let is_untouched =
                 [&old, &new].iter().all(|answer| matches!(answer, Err(error) if error.applied() == Applied::No));
@@ -451,14 +479,9 @@ impl Store for MovingStore {
     }
 }
 
-/// The error of a claim that may have a lock or a place in either store.
-fn between_stores(error: Error) -> Error {
-    error.outcome_unknown().spending_owner()
-}
-
-/// Takes the lock in one store, or waits for it. A repeated claim confirms a lock that the client has there already.
-async fn turn_in(store: &dyn Store, claim: &Claim) -> Result<Grant, Error> {
-    match store.claim(claim, Patience::Queue).await? {
+/// Waits for the lock in one store, unless that has granted it.
+async fn turn_in(store: &dyn Store, claim: &Claim, claimed: Claimed) -> Result<Grant, Error> {
+    match claimed {
         Claimed::Granted(grant) => Ok(grant),
         Claimed::Queued(_) | Claimed::Busy(_) => store.turn(claim).await,
     }

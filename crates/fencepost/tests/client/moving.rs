@@ -233,3 +233,14 @@ async fn breaking_a_lock_ends_the_readers_of_both_steps() {
     assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
     assert_eq!(both.store().inspect(None).await.unwrap(), []);
 }
+
+/// The client has the lock in the old store meanwhile, and must not take its own earlier try for another holder.
+#[tokio::test]
+async fn c2_a_silent_new_store_is_not_a_busy_lock() {
+    let redis = RedisServer::start();
+    let url = format!("memory:silent-new?moving_to={}?timeout=200ms", redis.url());
+    let locks = Locks::open(&url).await.unwrap().for_efficiency();
+    redis.freeze();
+    let attempt = locks.lock("x").wait(Duration::from_secs(2)).acquire().await;
+    assert_eq!(attempt.unwrap_err().kind(), ErrorKind::Unavailable);
+}

@@ -182,7 +182,7 @@ fn wait_for_start(line: &Line, unreleased: &mut Option<Told>) -> io::Result<Opti
                 *unreleased = start.deadline.map(|_| start.told.clone());
                 due = Some(Due { start, locks, lost: false, signals: Vec::new() });
             }
-            (Ok(Some((Order::Done, _))), _) => *unreleased = None,
+            (Ok(Some((Order::NoRelease, _))), _) => *unreleased = None,
             (Ok(Some((Order::Deadline(deadline), _))), Some(due)) => due.start.deadline = Some(deadline),
             (Ok(Some((Order::Lost, _))), Some(due)) => due.lost = true,
             (Ok(Some((Order::Signal(signal), _))), Some(due)) => due.signals.push(signal),
@@ -318,7 +318,7 @@ impl Guardian<'_> {
                     let step = self.plan.lost(now);
                     step.into_iter().for_each(|step| self.take(step));
                 }
-                Ok(Some((Order::Start(_) | Order::Done, _))) => {}
+                Ok(Some((Order::Start(_) | Order::NoRelease, _))) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Ok(None) | Err(_) => {
                     self.line = None;

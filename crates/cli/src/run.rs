@@ -133,6 +133,9 @@ impl Once<'_> {
     /// `--min-hold`: until then, unless the lease is lost or somebody wants this process to end.
     async fn hold_on(&self, held: &dyn Held, began: Moment) {
         let until = began.after(self.run.min_hold);
+        if BootClock.now() < until {
+            self.supervisor.keep_guardian_from_releasing();
+        }
         tokio::select! {
             biased;
             () = BootClock.sleep_until(until) => {}

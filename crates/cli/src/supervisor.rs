@@ -102,7 +102,7 @@ impl Job<'_> {
                 );
             }
             let ending = with_it(&supervisor).await;
-            supervisor.tell(&Order::Done);
+            supervisor.keep_guardian_from_releasing(); // this process has released the lock, or has tried to
             ending
         });
         await_end(&guardian);
@@ -198,6 +198,11 @@ impl Supervisor<'_> {
         let locks: Vec<_> = locks.iter().map(AsFd::as_fd).collect();
         self.line.send(&Order::Start(start), &locks)?;
         Ok(if job.is_some() { Place::InThisJob } else { Place::Own(None) })
+    }
+
+    /// From now on, the lock ends with its lease if this process is killed.
+    pub(crate) fn keep_guardian_from_releasing(&self) {
+        self.tell(&Order::NoRelease);
     }
 
     fn tell(&self, order: &Order) {

@@ -34,8 +34,8 @@ pub(crate) enum Order {
     Signal(i32),
     /// The lease is lost for certain.
     Lost,
-    /// `fencepost` ends by itself, and has tried to release what it held.
-    Done,
+    /// Do not release the lock if `fencepost` ends now.
+    NoRelease,
 }
 
 /// What the command is started with.

@@ -209,9 +209,9 @@ pub(crate) struct Guarded {
 }
 
 impl Guarded {
-    /// The grace under a lease. A store can grant a shorter TTL than `taking` asks for, and its renewals need most of that.
+    /// The grace under a lease. A store can grant a much shorter TTL than `taking` asks for, and its renewals need most of that.
     pub(crate) fn grace_under(&self, taking: &Taking, granted: Option<Duration>) -> Duration {
-        let shorter = granted.filter(|granted| *granted < taking.ttl.get());
+        let shorter = granted.filter(|granted| *granted < taking.ttl.get() * 3 / 4);
         self.grace(taking).min(shorter.map_or(Duration::MAX, |granted| granted / 3))
     }
 

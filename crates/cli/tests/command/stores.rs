@@ -40,11 +40,11 @@ fn on_zookeeper() {
     every_verb_works(&World::on(server.url()), 3);
 }
 
-/// The server grants 3 s, so the grace that was asked for would be over before the command starts.
+/// The server grants 12 s, so the grace that was asked for would be over before the command starts.
 #[test]
 fn the_grace_fits_the_ttl_that_the_store_has_granted() {
-    let server = ZooKeeperServer::start_with(&["maxSessionTimeout=3000".to_owned()]);
-    let finished = World::on(server.url()).run(&["--ttl", "5m", "--grace", "1m"], "a", "sleep 3").ended();
+    let server = ZooKeeperServer::start_with(&["maxSessionTimeout=12000".to_owned()]);
+    let finished = World::on(server.url()).run(&["--ttl", "5m", "--grace", "1m"], "a", "sleep 7").ended();
     assert_eq!(finished.code, 0, "{}", finished.stderr);
 }
 

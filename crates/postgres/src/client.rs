@@ -36,7 +36,7 @@ use crate::{
 /// For how long the holder of a session's grant believes in it after the last answer on that session. The server
 /// notices a vanished client after 35 s at the earliest, since the client sets its timeouts. After that, somebody else
 /// may have the lock.
-const SESSION_LASTS: Duration = Duration::from_secs(15);
+pub(crate) const SESSION_LASTS: Duration = Duration::from_secs(15);
 
 /// Numbers of clients without a session are below this one, and those of sessions start with it.
 const FIRST_SESSION: i32 = 1 << 30;

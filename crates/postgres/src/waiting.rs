@@ -36,9 +36,9 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::listener::{CHECK_EVERY, POLL_EVERY, pooler};
 use fencepost_core::task;
 
+pub(crate) use self::listener::{CHECK_EVERY, POLL_EVERY, pooler};
 use crate::{
     client::{Client, Messages},
     failure::Failure,

@@ -16,7 +16,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 
 use super::checks::{CHUNK, announce, check_holders, check_waiters, pass_on_ended};
 use crate::{
-    client::{Client, Messages, random_number},
+    client::{Client, Messages, SESSION_LASTS, random_number},
     failure::Failure,
     record::one_value,
     session::{Message, Session},
@@ -31,9 +31,6 @@ pub(crate) const POLL_EVERY: Duration = Duration::from_millis(200);
 const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 /// When a waiter without a connection for messages is checked for the first time.
 const FIRST_CHECK: Duration = Duration::from_micros(500);
-/// After so many timeouts in a row, the client gives up a session that grants live by. It gives up another session
-/// after the first one.
-const MAX_TIMEOUTS: u32 = 3;
 
 /// Runs until the store is closed, whatever it awaits.
 pub(super) async fn run(client: Arc<Client>) {
@@ -188,15 +185,14 @@ async fn receive(
 async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outage) -> Failure {
     let mut passing_on = JoinSet::new();
     let (mut checked_at, mut pauses_until) = (None, client.clock.now());
-    let mut failed = 0; // checks in a row
+    let began = client.clock.now();
     client.claims.announce_all_again();
     loop {
         if pauses_until <= client.clock.now() {
             match check(client, session, &mut checked_at).await {
-                Ok(true) => (*outage, failed) = (Outage::none(), 0),
+                Ok(true) => *outage = Outage::none(),
                 Ok(false) => {}
-                Err(failure) if outlasts(client, session, &failure, failed + 1) => {
-                    failed += 1;
+                Err(failure) if outlasts(client, session, &failure, checked_at.unwrap_or(began)) => {
                     tracing::debug!(?failure, "a regular check failed");
                     client.claims.announce_all_again();
                     pauses_until = client.clock.now().after(outage.pause(client));
@@ -256,12 +252,12 @@ async fn check(client: &Client, session: &Arc<Session>, checked_at: &mut Option<
 
 /// Whether the client keeps a session after a failed check. If the server cancelled the statement, or it waited too
 /// long for another transaction, the connection is not broken; and its end would lose the grants that live by it.
-/// Requests that wait behind each other time out together, so no more timeouts count than checks have `failed` in a row.
-fn outlasts(client: &Client, session: &Session, failure: &Failure, failed: u32) -> bool {
+/// So the client keeps such a session after timeouts too, for as long as its grants last without a check.
+fn outlasts(client: &Client, session: &Session, failure: &Failure, checked_at: Moment) -> bool {
     let holds = client.in_session && client.claims.holds_anything();
-    let most_timeouts = if holds { MAX_TIMEOUTS } else { 1 };
+    let grants_last = holds && client.clock.now() < checked_at.after(SESSION_LASTS);
     !session.is_closed()
-        && session.timeouts.load(Relaxed).min(failed) < most_timeouts
+        && (grants_last || session.timeouts.load(Relaxed) == 0)
         && (holds || failure.kind == ErrorKind::Unavailable)
 }
 

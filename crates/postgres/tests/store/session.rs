@@ -305,11 +305,11 @@ async fn l4_claims_that_wait_for_a_locked_row_end_no_session() {
     let administrator = server.administrator();
     let locking = std::thread::spawn(move || {
         let lock = "SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE";
-        administrator.sql("postgres", &format!("BEGIN; {lock}; SELECT pg_sleep(4); COMMIT"))
+        administrator.sql("postgres", &format!("BEGIN; {lock}; SELECT pg_sleep(7); COMMIT"))
     });
     let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     eventually(SOON, "the row is locked", async || server.value("postgres", sleeps) == "1").await;
-    let claims: Vec<_> = (0..5).map(|_| claim("y", TTL)).collect();
+    let claims: Vec<_> = (0..10).map(|_| claim("y", TTL)).collect();
     futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
     locking.join().unwrap();
     assert_eq!(lost.try_recv().ok(), None);

@@ -133,8 +133,9 @@ class Lock:
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
     ) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
-        for lease in self._entries.pop(asyncio.current_task()):
-            await lease.__aexit__(kind, error, at)
+        async with contextlib.AsyncExitStack() as ends:
+            for lease in self._entries.pop(asyncio.current_task()):
+                ends.push_async_callback(lease.__aexit__, kind, error, at)
 
 
 class Election(BaseElection[Lock]):

@@ -120,8 +120,9 @@ class Lock:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
-        for lease in self._entries.pop(threading.get_ident()):
-            lease.__exit__(kind, error, at)
+        with contextlib.ExitStack() as ends:
+            for lease in self._entries.pop(threading.get_ident()):
+                ends.callback(lease.__exit__, kind, error, at)
 
 
 class Election(BaseElection[Lock]):

@@ -16,7 +16,7 @@
 //!   grants after the round was lost.
 //! - An answer of unknown outcome never counts as a vote, and the client releases the lock at that store.
 //! - A store that may have forgotten its promises does not count until all leases that it could have promised have
-//!   ended: [`Probation`].
+//!   ended: [`Uptime`].
 //!
 //! # Design
 //!
@@ -131,7 +131,7 @@ impl Default for Drift {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Uptime {
     answered: Moment,
-    /// By then. It can be longer than the client's own clock has run.
+    /// How long the store had run when it answered. That can be longer than the client's own clock has run.
     at_least: Duration,
 }
 

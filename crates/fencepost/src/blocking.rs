@@ -18,8 +18,9 @@
 //! [`Locks::wait`] blocks the thread until an async method has its answer. It takes every async method of this crate: those of locks,
 //! semaphores, elections, cells and leases. Without `wait`, an async method does nothing.
 //!
-//! All locks that are opened this way share one runtime with one thread, which renews leases and releases dropped ones. Do not call
-//! `wait` in an async task: it panics there.
+//! All locks that are opened this way share one runtime, which renews leases and releases dropped ones. While a thread is in `wait`, that
+//! thread drives the runtime. So **do your work outside `wait`**: a future that blocks there stops the renewals of all leases. For work that is
+//! done once, call `begin`, do the work, and call `keep`. Do not call `wait` in an async task: it panics there.
 
 mod driver;
 

@@ -223,6 +223,7 @@ impl<P: Purpose> Members<P> {
     ) -> Member<P> {
         let (view, _) = watch::channel(names(&register));
         let (alive, gone) = oneshot::channel();
+        let (confirmed_until, alive_until) = watch::channel(alive_until);
         let heartbeat = Heartbeat {
             client: self.locks.client().clone(),
             cell: self.cell.clone(),
@@ -232,11 +233,11 @@ impl<P: Purpose> Members<P> {
             entry,
             detector: Mutex::new(detector),
             view: view.clone(),
-            alive_until: watch::Sender::new(alive_until),
+            alive_until: confirmed_until,
         };
         heartbeat.list_group();
         self.locks.client().cleaner.run(heartbeat.keep(gone));
-        Member { members: self.clone(), id: id.to_owned(), view, _alive: alive }
+        Member { members: self.clone(), id: id.to_owned(), view, alive_until, _alive: alive }
     }
 }
 
@@ -254,6 +255,7 @@ pub struct Member<P> {
     members: Members<P>,
     id: String,
     view: watch::Sender<BTreeSet<String>>,
+    alive_until: watch::Receiver<Moment>,
     _alive: oneshot::Sender<()>,
 }
 
@@ -281,7 +283,9 @@ impl<P: Purpose> Member<P> {
     /// Whether `key` belongs to this member, as it sees the others. Use it for caches, and for work that may be done
     /// twice now and then.
     pub fn owns(&self, key: &str) -> bool {
-        owner_of(self.view.borrow().iter().map(String::as_str), key) == Some(self.id.as_str())
+        // After a pause, the view is old until the heartbeat has run.
+        let is_alive = self.members.locks.client().clock.now() < *self.alive_until.borrow();
+        is_alive && owner_of(self.view.borrow().iter().map(String::as_str), key) == Some(self.id.as_str())
     }
 }
 

@@ -196,7 +196,8 @@ impl Client {
         Err(Failure::answered(Code::NO_NODE))
     }
 
-    /// Fails if this client may not change cells. The server checks the right before it finds that no node can be created twice.
+    /// Fails if this client may not change cells. The transaction creates one node twice, so it always fails.
+    /// The server checks the right first.
     async fn check_right_to_change(&self, key: &LockName) -> Result<(), Failure> {
         let (session, path) = (self.any_session().await?, self.keys.cell(key));
         match session.ask(Request::transaction(&[self.persistent(&path), self.persistent(&path)])).await? {

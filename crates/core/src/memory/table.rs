@@ -153,7 +153,7 @@ impl LockTable {
     /// Makes a writer a reader, and lets the readers behind it in.
     pub(super) fn downgrade(&mut self, now: Moment, claim: &Claim, sent: Sent) -> Renewal {
         let renewal = self.renew(now, claim, sent);
-        if let Some(hold) = self.holds.get_mut(claim.owner()) {
+        if let (Renewal::Renewed { .. }, Some(hold)) = (&renewal, self.holds.get_mut(claim.owner())) {
             hold.party.holding = hold.party.holding.shared();
         }
         claim.holding.wants().iter().for_each(|want| self.offer(now, &want.name));

@@ -73,7 +73,7 @@ pub enum ShardEvent<P> {
         /// The lock of the shard. It can be lost, like any lease.
         lease: Lease<P>,
     },
-    /// The shard belongs to another member, which waits for its lock. Finish the work on it and release the lease.
+    /// The shard belongs to another member, or this one is cut off from the store. Finish the work on it and release the lease.
     Leave {
         /// The number of the shard.
         shard: u32,
@@ -190,6 +190,7 @@ pub fn owner_of<'a>(members: impl Iterator<Item = &'a str>, key: &str) -> Option
 
 #[cfg(test)]
 mod tests {
+    use fencepost_core::clock::Moment;
     use tokio::sync::watch;
 
     use super::*;
@@ -205,6 +206,7 @@ mod tests {
                 members: locks.members("group").unwrap(),
                 id: "me".to_owned(),
                 view: watch::channel(view("me")).0,
+                alive_until: watch::channel(Moment::END).1,
                 _alive: oneshot::channel().0,
             };
             let mut before = locks.lock("group/shard/0").acquire().await.unwrap().acquired().unwrap();

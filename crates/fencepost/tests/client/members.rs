@@ -205,11 +205,14 @@ async fn a_member_that_is_cut_off_owns_nothing_once_the_others_take_it_for_dead(
     let key = (0..).map(|key: u32| key.to_string()).find(|key| !other.owns(key)).unwrap();
     assert!(cut_off.owns(&key));
     away.store(true, Relaxed);
-    while !other.owns(&key) {
+    for _ in 0..80 {
         pass(&clock, Duration::from_millis(250)).await;
+        assert!(!(other.owns(&key) && cut_off.present().contains("cut off")));
     }
-    assert!(!cut_off.owns(&key));
+    assert!(other.owns(&key) && !cut_off.owns(&key));
     away.store(false, Relaxed);
     pass(&clock, TTL).await;
     assert!(cut_off.owns(&key) && !other.owns(&key));
+    clock.advance(TTL); // a pause, after which no task has run yet
+    assert!(!cut_off.owns(&key));
 }

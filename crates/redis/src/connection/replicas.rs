@@ -54,7 +54,8 @@ impl Replication {
         self.permits.acquire().await.ok()
     }
 
-    /// Sends commands to `server` and waits for the replicas, in the caller's [`turn`](Self::turn). A command that fails has its error among the answers.
+    /// Sends commands to `server` and waits for the replicas, in the caller's [`turn`](Self::turn). A command that
+    /// fails has its error among the answers.
     ///
     /// If the caller drops it half-way, its connection is closed, so that no other grant waits behind it.
     pub(crate) async fn send(

@@ -81,7 +81,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
             None => leases.iter_mut().for_each(|lease| lease.feed(now.max(lease.round.limit()), Event::Tick)),
         }
     }
-    let of_another_process = Won::by_confirmations(wall_unix_ms(&*client.clock));
+    let of_another_process = Won::by_another_process(wall_unix_ms(&*client.clock));
     let won = leases.iter().enumerate().filter(|(_, lease)| lease.is_won());
     let won: Vec<_> =
         won.map(|(place, _)| (place, client.won(claims[place].owner()).unwrap_or(of_another_process))).collect();

@@ -25,6 +25,11 @@ impl Won {
         Self { round, fence: None, unanswered: 0 }
     }
 
+    /// For a lease that this client only renews. `now` is later than each round of the process that won it.
+    pub(super) fn by_another_process(now: u64) -> Self {
+        Self { round: now, ..Self::default() }
+    }
+
     pub(super) fn with_fence(self, fence: Option<Fence>) -> Self {
         Self { fence, ..self }
     }

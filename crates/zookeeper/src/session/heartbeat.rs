@@ -60,7 +60,7 @@ impl Heartbeat {
         self.step = Step::Committing(now);
     }
 
-    /// When the client must send the next `sync`. Each delay is missing twice from what is left of the leases.
+    /// When the client must send the next `sync`. A delay shortens the leases by twice its length.
     pub(crate) fn due_at(&self) -> Moment {
         if self.step == Step::Resting { self.rests_since.after(self.interval) } else { Moment::END }
     }

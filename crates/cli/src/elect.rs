@@ -140,7 +140,7 @@ impl Candidate<'_> {
 
     async fn lead(&self, leadership: Leadership<Efficiency>) -> Result<Over, Ending> {
         let (began, term) = (BootClock.now(), leadership.term());
-        self.report.leads(&leadership);
+        self.report.leads(&leadership, self.supervisor.grace(leadership.lease()));
         let outcome = self.supervisor.run(leadership.lease(), Some(term)).await;
         self.report.leads_no_more();
         let lasted = BootClock.now().since(began);

@@ -14,7 +14,7 @@ use std::{
     cell::Cell,
     ffi::OsString,
     io,
-    os::fd::{AsFd, OwnedFd},
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
     time::Duration,
 };
 
@@ -51,9 +51,12 @@ pub(crate) struct Supervisor<'a> {
     pub(crate) job: Job<'a>,
     pub(crate) signals: Signals,
     line: Line<Watched>,
+    guardian: BorrowedFd<'a>,
     terminal: Option<Terminal>,
     /// Of the store, once it is open.
     freed_on_death: Cell<FreedOnDeath>,
+    /// Whether its leases live by this client's session. They count from a heartbeat, so they can fall to half of their TTL.
+    by_session: Cell<bool>,
 }
 
 /// How the command ended, and how that is told.
@@ -93,8 +96,10 @@ impl Job<'_> {
                 job: self,
                 line: line.watched().map_err(broken)?,
                 signals: Signals::of(held).map_err(broken)?,
+                guardian: guardian.as_fd(),
                 terminal: Terminal::of_this_session(),
                 freed_on_death: Cell::new(FreedOnDeath::AtOnce),
+                by_session: Cell::new(false),
             };
             if self.guarded.on_lost == OnLost::Ignore && !self.global.quiet {
                 exit::say(
@@ -140,7 +145,14 @@ impl Supervisor<'_> {
     pub(crate) async fn open(&self, patience: Patience) -> Result<Locks<Efficiency>, Ending> {
         let locks = self.unless_interrupted(take::open(self.job.global, self.job.guarded.fenced, patience)).await??;
         self.freed_on_death.set(locks.capabilities().freed_on_death);
+        self.by_session.set(!locks.store().any_client_renews());
         Ok(locks)
+    }
+
+    /// The time between TERM and KILL. It leaves the renewals their share of the TTL that the store has granted.
+    pub(crate) fn grace(&self, held: &dyn Held) -> Duration {
+        let most = held.ttl().map_or(Duration::MAX, |ttl| ttl / if self.by_session.get() { 3 } else { 2 });
+        self.job.guarded.grace(self.job.taking).min(most)
     }
 
     /// The answer of `work`, unless a signal ends this process first.
@@ -191,7 +203,7 @@ impl Supervisor<'_> {
             descriptors: locks.len(),
             ends_with_supervisor: self.freed_on_death.get() == FreedOnDeath::AtOnce && locks.is_empty(),
             deadline: held.deadline().map(Moment::as_nanos),
-            grace: self.job.guarded.grace_under(self.job.taking, held.ttl()),
+            grace: self.grace(held),
             job: job.map(Pid::as_raw_pid),
             terminal: job.is_none() && self.terminal.as_ref().is_some_and(Terminal::is_ours),
         };
@@ -208,6 +220,12 @@ impl Supervisor<'_> {
     fn tell(&self, order: &Order) {
         // A guardian that is gone is heard of on the line.
         let _ = self.line.send(order, &[]);
+    }
+
+    /// It must end the command now, and somebody may have stopped it.
+    fn wake_guardian(&self) {
+        // A guardian that is gone is heard of on the line.
+        let _ = rustix::process::pidfd_send_signal(self.guardian, Signal::CONT);
     }
 
     async fn attend(&self, held: &dyn Held, mut place: Place) -> Outcome {
@@ -257,6 +275,7 @@ impl Supervisor<'_> {
                     }
                     lost = Some(loss);
                     self.tell(&Order::Lost);
+                    self.wake_guardian();
                 }
                 () = self.next_look(told), if lost.is_none() && told.is_some() => {
                     let deadline = held.deadline();
@@ -264,6 +283,9 @@ impl Supervisor<'_> {
                         self.tell(&Order::Deadline(deadline.as_nanos()));
                     }
                     told = deadline;
+                    if told.is_some_and(|told| told.since(BootClock.now()) <= self.grace(held)) {
+                        self.wake_guardian();
+                    }
                 }
             }
         }

@@ -50,8 +50,8 @@ pub(crate) struct Run {
     pub(crate) retry_failed: bool,
     #[command(flatten)]
     pub(crate) taking: Taking,
-    /// Hold the lock at least this long, even if the command ends earlier: for cron jobs on hosts whose clocks differ. TERM, INT or QUIT
-    /// ends this time
+    /// Hold the lock at least this long, even if the command ends earlier: for cron jobs on hosts whose clocks differ. A signal that ends
+    /// programs ends this time; after KILL, the lock stays held until its lease ends
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "0s")]
     pub(crate) min_hold: Duration,
     #[command(flatten)]
@@ -209,14 +209,8 @@ pub(crate) struct Guarded {
 }
 
 impl Guarded {
-    /// The grace under a lease. A store can grant a much shorter TTL than `taking` asks for, and its renewals need most of that.
-    pub(crate) fn grace_under(&self, taking: &Taking, granted: Option<Duration>) -> Duration {
-        let shorter = granted.filter(|granted| *granted < taking.ttl.get() * 3 / 4);
-        self.grace(taking).min(shorter.map_or(Duration::MAX, |granted| granted / 3))
-    }
-
     /// The grace asked for, or the default for this TTL.
-    fn grace(&self, taking: &Taking) -> Duration {
+    pub(crate) fn grace(&self, taking: &Taking) -> Duration {
         let lasting = taking.max_hold.map_or(taking.ttl.get(), |most| most.min(taking.ttl.get()));
         self.grace.unwrap_or((lasting / 6).min(Duration::from_secs(10)))
     }

@@ -6,6 +6,8 @@
 //! the leader. The status line says who is what. The command keeps `NOTIFY_SOCKET`, so that it can send its own messages.
 //! Rejected: being ready once the command runs.
 
+use std::time::Duration;
+
 use fencepost::{Efficiency, Locks, election::Leadership};
 
 use super::systemd;
@@ -61,12 +63,13 @@ impl<'a> Report<'a> {
         tell_status(&format!("this process waits to lead {}", self.elect.name));
     }
 
-    pub(super) fn leads(&self, leadership: &Leadership<Efficiency>) {
+    /// The command gets TERM `grace` before the lease ends.
+    #[cfg_attr(not(feature = "serve"), expect(unused_variables))]
+    pub(super) fn leads(&self, leadership: &Leadership<Efficiency>, grace: Duration) {
         let term = leadership.term();
         #[cfg(feature = "serve")]
         if let Some(page) = &self.page {
-            let ends_early = self.elect.guarded.grace_under(&self.elect.taking, leadership.lease().ttl());
-            page.leads(leadership.lease().watcher(), term, &*self.elect.word, ends_early);
+            page.leads(leadership.lease().watcher(), term, &*self.elect.word, grace);
         }
         self.say(&format!("this process leads {}, term {term}", self.elect.name));
     }

@@ -235,3 +235,17 @@ fn a_kill_does_not_shorten_the_least_time_to_hold() {
     assert!(ends_within(guardian, Duration::from_secs(10)));
     assert_eq!(world.finish(&["run", "--wait", "0s", "a", "--", "true"]).code, 75);
 }
+
+#[test]
+fn a_guardian_that_somebody_has_stopped_ends_the_command_all_the_same() {
+    let (_server, world) = World::on_redis(&[]);
+    for (flags, then) in [(&["--max-hold", "2s"][..], "who"), (&[], "break")] {
+        let mut running = world.run(flags, "a", "echo $$; exec sleep 1000");
+        let child = running.line_pid();
+        std::thread::sleep(Duration::from_millis(200)); // until the guardian has reported the start
+        rustix::process::kill_process(running.guardian(), Signal::STOP).unwrap();
+        assert_eq!(world.finish(&[then, "a"]).code, 0);
+        assert!(ends_within(child, Duration::from_secs(15)), "{then}");
+        assert_eq!(running.ended().code, 76);
+    }
+}

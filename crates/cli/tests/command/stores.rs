@@ -40,12 +40,16 @@ fn on_zookeeper() {
     every_verb_works(&World::on(server.url()), 3);
 }
 
-/// The server grants 12 s, so the grace that was asked for would be over before the command starts.
+/// The server grants 12 s, and a healthy lease falls to half of that. Neither grace that is asked for fits.
 #[test]
 fn the_grace_fits_the_ttl_that_the_store_has_granted() {
     let server = ZooKeeperServer::start_with(&["maxSessionTimeout=12000".to_owned()]);
-    let finished = World::on(server.url()).run(&["--ttl", "5m", "--grace", "1m"], "a", "sleep 7").ended();
-    assert_eq!(finished.code, 0, "{}", finished.stderr);
+    let world = World::on(server.url());
+    let run = |(ttl, grace)| world.run(&["--ttl", ttl, "--grace", grace], ttl, "sleep 7");
+    for running in [("5m", "1m"), ("12s", "6s")].map(run) {
+        let finished = running.ended();
+        assert_eq!(finished.code, 0, "{}", finished.stderr);
+    }
 }
 
 #[test]

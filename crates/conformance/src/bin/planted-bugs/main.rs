@@ -11,7 +11,7 @@ mod tree;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    process::ExitCode,
+    process::{ExitCode, Stdio},
     thread,
 };
 
@@ -69,7 +69,7 @@ fn all_pass(tree: &Tree, bugs: &[Bug]) -> Result<(), String> {
     for bug in bugs {
         tests.entry(bug.program).or_default().insert(bug.test);
     }
-    let programs = Programs::build(tree.path(), &tests.keys().copied().collect())?;
+    let programs = Programs::build(tree.path(), &tests.keys().copied().collect(), Stdio::inherit)?;
     for (program, tests) in tests {
         let tests: Vec<&str> = tests.into_iter().collect();
         let mut failed = Vec::new();
@@ -92,7 +92,7 @@ fn all_pass(tree: &Tree, bugs: &[Bug]) -> Result<(), String> {
 /// Plants the bugs of one round, builds, and takes the bugs out again. Answers for each whether its test passed: 0 or 1.
 fn passed_with(tree: &Tree, round: &[Bug]) -> Result<Vec<Result<usize, String>>, String> {
     let originals = round.iter().map(|bug| tree.plant(bug)).collect::<Result<Vec<_>, _>>()?;
-    let programs = Programs::build(tree.path(), &round.iter().map(|bug| bug.program).collect());
+    let programs = Programs::build(tree.path(), &round.iter().map(|bug| bug.program).collect(), Stdio::piped);
     for (bug, original) in round.iter().zip(originals) {
         tree.write(bug, &original)?;
     }

@@ -21,27 +21,29 @@ pub(crate) struct Programs<'a> {
 }
 
 impl<'a> Programs<'a> {
-    pub(crate) fn build(tree: &'a Path, wanted: &BTreeSet<Program>) -> Result<Self, String> {
+    /// What cargo says goes to `said`. If that is a pipe, it is shown only after a failure.
+    pub(crate) fn build(tree: &'a Path, wanted: &BTreeSet<Program>, said: fn() -> Stdio) -> Result<Self, String> {
         let mut programs = Self { tree, executables: BTreeMap::new() };
         for Program { folder, .. } in wanted.iter().filter(|program| program.name == "lib") {
-            programs.cargo(&["--manifest-path", &format!("crates/{folder}/Cargo.toml"), "--lib"])?;
+            programs.cargo(&["--manifest-path", &format!("crates/{folder}/Cargo.toml"), "--lib"], said())?;
         }
         // In one call for the whole workspace: cargo builds the dependencies anew for each other choice of packages.
         let names: BTreeSet<&str> = wanted.iter().map(|program| program.name).filter(|name| *name != "lib").collect();
         if !names.is_empty() {
             let names = names.into_iter().flat_map(|name| ["--test", name]);
-            programs.cargo(&["--workspace"].into_iter().chain(names).collect::<Vec<_>>())?;
+            programs.cargo(&["--workspace"].into_iter().chain(names).collect::<Vec<_>>(), said())?;
         }
         Ok(programs)
     }
 
-    fn cargo(&mut self, what: &[&str]) -> Result<(), String> {
+    fn cargo(&mut self, what: &[&str], said: Stdio) -> Result<(), String> {
         let built = Command::new(env!("CARGO"))
             .args(["test", "--no-run", "--offline", "--message-format=json-render-diagnostics"])
             .args(what)
             .current_dir(self.tree)
             .env("CARGO_TARGET_DIR", self.tree.with_file_name("build"))
             .env("CARGO_PROFILE_DEV_DEBUG", "false") // links faster
+            .stderr(said)
             .output()
             .map_err(|error| format!("cargo cannot be run: {error}"))?;
         if !built.status.success() {

@@ -80,11 +80,11 @@ def test_c1_a_lock_is_released_whenever_its_task_is_cancelled(redis_locks: fence
 def test_waiting_tasks_take_no_threads(redis_locks: fencepost.Locks) -> None:
     async def work() -> None:
         async with redis_locks.aio.lock("a"):
-            before = len(os.listdir("/proc/self/task"))
+            before = set(os.listdir("/proc/self/task"))
             waiting = [asyncio.create_task(redis_locks.aio.lock("a").acquire()) for _ in range(200)]
             while len((await redis_locks.aio.state("a")).waiters) < 200:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            assert len(os.listdir("/proc/self/task")) == before
+            assert set(os.listdir("/proc/self/task")) <= before  # those of earlier tests may end
             for task in waiting:
                 task.cancel()
 

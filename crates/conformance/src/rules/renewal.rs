@@ -111,8 +111,8 @@ pub async fn r2_a_guard_dropped_with_its_runtime_is_freed(site: &dyn Site) -> Ve
     ended.join().expect("no panic").expect("a runtime");
     let limit = SHORT + SOON;
     eventually(limit, "it is free after its TTL", async || {
-        let attempt = b.lock("x").wait(ms(200)).acquire().await.expect("an answer");
-        matches!(attempt, Acquired(_))
+        // On a busy machine, the store may not answer in so short a time.
+        matches!(b.lock("x").wait(ms(200)).acquire().await, Ok(Acquired(_)))
     })
     .await;
     Ok(())

@@ -330,17 +330,17 @@ impl Claims {
         self.state.lock().entries.get(owner).map(|entry| entry.session.clone())
     }
 
-    /// Whether this client has a claim with this owner value on this lock.
-    pub(crate) fn has(&self, holding: &Holding) -> bool {
+    /// The same for an owner value from the caller, which may be that of another lock.
+    pub(crate) fn session_of(&self, holding: &Holding) -> Option<Arc<Session>> {
         let state = self.state.lock();
-        state.entries.get(&holding.owner).is_some_and(|entry| entry.locks().any(|lock| lock.name == *holding.name()))
+        state.entries.get(&holding.owner).filter(|entry| entry.is_on(holding.name())).map(|entry| entry.session.clone())
     }
 
     /// Begins the removal of a claim. From now on, no holder believes in it.
-    pub(crate) fn leave(&self, owner: &Owner, now: Moment) -> Option<Leaving> {
+    pub(crate) fn leave(&self, holding: &Holding, now: Moment) -> Option<Leaving> {
         let mut state = self.state.lock();
-        let since = state.entries.get_mut(owner)?.leave(now);
-        Some(self.leaving(&state, *owner, since))
+        let since = state.entries.get_mut(&holding.owner).filter(|entry| entry.is_on(holding.name()))?.leave(now);
+        Some(self.leaving(&state, holding.owner, since))
     }
 
     /// Begins the removal of all claims that nobody takes care of: grants that were not renewed in time, waiters that

@@ -37,8 +37,7 @@ const EVERY: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 64;
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Failure> {
-    let leaving = client.claims.has(holding).then(|| client.claims.leave(&holding.owner, client.clock.now()));
-    let removed = match leaving.flatten() {
+    let removed = match client.claims.leave(holding, client.clock.now()) {
         Some(leaving) => {
             client.listener.forget_holder(leaving.watches.clone());
             remove(client, &leaving).await?
@@ -54,7 +53,7 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
 
 /// Takes a claim of this client out of the queue.
 pub(crate) async fn leave_queue(client: &Client, claim: &Claim) -> Result<(), Failure> {
-    if let Some(leaving) = client.claims.leave(claim.owner(), client.clock.now()) {
+    if let Some(leaving) = client.claims.leave(&claim.holding, client.clock.now()) {
         remove(client, &leaving).await?;
     }
     Ok(())

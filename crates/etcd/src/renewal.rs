@@ -38,9 +38,7 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
 }
 
 async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Failure>> {
-    let session =
-        |claim: &Arc<Claim>| client.claims.session(claim.owner()).filter(|_| client.claims.has(&claim.holding));
-    let sessions: Vec<_> = claims.iter().map(session).collect();
+    let sessions: Vec<_> = claims.iter().map(|claim| client.claims.session_of(&claim.holding)).collect();
     let (keys, kept) = tokio::join!(read_keys(client, claims), keep_alive(client, &sessions));
     let keys = match keys {
         Ok(keys) => keys,

@@ -81,4 +81,8 @@ impl Entry {
     pub(super) fn locks(&self) -> impl Iterator<Item = &LockKey> {
         std::iter::once(&self.first).chain(&self.others)
     }
+
+    pub(super) fn is_on(&self, name: &LockName) -> bool {
+        self.locks().any(|lock| lock.name == *name)
+    }
 }

@@ -27,10 +27,11 @@
 //! **There are no cells, permits or several locks in one step.** Nothing else orders the changes of a cell in two stores, and the
 //! two stores would give different slots to one permit.
 
+mod listing;
 mod step;
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::HashSet,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -41,7 +42,7 @@ use std::{
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource, FreedOnDeath},
     cells::{Change, Expected},
-    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Mode, Patience, Release, Renewal, Want},
+    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Mode, Patience, Release, Renewal, Want},
     clock::{self, Clock, Moment, Sent},
     diagnosis::Finding,
     error::{Applied, Error, ErrorKind, Operation},
@@ -309,54 +310,6 @@ impl MovingStore {
             (Ok(old), Err(error)) if lasts(&*self.new, &error) => Ok(old),
             (Err(error), _) | (_, Err(error)) => Err(error),
         }
-    }
-
-    async fn list(&self, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
-        let (old, new) = try_join(self.old.inspect(only), self.new.inspect(only)).await?;
-        let fences_of_old = self.is_fenced() && !self.fences_come_from_new().await?;
-        let mut all: BTreeMap<_, _> = new.into_iter().map(|state| (state.name.clone(), state)).collect();
-        for LockState { name, holders, waiters } in old {
-            let empty = LockState { name: name.clone(), holders: Vec::new(), waiters: Vec::new() };
-            let state = all.entry(name).or_insert(empty);
-            for holder in holders {
-                if let Some(same) = state.holders.iter_mut().find(|same| same.owner == holder.owner) {
-                    same.fence = if fences_of_old { holder.fence } else { same.fence };
-                } else if !state.waiters.iter().any(|waiter| waiter.claimant == holder.claimant) {
-                    // The others hold the lock in the old store and wait for the new one.
-                    state.holders.push(holder);
-                }
-            }
-            state.waiters.extend(waiters);
-        }
-        Ok(all.into_values().collect())
-    }
-
-    /// Breaks the lock in the new store first: a client that has it only in the old one may still wait.
-    async fn break_both(&self, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
-        let mut answer = Forced::NotHeld;
-        for (store, other) in [(&self.new, &self.old), (&self.old, &self.new)] {
-            let (here, there) = join(store.inspect(Some(name)), other.inspect(Some(name))).await;
-            let holders = |states: Vec<LockState>| states.into_iter().flat_map(|state| state.holders);
-            let here = holders(here?);
-            match store.force(name, if_fence).await? {
-                Forced::NotHeld => {}
-                Forced::OtherFence(fence) => answer = Forced::OtherFence(fence),
-                Forced::Broken(holder) => {
-                    // Readers of the step before have the lock only in the other store.
-                    let is_reader = |holder: &Holder| holder.mode == Mode::Shared;
-                    let readers = holders(there.map_err(Error::outcome_unknown)?)
-                        .filter(|there| is_reader(there) && holder.as_ref().is_some_and(is_reader));
-                    for (owner, mode) in here.chain(readers).filter_map(|holder| Some((holder.owner?, holder.mode))) {
-                        other
-                            .release(&Holding::one(Want { name: name.clone(), mode }, owner))
-                            .await
-                            .map_err(Error::outcome_unknown)?;
-                    }
-                    return Ok(Forced::Broken(holder));
-                }
-            }
-        }
-        Ok(answer)
     }
 }
 

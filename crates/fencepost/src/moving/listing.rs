@@ -1,0 +1,63 @@
+//! Who holds and who waits in the two stores, and taking a lock by force in both.
+
+use std::collections::BTreeMap;
+
+use fencepost_core::{
+    claim::{Forced, Holder, Holding, LockState, Mode, Want},
+    error::Error,
+    fence::Fence,
+    name::LockName,
+};
+use futures_util::future::{join, try_join};
+
+use super::MovingStore;
+
+impl MovingStore {
+    pub(super) async fn list(&self, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
+        let (old, new) = try_join(self.old.inspect(only), self.new.inspect(only)).await?;
+        let fences_of_old = self.is_fenced() && !self.fences_come_from_new().await?;
+        let mut all: BTreeMap<_, _> = new.into_iter().map(|state| (state.name.clone(), state)).collect();
+        for LockState { name, holders, waiters } in old {
+            let empty = LockState { name: name.clone(), holders: Vec::new(), waiters: Vec::new() };
+            let state = all.entry(name).or_insert(empty);
+            for holder in holders {
+                if let Some(same) = state.holders.iter_mut().find(|same| same.owner == holder.owner) {
+                    same.fence = if fences_of_old { holder.fence } else { same.fence };
+                } else if !state.waiters.iter().any(|waiter| waiter.claimant == holder.claimant) {
+                    // The others hold the lock in the old store and wait for the new one.
+                    state.holders.push(holder);
+                }
+            }
+            state.waiters.extend(waiters);
+        }
+        Ok(all.into_values().collect())
+    }
+
+    /// Breaks the lock in the new store first: a client that has it only in the old one may still wait.
+    pub(super) async fn break_both(&self, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
+        let mut answer = Forced::NotHeld;
+        for (store, other) in [(&self.new, &self.old), (&self.old, &self.new)] {
+            let (here, there) = join(store.inspect(Some(name)), other.inspect(Some(name))).await;
+            let holders = |states: Vec<LockState>| states.into_iter().flat_map(|state| state.holders);
+            let here = holders(here?);
+            match store.force(name, if_fence).await? {
+                Forced::NotHeld => {}
+                Forced::OtherFence(fence) => answer = Forced::OtherFence(fence),
+                Forced::Broken(holder) => {
+                    // Readers of the step before have the lock only in the other store.
+                    let is_reader = |holder: &Holder| holder.mode == Mode::Shared;
+                    let readers = holders(there.map_err(Error::outcome_unknown)?)
+                        .filter(|there| is_reader(there) && holder.as_ref().is_some_and(is_reader));
+                    for (owner, mode) in here.chain(readers).filter_map(|holder| Some((holder.owner?, holder.mode))) {
+                        other
+                            .release(&Holding::one(Want { name: name.clone(), mode }, owner))
+                            .await
+                            .map_err(Error::outcome_unknown)?;
+                    }
+                    return Ok(Forced::Broken(holder));
+                }
+            }
+        }
+        Ok(answer)
+    }
+}

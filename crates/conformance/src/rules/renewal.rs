@@ -109,12 +109,8 @@ pub async fn r2_a_guard_dropped_with_its_runtime_is_freed(site: &dyn Site) -> Ve
     let b = locks(site).await;
     eventually(SOON, "dropping ends", async || ended.is_finished()).await;
     ended.join().expect("no panic").expect("a runtime");
-    let limit = SHORT + SOON;
-    eventually(limit, "it is free after its TTL", async || {
-        // On a busy machine, the store may not answer in so short a time.
-        matches!(b.lock("x").wait(ms(200)).acquire().await, Ok(Acquired(_)))
-    })
-    .await;
+    let attempt = b.lock("x").wait(SHORT + SOON).acquire().await.expect("an answer");
+    assert!(matches!(attempt, Acquired(_)), "it is free after its TTL: {attempt:?}");
     Ok(())
 }
 

@@ -99,6 +99,11 @@ impl Hold {
         std::iter::once(granted).chain(self.reader_since.map(|_| (Manner::Shared, end)))
     }
 
+    /// Whether the client had stopped believing by then, for good.
+    pub(crate) fn is_closed_at(&self, at: u64) -> bool {
+        self.closed && self.believed_until <= at
+    }
+
     /// Until when the store surely holds it, if it may expire early by `tolerance`. A release is not early.
     pub(crate) fn sure_within(&self, tolerance: u64) -> u64 {
         self.sure_until.min(self.promised_until.saturating_sub(tolerance))
@@ -135,7 +140,7 @@ pub enum Outcome {
     Unknown,
 }
 
-/// A question about a grant that is held, or was: a check, a release.
+/// A question about a grant that is held, or was: a check, a release, or a renewal after its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Asked {
     pub(crate) grant: Name,

@@ -138,11 +138,14 @@ impl Timeline {
 
     fn answered(&mut self, by: Name, question: Open, reply: Reply<'_>, holds_by: &mut [Vec<usize>]) {
         let Open { verb, grant, at: asked, .. } = question;
+        let answer = Asked { grant, verb, asked, answered: reply.at, answer: reply.answer, line: reply.line };
         match (verb, reply.answer) {
             (Verb::Acquire, Answer::Granted) => {
-                // The same name for a grant of another lock, or after its end, must not hide that grant.
-                let is_repeat =
-                    |hold: &Hold| hold.lock == question.lock && !(hold.closed && hold.believed_until <= asked);
+                // The same name for another grant must not hide that grant. Without a fence, only the client tells them apart.
+                let is_repeat = |hold: &Hold| {
+                    let same = hold.fence.zip(reply.fence).map_or(hold.by == by, |(first, second)| first == second);
+                    same && hold.lock == question.lock && !hold.is_closed_at(asked)
+                };
                 let place = match self.hold_of(grant).filter(|place| is_repeat(&self.holds[*place])) {
                     Some(place) => {
                         self.extend(grant, reply);
@@ -153,20 +156,25 @@ impl Timeline {
                 self.attempt(by, question, reply.at, reply.line, Outcome::Granted(place));
             }
             (Verb::Acquire, _) => self.attempt(by, question, reply.at, reply.line, Outcome::Failed),
-            (Verb::Renew | Verb::Downgrade, Answer::Renewed) => self.extend(grant, reply),
+            (Verb::Renew | Verb::Downgrade, Answer::Renewed) => {
+                self.extend(grant, reply);
+                if self.hold_mut(grant).is_some_and(|hold| hold.is_closed_at(asked)) {
+                    self.asked.push(answer);
+                }
+            }
             (Verb::Renew | Verb::Downgrade, _) => self.lost(grant, reply.at),
-            (Verb::Release | Verb::Check, answer) => {
+            (Verb::Release | Verb::Check, _) => {
                 if verb == Verb::Release
                     && let Some(hold) = self.hold_mut(grant)
                 {
                     hold.possible_until = hold.possible_until.min(reply.at);
                 }
-                if answer == Answer::NotHeld
+                if reply.answer == Answer::NotHeld
                     && let Some(hold) = self.hold_mut(grant)
                 {
                     hold.believed_until = hold.believed_until.min(reply.at);
                 }
-                self.asked.push(Asked { grant, verb, asked, answered: reply.at, answer, line: reply.line });
+                self.asked.push(answer);
             }
         }
         // The reply was on its way when an administrator removed the grant.

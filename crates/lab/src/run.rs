@@ -197,7 +197,11 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
         Err(error) => (Err(Stop::Failed(panicked(error))), Vec::new()),
     };
     let events = recorder.events();
-    let findings = check(&recorder::history(&events), &Options::default());
+    let mut findings = check(&recorder::history(&events), &Options::default());
+    if subject.renews_unseen() && !findings.overlap() {
+        // On a slow machine, it holds for longer than its first promise.
+        findings.list.retain(|finding| finding.kind != Kind::BeliefBeyondLease);
+    }
     let (verdict, why) = judge(reached, &findings, subject, scenario.idle_limit());
     let took = Duration::from_nanos(crate::agent::now() - begin);
     if scenario.expects(subject).is_ok_and(|expected| expected.verdict == verdict) {
@@ -243,7 +247,10 @@ fn judge(
 /// Whether two clients believed that they held the lock, and the resource never had to tell them apart.
 fn only_believed(findings: &Findings) -> bool {
     findings.has(Kind::BeliefOverlap)
-        && findings.list.iter().all(|finding| matches!(finding.kind, Kind::DoubleGrant | Kind::BeliefOverlap))
+        && findings
+            .list
+            .iter()
+            .all(|finding| matches!(finding.kind, Kind::DoubleGrant | Kind::BeliefOverlap | Kind::LateAccepted))
 }
 
 /// The verdict where a lock may be granted twice, since the resource tells the holders apart. If a clock was behind, the resource

@@ -163,6 +163,14 @@ impl Subject {
         self.client == Client::Fenced
     }
 
+    /// Whether the client keeps its lease alive without a trace in the history, which then knows only the first promise.
+    pub(crate) fn renews_unseen(self) -> bool {
+        matches!(
+            (self.client, self.store),
+            (Client::Kazoo | Client::Etcdctl, _) | (Client::Naive, StoreKind::ZooKeeper)
+        )
+    }
+
     /// Whether a grant expires.
     pub fn expires(self) -> bool {
         !matches!(self.client, Client::Library | Client::Fenced)

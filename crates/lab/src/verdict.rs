@@ -87,12 +87,13 @@ impl Verdict {
         !matches!(self, Verdict::Unknown | Verdict::Vacuous | Verdict::NotRun | Verdict::Infrastructure)
     }
 
-    /// The verdict on a history without a scenario. It is [`Vacuous`](Verdict::Vacuous) if the history has no grant and no finding.
+    /// The verdict on a history without a scenario. It is [`Vacuous`](Verdict::Vacuous) if the history has no grant and no finding,
+    /// and [`Unknown`](Verdict::Unknown) if nothing is wrong but the request of an answer is missing.
     pub fn of_all(findings: &Findings, idle_limit: u64) -> Self {
-        if findings.measures.grants == 0 && findings.list.is_empty() {
-            Verdict::Vacuous
-        } else {
-            Verdict::of(findings, idle_limit)
+        match Verdict::of(findings, idle_limit) {
+            _ if findings.measures.grants == 0 && findings.list.is_empty() => Verdict::Vacuous,
+            Verdict::Ok if findings.measures.orphans > 0 => Verdict::Unknown,
+            verdict => verdict,
         }
     }
 
@@ -100,12 +101,10 @@ impl Verdict {
     pub fn of(findings: &Findings, idle_limit: u64) -> Self {
         let wrong = |kinds: &[Kind]| kinds.iter().any(|kind| findings.has(*kind));
         // A resource that has rejected a client checks fences, so it is not harmed.
-        let harm = findings.harm()
-            || wrong(&[Kind::DishonestAnswer, Kind::RightfulRefused])
-            || (findings.overlap() && !wrong(&[Kind::StaleRefused, Kind::LateAccepted]));
+        let unchecked = wrong(&[Kind::BeliefOverlap, Kind::BeliefBeyondLease]) && !wrong(&[Kind::StaleRefused]);
         if wrong(&[Kind::DoubleGrant, Kind::FenceBackwards, Kind::FenceTwice]) {
             Verdict::DoubleGrant
-        } else if harm || (wrong(&[Kind::BeliefBeyondLease]) && !wrong(&[Kind::StaleRefused])) {
+        } else if unchecked || findings.harm() || wrong(&[Kind::DishonestAnswer, Kind::RightfulRefused]) {
             Verdict::Overlap
         } else if findings.overlap() {
             Verdict::OverlapFenced

@@ -53,6 +53,21 @@ fn an_unknown_scenario_or_store_names_the_nearest() {
 }
 
 #[test]
+fn neither_a_missing_request_nor_a_late_write_makes_a_history_better() {
+    let world = World::new();
+    let file = world.directory.path().join("history.jsonl");
+    let code = |lines: &[&str]| {
+        fs::write(&file, lines.join("\n")).unwrap();
+        world.finish(&["lab", "check", file.to_str().unwrap()]).code
+    };
+    let lines: Vec<_> = DOUBLE.lines().collect();
+    assert_eq!(code(&[lines[0], lines[1], lines[3]]), 44);
+    let freed = r#"{"at":2500,"by":"admin","event":"freed","grant":"a1","why":"by hand"}"#;
+    let late = r#"{"at":5000,"by":"ledger","event":"write","grant":"a1","basis":0,"version":1,"taken":true}"#;
+    assert_eq!((code(&[DOUBLE.trim(), freed]), code(&[DOUBLE.trim(), freed, late])), (41, 41));
+}
+
+#[test]
 fn a_history_is_judged_and_broken_lines_are_named() {
     let world = World::new();
     let file = world.directory.path().join("history.jsonl");

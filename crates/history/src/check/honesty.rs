@@ -10,8 +10,7 @@ use crate::{
     holds::{Asked, Outcome},
 };
 
-/// Grants that were over on arrival, checks that said "held" after the deadline, releases that released what another
-/// held.
+/// Grants that were over on arrival, checks that said "held" after the deadline, and a yes about a lock that another held.
 pub(super) fn answers(pass: &mut Pass<'_>) {
     let timeline = pass.timeline;
     for hold in timeline.holds.iter().filter(|hold| hold.granted > hold.promised_until) {
@@ -21,7 +20,8 @@ pub(super) fn answers(pass: &mut Pass<'_>) {
     for asked in &timeline.asked {
         match (asked.verb, asked.answer) {
             (Verb::Check, Answer::Held) => held(pass, asked),
-            (Verb::Release, Answer::Released) => released(pass, asked),
+            (Verb::Release, Answer::Released) => held_by_another(pass, asked, "released"),
+            (Verb::Renew | Verb::Downgrade, Answer::Renewed) => held_by_another(pass, asked, "renewed"),
             _ => {}
         }
     }
@@ -34,14 +34,17 @@ fn held(pass: &mut Pass<'_>, asked: &Asked) {
         let late = span(asked.asked - hold.promised_until);
         let said = format!("{} was told that it holds, {late} after the end of its lease", pass.called(hold));
         pass.found(Kind::DishonestAnswer, asked.answered, &[hold.line, asked.line], said);
+    } else if hold.is_closed_at(asked.asked) {
+        // Before that, it shows as an overlap of beliefs.
+        held_by_another(pass, asked, "held");
     }
 }
 
-fn released(pass: &mut Pass<'_>, asked: &Asked) {
+fn held_by_another(pass: &mut Pass<'_>, asked: &Asked, answer: &str) {
     let timeline = pass.timeline;
     let Some(place) = timeline.hold_of(asked.grant) else { return };
     let hold = &timeline.holds[place];
-    // The newest grant that was there before the release was asked for.
+    // The newest grant that was there before the question.
     let part = pass.order.of_lock(hold.lock);
     let before = part.partition_point(|other| timeline.holds[*other as usize].granted <= asked.asked);
     let Some(other) = before.checked_sub(1).map(|last| &timeline.holds[part[last] as usize]) else { return };
@@ -51,7 +54,7 @@ fn released(pass: &mut Pass<'_>, asked: &Asked) {
         && other.sure_within(tolerance) > asked.answered
     {
         let said = format!(
-            "{} was told \"released\" while the store held {} for {}",
+            "{} was told {answer:?} while the store held {} for {}",
             pass.called(hold),
             pass.text(hold.lock),
             pass.called(other),

@@ -14,7 +14,9 @@ pub(super) fn operations(pass: &mut Pass<'_>) {
     // For each resource and lock, the newest holds that were there.
     let mut been: HashMap<(Name, Name), Foremost> = HashMap::new();
     for operation in &timeline.operations {
-        let Some(place) = timeline.hold_of(operation.grant) else {
+        let Some(place) =
+            timeline.hold_of(operation.grant).filter(|place| timeline.holds[*place].asked <= operation.at)
+        else {
             if operation.taken {
                 never_granted(pass, operation);
             }
@@ -54,7 +56,7 @@ pub(super) fn operations(pass: &mut Pass<'_>) {
 
 fn never_granted(pass: &mut Pass<'_>, operation: &Operation) {
     let said = format!(
-        "{} accepted an operation under grant {}, which was never granted",
+        "{} accepted an operation under grant {}, which had not been granted",
         pass.text(operation.resource),
         pass.text(operation.grant),
     );

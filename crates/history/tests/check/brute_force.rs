@@ -53,10 +53,21 @@ fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
             found.insert((Kind::DishonestAnswer, later.granted));
         }
     }
+    let too_late = lives.iter().filter_map(|life| downgraded_under_another(lives, life));
+    found.extend(too_late.map(|at| (Kind::DishonestAnswer, at)));
     for (n, deed) in deeds.iter().enumerate() {
         judge(lives, deeds, n, deed, &mut found);
     }
     found
+}
+
+/// When a downgrade succeeds after the end of this life, though the newest grant is no reader's and surely held.
+fn downgraded_under_another(lives: &[Life], life: &Life) -> Option<u64> {
+    let (End::Released(ended) | End::Lost(ended) | End::Died(ended)) = life.end else { return None };
+    let at = life.reader_since.filter(|at| ended < *at)?;
+    let granted = lives.iter().filter(|other| other.lock == life.lock && other.granted <= at);
+    let newest = granted.max_by_key(|other| other.granted)?;
+    (newest.granted > life.granted && newest.holding != Holding::Shared && newest.sure_until() > at).then_some(at)
 }
 
 /// How many permits are held when this one is granted, with its own.

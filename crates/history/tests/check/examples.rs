@@ -310,3 +310,39 @@ fn a_renewal_extends_what_the_store_promised() {
     let early = findings(&lines(1450));
     assert_only(&early, Kind::DoubleGrant);
 }
+
+#[test]
+fn after_a_loss_a_yes_about_anothers_lock_is_dishonest() {
+    for (verb, answer) in [("check", "held"), ("renew", "renewed")] {
+        let findings = findings(&after_a(&format!(
+            r#"{{"at":50,"by":"a","event":"lost","grant":"a1","why":"deleted"}}
+            {{"at":100,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}}
+            {{"at":101,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":1000,"fence":2}}
+            {{"at":200,"by":"a","event":"invoke","verb":"{verb}","lock":"x","grant":"a1"}}
+            {{"at":201,"by":"a","event":"ok","answer":"{answer}"}}"#,
+        )));
+        assert_only(&findings, Kind::DishonestAnswer);
+    }
+}
+
+#[test]
+fn an_operation_before_the_request_for_its_grant_was_never_granted() {
+    let findings = findings(&after_a(
+        r#"{"at":10,"by":"ledger","event":"write","grant":"b1","basis":0,"version":1,"taken":true}
+        {"at":20,"by":"ledger","event":"read","grant":"a1","version":1,"taken":true}
+        {"at":1100,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":1101,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":2000,"fence":2}"#,
+    ));
+    assert_only(&findings, Kind::NeverGranted);
+}
+
+#[test]
+fn two_clients_that_give_their_grants_one_name_are_still_two() {
+    for fence in ["2", "null"] {
+        let findings = findings(&after_a(&format!(
+            r#"{{"at":10,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}}
+            {{"at":11,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":900,"fence":{fence}}}"#,
+        )));
+        assert!(findings.has(Kind::DoubleGrant), "{:#?}", findings.list);
+    }
+}

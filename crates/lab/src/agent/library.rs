@@ -1,10 +1,6 @@
 //! The library as a client.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use fencepost::{
     Attempt, Efficiency, Fence, Lease, Locks, Namespace,
@@ -124,7 +120,7 @@ impl Actor {
         tell(&self.name, What::Invoke { verb, lock: lock.clone(), grant: grant.clone(), holding });
         match request.acquire().await {
             Ok(Attempt::Acquired(lease)) => {
-                let answered = self.grants.lock().unwrap_or_else(PoisonError::into_inner).get(&grant).cloned();
+                let answered = self.grants.lock().get(&grant).map(|(_, answer)| answer.clone());
                 let fence = lease.issued_fence().map(Fence::get);
                 tell(&self.name, self.granted(answered, fence, lease.deadline()));
                 let (questions, asked) = mpsc::unbounded_channel();
@@ -173,6 +169,7 @@ impl Actor {
             match question {
                 Question::Check => self.check(order, &lease),
                 Question::Release => {
+                    self.grants.lock().remove(&grant);
                     self.release(order, &mut lease).await;
                     told = true;
                 }

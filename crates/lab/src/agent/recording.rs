@@ -1,16 +1,14 @@
 //! A store around a store, which records the library's requests and the answers.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Claim, Claimed, Grant, Patience, Renewal},
+    claim::{Claim, Claimed, Grant, Holding, Patience, Release, Renewal},
     error::Error,
     layer::StoreLayer,
     machine::deadline,
+    mutex::Mutex,
+    owner::Owner,
     purpose::{Efficiency, TypedStore},
     store::{BoxFuture, Store},
 };
@@ -27,8 +25,8 @@ pub(super) struct Recording {
     clock: Arc<PacedClock>,
 }
 
-/// The store's last answers, by the names of the grants.
-pub(super) type Grants = Arc<Mutex<HashMap<String, Grant>>>;
+/// The owner values and the store's last answers, by the names of the grants, until somebody releases them.
+pub(super) type Grants = Arc<Mutex<HashMap<String, (Owner, Grant)>>>;
 
 impl Recording {
     pub(super) fn around(store: Arc<dyn Store>, name: &str, grants: Grants, clock: Arc<PacedClock>) -> Self {
@@ -36,7 +34,7 @@ impl Recording {
     }
 
     fn keep(&self, claim: &Claim, grant: &Grant) {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner).insert(named(claim), grant.clone());
+        self.grants.lock().insert(named(claim), (*claim.owner(), grant.clone()));
     }
 
     fn renewed(&self, claim: &Claim, asked: u64, answer: &Result<Renewal, Error>) {
@@ -96,6 +94,15 @@ impl StoreLayer for Recording {
             }
             answers
         })
+    }
+
+    /// The client releases a lost lease by itself, maybe before its holder has written down the loss. That ends the store's promise.
+    /// It does not end the holder's belief, so a release under a holder's feet still shows.
+    fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
+        for (grant, _) in self.grants.lock().extract_if(|_, (owner, _)| *owner == holding.owner) {
+            tell(&self.by, What::Freed { grant, why: "the client released it in the background".to_owned() });
+        }
+        self.store.release(holding)
     }
 }
 

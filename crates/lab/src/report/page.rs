@@ -42,7 +42,7 @@ pub fn page(cells: &[Cell]) -> String {
 /// A page of one's own history.
 pub fn history(title: &str, history: &History, findings: &Findings, verdict: Verdict) -> String {
     let shown = excerpt(history, findings);
-    let Measures { grants, operations, unknown, longest_idle, .. } = findings.measures;
+    let Measures { grants, operations, unknown, longest_idle, orphans, .. } = findings.measures;
     framed(
         title,
         &html! {
@@ -68,6 +68,7 @@ pub fn history(title: &str, history: &History, findings: &Findings, verdict: Ver
                 section aria-labelledby="findings" {
                     h2 id="findings" { "What was found" }
                     @if findings.list.is_empty() { p { "Nothing was wrong." } }
+                    @if orphans > 0 { p { (orphans) " answers have no question, and count for nothing." } }
                     ul.findings { @for finding in findings.list.iter().take(MAX_FOUND) {
                         li { (lines_of(finding)) ": " (finding.said) }
                     } }

@@ -1,5 +1,7 @@
 //! A client's lane: when it waits, believes, and is told; and below that, what the store surely holds for it.
 
+use std::collections::HashSet;
+
 use fencepost_history::{Hold, Name, Recorded, Timeline, What};
 use maud::{Markup, html};
 
@@ -70,13 +72,11 @@ impl Scene<'_> {
 
     /// When it was told that it lost, and when it died.
     fn told(&self, by: Name, y: f64, timeline: &Timeline) -> Markup {
-        let of_client = |recorded: &&Recorded| {
-            let lost = |grant| timeline.holds.iter().any(|hold| hold.grant == grant && hold.by == by);
-            match recorded.event.what {
-                What::Lost { grant, .. } => recorded.event.by == by || lost(grant),
-                What::Died => recorded.event.by == by,
-                _ => false,
-            }
+        let grants: HashSet<Name> = timeline.holds.iter().filter(|hold| hold.by == by).map(|hold| hold.grant).collect();
+        let of_client = |recorded: &&Recorded| match recorded.event.what {
+            What::Lost { grant, .. } => recorded.event.by == by || grants.contains(&grant),
+            What::Died => recorded.event.by == by,
+            _ => false,
         };
         let within = self.history.events().iter().filter(|one| self.shows(one.event.at, one.event.at));
         html! {

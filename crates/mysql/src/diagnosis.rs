@@ -40,7 +40,7 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
     let mut known = HashMap::new();
     for kind in ["VARIABLES", "STATUS"] {
         let text = format!(
-            "SHOW GLOBAL {kind} WHERE Variable_name REGEXP '^(innodb_flush_log_at|log_bin$|sync_binlog|rpl_semi_sync|max_allowed)'"
+            "SHOW GLOBAL {kind} WHERE Variable_name REGEXP '^(innodb_flush_log_at|log_bin$|sync_binlog|slaves_connected|rpl_semi_sync|max_allowed)'"
         );
         for row in client.connection.call(text).await?.rows {
             known.insert(column::<String>(&row, 0)?.to_lowercase(), column(&row, 1)?);
@@ -89,20 +89,29 @@ impl Server {
     fn disk(&self) -> Finding {
         let flush = self.value(["innodb_flush_log_at_trx_commit"; 2]);
         let found = Finding::ok("flush", format!("`innodb_flush_log_at_trx_commit = {flush}`"));
+        let lost = "after a crash of the host, the last grants can be lost";
+        let binlog = self.value(["sync_binlog"; 2]);
         match flush {
+            // With a binary log, the server leaves it to that log to say which commits count after a crash.
+            "1" if self.value(["log_bin"; 2]) == "ON" && binlog != "1" => {
+                Finding::ok("flush", format!("`sync_binlog = {binlog}`"))
+                    .matters(Severity::Efficiency, lost)
+                    .change("set `sync_binlog = 1`")
+            }
             "1" | "3" => found,
-            _ => found
-                .matters(Severity::Efficiency, "after a crash of the host, the grants of the last second are lost")
-                .change("set `innodb_flush_log_at_trx_commit = 1`"),
+            _ => found.matters(Severity::Efficiency, lost).change("set `innodb_flush_log_at_trx_commit = 1`"),
         }
     }
 
     /// Whether a replica that is promoted has every grant.
-    fn replicas(&self, connected: u64) -> Finding {
+    fn replicas(&self, seen: u64) -> Finding {
         const CHECK: &str = "replicas";
         if self.value(["log_bin"; 2]) != "ON" {
             return Finding::ok(CHECK, "none, since the server writes no binary log");
         }
+        // MariaDB tells everybody their number.
+        let connected = seen.max(self.number(["slaves_connected"; 2]));
+        let fell_back = self.value(["rpl_semi_sync_master_status", "rpl_semi_sync_source_status"]) == "OFF";
         let enabled = self.value(["rpl_semi_sync_master_enabled", "rpl_semi_sync_source_enabled"]) == "ON";
         let timeout = self.number(["rpl_semi_sync_master_timeout", "rpl_semi_sync_source_timeout"]);
         let waits_for = self.number(["rpl_semi_sync_master_clients", "rpl_semi_sync_source_clients"]);
@@ -118,6 +127,13 @@ impl Server {
             found
                 .matters(Severity::Efficiency, lost)
                 .change("turn on semi-synchronous replication on the primary and at least one replica")
+        } else if fell_back {
+            found
+                .matters(
+                    Severity::Efficiency,
+                    format!("no replica has answered in time, so commits do not wait now; {lost}"),
+                )
+                .change("let a replica catch up, and raise the timeout of semi-synchronous replication")
         } else if timeout < 3_600_000 {
             found
                 .matters(
@@ -125,6 +141,10 @@ impl Server {
                     format!("if no replica answers for {timeout} ms, commits stop waiting; then {lost}"),
                 )
                 .change("raise its timeout, so that locks fail instead of being lost")
+        } else if connected > 1 {
+            found
+                .matters(Severity::Risk, format!("a commit may wait for only one of them; {lost}"))
+                .change("promote only the replica that has received the most")
         } else {
             found
         }

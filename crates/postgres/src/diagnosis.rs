@@ -23,8 +23,8 @@ struct Server {
     settings: HashMap<String, String>,
     standbys: u32,
     certain: u32,
-    unnamed: u32,
     hidden: u32,
+    awaited: u32,
     missing: Option<Vec<String>>,
     now_ms: u64,
 }
@@ -90,6 +90,9 @@ impl Server {
         let found = Finding::ok(CHECK, found);
         let lost = "a standby that is promoted may lack a grant: then two clients hold the lock, the later one with a higher \
                     fence";
+        // A subscriber or a backup can confirm a commit in the place of a standby.
+        let others = self.awaited.saturating_sub(self.certain + self.hidden);
+        let behind = self.standbys.saturating_sub(needed.saturating_sub(others));
         if needed == 0 && self.standbys == 0 {
             Finding::ok(CHECK, "none")
         } else if needed == 0 {
@@ -102,17 +105,17 @@ impl Server {
                 .matters(Severity::Efficiency, lost)
                 .change("set `synchronous_commit = on` for this role")
                 .shown_by("crash-before-replication")
-        } else if self.standbys < needed || (self.hidden == 0 && self.certain < needed) {
+        } else if self.awaited < needed {
             found
                 .matters(
                     Severity::Unusable,
                     "each commit waits for a standby that is not connected, so no lock can be taken",
                 )
                 .change("start the standby, or take it out of `synchronous_standby_names`")
-        } else if self.unnamed > 0 {
+        } else if behind > 0 {
             found
-                .matters(Severity::Risk, format!("no commit waits for {} of them; {lost}", self.unnamed))
-                .change("promote only a standby that `synchronous_standby_names` names")
+                .matters(Severity::Risk, format!("a commit does not wait for {behind} of them; {lost}"))
+                .change("promote only the standby that has received the most, or let commits wait for all")
         } else if commit == "remote_write" {
             found
                 .matters(Severity::Risk, "if both hosts crash, the standby may lack the last grants")

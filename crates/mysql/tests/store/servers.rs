@@ -3,13 +3,13 @@
 use fencepost_core::{
     cells::{Cells, Change, Changed, Expected},
     claim::{Claimed, Patience, Release, Renewal},
-    diagnosis::Severity,
+    diagnosis::{Finding, Severity},
     error::ErrorKind,
     store::Store,
 };
 use fencepost_servers::{Certificates, MysqlServer};
 
-use super::{SOON, TTL, claim, client, granted, ms, name, open, queue, release, take, within};
+use super::{SOON, TTL, claim, client, eventually, granted, ms, name, open, queue, release, take, within};
 
 /// Each of these settings breaks programs that depend on the default.
 #[tokio::test(flavor = "multi_thread")]
@@ -171,7 +171,9 @@ async fn the_doctor_sees_what_a_failover_can_lose() {
         findings.into_iter().find(|finding| finding.check == check).unwrap().severity
     };
     assert_eq!(severity("flush").await, Severity::Efficiency, "the tests' servers do not wait for the disk");
-    server.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1");
+    server.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 0");
+    assert_eq!(severity("flush").await, Severity::Efficiency, "the binary log can lose a commit");
+    server.sql("SET GLOBAL sync_binlog = 1");
     assert_eq!(severity("flush").await, Severity::Ok);
     assert_eq!(severity("replicas").await, Severity::Ok);
     if server.try_sql("SET GLOBAL rpl_semi_sync_master_enabled = ON").is_err() {
@@ -185,6 +187,30 @@ async fn the_doctor_sees_what_a_failover_can_lose() {
     let looks = open(&server.url().replace("root@", "looks@")).await.unwrap();
     let findings = looks.diagnose().await.unwrap();
     assert!(findings.iter().any(|finding| finding.check == "rights" && finding.severity == Severity::Unusable));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
+    let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
+    if !server.sql("SELECT VERSION()")[0].contains("MariaDB") {
+        return eprintln!("skipped: MySQL shows replicas only to a user with PROCESS");
+    }
+    let _with_tables = client(&server).await;
+    server.sql("CREATE USER app; GRANT SELECT, INSERT, UPDATE ON test.* TO app");
+    let app = open(&server.url().replace("root@", "app@")).await.unwrap();
+    let becomes = async |severity: Severity, words: &str| {
+        let says = |finding: &Finding| finding.severity == severity && finding.to_string().contains(words);
+        eventually(SOON, words, async || app.diagnose().await.unwrap().iter().any(says)).await;
+    };
+    let replica = MysqlServer::start_with(&["server-id=2", "rpl-semi-sync-slave-enabled=ON"]);
+    let primary = format!("MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'root'", server.address().port());
+    replica.sql(&format!("CHANGE MASTER TO {primary}; START SLAVE IO_THREAD"));
+    becomes(Severity::Efficiency, "1 connected").await;
+    server.sql("SET GLOBAL rpl_semi_sync_master_enabled = ON, GLOBAL rpl_semi_sync_master_timeout = 100");
+    becomes(Severity::Risk, "if no replica answers for 100 ms").await;
+    replica.freeze();
+    server.sql("CREATE TABLE test.unconfirmed (a INT)");
+    becomes(Severity::Efficiency, "commits do not wait now").await;
 }
 
 /// The rows are as a later renewal leaves them while this one waits in the server.

@@ -3,8 +3,8 @@
 -- settings  the settings that matter for locks, as this session has them; times in milliseconds
 -- standbys  servers that stream from this one and could be promoted: no subscribers, no backups
 -- certain   those of them that a commit can wait for
--- unnamed   those that no commit waits for
 -- hidden    those whose state this role may not see (pg_read_all_stats)
+-- awaited   all that stream and that a commit can wait for, subscribers and backups too; and all whose state is hidden
 -- missing   the rights that a role needs for locks and does not have
 -- now_ms    the server's clock
 --
@@ -29,7 +29,10 @@ SELECT pg_catalog.json_build_object(
         SELECT pg_catalog.count(*) FROM standbys AS r
         WHERE r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[])
     ),
-    'unnamed', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.sync_state OPERATOR(pg_catalog.=) 'async'),
+    'awaited', (
+        SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_replication AS r
+        WHERE r.state IS NULL OR r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[])
+    ),
     'hidden', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.state IS NULL),
     'missing', (
         SELECT pg_catalog.json_agg(pg_catalog.concat(n.needed, ' ON ', n.place)) FROM (VALUES

@@ -43,7 +43,18 @@ async fn standbys_and_rights_are_told() {
     server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
     says(&findings(&url).await, "standbys", Severity::Ok, "1 connected");
     let unnamed = server.standby("s2");
-    says(&findings(&url).await, "standbys", Severity::Risk, "no commit waits for 1 of them");
+    says(&findings(&url).await, "standbys", Severity::Risk, "does not wait for 1 of them");
+    for (names, severity) in
+        [("s1, s2", Severity::Risk), ("ANY 1 (s1, s2)", Severity::Risk), ("2 (s1, s2)", Severity::Ok)]
+    {
+        set(&server, "synchronous_standby_names", names);
+        server.wait_for("SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state <> 'async'");
+        if severity == Severity::Ok {
+            server.wait_for("SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state = 'sync'");
+        }
+        says(&findings(&url).await, "standbys", severity, "2 connected");
+    }
+    set(&server, "synchronous_standby_names", "s1");
     drop(unnamed);
     server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication");
     server.sql("postgres", "ALTER ROLE postgres SET synchronous_commit = local");
@@ -86,6 +97,11 @@ async fn fsync_a_pooler_and_the_roles_settings_behind_it_are_told() {
     );
     server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication");
     says(&findings(&server.url("postgres")).await, "standbys", Severity::Ok, "none");
+    // But commits can wait for it.
+    set(&server, "synchronous_standby_names", "s");
+    server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
+    says(&findings(&server.url("postgres")).await, "standbys", Severity::Ok, "0 connected");
+    set(&server, "synchronous_standby_names", "");
 
     server.sql("postgres", "ALTER ROLE postgres SET statement_timeout = '200ms'");
     server.sql("postgres", "ALTER ROLE postgres SET default_transaction_isolation = 'serializable'");

@@ -71,10 +71,7 @@ impl Once<'_> {
                 let outcome = self.supervisor.run(&*held, None).await;
                 let must_end = outcome.by_our_signal;
                 let ending = self.settle(turn, outcome).await;
-                if !must_end {
-                    self.hold_on(&*held, began).await;
-                }
-                ending
+                if must_end { ending } else { self.hold_on(&*held, began, ending).await }
             }
             Err(ending) => {
                 let released = self.supervisor.released(held.release(), fences, began, ending.clone());
@@ -131,16 +128,19 @@ impl Once<'_> {
     }
 
     /// `--min-hold`: until then, unless the lease is lost or somebody wants this process to end.
-    async fn hold_on(&self, held: &dyn Held, began: Moment) {
+    async fn hold_on(&self, held: &dyn Held, began: Moment, ending: Ending) -> Ending {
         let until = began.after(self.run.min_hold);
         if BootClock.now() < until {
             self.supervisor.keep_guardian_from_releasing();
         }
         tokio::select! {
             biased;
-            () = BootClock.sleep_until(until) => {}
-            _ = held.lost() => {}
-            _ = self.supervisor.signals.next_end() => {}
+            () = BootClock.sleep_until(until) => ending,
+            (_, reason) = held.lost() => match ending.exit_code {
+                exit::LOST => ending,
+                _ => ending.adding(format!("the lease was lost after the command, before --min-hold was over: {reason}")),
+            },
+            _ = self.supervisor.signals.next_end() => ending,
         }
     }
 }

@@ -181,3 +181,14 @@ fn min_hold_keeps_the_next_one_waiting_and_a_signal_ends_it() {
     running.signal(Signal::TERM);
     assert_eq!(running.ended().code, 143, "a signal during the command counts too");
 }
+
+#[test]
+fn a_loss_that_cuts_min_hold_short_is_reported() {
+    let world = World::new();
+    let mut running = world.run(&["--min-hold", "1h"], "a", "echo $$");
+    assert!(ends_within(running.line_pid(), LONG));
+    std::thread::sleep(Duration::from_secs(1)); // until fencepost has heard of that end
+    assert_eq!(world.finish(&["break", "a"]).code, 0);
+    let finished = running.ended();
+    assert!(finished.code == 0 && finished.stderr.contains("before --min-hold was over"), "{}", finished.stderr);
+}

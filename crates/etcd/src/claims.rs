@@ -295,10 +295,10 @@ impl Claims {
     }
 
     /// Records that the client detaches a grant, and answers what that takes. `None` if this client does not hold it.
-    pub(crate) fn begin_detaching(&self, owner: &Owner) -> Option<ToDetach> {
+    pub(crate) fn begin_detaching(&self, holding: &Holding) -> Option<ToDetach> {
         let mut state = self.state.lock();
-        state.entries.get_mut(owner)?.detaching = true;
-        let entry = state.entries.get(owner)?;
+        state.entries.get_mut(&holding.owner).filter(|entry| entry.is_on(holding.name()))?.detaching = true;
+        let entry = state.entries.get(&holding.owner)?;
         let Stage::Held { since, created, .. } = entry.stage else { return None };
         Some(ToDetach {
             keys: state.keys_of(entry, &self.keys).collect(),

@@ -24,7 +24,7 @@ use crate::{
 
 pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Renewal>, Failure> {
     let owner = claim.owner();
-    let Some(held) = client.claims.begin_detaching(owner) else {
+    let Some(held) = client.claims.begin_detaching(&claim.holding) else {
         return Ok(Some(Renewal::Lost(why_lost(client, &claim.holding).await?)));
     };
     let counted_from = Sent::now(&*client.clock);

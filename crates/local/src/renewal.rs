@@ -49,7 +49,9 @@ pub(crate) async fn downgrade(client: &Arc<Client>, claim: &Claim) -> Result<Ren
 fn become_reader(client: &Arc<Client>, claim: &Claim) -> Result<bool, Failure> {
     let paths = client.paths(claim.name());
     let mut state = client.claims.state();
-    let Some(held) = state.held.get_mut(claim.owner()) else { return Ok(false) };
+    let Some(held) = state.held.get_mut(claim.owner()).filter(|held| held.paths.name == *claim.name()) else {
+        return Ok(false);
+    };
     client.claims.check(claim.owner(), held);
     if held.lost {
         return Ok(false);

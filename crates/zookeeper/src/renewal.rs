@@ -81,7 +81,7 @@ async fn prove(client: &Client, session: &Session, claims: &[&Claim]) -> Result<
 /// Makes a reader of a writer. Its node keeps its place in the queue.
 pub(crate) async fn downgrade(client: &Client, claim: &Claim) -> Result<Renewal, Failure> {
     client.check_support(&claim.holding.shared())?;
-    let held = client.claims.held(claim.owner());
+    let held = client.claims.held(claim.owner()).filter(|held| held.is_on(claim.name()));
     let Some((held, path)) = held.and_then(|held| held.path().map(|path| (held, path))) else {
         return why_lost(client, claim).await.map(Renewal::Lost);
     };

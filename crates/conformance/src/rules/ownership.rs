@@ -98,6 +98,14 @@ pub async fn o2_an_owner_value_counts_only_for_its_own_lock(site: &dyn Site) -> 
         let answer = renewed(&store, &mistaken).await.expect("an answer");
         assert!(matches!(answer, Renewal::Lost(_)), "{answer:?}");
     }
+    if store.capabilities().shared {
+        let answer = store.downgrade(&mistaken).await.expect("an answer");
+        assert!(matches!(answer, Renewal::Lost(_)), "{answer:?}");
+    }
+    if store.any_client_renews() {
+        let answer = store.detach(&mistaken).await.expect("an answer");
+        assert!(matches!(answer, None | Some(Renewal::Lost(_))), "{answer:?}");
+    }
     assert_eq!(store.release(&mistaken.holding).await.expect("an answer"), Release::AlreadyExpired);
     assert_eq!(store.release(&held.holding).await.expect("an answer"), Release::Released);
     Ok(())

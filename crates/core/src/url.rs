@@ -170,8 +170,10 @@ impl StoreUrl {
     pub fn finish(self, known: &str) -> Result<(), Error> {
         match self.options.into_iter().next() {
             // It may be the rest of a secret, so the message leaves it out.
-            Some((_, value)) if value.is_empty() => Err(invalid("the URL has an unknown option without a value")
-                .advise(format!("write `&` in a value as %26, and use only these options: {known}"))),
+            Some((_, value)) if value.bytes().all(|b| b == b'=') || value.contains('@') => {
+                Err(invalid("the URL has an unknown option, or a `?` or `&` in a secret")
+                    .advise(format!("write `?` as %3F and `&` as %26, and use only these options: {known}")))
+            }
             Some((option, _)) => {
                 let said = format!("`{}:` URLs have no option `{option}`", self.scheme);
                 Err(invalid(said).advise(format!("use only these options: {known}")))

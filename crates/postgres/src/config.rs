@@ -11,7 +11,7 @@ use fencepost_core::{
     error::Error,
     url::{
         StoreUrl, parse_span,
-        settings::{exactly_one, fences_follow_clock, invalid, limit, login},
+        settings::{LONGEST_LIMIT, exactly_one, fences_follow_clock, invalid, limit, login},
     },
 };
 
@@ -157,7 +157,7 @@ fn connect_timeout(text: &str) -> Result<Option<Duration>, Error> {
     let span = span.ok_or_else(|| {
         invalid("the URL option `connect_timeout` must be a number of seconds, or a time span such as 2s or 150ms")
     })?;
-    Ok(Some(span).filter(|span| !span.is_zero()))
+    Ok(Some(span.min(LONGEST_LIMIT)).filter(|span| !span.is_zero()))
 }
 
 fn checked_schema(schema: String) -> Result<String, Error> {
@@ -186,7 +186,9 @@ fn tls_options(settings: &mut Settings<'_>) -> Result<Option<Tls>, Error> {
     let ca = settings.either("ca", "sslrootcert")?;
     let (cert, key) = (settings.either("cert", "sslcert")?, settings.either("key", "sslkey")?);
     let files = ca.is_some() || cert.is_some() || key.is_some();
-    let encrypted = wanted.unwrap_or(files);
+    let demanded = settings.outside_url("sslrootcert").is_some_and(|ca| ca == "system")
+        || settings.outside_url("requiressl").is_some_and(|wanted| wanted.starts_with('1'));
+    let encrypted = wanted.unwrap_or(files || demanded);
     if !encrypted && files {
         return Err(invalid("`ca`, `cert` and `key` need `sslmode=verify-full`"));
     }
@@ -286,6 +288,8 @@ mod tests {
         let hosted = read(hosted).unwrap();
         assert_eq!((hosted.tls, hosted.connect_timeout), (Some(Tls::default()), Duration::from_secs(3)));
         assert_eq!(read("postgres://h?connect_timeout=0").unwrap().connect_timeout, Duration::from_secs(5));
+        let patient = read("postgres://h?timeout=365d&connect_timeout=9999999999").unwrap();
+        assert_eq!((patient.timeout, patient.connect_timeout), (LONGEST_LIMIT, LONGEST_LIMIT));
         assert!(read("postgres://h?sslmode=verify-ca").unwrap().tls.is_some());
         assert_eq!(read("postgres://h?sslmode=prefer").unwrap().tls, None);
         let named = read("postgres://h?sslrootcert=/a&sslcert=/b&sslkey=/c").unwrap().tls.unwrap();
@@ -322,7 +326,8 @@ mod tests {
         let at = |file: &str| home.path().join(file);
         std::fs::write(
             at(".pg_service.conf"),
-            "# ours\n[other]\nhost=h9\n\n[shop]\nhost=h1\nport=5433\ndbname=orders\nuser=bob\nsslmode=require\n[last]\n",
+            "# ours\n[other]\nhost=h9\n\n[shop]\nhost=h1\nport=5433\ndbname=orders\nuser=bob\nsslmode=require\n\n\
+             [last]\nsslmode = require\n",
         )
         .unwrap();
         std::fs::write(at(".pgpass"), "h1:5433:other:*:no\n# a note\n*:5433:orders:bob:hun\\:ter:2\n*:*:*:*:last\n")
@@ -340,6 +345,8 @@ mod tests {
         assert_eq!(read_with("postgres://eve:x@h/db").unwrap().password.as_deref(), Some("x"));
         let error = read_with("postgres:?service=nowhere").unwrap_err();
         assert!(error.to_string().contains("nowhere"), "{error}");
+        let error = read_with("postgres:?service=last").unwrap_err();
+        assert!(error.to_string().contains("KEY=VALUE"), "{error}");
     }
 
     #[test]
@@ -348,6 +355,9 @@ mod tests {
         for variable in ["PGCHANNELBINDING", "PGGSSENCMODE"] {
             read_with("postgres://bob@h/db", &[(variable, "require")]).unwrap_err();
         }
+        for demand in [("PGSSLROOTCERT", "system"), ("PGREQUIRESSL", "1")] {
+            assert_eq!(read_with("postgres://bob@h/db", &[demand]).unwrap().tls, Some(Tls::default()));
+        }
     }
 
     #[test]
@@ -355,6 +365,10 @@ mod tests {
         for bad in [
             "postgres://b:hunter2@h:x",
             "postgres://b:hunter2@h:0",
+            "postgres:/b:hunter2@h/db",
+            "postgres:///b:hunter2@h/db",
+            "postgres://b:12?hunter2=x@h/db",
+            "postgres://b@h?password=x&hunter2==",
             "postgres://b@[::1",
             "postgres://b@h?tiemout=1s",
             "postgres://b@h?timeout=0",

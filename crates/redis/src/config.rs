@@ -165,6 +165,9 @@ fn take_options_of_others(url: &mut StoreUrl) -> Result<(), Error> {
     // This client finds out both by itself.
     let _ = (url.take("family"), url.take("protocol"));
     match url.take("ssl_cert_reqs").as_deref() {
+        Some(_) if !url.scheme().starts_with("rediss") => {
+            Err(invalid("the URL option `ssl_cert_reqs` needs TLS").advise("begin the URL with `rediss`"))
+        }
         None | Some("required") => Ok(()),
         Some(_) => Err(invalid(
             "the URL option `ssl_cert_reqs` can only be `required`, because a connection without this check can be \
@@ -202,7 +205,7 @@ pub(crate) fn database(path: &str) -> Result<u32, Error> {
 
 fn replicas(url: &mut StoreUrl) -> Result<Option<Replicas>, Error> {
     let count = url.take("replicas").map(|count| count.parse::<u32>().ok().filter(|count| *count <= 100));
-    let within = url.take_span("replicas_timeout")?;
+    let within = url.take_span("replicas_timeout")?.map(|within| within.min(settings::LONGEST_LIMIT));
     match (count, within) {
         (None | Some(Some(0)), None) => Ok(None),
         (Some(None), _) => Err(invalid("the URL option `replicas` must be a number up to 100")),
@@ -277,6 +280,7 @@ mod tests {
             assert_eq!((config.user.as_deref(), config.database), (user, database), "{url}");
             assert_eq!(config.tls.is_some(), url.starts_with("rediss:"), "{url}");
         }
+        read("redis://h?ssl_cert_reqs=required").unwrap_err();
         let error = read("rediss://:hunter2@h?ssl_cert_reqs=none").unwrap_err().to_string();
         assert!(error.contains("ssl_cert_reqs") && !error.contains("hunter2"), "{error}");
     }

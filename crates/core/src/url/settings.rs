@@ -11,6 +11,9 @@ use crate::{
     invisible,
 };
 
+/// A longer time limit counts as this one. Clients multiply limits, and servers take them as milliseconds in 31 bits.
+pub const LONGEST_LIMIT: Duration = Duration::from_secs(24 * 3600);
+
 /// An error for an invalid URL: [`ErrorKind::InvalidInput`] while opening, with nothing applied.
 pub fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidInput, Operation::Open, message).not_applied()
@@ -58,8 +61,13 @@ pub fn address(host: &str, port: u16) -> String {
 /// `user` and `password_file`.
 ///
 /// # Errors
-/// [`ErrorKind::InvalidInput`] when the URL gives one of them twice, its hosts have different logins, or the file has no password.
+/// [`ErrorKind::InvalidInput`] when the URL gives one of them twice, its hosts have different logins, the file has no password,
+/// or the login has slipped into the path, which messages repeat.
 pub fn login(url: &mut StoreUrl) -> Result<(Option<String>, Option<String>), Error> {
+    if url.hosts.is_empty() && url.path.rsplit_once('@').is_some_and(|(before, _)| before.contains(':')) {
+        return Err(invalid("the URL has a login in the place of its path")
+            .advise(format!("write two slashes before it: {}://USER:PASSWORD@HOST", url.scheme)));
+    }
     if url.logins.iter().any(|login| *login != url.login) {
         return Err(invalid(format!("the hosts of a `{}:` URL cannot have different logins", url.scheme))
             .advise("write one login before the first host, with `,` as %2C and `@` as %40"));
@@ -69,14 +77,15 @@ pub fn login(url: &mut StoreUrl) -> Result<(Option<String>, Option<String>), Err
     Ok((user, exactly_one("password", url.password().map(str::to_owned), from_file)?))
 }
 
-/// Removes a time limit from the URL and returns it, or `default` if the URL has none. It is never zero.
+/// Removes a time limit from the URL and returns it, or `default` if the URL has none. It is never zero, and at most
+/// [`LONGEST_LIMIT`].
 ///
 /// # Errors
 /// [`ErrorKind::InvalidInput`] if it is zero or not a time span.
 pub fn limit(url: &mut StoreUrl, option: &str, default: Duration) -> Result<Duration, Error> {
     match url.take_span(option)? {
         Some(Duration::ZERO) => Err(invalid(format!("the URL option `{option}` must be longer than zero"))),
-        limit => Ok(limit.unwrap_or(default)),
+        limit => Ok(limit.unwrap_or(default).min(LONGEST_LIMIT)),
     }
 }
 

@@ -15,7 +15,7 @@ use fencepost_core::{
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The settings that the environment can have, and their variables.
-const VARIABLES: [(&str, &str); 14] = [
+const VARIABLES: [(&str, &str); 15] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),
     ("port", "PGPORT"),
@@ -25,6 +25,7 @@ const VARIABLES: [(&str, &str); 14] = [
     ("passfile", "PGPASSFILE"),
     ("connect_timeout", "PGCONNECT_TIMEOUT"),
     ("sslmode", "PGSSLMODE"),
+    ("requiressl", "PGREQUIRESSL"),
     ("sslrootcert", "PGSSLROOTCERT"),
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
@@ -99,8 +100,13 @@ fn service(name: &str, environment: Environment<'_>) -> Result<BTreeMap<String, 
         let mut lines = text.lines().map(str::trim).skip_while(|line| *line != format!("[{name}]"));
         if lines.next().is_some() {
             let below = lines.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
-            let pairs = below.filter_map(|line| line.split_once('='));
-            return Ok(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+            // libpq refuses other lines too. A skipped line could be the one that asks for TLS.
+            let pair = |line: &str| match line.split_once('=') {
+                Some((key, value)) if !key.contains(char::is_whitespace) => Ok((key.to_owned(), value.to_owned())),
+                _ => Err(invalid(format!("a line of the service {name:?} in {} is not valid", path.display()))
+                    .advise("write each line as KEY=VALUE, without spaces around the `=`")),
+            };
+            return below.filter(|line| !line.is_empty()).map(pair).collect();
         }
     }
     Err(invalid(format!("no service file contains the service {name:?}")).advise(

@@ -1,10 +1,12 @@
 //! Every cell of the matrix comes out as expected. `docs/guarantees.md` is made of what is expected.
 
+use std::path::Path;
+
 use crate::cut::{apart, says};
 
 use fencepost_lab::{
     AgentCommand, CutBy, SUBJECTS, Scenario, StoreKind, Subject, Verdict, Wish,
-    run::{Cell, Faults, Plan, cells, play},
+    run::{Cell, Faults, Plan, cells, play, save},
     scenarios,
 };
 
@@ -30,7 +32,8 @@ async fn every_cell(cut_by: CutBy) {
     let needs_more = |cell: &Cell| cell.scenario.privileged(cell.subject) || cell.subject.store == StoreKind::DenoKv;
     let unplayed = |cell: &Cell| needs_more(cell) && cell.verdict() == Verdict::NotRun;
     done.iter().filter(|cell| unplayed(cell)).for_each(|cell| eprintln!("NOT CONFIRMED HERE: {}", described(cell)));
-    let other: Vec<_> = done.iter().filter(|cell| !cell.as_expected() && !unplayed(cell)).map(described).collect();
+    let other: Vec<_> =
+        done.iter().filter(|cell| !cell.as_expected() && !unplayed(cell)).map(with_its_history).collect();
     assert!(other.is_empty(), "not as expected:\n{}", other.join("\n"));
 }
 
@@ -53,6 +56,14 @@ pub(crate) async fn played(plan: &Plan) -> Vec<Cell> {
         }
     }
     done
+}
+
+/// A race may not come again, so its history is kept.
+fn with_its_history(cell: &Cell) -> String {
+    let name = format!("{}-{}.jsonl", cell.scenario.about().name, cell.subject).replace('/', "-");
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    save(cell.most_telling().expect("a trial"), &file).expect("room for the history");
+    format!("{}; the history is in {}", described(cell), file.display())
 }
 
 fn told(cell: &Cell) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Locks};
+use fencepost::{Efficiency, Locks, capabilities::FreedOnDeath};
 
 use crate::{
     auth::Tokens,
@@ -40,13 +40,18 @@ impl App {
 
     /// Whether there are leases that would end with this process, which their clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
-        self.kept.count() > 0 && !self.locks.capabilities().expires
+        self.kept.count() > 0 && self.leases_end_with_us()
     }
 
-    /// How much of `remaining` a lease by hand has. Where the store has no TTLs, it ends with this process.
+    /// How much of `remaining` a lease by hand has. It can end with this process.
     pub(crate) fn until_stop(&self, remaining: Duration) -> Duration {
-        let stop = self.stopping.at().filter(|_| !self.locks.capabilities().expires);
+        let stop = self.stopping.at().filter(|_| self.leases_end_with_us());
         stop.map_or(remaining, |stop| stop.since(self.locks.clock().now()).min(remaining))
+    }
+
+    /// Also during a move, if only one of the two stores has TTLs.
+    fn leases_end_with_us(&self) -> bool {
+        self.locks.capabilities().freed_on_death == FreedOnDeath::AtOnce
     }
 
     /// Leaves the leases by hand that the service keeps to end after their TTL, where the store has TTLs.

@@ -11,6 +11,7 @@ use std::{
 
 use fencepost_core::{
     backoff::Backoff,
+    capabilities::FreedOnDeath,
     claim::{Claim, Release},
     clock::{self, Clock, Moment},
     error::{Applied, Error, Retry},
@@ -105,7 +106,9 @@ impl Cleaner {
 
 impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
-        let never_expires = last_request == LastRequest::Answered && !self.store.capabilities().expires;
+        // Such a grant lives as long as this client. A pair of stores can have one, and TTLs as well.
+        let lives_with_us = self.store.capabilities().freed_on_death == FreedOnDeath::AtOnce;
+        let never_expires = last_request == LastRequest::Answered && lives_with_us;
         let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
         loop {
             let mut first_try = Some(&self.first_tries);

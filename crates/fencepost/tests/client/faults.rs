@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost::{
     Correctness, Error, ErrorKind, LockName, Locks, Namespace,
-    capabilities::Capabilities,
+    capabilities::{Capabilities, FreedOnDeath},
     claim::{Claim, Claimed, Holding, LockState, Patience, Release, Renewal},
     clock::{Clock, ManualClock},
     error::Operation,
@@ -65,6 +65,7 @@ impl Faulty {
     /// Tells the client that grants do not expire.
     pub(crate) fn without_expiry(mut self) -> Self {
         self.capabilities.expires = false;
+        self.capabilities.freed_on_death = FreedOnDeath::AtOnce;
         self
     }
 

@@ -85,7 +85,17 @@ fn tls_needs_a_certificate_that_clients_trust() {
 /// Where a lock ends with its process, the service waits for its clients instead.
 #[test]
 fn a_service_that_stops_waits_for_leases_by_hand_that_would_end_with_it() {
-    let mut world = World::set_up(None, |config| config.grace = Duration::from_secs(10));
+    waits_for_leases_by_hand(None);
+}
+
+#[test]
+fn it_waits_for_them_too_while_it_moves_to_a_store_with_ttls() {
+    let old = tempfile::tempdir().unwrap();
+    waits_for_leases_by_hand(Some(&format!("file:{}?moving_to=memory:stopping", old.path().display())));
+}
+
+fn waits_for_leases_by_hand(store: Option<&str>) {
+    let mut world = World::set_up(store, |config| config.grace = Duration::from_secs(10));
     let lease = world.post("/v1/locks/a/take", r#"{"ttl": "1m"}"#).json();
     let began = Instant::now();
     let stopped = world.stop();

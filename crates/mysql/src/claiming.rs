@@ -53,7 +53,7 @@ async fn in_mode(client: &Arc<Client>, claim: &Claim, patience: Patience, step: 
             return Ok(None);
         }
         if matches!(claimed, Claimed::Granted(_)) {
-            client.session_grants.lock().insert(*claim.owner(), Some(sign));
+            client.session_grants.lock().insert((*claim.owner(), claim.name().clone()), Some(sign));
         }
         Ok::<_, Error>(Some(claimed))
     };

@@ -6,6 +6,7 @@ use std::{
 };
 
 use fencepost_core::{
+    claim::Claim,
     clock::{Clock, Sent},
     error::{Error, Operation},
     mutex::Mutex,
@@ -37,7 +38,7 @@ pub(crate) struct Client {
     pub(crate) waiters: Waiters,
     pub(crate) losses: Losses,
     /// The grants of `mode=session` with their signs; `None` after the loss was reported.
-    pub(crate) session_grants: Mutex<HashMap<Owner, Option<Sign>>>,
+    pub(crate) session_grants: Mutex<HashMap<(Owner, LockName), Option<Sign>>>,
     lines: Lines,
 }
 
@@ -62,8 +63,10 @@ impl Client {
     }
 
     /// Whether this client got the grant in a session that has ended since.
-    pub(crate) fn has_lost_session(&self, owner: &Owner) -> bool {
-        self.session_grants.lock().get(owner).is_some_and(|sign| sign.is_none() || *sign != self.connection.sign())
+    pub(crate) fn has_lost_session(&self, claim: &Claim) -> bool {
+        let grants = self.session_grants.lock();
+        let sign = grants.get(&(*claim.owner(), claim.name().clone()));
+        sign.is_some_and(|sign| sign.is_none() || *sign != self.connection.sign())
     }
 
     /// Those of the signs whose sessions have ended. Sends nothing unless one is of another connection.

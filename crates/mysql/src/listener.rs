@@ -32,7 +32,7 @@ fn report_losses(client: &Client) {
     let mut grants = client.session_grants.lock();
     // Read under the lock, so that no grant has a newer sign.
     let current = client.connection.sign();
-    for (owner, sign) in grants.iter_mut() {
+    for ((owner, _), sign) in grants.iter_mut() {
         if sign.take_if(|sign| Some(*sign) != current).is_some() {
             client.losses.lost(*owner, LossReason::SessionExpired);
         }

@@ -11,7 +11,7 @@ use crate::{client::Client, failure::Failure, statements};
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let (name, owner) = (holding.name(), &holding.owner);
     let is_wanted = client.waiters.remove(owner, name);
-    client.session_grants.lock().remove(owner);
+    client.session_grants.lock().remove(&(*owner, name.clone()));
     let failed = |failure: Failure| failure.error(Operation::Release, Some(name));
     if holding.wants()[0].mode == Mode::Exclusive {
         let hand_over = is_wanted.then(|| statements::hand_over(&client.namespace, name, owner));

@@ -45,7 +45,7 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
     }
     // A batch does not look at signs, and the server may not know yet that this client has given up a connection.
     for (claim, answer) in claims.iter().zip(&mut answers) {
-        if client.has_lost_session(claim.owner()) {
+        if client.has_lost_session(claim) {
             *answer = Ok(Renewal::Lost(LossReason::SessionExpired));
         }
     }
@@ -55,7 +55,8 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
 /// Makes the grant of a session a lease, so that it outlives this client.
 pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Renewal>, Error> {
     client.waiters.remove(claim.owner(), claim.name());
-    if !client.session_grants.lock().contains_key(claim.owner()) {
+    let grant = (*claim.owner(), claim.name().clone());
+    if !client.session_grants.lock().contains_key(&grant) {
         return Ok(None);
     }
     let detached = records::change(client, claim.name(), |record, now| {
@@ -65,7 +66,7 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
         }))
     });
     let (held, seen) = detached.await.map_err(|error| error.during(Operation::Renew))?;
-    client.session_grants.lock().remove(claim.owner());
+    client.session_grants.lock().remove(&grant);
     Ok(Some(held.map_or_else(Renewal::Lost, |()| Renewal::Renewed { counted_from: seen.sent, ttl: claim.ttl.get() })))
 }
 

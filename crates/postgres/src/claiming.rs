@@ -191,7 +191,7 @@ fn hold(client: &Arc<Client>, session: Option<&Arc<Session>>, claim: &Claim, gra
     waiting::listen_if_it_lasts(client);
     let is_current = |session| client.session().is_some_and(|current| Arc::ptr_eq(&current, session));
     if session.is_some_and(|session| !is_current(session)) {
-        client.claims.remove(claim.owner());
+        client.claims.remove(&claim.holding);
         return Err(Failure::session_ended());
     }
     Ok(())

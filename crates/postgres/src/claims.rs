@@ -1,7 +1,7 @@
 //! What this client holds and waits for.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, btree_map::Entry},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -126,10 +126,14 @@ impl Claims {
         self.state.lock().held.insert(holding.owner, holding.clone());
     }
 
-    /// Removes a grant or a waiter.
-    pub(crate) fn remove(&self, owner: &Owner) {
-        self.state.lock().held.remove(owner);
-        self.remove_waiter(owner);
+    /// Removes a grant or a waiter. A grant of another lock with this owner value stays.
+    pub(crate) fn remove(&self, holding: &Holding) {
+        if let Entry::Occupied(held) = self.state.lock().held.entry(holding.owner)
+            && held.get().wants().iter().any(|want| want.name == *holding.name())
+        {
+            held.remove();
+        }
+        self.remove_waiter(&holding.owner);
     }
 
     pub(crate) fn remove_grants(&self) -> Vec<Owner> {

@@ -22,7 +22,7 @@ use crate::{
 };
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
-    client.claims.remove(&holding.owner);
+    client.claims.remove(holding);
     let (namespace, name) = (client.namespace.as_str(), holding.name().as_str());
     let (statement, locks): (_, Parameter<'_>) = match holding.wants() {
         [Want { mode: Mode::Exclusive, .. }] => (Statement::Release, &name),

@@ -168,7 +168,7 @@ impl Store for PostgresStore {
     }
 
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {
-        self.client.claims.remove(claim.owner());
+        self.client.claims.remove(&claim.holding);
         Box::pin(std::future::ready(Ok(None)))
     }
 

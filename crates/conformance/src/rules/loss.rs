@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencepost::{Attempt, ErrorKind};
 use fencepost_core::{
-    claim::{LossReason, Mode},
+    claim::{Holding, LossReason, Mode},
     clock::{BootClock, Clock, sleep},
 };
 use fencepost_servers::Condition;
@@ -200,6 +200,8 @@ pub async fn l4_a_deletion_is_heard_without_asking(site: &dyn Site) -> Verdict {
     if !site.capabilities().tells_deletion {
         return Err(crate::site::DoesNotApply("the store tells nobody of a deletion"));
     }
+    // A release of another lock must not make the client forget this one.
+    locks.store().release(&Holding::exclusive(name("y"), *lease.owner())).await.expect("an answer");
     site.tamper(Tampering::Delete(&name("x"))).await?;
     assert_eq!(reason_of_loss(&lease, SOON).await, LossReason::Deleted);
     Ok(())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    claim::{Claimed, LossReason, Mode, Patience, Renewal},
+    claim::{Claimed, Holding, LossReason, Mode, Patience, Renewal},
     store::Store,
 };
 use fencepost_mysql::MysqlStore;
@@ -20,6 +20,7 @@ async fn a_killed_connection_frees_its_locks_and_tells_their_holder() {
     let first = granted(&session, &held[0]).await;
     granted(&session, &held[1]).await;
     granted(&session, &held[2]).await;
+    session.release(&Holding::exclusive(name("mistaken"), *held[1].owner())).await.unwrap();
     session.detach(&*take(&session, "detached", TTL).await).await.unwrap();
     assert!(is_busy(&leases, "tried").await && is_busy(&leases, "read").await);
     let turn = queue(&leases, &claim("awaited", TTL)).await;

@@ -471,7 +471,7 @@ impl<P: Purpose> OnceGuard<P> {
     /// Keeps the result and frees the key. Clients that wait for it get the result.
     ///
     /// The result is kept even if the lease has ended, unless another client has kept one: the work is done, and
-    /// without the result a later call would do it again.
+    /// without the result a later call would do it again. Later calls fail on a value that JSON cannot give back, such as `f64::NAN`.
     ///
     /// # Errors
     /// [`NotKept`] says what later calls will find.

@@ -220,6 +220,10 @@ impl Acquire {
                     }
                     self.remember_answer(Err(error));
                     clock::sleep(&*self.client.clock, outage.backoff.pause()).await;
+                    // The watchdog would take the loss of an unanswered grant for that of the next one.
+                    if self.client.watchdog.has_early_loss(self.claim().owner()) {
+                        self.change_owner()?;
+                    }
                 }
             }
         }

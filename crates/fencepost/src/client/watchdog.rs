@@ -93,6 +93,11 @@ impl Watchdog {
         state
     }
 
+    /// Whether the store has reported a loss for this owner value, before the client knew of a grant.
+    pub(crate) fn has_early_loss(&self, owner: &Owner) -> bool {
+        self.0.schedule.lock().early_losses.iter().any(|(lost, _)| lost == owner)
+    }
+
     /// Renews the grant by another claim from now on. `None` if the lease is lost or released.
     pub(crate) fn replace_claim(&self, claim: Arc<Claim>) -> Option<Arc<LeaseState>> {
         let mut schedule = self.0.schedule.lock();

@@ -9,9 +9,9 @@ use std::{
 };
 
 use fencepost::{
-    Acquired, Attempt, Correctness, Error, ErrorKind, Lease, Locks, Wait,
+    Acquired, Attempt, Correctness, Error, ErrorKind, Lease, LockName, Locks, Wait,
     cell::{Edit, Update},
-    claim::Release,
+    claim::{Forced, Release},
     clock::{BootClock, ManualClock},
     error::Applied,
     lock::RELEASE_TIMEOUT,
@@ -199,4 +199,23 @@ async fn o2_a_claim_that_the_store_has_undone_is_repeated_with_another_owner_val
     let mut lease = held(locks.lock("a").acquire().await.unwrap());
     locks.store().release(undone.get().unwrap()).await.unwrap(); // it arrives late
     assert_eq!(lease.release().await.unwrap(), Release::Released);
+}
+
+#[tokio::test]
+async fn l1_the_loss_of_an_unanswered_grant_is_not_that_of_the_next() {
+    let (clock, asked, away) = (BootClock::shared(), AtomicBool::new(false), Arc::new(AtomicBool::new(true)));
+    let is_away = away.clone();
+    let store = Faulty::new("outage-broken", clock.clone(), move |call| match call {
+        Call::Claim(_) if !asked.swap(true, Relaxed) => Fate::Unanswered,
+        Call::Claim(_) if is_away.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(clock);
+    let (attempt, ()) = tokio::join!(biased; locks.lock("a").acquire(), async {
+        let forced = locks.store().force(&LockName::new("a").unwrap(), None).await.unwrap();
+        assert!(matches!(forced, Forced::Broken(_)), "{forced:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        away.store(false, Relaxed);
+    });
+    held(attempt.unwrap()).check().unwrap();
 }

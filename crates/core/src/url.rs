@@ -170,7 +170,9 @@ impl StoreUrl {
     pub fn finish(self, known: &str) -> Result<(), Error> {
         match self.options.into_iter().next() {
             // It may be the rest of a secret, so the message leaves it out.
-            Some((_, value)) if value.bytes().all(|b| b == b'=') || value.contains('@') => {
+            Some((option, value))
+                if value.bytes().all(|b| b == b'=') || option.contains('@') || value.contains('@') =>
+            {
                 Err(invalid("the URL has an unknown option, or a `?` or `&` in a secret")
                     .advise(format!("write `?` as %3F and `&` as %26, and use only these options: {known}")))
             }

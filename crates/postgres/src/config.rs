@@ -368,6 +368,7 @@ mod tests {
             "postgres:/b:hunter2@h/db",
             "postgres:///b:hunter2@h/db",
             "postgres://b:12?hunter2=x@h/db",
+            "postgres://b:12?hunter2@h/db?sslmode=require",
             "postgres://b@h?password=x&hunter2==",
             "postgres://b@[::1",
             "postgres://b@h?tiemout=1s",

@@ -41,7 +41,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
     let patience = Patience::begin(elect.taking.wait);
     let (names, mode) = (std::slice::from_ref(&elect.name), Mode::Exclusive);
-    let job = Job { global, names, mode, taking: &elect.taking, guarded: &elect.guarded, stdout: None };
+    let (taking, guarded) = (&elect.taking, &elect.guarded);
+    let job = Job { global, names, mode, taking, guarded, min_hold: Duration::ZERO, stdout: None };
     job.supervise(async |supervisor| {
         let report = Report::open(global, elect).await?;
         Candidate { elect, supervisor, report }.stand(patience).await

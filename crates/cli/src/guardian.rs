@@ -37,6 +37,7 @@ use std::{
         unix::process::CommandExt,
     },
     process::Command,
+    time::Duration,
 };
 
 use fencepost::{
@@ -76,6 +77,8 @@ pub(crate) struct Job<'a> {
     pub(crate) mode: Mode,
     pub(crate) taking: &'a Taking,
     pub(crate) guarded: &'a Guarded,
+    /// Before this time is over, the guardian does not release the lock of a killed supervisor.
+    pub(crate) min_hold: Duration,
     /// Where the command writes what it prints, if that is not where this program does.
     pub(crate) stdout: Option<BorrowedFd<'a>>,
 }
@@ -102,20 +105,20 @@ fn guard(line: Line, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
     while let Some(listening) = line {
         line = guard_once(listening, job, mask, &children, &mut unreleased)?;
     }
-    if let Some(told) = unreleased {
+    if let Some((told, _)) = unreleased.filter(|(_, since)| BootClock.now().since(*since) >= job.min_hold) {
         release::for_the_dead(job, &told);
     }
     Ok(())
 }
 
 /// Waits for the order to start and guards that command to its end. Answers the line unless the other side is gone.
-/// `unreleased` is the grant that the guardian must release if the other side is killed.
+/// `unreleased` is the grant that the guardian must release if the other side is killed, and since when.
 fn guard_once(
     line: Line,
     job: &Job<'_>,
     mask: SigSet,
     children: &SignalFd,
-    unreleased: &mut Option<Told>,
+    unreleased: &mut Option<(Told, Moment)>,
 ) -> io::Result<Option<Line>> {
     let Some(Due { start, locks, lost, signals }) = wait_for_start(&line, unreleased)? else { return Ok(None) };
     let not_started = |locks: Vec<OwnedFd>, why| {
@@ -173,13 +176,13 @@ struct Due {
 }
 
 /// `None` when the other side is gone: nothing is started for nobody.
-fn wait_for_start(line: &Line, unreleased: &mut Option<Told>) -> io::Result<Option<Due>> {
+fn wait_for_start(line: &Line, unreleased: &mut Option<(Told, Moment)>) -> io::Result<Option<Due>> {
     let mut due: Option<Due> = None;
     loop {
         match (line.receive::<Order>(), &mut due) {
             (Ok(Some((Order::Start(start), locks))), _) => {
                 // Without a deadline, the kernel or the server frees the lock.
-                *unreleased = start.deadline.map(|_| start.told.clone());
+                *unreleased = start.deadline.map(|_| (start.told.clone(), BootClock.now()));
                 due = Some(Due { start, locks, lost: false, signals: Vec::new() });
             }
             (Ok(Some((Order::NoRelease, _))), _) => *unreleased = None,

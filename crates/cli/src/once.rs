@@ -60,7 +60,8 @@ pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
         Err(error) => return no_pipe(error),
     };
     let (mode, stdout) = (Mode::Exclusive, Some(writer.as_fd()));
-    let job = Job { global, names: &lock, mode, taking: &verb.taking, guarded: &verb.guarded, stdout };
+    let (taking, guarded) = (&verb.taking, &verb.guarded);
+    let job = Job { global, names: &lock, mode, taking, guarded, min_hold: Duration::ZERO, stdout };
     job.supervise(async |supervisor| {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;

@@ -30,7 +30,8 @@ use crate::{
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     let patience = Patience::begin(run.taking.wait);
     let (names, mode) = (&run.wanted.names[..], run.wanted.mode());
-    let job = Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, stdout: None };
+    let job =
+        Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, min_hold: run.min_hold, stdout: None };
     job.supervise(async |supervisor| Once { run, supervisor, patience }.take().await)
 }
 
@@ -130,9 +131,6 @@ impl Once<'_> {
     /// `--min-hold`: until then, unless the lease is lost or somebody wants this process to end.
     async fn hold_on(&self, held: &dyn Held, began: Moment, ending: Ending) -> Ending {
         let until = began.after(self.run.min_hold);
-        if BootClock.now() < until {
-            self.supervisor.keep_guardian_from_releasing();
-        }
         tokio::select! {
             biased;
             () = BootClock.sleep_until(until) => ending,

@@ -107,7 +107,7 @@ impl Job<'_> {
                 );
             }
             let ending = with_it(&supervisor).await;
-            supervisor.keep_guardian_from_releasing(); // this process has released the lock, or has tried to
+            supervisor.tell(&Order::NoRelease); // this process has released the lock, or has tried to
             ending
         });
         await_end(&guardian);
@@ -212,17 +212,12 @@ impl Supervisor<'_> {
         Ok(if job.is_some() { Place::InThisJob } else { Place::Own(None) })
     }
 
-    /// From now on, the lock ends with its lease if this process is killed.
-    pub(crate) fn keep_guardian_from_releasing(&self) {
-        self.tell(&Order::NoRelease);
-    }
-
     fn tell(&self, order: &Order) {
         // A guardian that is gone is heard of on the line.
         let _ = self.line.send(order, &[]);
     }
 
-    /// It must end the command now, and somebody may have stopped it.
+    /// It must act now, and somebody may have stopped it.
     fn wake_guardian(&self) {
         // A guardian that is gone is heard of on the line.
         let _ = rustix::process::pidfd_send_signal(self.guardian, Signal::CONT);
@@ -244,6 +239,7 @@ impl Supervisor<'_> {
                     came.push(caught);
                     if !(caught.by_key && place == Place::InThisJob) {
                         self.tell(&Order::Signal(caught.number));
+                        self.wake_guardian();
                     }
                 }
                 report = self.line.next() => match report {

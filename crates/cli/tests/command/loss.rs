@@ -192,3 +192,14 @@ fn a_loss_that_cuts_min_hold_short_is_reported() {
     let finished = running.ended();
     assert!(finished.code == 0 && finished.stderr.contains("before --min-hold was over"), "{}", finished.stderr);
 }
+
+#[test]
+fn a_signal_reaches_the_command_though_somebody_has_stopped_the_guardian() {
+    let world = World::new();
+    let mut running = world.run(&[], "a", "echo $$; exec sleep 1000");
+    let child = running.line_pid();
+    rustix::process::kill_process(running.guardian(), Signal::STOP).unwrap();
+    running.signal(Signal::TERM);
+    assert!(ends_within(child, LONG));
+    assert_eq!(running.ended().code, 143);
+}

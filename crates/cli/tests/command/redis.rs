@@ -227,13 +227,14 @@ fn the_guardian_releases_for_a_fencepost_that_is_killed_after_its_command() {
 #[test]
 fn a_kill_does_not_shorten_the_least_time_to_hold() {
     let (_server, world) = World::on_redis(&[]);
-    let mut running = world.run(&["--ttl", "60s", "--min-hold", "60s"], "a", "echo $$");
-    let (child, guardian) = (running.line_pid(), running.guardian());
-    eventually(|| rustix::process::test_kill_process(child).is_err());
-    std::thread::sleep(Duration::from_secs(1)); // until fencepost has heard of that end
-    running.signal(Signal::KILL);
-    assert!(ends_within(guardian, Duration::from_secs(10)));
-    assert_eq!(world.finish(&["run", "--wait", "0s", "a", "--", "true"]).code, 75);
+    for (lock, script) in [("ended", "echo $$"), ("running", "echo $$; exec sleep 1000")] {
+        let mut running = world.run(&["--ttl", "60s", "--min-hold", "60s"], lock, script);
+        let (_, guardian) = (running.line(), running.guardian());
+        std::thread::sleep(Duration::from_secs(1)); // until fencepost has heard of the end of the first
+        running.signal(Signal::KILL);
+        assert!(ends_within(guardian, Duration::from_secs(10)));
+        assert_eq!(world.finish(&["run", "--wait", "0s", lock, "--", "true"]).code, 75, "{lock}");
+    }
 }
 
 #[test]

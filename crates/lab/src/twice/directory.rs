@@ -27,7 +27,9 @@ pub async fn in_directories(
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Outcome>, Failure> {
     let temporary = std::env::temp_dir();
-    let copies = Copies(tempfile::tempdir().map_err(at(&temporary))?);
+    // A directory above the original may be all that keeps other users from its files.
+    let private = fs::Permissions::from_mode(0o700);
+    let copies = Copies(tempfile::Builder::new().permissions(private).tempdir().map_err(at(&temporary))?);
     let original = directory.canonicalize().map_err(at(directory))?;
     if copies.0.path().canonicalize().map_err(at(&temporary))?.starts_with(&original) {
         let (of, into) = (directory.display(), temporary.display());
@@ -40,9 +42,9 @@ pub async fn in_directories(
         let originals = [original.clone(), std::path::absolute(directory).map_err(at(directory))?];
         let outside = copy(&originals, &here, &here).await?;
         copy(&originals, &other, &here).await?;
-        let job = &placed(job, &here);
+        let job = &placed(job, &originals, &here);
         let onto = |command: &mut tokio::process::Command| {
-            command.current_dir(&here);
+            command.current_dir(&here).env("PWD", &here);
         };
         let alone = job.once(onto).await?;
         fs::rename(&here, &once).and_then(|()| fs::rename(&other, &here)).map_err(at(&here))?;
@@ -71,14 +73,19 @@ impl Drop for Copies {
     }
 }
 
-/// The job with a program that is found where it runs: a path is looked up in the copy, and else where the user stands.
-fn placed(job: &Job, here: &Path) -> Job {
+/// The job with a program that is found where it runs: a path is looked up in the copy, and else where the user stands. A program of the
+/// original becomes that of the copy, since scripts often work beside themselves.
+fn placed(job: &Job, originals: &[PathBuf; 2], here: &Path) -> Job {
     let mut job = job.clone();
-    if let Some(program) = job.command.first_mut() {
-        let path = Path::new(program);
-        if path.components().count() > 1 && path.is_relative() && !here.join(path).exists() && path.exists() {
-            *program = std::path::absolute(path).map_or_else(|_| program.clone(), PathBuf::into_os_string);
-        }
+    if let Some(program) = job.command.first_mut()
+        && let path = Path::new(program)
+        && path.components().count() > 1
+        && (path.is_absolute() || !here.join(path).exists() && path.exists())
+        && let Ok(whole) = std::path::absolute(path)
+    {
+        let inside = originals.iter().find_map(|root| whole.strip_prefix(root).ok());
+        let inside = inside.filter(|rest| !rest.components().any(|part| part == Component::ParentDir));
+        *program = inside.map_or_else(|| whole.clone(), |rest| here.join(rest)).into();
     }
     job
 }
@@ -255,6 +262,21 @@ mod tests {
             outcome.outside.iter().map(String::as_str).collect::<std::collections::BTreeSet<_>>(),
             ["out", "up"].into()
         );
+    }
+
+    #[tokio::test]
+    async fn neither_the_environment_nor_the_path_of_the_job_leads_to_the_original() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let script = directory.path().join("job");
+        // A shell mends its own `PWD`, so it looks at the one that it was given.
+        let given = r#"tr '\0' '\n' < /proc/$$/environ | grep -qx "PWD=$PWD""#;
+        let text = format!("#!/bin/sh\n{given} && test $(stat -c %a ..) = 700 && echo > \"$(dirname \"$0\")/done\"");
+        fs::write(&script, text)
+            .and_then(|()| fs::set_permissions(&script, PermissionsExt::from_mode(0o755)))
+            .expect("a file");
+        let job = Job { command: vec![script.into()], apart: Duration::ZERO };
+        let outcome = in_directories(&job, directory.path(), pending()).await.expect("it runs").expect("to its end");
+        assert_eq!((outcome.once.code, directory.path().join("done").exists()), (Some(0), false));
     }
 
     #[tokio::test]

@@ -27,18 +27,14 @@ pub(super) fn with_database(url: &str, database: &str) -> Result<String, String>
 /// checked, also where libpq would not.
 pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
     let (before, options) = url.split_once('?').unwrap_or((url, ""));
-    let (mut kept, mut tls, mut wanted) = (Vec::new(), Tls::default(), false);
+    let (mut kept, mut tls, mut mode, mut trusts) =
+        (Vec::new(), Tls::default(), std::env::var("PGSSLMODE").ok(), false);
     let (mut cert, mut key) = (None, None);
     for option in options.split('&').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         match (name, value) {
-            ("sslmode", "disable" | "allow" | "prefer") => {}
-            ("sslmode", "require" | "verify-ca" | "verify-full") => wanted = true,
-            ("sslmode", _) => {
-                return Err("sslmode is disable, allow, prefer, require, verify-ca or verify-full".to_owned());
-            }
-            ("sslrootcert", "system") => {}
-            ("sslrootcert", file) => tls.ca = Some(file.into()),
+            ("sslmode", _) => mode = Some(value.to_owned()),
+            ("sslrootcert", file) => (trusts, tls.ca) = (true, (file != "system").then(|| file.into())),
             ("sslcert", file) => cert = Some(file.into()),
             ("sslkey", file) => key = Some(file.into()),
             _ => kept.push(option),
@@ -48,6 +44,12 @@ pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
         (None, None) => None,
         (Some(cert), Some(key)) => Some((cert, key)),
         _ => return Err("sslcert and sslkey belong together".to_owned()),
+    };
+    let wanted = match mode.as_deref() {
+        None | Some("" | "allow" | "prefer") => trusts || tls.client.is_some(),
+        Some("disable") => false,
+        Some("require" | "verify-ca" | "verify-full") => true,
+        Some(_) => return Err("sslmode is disable, allow, prefer, require, verify-ca or verify-full".to_owned()),
     };
     let kept = if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) };
     Ok((format!("{before}{kept}"), wanted.then_some(tls)))
@@ -74,6 +76,9 @@ mod tests {
         assert_eq!(plain, "postgres://h/x?connect_timeout=5");
         assert_eq!(tls, Some(Tls { ca: Some("/ca.pem".into()), client: None }));
         assert_eq!(without_tls("postgres://h/x?sslmode=prefer"), Ok(("postgres://h/x".to_owned(), None)));
+        for option in ["sslrootcert=system", "sslrootcert=/ca.pem", "sslcert=c&sslkey=k"] {
+            assert!(without_tls(&format!("postgres://h/x?{option}")).unwrap().1.is_some(), "{option}");
+        }
         assert!(without_tls("postgres://h/x?sslmode=perhaps").is_err());
         assert!(without_tls("postgres://h/x?sslmode=require&sslcert=c").is_err());
     }

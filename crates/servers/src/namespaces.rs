@@ -127,7 +127,10 @@ impl OtherNetwork {
 
     /// Several commands of `ip` there.
     pub(crate) fn configure(&self, commands: &[String]) -> Result<(), String> {
-        self.inside(|| commands.iter().try_for_each(|line| ip(&line.split(' ').collect::<Vec<_>>(), None)))
+        let batch =
+            tempfile::NamedTempFile::new().and_then(|file| fs::write(&file, commands.join("\n")).map(|()| file));
+        let batch = batch.map_err(|error| format!("no file for the commands of ip: {error}"))?;
+        self.inside(|| ip(&["-batch", &batch.path().to_string_lossy()], None))
             .map_err(|error| format!("the other network cannot be entered: {error}"))?
     }
 }
@@ -144,11 +147,11 @@ pub(crate) fn forwards(port: &str) -> Result<(), String> {
 }
 
 fn comes_to(interface: &str, state: &str) -> Result<(), String> {
-    for _ in 0..1000 {
+    for _ in 0..250 {
         if said_by_ip(&["-d", "-o", "link", "show", "dev", interface], None)?.contains(state) {
             return Ok(());
         }
-        thread::sleep(Duration::from_millis(5));
+        thread::sleep(Duration::from_millis(20));
     }
     Err(format!("the interface {interface} does not come to its{state}"))
 }

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
@@ -149,7 +150,7 @@ impl PostgresServer {
         let others = fs::read_to_string(&file).expect("the server's data");
         // A login that was trusted before must not be needed to make the change known.
         fs::write(&file, format!("{rules}\n{others}")).expect("the server's data");
-        signal(self.pid().expect("the server runs"), "HUP");
+        self.process.signal(Signal::HUP);
     }
 
     /// Offers TLS from now on.
@@ -189,19 +190,12 @@ impl PostgresServer {
 
     /// Stops it and all its processes as a frozen machine would stop: connections stay open and nothing is answered.
     pub fn freeze(&self) {
-        self.signal_all("STOP");
+        self.process.signal_all(Signal::STOP);
     }
 
     /// Lets it run on.
     pub fn thaw(&self) {
-        self.signal_all("CONT");
-    }
-
-    /// The first process first: stopped, it starts no others.
-    fn signal_all(&self, name: &str) {
-        let Some(first) = self.pid() else { return };
-        signal(first, name);
-        children_of(first).into_iter().for_each(|child| signal(child, name));
+        self.process.signal_all(Signal::CONT);
     }
 
     /// A copy of its data as they are, as `pg_basebackup` makes it.
@@ -338,12 +332,19 @@ fn base_backup(server: SocketAddr, to: &Path) -> Command {
     copy
 }
 
-fn children_of(parent: u32) -> Vec<u32> {
-    let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
-    let children = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
-    children.flat_map(|text| text.split_whitespace().filter_map(|pid| pid.parse().ok()).collect::<Vec<_>>()).collect()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn signal(pid: u32, name: &str) {
-    let _ = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
+    #[test]
+    fn a_frozen_server_ends() {
+        let server = PostgresServer::start();
+        server.freeze();
+        let (ended, end) = std::sync::mpsc::channel();
+        thread::spawn(move || {
+            drop(server);
+            ended.send(())
+        });
+        end.recv_timeout(Duration::from_secs(60)).expect("its end");
+    }
 }

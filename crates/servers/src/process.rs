@@ -1,6 +1,7 @@
 //! The process of a server: how it is started, paused and ended.
 
 use std::{
+    fs,
     path::Path,
     process::{Child, Command, Stdio},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -82,6 +83,10 @@ impl Process {
     pub(crate) fn kill(&self) {
         let Some(mut child) = self.child().take() else { return };
         if let Some(pid) = Pid::from_raw(child.id().cast_signed()) {
+            if self.ends_by_quit {
+                // A frozen process does not handle that signal.
+                signal_family(pid, Signal::CONT);
+            }
             // It may have ended by itself.
             let _ =
                 if self.ends_by_quit { kill_process(pid, Signal::QUIT) } else { kill_process_group(pid, Signal::KILL) };
@@ -95,8 +100,26 @@ impl Process {
         kill_process(pid, signal).expect("a signal to our own child");
     }
 
+    /// Sends a signal to the first process and its children, if it runs.
+    pub(crate) fn signal_all(&self, signal: Signal) {
+        if let Some(pid) = self.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            signal_family(pid, signal);
+        }
+    }
+
     fn child(&self) -> MutexGuard<'_, Option<Child>> {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The parent first: stopped, it starts no others. Any of them may have ended.
+fn signal_family(parent: Pid, signal: Signal) {
+    let _ = kill_process(parent, signal);
+    let threads = fs::read_dir(format!("/proc/{}/task", parent.as_raw_pid())).into_iter().flatten().flatten();
+    for children in threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()) {
+        for child in children.split_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)) {
+            let _ = kill_process(child, signal);
+        }
     }
 }
 

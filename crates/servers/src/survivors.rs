@@ -23,7 +23,7 @@ for server in $servers; do
     pid=${rest%/*} born=${rest#*/}
     [ -e "/proc/$pid" ] || continue
     began=$(sed 's/.*) //' "/proc/$pid/stat" 2>/dev/null | cut -d ' ' -f 20)
-    [ "$began" = "$born" ] && kill -s "$signal" "$pid"
+    [ "$began" = "$born" ] && kill -s "$signal" "$pid" && kill -s CONT "$pid"
 done
 for marked in $(grep -lszFx "$1" /proc/[0-9]*/environ); do
     pid=${marked#/proc/} pid=${pid%/environ}

@@ -16,6 +16,8 @@ pub struct Crowd {
     pub names: u64,
     /// How long it goes on, in milliseconds.
     pub millis: u64,
+    /// A task stops earlier if it has had so many grants.
+    pub turns: u64,
     /// A directory that the crowds of all processes share: a holder creates a file there, which fails for a second.
     pub arena: PathBuf,
 }
@@ -56,7 +58,7 @@ pub async fn serve(locks: &Locks<Efficiency>, crowd: &Crowd) -> Served {
 async fn one(locks: Locks<Efficiency>, crowd: Crowd, name: String) -> Result<u64, String> {
     let until = BootClock.now().after(Duration::from_millis(crowd.millis));
     let mut grants = 0;
-    while BootClock.now() < until {
+    while grants < crowd.turns && BootClock.now() < until {
         let attempt = locks.lock(&name).wait(PATIENCE).acquire().await.map_err(|error| error.to_string())?;
         let mut lease = match attempt {
             Acquired(lease) => lease,

@@ -247,7 +247,7 @@ fn redlock_the_loss_of_a_minority_is_not_noticed() {
 /// Eight processes take, hold and give back without a pause during `faults`. No lock has two holders, and nobody starves.
 async fn a_crowd_is_served(site: &dyn Site, names: u64, millis: u64, faults: impl Future<Output = ()>) {
     let arena = tempfile::tempdir().expect("a directory");
-    let crowd = Crowd { tasks: 4, names, millis, arena: arena.path().to_owned() };
+    let crowd = Crowd { tasks: 4, names, millis, turns: u64::MAX, arena: arena.path().to_owned() };
     let mut processes = JoinSet::new();
     for _ in 0..8 {
         let (mut process, crowd) = (Holder::start(site).await, crowd.clone());

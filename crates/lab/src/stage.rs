@@ -419,6 +419,7 @@ impl Observer {
             if self.holder().await.map_err(|error| Stop::Failed(error.to_string()))?.as_deref() == Some(grant) {
                 return Ok(true);
             }
+            pause(Duration::from_millis(2)).await;
         }
         Ok(false)
     }

@@ -229,7 +229,8 @@ pub async fn w2_waiters_share_one_connection(site: &dyn Site) -> Verdict {
 /// Source: redsync 102; DistributedLock 263.
 pub async fn w2_a_crowd_is_served(site: &dyn Site) -> Verdict {
     let arena = tempfile::tempdir().expect("a directory");
-    let crowd = Crowd { tasks: 125 * site.crowd() / 100, names: 20, millis: 4000, arena: arena.path().to_owned() };
+    let crowd =
+        Crowd { tasks: 125 * site.crowd() / 100, names: 20, millis: 4000, turns: 5, arena: arena.path().to_owned() };
     let mut processes = JoinSet::new();
     for _ in 0..4 {
         if site.apart().is_ok() {

@@ -210,7 +210,8 @@ async fn trial(load: Load, guard: Guard) -> Result<Trial, Stop> {
 
 /// Kills the master, whose replicas took nothing for `lag` before it. Answers when.
 fn kill(set: &SentinelSet, lag: Duration) -> Result<Moment, Stop> {
-    let replicas: Vec<_> = set.replicas().collect();
+    // Before the time counts, since it asks a sentinel.
+    let (master, replicas) = (set.master(), set.replicas().collect::<Vec<_>>());
     if !lag.is_zero() {
         for replica in &replicas {
             accepted(replica.try_command(&["CLIENT", "PAUSE", "60000", "WRITE"])?)?;
@@ -218,7 +219,7 @@ fn kill(set: &SentinelSet, lag: Duration) -> Result<Moment, Stop> {
         std::thread::sleep(lag);
     }
     let killed = BootClock.now();
-    set.master().kill();
+    master.kill();
     if !lag.is_zero() {
         for replica in &replicas {
             accepted(replica.try_command(&["CLIENT", "UNPAUSE"])?)?;

@@ -94,6 +94,8 @@ pub(crate) async fn contest_in_turns_of(
         if now() >= until {
             break;
         }
+        // In a directory no turn waits for anything, and the caller may want to stop.
+        tokio::task::yield_now().await;
     }
     Ok(series)
 }

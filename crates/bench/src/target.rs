@@ -1,12 +1,19 @@
 //! The store that a run works on, its floor, and the names that it uses.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use fencepost::{
-    Efficiency, Error, Locks, Namespace, clock::BootClock, lock::Owner, registry::open_store, store::Store,
+    Efficiency, Error, Locks, Namespace,
+    clock::{self, BootClock},
+    lock::Owner,
+    registry::open_store,
+    store::Store,
     url::StoreUrl,
 };
 
@@ -24,6 +31,8 @@ pub(crate) struct Target {
     shown: String,
     namespace: Namespace,
     pub(crate) floor: Option<Floor>,
+    /// Whether the server has other clients, whose requests it would count with ours.
+    in_use: bool,
     prefix: String,
     names: AtomicU64,
 }
@@ -40,7 +49,8 @@ impl Target {
         let (floor, namespace) = floor::of(&url, &plan.namespace).await?;
         // Two runs at once must not meet on a name.
         let prefix = format!("bench/{:.8}", Owner::random()?.to_string());
-        let target = Self { urls, shown, namespace, floor, prefix, names: AtomicU64::new(0) };
+        let mut target = Self { urls, shown, namespace, floor, in_use: false, prefix, names: AtomicU64::new(0) };
+        target.in_use = !(target.is_quiet().await? || target.is_quiet().await?);
         // Fails at once if the store is not there.
         target.client().await?.close().await;
         Ok(target)
@@ -78,14 +88,25 @@ impl Target {
     /// What the server has done so far, where there is one that counts.
     pub(crate) async fn commands(&self) -> Result<Option<Commands>, Error> {
         match &self.floor {
-            Some(floor) => floor.commands().await,
-            None => Ok(None),
+            Some(floor) if !self.in_use => floor.commands().await,
+            _ => Ok(None),
         }
+    }
+
+    /// Whether the server does next to nothing for a moment, as far as it tells.
+    pub(crate) async fn is_quiet(&self) -> Result<bool, Error> {
+        let Some(before) = self.commands().await? else { return Ok(true) };
+        clock::sleep(&BootClock, Duration::from_millis(50)).await;
+        Ok(self.commands().await?.is_none_or(|after| after.since(before).scripts <= 5))
     }
 
     /// Why it tells of nothing that was done.
     pub(crate) fn uncounted(&self) -> &'static str {
-        self.floor.as_ref().map_or("no commands counted: there is no floor for this store", |floor| floor.uncounted)
+        match &self.floor {
+            None => "no commands counted: there is no floor for this store",
+            Some(_) if self.in_use => "no commands counted: the server has other clients",
+            Some(floor) => floor.uncounted,
+        }
     }
 
     /// What people use instead of our command.

@@ -212,7 +212,8 @@ async fn who_waits_is_passed_by_nobody_who_comes_later() {
 /// Asked for by name only. What loses money is found out, and is nothing but the bare commands.
 #[tokio::test]
 async fn transfers_are_measured_with_a_lock_and_without_and_lose_nothing() {
-    let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
+    // Three connections for each worker, and a few more.
+    let (redis, postgres) = (RedisServer::start(), PostgresServer::start_with(&["max_connections=40"]));
     let beside = postgres.url("postgres");
     let config = fencepost_postgres::PostgresConfig::from_url(StoreUrl::parse(&beside).unwrap()).unwrap();
     fencepost_postgres::migrate(&config).await.unwrap();

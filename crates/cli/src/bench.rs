@@ -59,11 +59,16 @@ pub(crate) fn measure(global: &Global, verb: Bench) -> Ending {
             ..Plan::new(url)
         };
         let bar = bar(global.quiet, 100);
-        let report = fencepost_bench::run(&plan, &mut |next, over| {
+        let mut progress = |next: &str, over: f64| {
             bar.set_position((over * 100.0) as u64);
             bar.set_message(next.to_owned());
-        })
-        .await;
+        };
+        // A run that is dropped removes its directory.
+        let report = tokio::select! {
+            biased;
+            signal = crate::signals::interrupted() => Err(Ending::interrupted(signal)),
+            report = fencepost_bench::run(&plan, &mut progress) => report.map_err(Ending::from),
+        };
         bar.finish_and_clear();
         let report = report?;
         Ok(listing::show(global, &report, ToString::to_string))

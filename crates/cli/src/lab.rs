@@ -11,7 +11,7 @@ mod twice;
 use clap::Subcommand;
 use tokio::runtime::Runtime;
 
-use crate::{arguments::Global, exit::Ending, signals::Caught};
+use crate::{arguments::Global, exit::Ending, signals::interrupted};
 
 /// What an exit code of these verbs says, beside those of every verb.
 const CODES: &str = "\
@@ -143,17 +143,4 @@ fn hush_workers() {
             tell(panic);
         }
     }));
-}
-
-/// Listens from the call on; completes when somebody wants this process to end.
-fn interrupted() -> impl Future<Output = Caught> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let both = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
-    async {
-        let (Ok(mut interrupt), Ok(mut terminate)) = both else { return std::future::pending().await };
-        tokio::select! {
-            _ = interrupt.recv() => Caught { number: SignalKind::interrupt().as_raw_value(), by_key: true },
-            _ = terminate.recv() => Caught { number: SignalKind::terminate().as_raw_value(), by_key: false },
-        }
-    }
 }

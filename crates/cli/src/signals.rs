@@ -133,6 +133,23 @@ impl Signals {
     }
 }
 
+/// Completes when somebody wants this process to end. It listens from the call on, by handlers: for verbs that start many programs, which
+/// would inherit blocked signals.
+#[cfg(feature = "bench")]
+pub(crate) fn interrupted() -> impl Future<Output = Caught> {
+    use std::task::Poll;
+
+    use tokio::signal::unix::signal;
+    let ending =
+        [libc::SIGINT, libc::SIGTERM].into_iter().chain((!fork::was_ignored(libc::SIGHUP)).then_some(libc::SIGHUP));
+    let mut heard: Vec<_> = ending.filter_map(|number| Some((number, signal(number.into()).ok()?))).collect();
+    std::future::poll_fn(move |context| {
+        let came =
+            heard.iter_mut().find_map(|(number, signal)| signal.poll_recv(context).is_ready().then_some(*number));
+        came.map_or(Poll::Pending, |number| Poll::Ready(Caught { number, by_key: number == libc::SIGINT }))
+    })
+}
+
 /// Dies of the interrupt key as if nothing had held it back. A shell goes on with its script unless the line that was
 /// interrupted died of it; the code is 130 all the same. Answers where the signal is ignored.
 pub(crate) fn die_of_interrupt() {

@@ -1,6 +1,6 @@
 //! The floor of MySQL: the bare statements on a row such as a lock's, on one connection.
 
-use std::sync::Arc;
+use std::{cell::RefCell, collections::HashSet, sync::Arc};
 
 use fencepost::{Error, ErrorKind, Namespace, error::Operation, url::StoreUrl};
 use fencepost_mysql::MysqlConfig;
@@ -36,13 +36,16 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
 
 /// Two updates of a row such as a lock's. Fencepost has its turn first, and creates the table.
 async fn rows(config: &MysqlConfig, namespace: String) -> Result<Measured, Error> {
-    let connection = Mutex::new(connect(config).await?);
+    let (connection, inserted) = (Mutex::new(connect(config).await?), RefCell::new(HashSet::new()));
     let rows = Measured::new("two updates, same kind of connection", async move |name, until, samples| {
         let row = format!("namespace = '{namespace}' AND name = '{name}'");
         let new = format!(
             "INSERT INTO fencepost_locks (namespace, name, version, served, fence) VALUES ('{namespace}', '{name}', 1, 0, 0)"
         );
-        connection.lock().await.query_drop(new).await.map_err(failed)?;
+        // Once, as for a lock.
+        if inserted.borrow_mut().insert(name.to_owned()) {
+            connection.lock().await.query_drop(new).await.map_err(failed)?;
+        }
         let take = format!(
             "UPDATE fencepost_locks SET fence = LAST_INSERT_ID(fence + 1), owner = '{OWNER}', ttl = 30000, \
              expires_at = 1800000000000, since = 1800000000000, claimant = '{CLAIMANT}' WHERE {row} AND owner IS NULL"
@@ -53,8 +56,7 @@ async fn rows(config: &MysqlConfig, namespace: String) -> Result<Measured, Error
             connection.query_drop(&take).await.map_err(failed)?;
             connection.query_drop(&release).await.map_err(failed)
         };
-        samples.fill(until, statements).await?;
-        connection.lock().await.query_drop(format!("DELETE FROM fencepost_locks WHERE {row}")).await.map_err(failed)
+        samples.fill(until, statements).await
     });
     Ok(rows.time_at_most(1.10).throughput_at_least(0.95))
 }

@@ -35,10 +35,13 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
             // Each name has a container of its own, as each lock has. A slash would ask for a node between.
             let container = format!("{containers}/{}", name.replace('/', "-"));
             let node = format!("{}-x-", "0".repeat(40));
-            bare.make_container(&container).await?;
-            let requests = async || {
-                let node = bare.create(&container, &node, DATA).await?;
-                bare.delete(&node).await
+            let requests = async || match bare.create(&container, &node, DATA).await {
+                Ok(node) => bare.delete(&node).await,
+                // Only when it is missing, as for a lock.
+                Err(_) => {
+                    bare.make_container(&container).await?;
+                    bare.delete(&bare.create(&container, &node, DATA).await?).await
+                }
             };
             samples.fill(until, requests).await
         })

@@ -5,10 +5,7 @@
 
 use std::time::Duration;
 
-use fencepost::{
-    Attempt, Efficiency, Error, Lease, Locks,
-    clock::{self, BootClock, Moment},
-};
+use fencepost::{Attempt, Efficiency, Error, Lease, Locks, clock::Moment};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{QUEUED_WITHIN, broken, granted, queued};
@@ -19,9 +16,6 @@ use crate::{
     target::Target,
 };
 
-/// A server that did no more than [`A_FEW`] things for this long has nothing left to do but heartbeats.
-const SETTLED_FOR: Duration = Duration::from_millis(50);
-const A_FEW: u64 = 5;
 /// The most hand-overs in one batch: with 1,000 waiting there are never fewer than 900.
 const MOST: usize = 100;
 /// The hand-overs within the holder's client that come before the measured ones.
@@ -85,16 +79,7 @@ async fn count_commands(target: &Target, batch: &mut Batch, outcome: &mut Outcom
 /// count as the hand-overs' own.
 async fn settled(target: &Target) -> Result<(), Error> {
     let until = now().after(QUEUED_WITHIN);
-    let mut seen = target.commands().await?;
-    while now() < until {
-        clock::sleep(&BootClock, SETTLED_FOR).await;
-        let look = target.commands().await?;
-        let done = look.zip(seen).map(|(look, seen)| look.since(seen).scripts);
-        if done.is_none_or(|done| done <= A_FEW) {
-            break;
-        }
-        seen = look;
-    }
+    while now() < until && !target.is_quiet().await? {}
     Ok(())
 }
 

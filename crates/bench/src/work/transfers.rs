@@ -91,8 +91,8 @@ trait Bank {
     fn fill<'a>(&'a self, accounts: &'a [String]) -> Measuring<'a, ()>;
     /// What is in each of them, in their order.
     fn balances<'a>(&'a self, accounts: &'a [String]) -> Measuring<'a, Vec<i64>>;
-    /// Somebody who moves amounts in this way, which is one of [`ways`](Self::ways), on connections of his own.
-    fn teller(&self, way: Way) -> Measuring<'_, Box<dyn Teller>>;
+    /// Somebody who moves amounts in this way, which is one of [`ways`](Self::ways), as the worker of this number.
+    fn teller(&self, way: Way, worker: usize) -> Measuring<'_, Box<dyn Teller>>;
     /// Removes these accounts.
     fn clear<'a>(&'a self, accounts: &'a [String]) -> Measuring<'a, ()>;
     /// Removes what the run made.
@@ -220,8 +220,8 @@ impl<'a> Contestant<'a> {
         let accounts = target.names(accounts);
         bank.fill(&accounts).await?;
         let mut tellers = Vec::new();
-        for _ in 0..workers {
-            tellers.push(Mutex::new(bank.teller(way).await?));
+        for worker in 0..workers {
+            tellers.push(Mutex::new(bank.teller(way, worker).await?));
         }
         let expected = accounts.iter().map(|_| Cell::new(BALANCE)).collect();
         Ok(Self { bank, way, accounts, tellers, expected, conflicts: Cell::new(0), moved: Cell::new(0) })

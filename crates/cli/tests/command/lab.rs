@@ -252,15 +252,35 @@ fn a_server_of_another_version_is_told() {
 #[test]
 fn an_interrupted_laboratory_leaves_no_server_behind() {
     let world = World::new();
-    let running = world.start(&["lab", "run", "server-frozen", "--store", "redis"]);
-    let mut server = None;
-    eventually(|| {
-        server = child_called("redis-server", running.pid());
-        server.is_some()
-    });
+    for (signal, code) in [(Signal::TERM, 143), (Signal::HUP, 129)] {
+        let running = world.start(&["--json", "lab", "run", "server-frozen", "--store", "redis"]);
+        let mut server = None;
+        eventually(|| {
+            server = child_called("redis-server", running.pid());
+            server.is_some()
+        });
+        running.signal(signal);
+        let finished = running.ended();
+        assert_eq!((finished.code, &finished.ending()["outcome"]), (code, &"interrupted".into()));
+        assert!(ends_within(server.unwrap(), LONG), "the server outlived the laboratory");
+    }
+}
+
+#[test]
+fn an_interrupted_benchmark_removes_its_directory() {
+    let world = World::new();
+    let locks = world.directory.path().join("measured");
+    let running = world.start(&["--store", &format!("file:{}", locks.display()), "bench", "--only", "alone"]);
+    let is_there = || {
+        fs::read_dir(&locks)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|entry| entry.file_name().to_string_lossy().starts_with("bench-"))
+    };
+    eventually(is_there);
     running.signal(Signal::TERM);
-    assert_eq!(running.ended().code, 143);
-    assert!(ends_within(server.unwrap(), LONG), "the server outlived the laboratory");
+    assert_eq!((running.ended().code, is_there()), (143, false));
 }
 
 /// The key reaches a whole process group. Servers are starting then, and clients in two languages are at work.

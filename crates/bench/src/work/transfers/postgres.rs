@@ -1,5 +1,7 @@
 //! Accounts in PostgreSQL rows.
 
+use std::rc::Rc;
+
 use fencepost::{
     Error,
     cell::{CompareAndSet, Edit},
@@ -11,6 +13,7 @@ use fencepost::{
     url::StoreUrl,
 };
 use fencepost_postgres::PostgresConfig;
+use tokio::sync::Mutex;
 use tokio_postgres::{Client, Statement};
 
 use super::{super::broken, BALANCE, Bank, Teller, Way, conflicts, locked, teller};
@@ -27,6 +30,8 @@ pub(super) struct Postgres<'g> {
     url: String,
     config: PostgresConfig,
     asking: Client,
+    /// Each worker has one connection for all ways, which take turns: a server allows only 100 by default.
+    workers: Mutex<Vec<Rc<Mutex<Client>>>>,
     /// `SCHEMA.TABLE`
     table: String,
 }
@@ -40,7 +45,15 @@ impl<'g> Postgres<'g> {
         let make =
             format!("CREATE TABLE {table} (name text PRIMARY KEY, balance bigint NOT NULL, version bigint NOT NULL)");
         asking.batch_execute(&make).await.map_err(failed)?;
-        Ok(Self { target, url: url.to_owned(), config, asking, table })
+        Ok(Self { target, url: url.to_owned(), config, asking, workers: Mutex::default(), table })
+    }
+
+    async fn connection_of(&self, worker: usize) -> Result<Rc<Mutex<Client>>, Error> {
+        let mut workers = self.workers.lock().await;
+        while workers.len() <= worker {
+            workers.push(Rc::new(Mutex::new(connect(&self.config).await?)));
+        }
+        Ok(workers[worker].clone())
     }
 }
 
@@ -72,29 +85,33 @@ impl Bank for Postgres<'_> {
         })
     }
 
-    fn teller(&self, way: Way) -> Measuring<'_, Box<dyn Teller>> {
+    fn teller(&self, way: Way, worker: usize) -> Measuring<'_, Box<dyn Teller>> {
         Box::pin(async move {
-            let mut client = connect(&self.config).await?;
+            let client = self.connection_of(worker).await?;
             let Self { table, .. } = self;
             Ok(match way {
                 Way::Bare => {
-                    let mut bare = Bare::on(client, table).await?;
+                    let bare = Bare::on(client, table).await?;
                     teller(async move |from, to, amount| bare.transfer(from, to, amount).await)
                 }
                 Way::Lock => {
-                    let (locks, mut bare) = (self.target.client_of(&self.url).await?, Bare::on(client, table).await?);
+                    let (locks, bare) = (self.target.client_of(&self.url).await?, Bare::on(client, table).await?);
                     teller(async move |from, to, amount| {
                         locked(&locks, [from, to], bare.transfer(from, to, amount)).await
                     })
                 }
                 Way::Version => {
                     let accounts = Versioned::of(table, "name", "balance", "version");
-                    let accounts = accounts.prepare(&client).await.map_err(failed)?;
-                    teller(async move |from, to, amount| by_version(&mut client, &accounts, from, to, amount).await)
+                    let accounts = accounts.prepare(&*client.lock().await).await.map_err(failed)?;
+                    teller(async move |from, to, amount| {
+                        by_version(&mut *client.lock().await, &accounts, from, to, amount).await
+                    })
                 }
                 Way::ForUpdate => {
-                    let accounts = Amounts::of(table, "name", "balance").prepare(&client).await.map_err(failed)?;
+                    let accounts =
+                        Amounts::of(table, "name", "balance").prepare(&*client.lock().await).await.map_err(failed)?;
                     teller(async move |from, to, amount| {
+                        let mut client = client.lock().await;
                         let transaction = client.transaction().await.map_err(failed)?;
                         let moved = accounts.transfer(&transaction, &from, &to, amount).await.map_err(failed)?;
                         moved.map_err(|refusal| broken(refusal.to_string()))?;
@@ -102,9 +119,9 @@ impl Bank for Postgres<'_> {
                     })
                 }
                 Way::Statement => {
-                    let one = client.prepare(&one_statement(table)).await.map_err(failed)?;
+                    let one = client.lock().await.prepare(&one_statement(table)).await.map_err(failed)?;
                     teller(async move |from, to, amount| {
-                        match client.execute(&one, &[&from, &to, &amount]).await.map_err(failed)? {
+                        match client.lock().await.execute(&one, &[&from, &to, &amount]).await.map_err(failed)? {
                             1 => Ok(0),
                             _ => Err(broken("a transfer came to nothing".into())),
                         }
@@ -129,21 +146,23 @@ impl Bank for Postgres<'_> {
 
 /// Two rows read and written in one transaction, which at the usual level keeps nobody from doing the same in between.
 struct Bare {
-    client: Client,
+    client: Rc<Mutex<Client>>,
     read: Statement,
     write: Statement,
 }
 
 impl Bare {
-    async fn on(client: Client, table: &str) -> Result<Self, Error> {
-        let read = client.prepare(&format!("SELECT balance FROM {table} WHERE name = $1")).await.map_err(failed)?;
+    async fn on(client: Rc<Mutex<Client>>, table: &str) -> Result<Self, Error> {
+        let read = format!("SELECT balance FROM {table} WHERE name = $1");
+        let read = client.lock().await.prepare(&read).await.map_err(failed)?;
         let write = format!("UPDATE {table} SET balance = $2 WHERE name = $1");
-        let write = client.prepare(&write).await.map_err(failed)?;
+        let write = client.lock().await.prepare(&write).await.map_err(failed)?;
         Ok(Bare { client, read, write })
     }
 
-    async fn transfer(&mut self, from: &str, to: &str, amount: i64) -> Result<u32, Error> {
-        let transaction = self.client.transaction().await.map_err(failed)?;
+    async fn transfer(&self, from: &str, to: &str, amount: i64) -> Result<u32, Error> {
+        let mut client = self.client.lock().await;
+        let transaction = client.transaction().await.map_err(failed)?;
         // In the order of their names, so that two that meet do not wait for each other in a circle.
         let mut both = [(from, -amount), (to, amount)];
         both.sort_unstable();

@@ -57,7 +57,7 @@ impl Bank for Redis<'_> {
         Box::pin(async move { cmd("MGET").arg(accounts).query_async(&mut self.asking.clone()).await.map_err(failed) })
     }
 
-    fn teller(&self, way: Way) -> Measuring<'_, Box<dyn Teller>> {
+    fn teller(&self, way: Way, _: usize) -> Measuring<'_, Box<dyn Teller>> {
         Box::pin(async move {
             let mut connection = connect(&self.config).await.map_err(failed)?;
             Ok(match way {

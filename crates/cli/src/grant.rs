@@ -4,6 +4,7 @@ use std::{cell::Cell, sync::Arc};
 
 use fencepost::{
     Locks, Ttl,
+    capabilities::FreedOnDeath,
     claim::{Claim, Claimant, Holder, Holding, Release, Renewal},
     clock::{BootClock, Clock},
     error::Applied,
@@ -21,7 +22,13 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         let wanted = verb.ttl.unwrap_or(Ttl::DEFAULT);
-        if !locks.capabilities().expires || !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await? {
+        // During a move, one of the two stores is enough for that.
+        let lives_with_holder =
+            locks.capabilities().freed_on_death == FreedOnDeath::AtOnce && !locks.store().any_client_renews();
+        if !locks.capabilities().expires
+            || lives_with_holder
+            || !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await?
+        {
             // It lasts anyway: all there is to know is whether it is still held.
             return look_for(&locks, &verb.grant).await;
         }

@@ -155,10 +155,8 @@ impl MovingStore {
     /// Before the client takes the lock in the new store: finds out whose fences count, and raises those of the new store above
     /// `fence`, which the old one has issued.
     async fn prepare(&self, fence: Option<Fence>) -> Result<(), Error> {
-        if !self.is_fenced() {
-            return Ok(());
-        }
-        if self.step == Step::Two {
+        // A pair without fences raises them too, for step 4.
+        if self.is_fenced() && self.step == Step::Two {
             self.fences_come_from_new().await?;
         }
         let Some(fence) = fence.map(Fence::get).filter(|fence| *fence >= self.floor.load(Relaxed)) else {

@@ -113,6 +113,15 @@ fn a_lock_without_a_keeper_is_refused_during_a_move_from_or_to_a_directory() {
 }
 
 #[test]
+fn a_kept_lock_can_be_renewed_during_a_move_from_a_directory() {
+    let (directory, (_server, redis)) = (World::new(), World::on_redis(&[]));
+    let world = World::on(format!("{}?moving_to={}", directory.store, redis.store));
+    let finished =
+        world.shell("told=$($FENCEPOST acquire a --for-pid $$) && $FENCEPOST renew a --owner ${told% *} --ttl 1m");
+    assert_eq!(finished.code, 0, "{}", finished.stderr);
+}
+
+#[test]
 fn the_keeper_holds_no_pipe_of_its_caller() {
     let world = World::new();
     let finished =

@@ -1,6 +1,6 @@
 //! Who holds and who waits in the two stores, and taking a lock by force in both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use fencepost_core::{
     claim::{Forced, Holder, Holding, LockState, Mode, Want},
@@ -10,11 +10,13 @@ use fencepost_core::{
 };
 use futures_util::future::{join, try_join};
 
-use super::MovingStore;
+use super::{MovingStore, Step};
 
 impl MovingStore {
     pub(super) async fn list(&self, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
         let (old, new) = try_join(self.old.inspect(only), self.new.inspect(only)).await?;
+        let main = if self.step == Step::Two { &old } else { &new };
+        let in_main: HashSet<_> = main.iter().flat_map(|state| &state.holders).map(|holder| holder.owner).collect();
         let fences_of_old = self.is_fenced() && !self.fences_come_from_new().await?;
         let mut all: BTreeMap<_, _> = new.into_iter().map(|state| (state.name.clone(), state)).collect();
         for LockState { name, holders, waiters } in old {
@@ -29,6 +31,10 @@ impl MovingStore {
                 }
             }
             state.waiters.extend(waiters);
+        }
+        // A grant that only the other store has keeps no client of the neighbouring step out. Its owner must not find it.
+        for holder in all.values_mut().flat_map(|state| &mut state.holders) {
+            holder.owner = holder.owner.filter(|_| in_main.contains(&holder.owner));
         }
         Ok(all.into_values().collect())
     }

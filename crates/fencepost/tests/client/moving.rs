@@ -4,9 +4,10 @@ use std::{net::SocketAddr, time::Duration};
 
 use fencepost::{
     Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks,
-    claim::{Forced, Holding, Release},
+    claim::{Claim, Claimant, Forced, Holding, Patience, Release},
     clock::{BootClock, sleep},
     error::Applied,
+    lock::{Owner, Ttl},
 };
 use fencepost_servers::{Condition, Network, RedisServer};
 
@@ -243,4 +244,40 @@ async fn c2_a_silent_new_store_is_not_a_busy_lock() {
     redis.freeze();
     let attempt = locks.lock("x").wait(Duration::from_secs(2)).acquire().await;
     assert_eq!(attempt.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+#[tokio::test]
+async fn a_grant_that_the_next_step_can_pass_is_not_listed_with_its_owner_value() {
+    let (urls, name) = (steps("passed"), LockName::new("x").unwrap());
+    for (moving, neighbour) in [(1, 0), (2, 3)] {
+        let (moving, neighbour) = (at(&urls[moving]).await, at(&urls[neighbour]).await);
+        // Without a lease, whose watchdog would release the other half.
+        let owner = Owner::random().unwrap();
+        let holding = Holding::exclusive(name.clone(), owner);
+        let claim = Claim { holding, ttl: Ttl::DEFAULT, claimant: Claimant::here().into() };
+        moving.store().claim(&claim, Patience::Once).await.unwrap();
+        let is_listed = async || {
+            let states = moving.store().inspect(Some(&name)).await.unwrap();
+            states[0].holders.iter().any(|holder| holder.owner == Some(owner))
+        };
+        assert!(is_listed().await);
+        neighbour.store().force(&name, None).await.unwrap();
+        assert!(!is_listed().await);
+        moving.store().release(&claim.holding).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn f1_fences_rise_over_a_move_from_redlock() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let hosts = servers.each_ref().map(|server| server.address().to_string()).join(",");
+    let old = format!("redlock://{hosts}?fence=clock&restart_guard=0&node_timeout=5s");
+    let mut fences = Vec::new();
+    for url in [old.clone(), format!("{old}&moving_to=memory:after-redlock"), "memory:after-redlock".to_owned()] {
+        let locks = Locks::open(&url).await.unwrap().for_efficiency();
+        let mut lease = locks.lock("x").acquire().await.unwrap().acquired().unwrap();
+        fences.push(lease.issued_fence());
+        lease.release().await.unwrap();
+    }
+    assert!(fences[0].is_some() && fences[2] > fences[0], "{fences:?}");
 }

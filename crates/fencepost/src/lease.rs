@@ -95,8 +95,8 @@ impl<P: Purpose> Lease<P> {
             }
         });
         let answer = answer.await??;
-        // Without expiry, a renewal moves no deadline.
-        if self.held.client.store.capabilities().expires || matches!(answer, Renewal::Lost(_)) {
+        // Without a TTL, a renewal moves no deadline.
+        if self.ttl().is_some() || matches!(answer, Renewal::Lost(_)) {
             self.held.client.watchdog.renewed_by_hand(self.owner(), answer);
         }
         self.check()?;
@@ -248,7 +248,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// Safe. The store may have renewed the lease, but the deadline in this client has not moved.
     pub async fn renew(&self) -> Result<Option<Duration>, Error> {
         self.check()?;
-        if !self.held.client.store.capabilities().expires {
+        if self.ttl().is_none() {
             return Ok(self.remaining());
         }
         let claims = [self.held.state.claim.clone()];

@@ -39,6 +39,15 @@ pub async fn t1_a_deadline_counts_from_before_the_request(site: &dyn Site) -> Ve
     Ok(())
 }
 
+/// Also where the lock lives with a session, which the client trusts only for a time.
+pub async fn t1_a_renewal_by_hand_moves_the_deadline(site: &dyn Site) -> Verdict {
+    let lease = acquired(locks(site).await.lock("x").ttl(SHORT * 4).manual_renewal().acquire().await);
+    let first = lease.deadline().ok_or(crate::site::DoesNotApply("its leases have no deadline"))?;
+    eventually(SOON, "the deadline moves", async || lease.renew().await.is_ok() && lease.deadline() > Some(first))
+        .await;
+    Ok(())
+}
+
 /// Whatever the store shows to remain is more than what the holder believes: after a grant, a renewal, a hand-over.
 pub async fn t1_belief_lies_within_the_stores_lease(site: &dyn Site) -> Verdict {
     expires(site)?;

@@ -188,8 +188,9 @@ impl Shared {
     }
 
     async fn renew(self: Arc<Self>, claims: Vec<Arc<Claim>>) {
-        // A third of the TTL leaves time for more tries. The store's own time limit may be shorter.
-        let limit = claims[0].ttl.get() / 3;
+        // A third of the granted TTL leaves time for more tries. The store's own time limit may be shorter.
+        let granted = self.schedule.lock().leases.get(claims[0].owner()).and_then(|ByOwner(state)| state.ttl());
+        let limit = granted.unwrap_or(claims[0].ttl.get()) / 3;
         let answers = tokio::select! {
             answers = self.store.renew(&claims) => Some(answers),
             () = clock::sleep(&*self.clock, limit) => None,

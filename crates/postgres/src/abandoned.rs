@@ -54,6 +54,11 @@ impl AbandonedSessions {
         });
     }
 
+    /// How many of them the server still works on.
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().iter().filter(|abandoned| abandoned.strong_count() > 0).count()
+    }
+
     /// Sends a release on each of them, and waits for no answer. `true` if a silent one may still apply it.
     pub(crate) fn copy_release(&self, owner: Owner, statement: Statement, with: &[Parameter<'_>]) -> bool {
         let mut may_apply = false;

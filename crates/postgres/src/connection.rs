@@ -164,7 +164,7 @@ impl Connection {
             }
             // The primary may be a standby now, or somebody replaced the functions. The next connection checks both.
             Ok(Err(failure)) => session.is_closed() || failure.kind == ErrorKind::Misconfigured,
-            Err(_) => session.timeouts.fetch_add(1, Relaxed) + 1 >= TIMEOUTS_IN_A_ROW,
+            Err(_) => session.timeouts.fetch_add(1, Relaxed) + 1 >= self.patience(),
         };
         if useless {
             self.forget(session);
@@ -173,6 +173,12 @@ impl Connection {
             Err(Failure::new(ErrorKind::Unavailable, Applied::Unknown, "PostgreSQL did not answer in time"))
         });
         answer.map_err(|failure| self.in_context(failure))
+    }
+
+    /// For how many timeouts in a row the client keeps a session. While commits wait for a standby, each session that it gives up keeps
+    /// a process of the server, so it gives them up ever more slowly.
+    fn patience(&self) -> u32 {
+        TIMEOUTS_IN_A_ROW << self.abandoned.count().saturating_sub(1).min(24)
     }
 
     fn in_context(&self, failure: Failure) -> Failure {

@@ -22,6 +22,8 @@ use crate::{
 
 /// After the end of a lease, so that the server has surely ended it when the client looks.
 const AFTER_THE_END: Duration = Duration::from_millis(5);
+/// For this long at most, the client attends to its locks without looking for an offer, which lasts only a second.
+const ATTENDS_FOR: Duration = Duration::from_millis(100);
 /// How often the client extends the places of its waiters.
 const REFRESH_EVERY: Duration = Duration::from_secs(PLACE_LASTS.as_secs() / 3);
 
@@ -191,7 +193,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     }
 
     /// Extends the places that need it, and passes on the locks whose leases have ended. False if no lock needed a look.
-    /// `note` gets each lock as it is then, and must call [`note`](Self::note).
+    /// `note` gets each lock as it is then, and must call [`note`](Self::note). If many locks are due, some are left for the next call.
     ///
     /// # Errors
     /// Those of the store. Pause before the next call.
@@ -203,6 +205,9 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         let now = self.clock.now();
         let mut outcome = Ok(false);
         for (name, to_refresh) in self.due(now) {
+            if self.clock.now().since(now) > ATTENDS_FOR && !matches!(outcome, Ok(false)) {
+                break;
+            }
             match records::change(records, &name, |record, now| record.attend(now, &to_refresh)).await {
                 Ok(((), seen)) => {
                     if !to_refresh.is_empty() {
@@ -221,14 +226,15 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         outcome
     }
 
-    /// The locks that need a look, each with the waiters whose places must be extended.
+    /// The locks that need a look, the most overdue first, each with the waiters whose places must be extended.
     fn due(&self, now: Moment) -> Vec<(LockName, Vec<Owner>)> {
         let state = self.state.lock();
         let to_refresh = |lock: &Awaited<V, P>| {
             if lock.refresh_at <= now { lock.waiters.keys().copied().collect() } else { Vec::new() }
         };
-        let due = state.locks.iter().filter(|(_, lock)| lock.due() <= now);
-        due.map(|(name, lock)| (name.clone(), to_refresh(lock))).collect()
+        let mut due: Vec<_> = state.locks.iter().filter(|(_, lock)| lock.due() <= now).collect();
+        due.sort_by_key(|(_, lock)| lock.due());
+        due.into_iter().map(|(name, lock)| (name.clone(), to_refresh(lock))).collect()
     }
 
     /// True if nobody waits: the task that attends to all waiters must end. The next waiter then starts another one.

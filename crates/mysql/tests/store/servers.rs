@@ -7,7 +7,7 @@ use fencepost_core::{
     error::ErrorKind,
     store::Store,
 };
-use fencepost_servers::{Certificates, MysqlServer};
+use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{SOON, TTL, claim, client, eventually, granted, ms, name, open, queue, release, take, within};
 
@@ -266,4 +266,25 @@ async fn f2_a_claim_that_meets_its_offer_in_the_same_millisecond_gets_the_fence_
     server.sql("UPDATE fencepost_locks SET fence = fence + 1000000, expires_at = since + 2000");
     let fence = granted(&store, &waiter).await.fence.unwrap();
     assert_eq!([fence.to_string()], *server.sql("SELECT fence FROM fencepost_locks"));
+}
+
+/// To extend all those places takes far longer than an offer lasts.
+#[tokio::test(flavor = "multi_thread")]
+async fn w3_a_client_that_waits_for_many_locks_misses_no_offer() {
+    let (server, long) = (MysqlServer::start(), ms(600_000));
+    let network = Network::before(server.address()).await.unwrap();
+    let (near, far) = (client(&server).await, open(&format!("mysql://root@{}/test", network.address)).await.unwrap());
+    let (held, mut turns) = (take(&near, "x", long).await, Vec::new());
+    for number in 0..60 {
+        take(&near, &number.to_string(), long).await;
+        turns.push(queue(&far, &claim(&number.to_string(), long)).await);
+    }
+    let (first, second) = (queue(&far, &claim("x", long)).await, queue(&near, &claim("x", long)).await);
+    network.set(Condition::SlowReplies(ms(50)));
+    tokio::time::sleep(ms(10_500)).await;
+    release(&near, &held).await;
+    tokio::select! {
+        grant = within(SOON, "the turn comes", first) => drop(grant.unwrap().unwrap()),
+        _ = second => panic!("the first waiter was passed over"),
+    }
 }

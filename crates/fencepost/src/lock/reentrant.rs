@@ -98,8 +98,13 @@ impl<P: Decided> Reentrant<P> {
 
     fn slot(&self, name: &LockName) -> Arc<Slot<P>> {
         let mut held = self.held.lock();
-        // If only the map has a slot, no task is about to enter. If its lease is gone too, the slot is unused.
-        held.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.lease.lock().strong_count() > 0);
+        // Only before the map would grow, so that the search costs a constant for each name.
+        if held.len() == held.capacity() {
+            // If only the map has a slot, no task is about to enter. If its lease is gone too, the slot is unused.
+            held.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.lease.lock().strong_count() > 0);
+            let kept = held.len();
+            held.reserve(kept);
+        }
         let unused = || Arc::new(Slot { lease: Mutex::default(), claiming: tokio::sync::Mutex::default() });
         held.entry(name.clone()).or_insert_with(unused).clone()
     }

@@ -3,11 +3,11 @@
 use std::{net::SocketAddr, time::Duration};
 
 use fencepost::{
-    Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks,
+    Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks, Ttl,
     claim::{Claim, Claimant, Forced, Holding, Patience, Release},
     clock::{BootClock, sleep},
     error::Applied,
-    lock::{Owner, Ttl},
+    lock::Owner,
 };
 use fencepost_servers::{Condition, Network, RedisServer};
 

@@ -95,7 +95,12 @@ BEGIN
         -- A repeat of a claim, or its confirmation.
         SELECT * INTO c FROM fencepost.claims AS q
         WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner = a_owner;
-        IF l.owner = a_owner AND fencepost.is_held_alone(l) AND l.session IS NOT DISTINCT FROM a_session THEN
+        IF l.owner = a_owner AND l.session > a_session AND fencepost.is_held_alone(l)
+            OR c.in_session AND c.client > a_session AND fencepost.is_live(c)
+        THEN
+            outcome := 'busy'; -- a late copy from a session that the client has left for a newer one
+            EXIT;
+        ELSIF l.owner = a_owner AND fencepost.is_held_alone(l) AND l.session IS NOT DISTINCT FROM a_session THEN
             UPDATE fencepost.locks AS k
             SET ttl = a_ttl, expires_at = fencepost.end_of(a_ttl, a_session), client = a_client
             WHERE k.namespace = a_namespace AND k.name = a_name;

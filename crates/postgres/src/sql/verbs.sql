@@ -256,7 +256,9 @@ DECLARE
 BEGIN
     FOR c IN
         SELECT q.* FROM fencepost.claims AS q JOIN unnest(a_names, a_owners) AS w (name, owner) USING (name, owner)
-        WHERE q.namespace = a_namespace ORDER BY q.name, q.ticket FOR NO KEY UPDATE OF q
+        WHERE q.namespace = a_namespace
+          AND NOT (q.holds AND q.expires_at = 'infinity') -- a late copy must not tie a grant to a session that has ended
+        ORDER BY q.name, q.ticket FOR NO KEY UPDATE OF q
     LOOP
         UPDATE fencepost.claims AS q
         SET client = a_client, missing = NULL, seen_until = clock_timestamp() + interval '10 seconds'

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    claim::{Claimed, LossReason, Patience, Renewal},
+    claim::{Claimed, LossReason, Mode, Patience, Renewal},
     error::{Applied, ErrorKind},
     store::{LossReporter, Store},
 };
@@ -12,8 +12,8 @@ use fencepost_servers::PostgresServer;
 use tokio_postgres::NoTls;
 
 use super::{
-    SOON, TTL, claim, client, config, eventually, granted, losses, migrated, ms, name, open, queued, release, renewed,
-    take, within,
+    SOON, TTL, claim, claim_as, client, config, eventually, granted, losses, migrated, ms, name, open, queued, release,
+    renewed, take, within,
 };
 
 async fn session(server: &PostgresServer) -> Arc<PostgresStore> {
@@ -313,4 +313,27 @@ async fn l4_claims_that_wait_for_a_locked_row_end_no_session() {
     futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
     locking.join().unwrap();
     assert_eq!(lost.try_recv().ok(), None);
+}
+
+/// The client has left the session 2^30 for a newer one, and the old one's statements arrive now.
+#[tokio::test(flavor = "multi_thread")]
+async fn o2_late_statements_of_an_earlier_session_end_no_grant() {
+    let server = migrated(&[]).await;
+    let (store, other) = (session(&server).await, client(&server).await);
+    for (lock, mode, statement) in [
+        ("a", Mode::Exclusive, "take('fencepost', 'a', OWNER, 1000, '{}', 1073741824, 'once', true, true)"),
+        (
+            "b",
+            Mode::Shared,
+            "claim('fencepost', 'b', OWNER, 1000, '{}', 1073741824, 'once', true, true, true, NULL, NULL)",
+        ),
+        ("c", Mode::Shared, "announce('fencepost', ARRAY['c'], ARRAY[OWNER], 1073741824)"),
+    ] {
+        let held = claim_as(lock, TTL, mode);
+        granted(&store, &held).await;
+        let owner = format!("decode('{}', 'hex')", held.owner());
+        server.sql("postgres", &format!("SELECT fencepost.{}", statement.replace("OWNER", &owner)));
+        let answer = other.claim(&claim(lock, TTL), Patience::Once).await.unwrap();
+        assert!(matches!(answer, Claimed::Busy(_)), "{statement}: {answer:?}");
+    }
 }

@@ -15,7 +15,9 @@ local function renew(key, owner, ttl, round)
   local holder = value:sub(3, 42)
   if holder == NOBODY then return 'deleted' end
   if holder ~= owner then return 'taken' end
-  local persisted, of_lost = redis.call('PTTL', key) == -1, tonumber(value:sub(68, 81)) < round
+  local since = tonumber(value:sub(68, 81))
+  if since == 0 and round == 0 then round = now end  -- a vote that counts must not go to another waiter
+  local persisted, of_lost = redis.call('PTTL', key) == -1, since < round
   if of_lost then
     value = value:sub(1, 67) .. string.format('%014.0f', round) .. value:sub(82)
   end

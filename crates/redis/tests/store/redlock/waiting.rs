@@ -213,3 +213,16 @@ fn o2_late_claims_of_an_earlier_round_leave_a_grant_as_it_is() {
     let left: u64 = server.cli(&["PTTL", "lock"]).parse().unwrap();
     assert!(left > 20_000, "{left} ms");
 }
+
+/// One server has missed the confirmation, so its record is still a vote, which says "held since 0".
+#[tokio::test(flavor = "multi_thread")]
+async fn o2_a_vote_that_another_client_has_renewed_is_a_vote_no_more() {
+    let servers = servers(3);
+    let (holder, other) = (client(&servers).await, client(&servers).await);
+    let held = take(&holder, "x", LONG).await;
+    eventually(SOON, "all have it", || keys(&servers).len() == 3).await;
+    let (key, vote) = (servers[2].cli(&["KEYS", "*"]), "0".repeat(14));
+    servers[2].cli(&["SETRANGE", &key, "67", &vote]);
+    assert!(matches!(other.renew(&[held]).await[0], Ok(Renewal::Renewed { .. })));
+    eventually(SOON, "it counts as held", || servers[2].cli(&["GETRANGE", &key, "67", "80"]) != vote).await;
+}

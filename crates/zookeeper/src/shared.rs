@@ -40,7 +40,8 @@ pub(crate) async fn fence(
     // A writer that came after the mark, and has written no fence, has left without the lock.
     match writer.filter(|writer| container.data.fence.is_none() && *writer < known) {
         Some(writer) => write_fence(attempt, node, writer).await.map(|()| writer),
-        None => Ok(known),
+        // A repeated claim can keep a node from before the mark, and the next writer's can be from before it too.
+        None => Ok(known.min(node.created)),
     }
 }
 

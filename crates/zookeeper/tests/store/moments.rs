@@ -118,3 +118,26 @@ async fn a_claim_that_was_refused_refuses_nobody_on_its_way_out() {
     });
     assert!(matches!(claimed.unwrap(), Claimed::Granted(_)));
 }
+
+/// The reader's node is from before the lock was marked as one with readers, and so is that of the writer behind it.
+#[tokio::test]
+async fn f3_a_reader_that_repeats_its_claim_stays_below_the_next_writer() {
+    let place = Place::new();
+    let ((tap, store), other) = (tapped(&place).await, place.store().await);
+    let (reader, writer) = (wanting(Mode::Shared), wanting(Mode::Exclusive));
+    tap.hold_replies();
+    let (read, ()) = tokio::join!(granted(&store, &reader), async {
+        eventually(SOON, "its node is made", async || place.nodes("x").len() == 1).await;
+        queued(&other, &writer).await;
+        other.claim(&wanting(Mode::Shared), Patience::Once).await.unwrap();
+        tap.cut_at(CREATE, "elsewhere");
+        let elsewhere = claim("elsewhere", Ttl::DEFAULT.get());
+        let _ = tokio::join!(store.claim(&elsewhere, Patience::Once), async {
+            eventually(SOON, "the connection breaks", async || tap.is_done()).await;
+            tap.let_replies_through();
+        });
+    });
+    release(&store, &reader).await;
+    let written = within(SOON, "the writer's turn", other.turn(&writer)).await.unwrap();
+    assert!(read.fence < written.fence, "{read:?} and {written:?}");
+}

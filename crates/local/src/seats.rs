@@ -239,5 +239,16 @@ fn read(path: &Path, lives: Lives) -> Result<Option<SeatRecord>, Failure> {
     if !lives(path)? {
         return Ok(None);
     }
-    Ok(fs::read(path).ok().and_then(|text| serde_json::from_slice(&text).ok()))
+    let text = match fs::read(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(Failure::system("reading", path)(files::as_errno(&error))),
+    };
+    match serde_json::from_slice(&text) {
+        Ok(record) => Ok(Some(record)),
+        Err(_) if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(UNNAMED)) => Ok(None),
+        Err(_) => {
+            Err(Failure::Foreign { path: path.to_owned(), found: "is in use, and is no seat of Fencepost".to_owned() })
+        }
+    }
 }

@@ -242,3 +242,12 @@ async fn f1_raised_fences_hold_for_a_lock_whose_range_is_below_the_floor() {
     store.raise_fences(fencepost_core::fence::Fence::new(above).unwrap()).await.unwrap();
     assert!(fence(&store, "a").await > above);
 }
+
+#[tokio::test]
+async fn a_living_seat_that_cannot_be_read_is_not_free() {
+    let scene = Scene::new();
+    let (store, other, held) = (scene.store(), scene.store(), reader());
+    granted(&store, &held).await;
+    fs::write(scene.file("x").with_extension("seats").join(held.owner().to_string()), "garbage").unwrap();
+    other.claim(&claim("x"), Patience::Once).await.unwrap_err();
+}

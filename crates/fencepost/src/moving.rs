@@ -343,21 +343,20 @@ impl Store for MovingStore {
         })
     }
 
-    /// In the opposite order, so that the next client that gets the lock in the old store finds it free in the new one.
+    /// The main store comes first, and its answer counts: it keeps the clients of both neighbouring steps out. If the holder is another
+    /// process, it hears of the first release and may make the second one itself.
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         Box::pin(async {
-            let new = self.new.release(holding).await;
-            let old = self.old.release(holding).await;
+            let main = self.main().release(holding).await;
+            let other = if self.step == Step::Two { &self.new } else { &self.old }.release(holding).await;
             let waited = self.forget(&holding.owner);
             // If only one store has released the lock, a repeat finds it gone there. That is no loss.
             let is_untouched =
-                [&old, &new].iter().all(|answer| matches!(answer, Err(error) if error.applied() == Applied::No));
+                [&main, &other].iter().all(|answer| matches!(answer, Err(error) if error.applied() == Applied::No));
             let failed = |error: Error| error.after_unclear(!is_untouched);
-            Ok(match (old.map_err(failed)?, new.map_err(failed)?) {
-                (Release::Released, Release::Released) => Release::Released,
-                (Release::Released, _) if waited => Release::Released,
-                (Release::HeldByOther, _) | (_, Release::HeldByOther) => Release::HeldByOther,
-                _ => Release::AlreadyExpired,
+            Ok(match (main.map_err(failed)?, other.map_err(failed)?) {
+                (_, Release::Released) if waited => Release::Released,
+                (main, _) => main,
             })
         })
     }

@@ -281,3 +281,16 @@ async fn f1_fences_rise_over_a_move_from_redlock() {
     }
     assert!(fences[0].is_some() && fences[2] > fences[0], "{fences:?}");
 }
+
+#[tokio::test]
+async fn o3_a_release_counts_though_the_holder_was_quicker_in_the_other_store() {
+    let urls = steps("quicker");
+    for (moving, other) in [(1, 3), (2, 0)] {
+        let (moving, other) = (at(&urls[moving]).await, at(&urls[other]).await);
+        let holding = Holding::exclusive(LockName::new("x").unwrap(), Owner::random().unwrap());
+        let claim = Claim { holding, ttl: Ttl::DEFAULT, claimant: Claimant::here().into() };
+        moving.store().claim(&claim, Patience::Once).await.unwrap();
+        other.store().release(&claim.holding).await.unwrap();
+        assert_eq!(moving.store().release(&claim.holding).await.unwrap(), Release::Released);
+    }
+}

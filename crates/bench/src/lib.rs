@@ -39,8 +39,7 @@ use crate::target::Target;
 /// The store's own. One that comes in the middle ends the whole run: figures of a store that fails are no figures.
 ///
 /// # Cancel safety
-/// Safe: leases are given back in the background. A directory keeps the files of the unfinished run, and a server the accounts of
-/// [`Work::Transfers`].
+/// Safe: leases are given back in the background. A server keeps the accounts of [`Work::Transfers`].
 pub async fn run(plan: &Plan, progress: &mut dyn FnMut(&str, f64)) -> Result<Report, Error> {
     process::raise_file_limit();
     let target = Target::open(plan).await?;

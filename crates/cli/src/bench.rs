@@ -63,11 +63,17 @@ pub(crate) fn measure(global: &Global, verb: Bench) -> Ending {
             bar.set_position((over * 100.0) as u64);
             bar.set_message(next.to_owned());
         };
+        let run = async {
+            let report = fencepost_bench::run(&plan, &mut progress).await;
+            // Its last part may have blocked this thread while a signal came.
+            tokio::task::yield_now().await;
+            report
+        };
         // A run that is dropped removes its directory.
         let report = tokio::select! {
             biased;
             signal = crate::signals::interrupted() => Err(Ending::interrupted(signal)),
-            report = fencepost_bench::run(&plan, &mut progress) => report.map_err(Ending::from),
+            report = run => report.map_err(Ending::from),
         };
         bar.finish_and_clear();
         let report = report?;

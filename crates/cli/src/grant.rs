@@ -22,7 +22,7 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         let wanted = verb.ttl.unwrap_or(Ttl::DEFAULT);
-        // During a move, one of the two stores is enough for that.
+        // Only its own process renews such a grant. A pair of stores can have TTLs all the same.
         let lives_with_holder =
             locks.capabilities().freed_on_death == FreedOnDeath::AtOnce && !locks.store().any_client_renews();
         if !locks.capabilities().expires

@@ -158,6 +158,8 @@ pub(crate) struct Operation {
     pub(crate) line: u32,
     pub(crate) resource: Name,
     pub(crate) grant: Name,
+    /// Whether a client had requested that grant by then.
+    pub(crate) requested: bool,
     pub(crate) fence: Option<u64>,
     pub(crate) taken: bool,
     /// For a write: the version it was built on, and the one it makes.

@@ -49,6 +49,7 @@ impl Timeline {
         let names = history.names();
         let mut timeline = Self { hold_of: vec![NO_HOLD; names], ..Self::default() };
         let mut open: Vec<Option<Open>> = vec![None; names];
+        let mut requested = vec![false; names];
         let mut holds_by: Vec<Vec<usize>> = vec![Vec::new(); names];
         // Four events for each hold is the least; what is not needed is never touched.
         let holds = history.events().len() / 4;
@@ -68,7 +69,8 @@ impl Timeline {
                     match verb {
                         Verb::Release => timeline.release_begun(grant, at),
                         Verb::Downgrade => timeline.downgrade_begun(grant, at),
-                        Verb::Acquire | Verb::Renew | Verb::Check => {}
+                        Verb::Acquire => requested[grant.index()] = true,
+                        Verb::Renew | Verb::Check => {}
                     }
                 }
                 &What::Ok { answer, fence, ttl, from, until, ref slots } => match open[by.index()].take() {
@@ -108,11 +110,30 @@ impl Timeline {
                     timeline.sightings.push(Sighting { lock, grant, asked, at, line });
                 }
                 &What::Read { grant, fence, taken, .. } => {
-                    timeline.operations.push(Operation { at, line, resource: by, grant, fence, taken, change: None });
+                    let (change, requested) = (None, requested[grant.index()]);
+                    timeline.operations.push(Operation {
+                        at,
+                        line,
+                        resource: by,
+                        grant,
+                        requested,
+                        fence,
+                        taken,
+                        change,
+                    });
                 }
                 &What::Write { grant, fence, basis, version, taken } => {
-                    let change = Some((basis, version));
-                    timeline.operations.push(Operation { at, line, resource: by, grant, fence, taken, change });
+                    let (change, requested) = (Some((basis, version)), requested[grant.index()]);
+                    timeline.operations.push(Operation {
+                        at,
+                        line,
+                        resource: by,
+                        grant,
+                        requested,
+                        fence,
+                        taken,
+                        change,
+                    });
                 }
                 What::Fault { .. } | What::Clock { .. } | What::Note { .. } => {}
             }
@@ -155,7 +176,11 @@ impl Timeline {
                 };
                 self.attempt(by, question, reply.at, reply.line, Outcome::Granted(place));
             }
-            (Verb::Acquire, _) => self.attempt(by, question, reply.at, reply.line, Outcome::Failed),
+            // It is the answer to another request.
+            (Verb::Acquire, _) => {
+                self.orphans += 1;
+                self.attempt(by, question, reply.at, reply.line, Outcome::Failed);
+            }
             (Verb::Renew | Verb::Downgrade, Answer::Renewed) => {
                 self.extend(grant, reply);
                 if self.hold_mut(grant).is_some_and(|hold| hold.is_closed_at(asked)) {

@@ -199,8 +199,8 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
     let events = recorder.events();
     let mut findings = check(&recorder::history(&events), &Options::default());
     if subject.renews_unseen() && !findings.overlap() {
-        // On a slow machine, it holds for longer than its first promise.
-        findings.list.retain(|finding| finding.kind != Kind::BeliefBeyondLease);
+        // On a slow machine, it holds for longer than its first promise. A finding with a second line is from a look into the store.
+        findings.list.retain(|finding| finding.kind != Kind::BeliefBeyondLease || finding.lines.len() > 1);
     }
     let (verdict, why) = judge(reached, &findings, subject, scenario.idle_limit());
     let took = Duration::from_nanos(crate::agent::now() - begin);
@@ -223,7 +223,7 @@ fn judge(
         Err(Stop::Failed(why)) => (Verdict::Infrastructure, why),
         Ok(Reached::No(why)) => (Verdict::Vacuous, why),
         Ok(Reached::Yes) if subject.leaves_it_to_the_resource() && only_believed(findings) => {
-            (Verdict::Vacuous, "the earlier holder learnt of its loss before it used the resource".to_owned())
+            (Verdict::Vacuous, "the resource never had to tell the two holders apart".to_owned())
         }
         Ok(Reached::Yes) => {
             let limit = u64::try_from(idle_limit.as_nanos()).unwrap_or(u64::MAX);

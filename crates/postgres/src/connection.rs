@@ -176,9 +176,9 @@ impl Connection {
     }
 
     /// For how many timeouts in a row the client keeps a session. While commits wait for a standby, each session that it gives up keeps
-    /// a process of the server, so it gives them up ever more slowly.
+    /// a process of the server, so after five it gives them up ever more slowly.
     fn patience(&self) -> u32 {
-        TIMEOUTS_IN_A_ROW << self.abandoned.count().saturating_sub(1).min(24)
+        TIMEOUTS_IN_A_ROW << self.abandoned.count().saturating_sub(4).min(24)
     }
 
     fn in_context(&self, failure: Failure) -> Failure {

@@ -112,6 +112,10 @@ impl Server {
                     "each commit waits for a standby that is not connected, so no lock can be taken",
                 )
                 .change("start the standby, or take it out of `synchronous_standby_names`")
+        } else if self.standbys > 0 && self.certain + self.hidden == 0 {
+            found
+                .matters(Severity::Efficiency, format!("commits wait only for a subscriber or a backup; {lost}"))
+                .change("name the standbys in `synchronous_standby_names`")
         } else if behind > 0 {
             found
                 .matters(Severity::Risk, format!("a commit does not wait for {behind} of them; {lost}"))

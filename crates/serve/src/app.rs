@@ -49,15 +49,15 @@ impl App {
         stop.map_or(remaining, |stop| stop.since(self.locks.clock().now()).min(remaining))
     }
 
-    /// Also during a move, if only one of the two stores has TTLs.
+    /// Whether leases by hand end with this process. A pair of stores can have TTLs all the same.
     fn leases_end_with_us(&self) -> bool {
-        self.locks.capabilities().freed_on_death == FreedOnDeath::AtOnce
+        self.locks.capabilities().freed_on_death == FreedOnDeath::AtOnce && !self.locks.store().any_client_renews()
     }
 
     /// Leaves the leases by hand that the service keeps to end after their TTL, where the store has TTLs.
     pub(crate) async fn leave(&self) {
         let left = self.kept.take_all();
-        if !left.is_empty() && !self.locks.capabilities().expires {
+        if !left.is_empty() && self.leases_end_with_us() {
             let count = left.len();
             tracing::warn!(target: "fencepost", "the service releases the leases that their clients still hold: {count}");
             return;

@@ -62,6 +62,7 @@ fn neither_a_missing_request_nor_a_late_write_makes_a_history_better() {
     };
     let lines: Vec<_> = DOUBLE.lines().collect();
     assert_eq!(code(&[lines[0], lines[1], lines[3]]), 44);
+    assert_eq!(code(&[lines[0], lines[1], lines[2], &lines[3].replace("granted", "renewed")]), 44);
     let freed = r#"{"at":2500,"by":"admin","event":"freed","grant":"a1","why":"by hand"}"#;
     let late = r#"{"at":5000,"by":"ledger","event":"write","grant":"a1","basis":0,"version":1,"taken":true}"#;
     assert_eq!((code(&[DOUBLE.trim(), freed]), code(&[DOUBLE.trim(), freed, late])), (41, 41));

@@ -232,14 +232,22 @@ pub async fn w2_a_crowd_is_served(site: &dyn Site) -> Verdict {
     let crowd =
         Crowd { tasks: 125 * site.crowd() / 100, names: 20, millis: 4000, turns: 5, arena: arena.path().to_owned() };
     let mut processes = JoinSet::new();
+    // Nobody begins before all are ready.
+    let ready = std::sync::Arc::new(tokio::sync::Barrier::new(4));
     for _ in 0..4 {
+        let (crowd, ready) = (crowd.clone(), ready.clone());
         if site.apart().is_ok() {
             let mut holder = Holder::start(site).await;
-            let crowd = crowd.clone();
-            processes.spawn(async move { holder.crowd(crowd).await });
+            processes.spawn(async move {
+                ready.wait().await;
+                holder.crowd(crowd).await
+            });
         } else {
-            let (locks, crowd) = (locks(site).await, crowd.clone());
-            processes.spawn(async move { crowd::serve(&locks, &crowd).await });
+            let locks = locks(site).await;
+            processes.spawn(async move {
+                ready.wait().await;
+                crowd::serve(&locks, &crowd).await
+            });
         }
     }
     for outcome in within(Duration::from_secs(60), "the crowd ends", processes.join_all()).await {

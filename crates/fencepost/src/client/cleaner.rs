@@ -107,7 +107,8 @@ impl Cleaner {
 impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
         // Such a grant lives as long as this client. A pair of stores can have one, and TTLs as well.
-        let lives_with_us = self.store.capabilities().freed_on_death == FreedOnDeath::AtOnce;
+        let store = self.store.capabilities();
+        let lives_with_us = !store.expires || store.freed_on_death == FreedOnDeath::AtOnce;
         let never_expires = last_request == LastRequest::Answered && lives_with_us;
         let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
         loop {

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost::{
     Correctness, Error, ErrorKind, LockName, Locks, Namespace,
-    capabilities::{Capabilities, FreedOnDeath},
+    capabilities::Capabilities,
     claim::{Claim, Claimed, Holding, LockState, Patience, Release, Renewal},
     clock::{Clock, ManualClock},
     error::Operation,
@@ -65,7 +65,6 @@ impl Faulty {
     /// Tells the client that grants do not expire.
     pub(crate) fn without_expiry(mut self) -> Self {
         self.capabilities.expires = false;
-        self.capabilities.freed_on_death = FreedOnDeath::AtOnce;
         self
     }
 

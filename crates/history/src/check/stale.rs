@@ -14,9 +14,7 @@ pub(super) fn operations(pass: &mut Pass<'_>) {
     // For each resource and lock, the newest holds that were there.
     let mut been: HashMap<(Name, Name), Foremost> = HashMap::new();
     for operation in &timeline.operations {
-        let Some(place) =
-            timeline.hold_of(operation.grant).filter(|place| timeline.holds[*place].asked <= operation.at)
-        else {
+        let Some(place) = timeline.hold_of(operation.grant).filter(|_| operation.requested) else {
             if operation.taken {
                 never_granted(pass, operation);
             }

@@ -142,7 +142,9 @@ impl<'a> Database<'a> {
         config.dbname(database);
         let refused =
             |error: tokio_postgres::Error| format!("no connection to the database {database}: {}", said(&error));
-        match &self.tls {
+        // No server encrypts on a local socket.
+        let by_tcp = config.get_hosts().iter().any(|host| matches!(host, tokio_postgres::config::Host::Tcp(_)));
+        match self.tls.as_ref().filter(|_| by_tcp || !config.get_hostaddrs().is_empty()) {
             None => {
                 let (client, connection) = config.connect(NoTls).await.map_err(refused)?;
                 tokio::spawn(connection);

@@ -42,7 +42,7 @@ pub async fn in_directories(
         let originals = [original.clone(), std::path::absolute(directory).map_err(at(directory))?];
         let outside = copy(&originals, &here, &here).await?;
         copy(&originals, &other, &here).await?;
-        let job = &placed(job, &originals, &here);
+        let job = &placed(job, &original, &here);
         let onto = |command: &mut tokio::process::Command| {
             command.current_dir(&here).env("PWD", &here);
         };
@@ -75,17 +75,16 @@ impl Drop for Copies {
 
 /// The job with a program that is found where it runs: a path is looked up in the copy, and else where the user stands. A program of the
 /// original becomes that of the copy, since scripts often work beside themselves.
-fn placed(job: &Job, originals: &[PathBuf; 2], here: &Path) -> Job {
+fn placed(job: &Job, original: &Path, here: &Path) -> Job {
     let mut job = job.clone();
     if let Some(program) = job.command.first_mut()
         && let path = Path::new(program)
         && path.components().count() > 1
         && (path.is_absolute() || !here.join(path).exists() && path.exists())
-        && let Ok(whole) = std::path::absolute(path)
+        && let Some((Ok(directory), name)) = path.parent().map(Path::canonicalize).zip(path.file_name())
     {
-        let inside = originals.iter().find_map(|root| whole.strip_prefix(root).ok());
-        let inside = inside.filter(|rest| !rest.components().any(|part| part == Component::ParentDir));
-        *program = inside.map_or_else(|| whole.clone(), |rest| here.join(rest)).into();
+        let inside = directory.strip_prefix(original).map(|rest| here.join(rest));
+        *program = inside.unwrap_or(directory).join(name).into();
     }
     job
 }
@@ -274,7 +273,8 @@ mod tests {
         fs::write(&script, text)
             .and_then(|()| fs::set_permissions(&script, PermissionsExt::from_mode(0o755)))
             .expect("a file");
-        let job = Job { command: vec![script.into()], apart: Duration::ZERO };
+        fs::create_dir(directory.path().join("below")).expect("a directory");
+        let job = Job { command: vec![directory.path().join("below/../job").into()], apart: Duration::ZERO };
         let outcome = in_directories(&job, directory.path(), pending()).await.expect("it runs").expect("to its end");
         assert_eq!((outcome.once.code, directory.path().join("done").exists()), (Some(0), false));
     }

@@ -101,6 +101,8 @@ async fn fsync_a_pooler_and_the_roles_settings_behind_it_are_told() {
     set(&server, "synchronous_standby_names", "s");
     server.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
     says(&findings(&server.url("postgres")).await, "standbys", Severity::Ok, "0 connected");
+    let _standby = server.standby("s1");
+    says(&findings(&server.url("postgres")).await, "standbys", Severity::Efficiency, "only for a subscriber");
     set(&server, "synchronous_standby_names", "");
 
     server.sql("postgres", "ALTER ROLE postgres SET statement_timeout = '200ms'");

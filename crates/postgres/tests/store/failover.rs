@@ -271,10 +271,10 @@ async fn a_missing_standby_does_not_make_a_client_use_up_the_connections() {
     let store = open(&format!("{}?timeout=300ms", primary.url("postgres"))).await.unwrap();
     primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 'missing'");
     primary.sql("postgres", "SELECT pg_reload_conf()");
-    for number in 0..24 {
+    for number in 0..36 {
         // The first may come before the new setting.
         let _ = store.claim(&claim(&number.to_string(), TTL), Patience::Once).await;
     }
     let waiting = primary.value("postgres", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
-    assert!((1..=5).contains(&waiting.parse().unwrap()), "{waiting}");
+    assert!((1..=9).contains(&waiting.parse().unwrap()), "{waiting}");
 }

@@ -1,5 +1,7 @@
 //! What a URL of libpq says, and how it names another database.
 
+use std::path::PathBuf;
+
 use fencepost_postgres::Tls;
 use percent_encoding::percent_decode_str;
 
@@ -40,13 +42,16 @@ pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
             _ => kept.push(option),
         }
     }
-    tls.client = match (cert, key) {
+    let named = trusts || cert.is_some();
+    let variable = |name| std::env::var_os(name).filter(|file| !file.is_empty() && file != "system").map(PathBuf::from);
+    tls.ca = tls.ca.or_else(|| variable("PGSSLROOTCERT").filter(|_| !trusts));
+    tls.client = match (cert.or_else(|| variable("PGSSLCERT")), key.or_else(|| variable("PGSSLKEY"))) {
         (None, None) => None,
         (Some(cert), Some(key)) => Some((cert, key)),
         _ => return Err("sslcert and sslkey belong together".to_owned()),
     };
     let wanted = match mode.as_deref() {
-        None | Some("" | "allow" | "prefer") => trusts || tls.client.is_some(),
+        None | Some("" | "allow" | "prefer") => named,
         Some("disable") => false,
         Some("require" | "verify-ca" | "verify-full") => true,
         Some(_) => return Err("sslmode is disable, allow, prefer, require, verify-ca or verify-full".to_owned()),

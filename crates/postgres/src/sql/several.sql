@@ -82,9 +82,10 @@ BEGIN
           AND k.fence < (SELECT max(fence) FROM unnest(fences) AS fence);
         RETURN jsonb_build_object('outcome', 'granted', 'issued', (SELECT max(fence) FROM unnest(fences) AS fence));
     END IF;
-    -- What is left of an earlier grant to this owner, some of which was lost.
+    -- What is left of an earlier grant to this owner, some of which was lost. Not what a newer session holds.
     IF EXISTS (SELECT FROM fencepost.locks AS k
-               WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner = a_owner) THEN
+               WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner = a_owner
+                 AND NOT (a_in_session AND coalesce(k.session > a_client, false))) THEN
         PERFORM fencepost.release_several(a_namespace, a_names, a_owner);
     END IF;
     RETURN to_jsonb(answer) || jsonb_build_object('nth', nth);

@@ -306,7 +306,8 @@ BEGIN
                          WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i]
                            AND fencepost.is_live(q)) THEN 'held'
             WHEN EXISTS (SELECT FROM fencepost.claims AS q
-                         WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i])
+                         WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i]
+                           AND NOT q.holds) -- an offer that has ended is no place in the queue
                 THEN CASE WHEN held AND NOT due THEN 'queued' ELSE 'free' END
             WHEN held THEN 'taken'
             ELSE 'gone'

@@ -10,7 +10,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claim, Claimed, Grant, Patience},
+    claim::{Claim, Claimed, Grant, Mode, Patience},
     error::{Applied, Error, ErrorKind, Retry},
     store::Store,
 };
@@ -271,4 +271,16 @@ async fn r1_renewals_by_hand_do_not_wait_for_each_other() {
     network.set(Condition::SlowReplies(ms(600)));
     let answers = within(SOON, "all answers", join_all(held.iter().map(|claim| renewed(&store, claim)))).await;
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+}
+
+/// The client wakes a waiter whose claim is gone. For one that is queued at a free lock, it only asks the server to pass the lock on.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_reader_that_has_missed_its_offer_is_not_taken_for_a_waiter() {
+    let server = migrated(&[]).await;
+    let (a, b) = (client(&server).await, client(&server).await);
+    let (writer, reader) = (super::take(&a, "x", TTL).await, super::claim_as("x", TTL, Mode::Shared));
+    queued(&b, &reader).await;
+    a.release(&writer.holding).await.unwrap();
+    let look = format!("fencepost.look('fencepost', ARRAY['x'], ARRAY[decode('{}', 'hex')])", reader.owner());
+    server.wait_for(&format!("SELECT became = 'gone' FROM {look}"));
 }

@@ -327,7 +327,8 @@ async fn o2_late_statements_of_an_earlier_session_end_no_grant() {
             Mode::Shared,
             "claim('fencepost', 'b', OWNER, 1000, '{}', 1073741824, 'once', true, true, true, NULL, NULL)",
         ),
-        ("c", Mode::Shared, "announce('fencepost', ARRAY['c'], ARRAY[OWNER], 1073741824)"),
+        ("c", Mode::Exclusive, "take_several('fencepost', ARRAY['c', 'e'], OWNER, 1000, '{}', 1073741824, true)"),
+        ("d", Mode::Shared, "announce('fencepost', ARRAY['d'], ARRAY[OWNER], 1073741824)"),
     ] {
         let held = claim_as(lock, TTL, mode);
         granted(&store, &held).await;

@@ -18,6 +18,7 @@ use crate::{
     failure::Failure,
     long_queue, permits,
     queue::{self, Queue},
+    release::delete_node,
     shared,
     waiting::{Ahead, Waiting},
     wire::{Children, Code, Created, Node, Request, Stat},
@@ -125,6 +126,13 @@ async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>) -> Result<Pla
         };
         let (node, mut queue) = keep_one_node(attempt, created, queue).await?;
         let container = container.transpose()?.map(|container| Container::of(&container)).transpose()?;
+        // A repeated claim can keep a node from before the mark. The next writer's fence could be below the mark, too.
+        if let Some(marked) = container.as_ref().filter(|container| container.data.readers)
+            && marked.fence()? > node.created
+        {
+            delete_node(session, &attempt.path(&node.name)).await?;
+            continue;
+        }
         let unmarked = container.as_ref().filter(|container| !container.data.readers);
         let Some(unmarked) = unmarked else { return Ok(Placed { node, queue, container }) };
         // The mark would overwrite the limit of a semaphore.

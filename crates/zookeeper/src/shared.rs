@@ -40,8 +40,7 @@ pub(crate) async fn fence(
     // A writer that came after the mark, and has written no fence, has left without the lock.
     match writer.filter(|writer| container.data.fence.is_none() && *writer < known) {
         Some(writer) => write_fence(attempt, node, writer).await.map(|()| writer),
-        // A repeated claim can keep a node from before the mark, and the next writer's can be from before it too.
-        None => Ok(known.min(node.created)),
+        None => Ok(known),
     }
 }
 

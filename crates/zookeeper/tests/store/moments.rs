@@ -121,12 +121,12 @@ async fn a_claim_that_was_refused_refuses_nobody_on_its_way_out() {
 
 /// The reader's node is from before the lock was marked as one with readers, and so is that of the writer behind it.
 #[tokio::test]
-async fn f3_a_reader_that_repeats_its_claim_stays_below_the_next_writer() {
+async fn f3_a_reader_that_repeats_its_claim_keeps_no_node_from_before_the_mark() {
     let place = Place::new();
     let ((tap, store), other) = (tapped(&place).await, place.store().await);
     let (reader, writer) = (wanting(Mode::Shared), wanting(Mode::Exclusive));
     tap.hold_replies();
-    let (read, ()) = tokio::join!(granted(&store, &reader), async {
+    let (read, ()) = tokio::join!(store.claim(&reader, Patience::Once), async {
         eventually(SOON, "its node is made", async || place.nodes("x").len() == 1).await;
         queued(&other, &writer).await;
         other.claim(&wanting(Mode::Shared), Patience::Once).await.unwrap();
@@ -137,7 +137,6 @@ async fn f3_a_reader_that_repeats_its_claim_stays_below_the_next_writer() {
             tap.let_replies_through();
         });
     });
-    release(&store, &reader).await;
-    let written = within(SOON, "the writer's turn", other.turn(&writer)).await.unwrap();
-    assert!(read.fence < written.fence, "{read:?} and {written:?}");
+    assert!(matches!(read, Ok(Claimed::Busy(_))), "its fence would be above the writer's: {read:?}");
+    within(SOON, "the writer's turn", other.turn(&writer)).await.unwrap();
 }

@@ -57,7 +57,7 @@ impl App {
     /// Leaves the leases by hand that the service keeps to end after their TTL, where the store has TTLs.
     pub(crate) async fn leave(&self) {
         let left = self.kept.take_all();
-        if !left.is_empty() && self.leases_end_with_us() {
+        if !left.is_empty() && !self.locks.capabilities().expires {
             let count = left.len();
             tracing::warn!(target: "fencepost", "the service releases the leases that their clients still hold: {count}");
             return;

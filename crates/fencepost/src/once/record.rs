@@ -1,0 +1,142 @@
+//! What the cell of a key says of its work, and how a result gets there.
+
+use fencepost_core::{
+    claim::{Claimant, Holder, Holding, LossReason},
+    clock::wall_unix_ms,
+    error::{Error, ErrorKind, Operation},
+    url::parse_span,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{DEFAULT_RETENTION, KEEP_FOR, Kept, NotKept, Once, PAYLOAD, Refusal};
+use crate::{
+    cell::{Cell, Versioned},
+    client::{Client, cleaner::release_with_retries},
+    lease::RELEASE_TIMEOUT,
+};
+
+/// Where the result of the work goes.
+#[derive(Debug)]
+pub(super) struct Place {
+    pub(super) cell: Cell<Record>,
+    pub(super) found: Versioned<Record>,
+    pub(super) fingerprint: Option<String>,
+    pub(super) by: Claimant,
+}
+
+/// The value in the cell of a key whose work is done.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fingerprint: Option<String>,
+    by: Claimant,
+    at_unix_ms: u64,
+    outcome: Outcome,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Result(serde_json::Value),
+    NotKept,
+}
+
+impl Record {
+    /// Whether the payload is the same. A call without a payload is not compared.
+    pub(super) fn is_for<P>(&self, call: &Once<P>) -> bool {
+        call.fingerprint.is_none() || call.fingerprint == self.fingerprint
+    }
+
+    /// The answer for a client that brings its result too late. An earlier call of the same client may have kept it.
+    fn compare(&self, value: &serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        match (&self.outcome, value) {
+            (Outcome::Result(kept), Ok(value)) if kept == value => Ok(()),
+            _ => Err(NotKept::AnotherWas),
+        }
+    }
+
+    pub(super) fn answer<P, T: DeserializeOwned>(self, call: &Once<P>) -> Result<Result<Kept<T>, Refusal>, Error> {
+        if !self.is_for(call) {
+            return Ok(Err(Refusal::OtherPayload));
+        }
+        let Record { by, at_unix_ms, outcome, .. } = self;
+        match outcome {
+            Outcome::NotKept => Ok(Err(Refusal::ResultNotKept { by, at_unix_ms })),
+            Outcome::Result(value) => {
+                let value = serde_json::from_value(value).map_err(|source| {
+                    let said =
+                        format!("the stored result for {:?} has another type than this program expects", call.key);
+                    Error::new(ErrorKind::Corrupt, Operation::Update, said).not_applied().caused_by(source)
+                })?;
+                Ok(Ok(Kept { value, by, at_unix_ms }))
+            }
+        }
+    }
+}
+
+/// The last label of this name: the holder's program may have set others.
+pub(super) fn label<'a>(claimant: &'a Claimant, name: &str) -> Option<&'a String> {
+    claimant.labels.iter().rfind(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+pub(super) async fn keep_detached(
+    client: &Client,
+    holding: &Holding,
+    cell: Cell<Record>,
+    value: serde_json::Result<serde_json::Value>,
+) -> Result<Result<(), NotKept>, Error> {
+    let (lock, owner) = (holding.name(), Some(holding.owner));
+    let (_, states) = cell.raw.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
+    let holder = states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == owner);
+    let Some(Holder { claimant: by, .. }) = holder else {
+        if let Some(record) = cell.read().await? {
+            return Ok(record.compare(&value));
+        }
+        let said = "the lease for the work has ended, so its result is not kept";
+        let lost = Error::new(ErrorKind::Lost(LossReason::Expired), Operation::Update, said).not_applied();
+        return Err(lost.on_lock(lock).in_store(client.store.capabilities().store));
+    };
+    let keep_for = label(&by, KEEP_FOR).and_then(|span| parse_span(span)).unwrap_or(DEFAULT_RETENTION);
+    let cell = cell.expiring(keep_for)?;
+    let found = cell.fetch_to_change().await?;
+    let kept = match &found.value {
+        Some(record) => record.compare(&value),
+        None => Place { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by }.keep(value).await,
+    };
+    if !matches!(kept, Err(NotKept::Unknown(_))) {
+        let until = client.clock.now().after(RELEASE_TIMEOUT);
+        if let Err(error) = release_with_retries(|| client.store.release(holding), &*client.clock, until).await {
+            tracing::debug!(%lock, %error, "the key stays locked until the lease ends");
+        }
+    }
+    Ok(kept)
+}
+
+impl Place {
+    pub(super) async fn keep(&self, value: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        let kept = match value {
+            Ok(value) => self.write(Outcome::Result(value)).await,
+            Err(source) => {
+                let said = "the result cannot be written as JSON and read again";
+                Err(Error::new(ErrorKind::InvalidInput, Operation::Update, said).not_applied().caused_by(source))
+            }
+        };
+        match kept {
+            Err(error) if error.kind() == ErrorKind::InvalidInput => match self.write(Outcome::NotKept).await {
+                Ok(true) => Err(NotKept::Unfit(error)),
+                Ok(false) => Err(NotKept::AnotherWas),
+                Err(error) => Err(NotKept::Unknown(error)),
+            },
+            Err(error) => Err(NotKept::Unknown(error)),
+            Ok(true) => Ok(()),
+            Ok(false) => Err(NotKept::AnotherWas),
+        }
+    }
+
+    /// Writes the outcome. `false` if another client has written one.
+    async fn write(&self, outcome: Outcome) -> Result<bool, Error> {
+        let (fingerprint, by) = (self.fingerprint.clone(), self.by.clone());
+        let record = Record { fingerprint, by, at_unix_ms: wall_unix_ms(self.cell.clock()), outcome };
+        Ok(self.cell.write(&self.found, &record).await?.is_ok())
+    }
+}

@@ -109,31 +109,13 @@ impl Timeline {
                 &What::Sighting { lock, grant, asked } => {
                     timeline.sightings.push(Sighting { lock, grant, asked, at, line });
                 }
-                &What::Read { grant, fence, taken, .. } => {
-                    let (change, requested) = (None, requested[grant.index()]);
-                    timeline.operations.push(Operation {
-                        at,
-                        line,
-                        resource: by,
-                        grant,
-                        requested,
-                        fence,
-                        taken,
-                        change,
-                    });
-                }
-                &What::Write { grant, fence, basis, version, taken } => {
-                    let (change, requested) = (Some((basis, version)), requested[grant.index()]);
-                    timeline.operations.push(Operation {
-                        at,
-                        line,
-                        resource: by,
-                        grant,
-                        requested,
-                        fence,
-                        taken,
-                        change,
-                    });
+                &What::Read { grant, fence, taken, .. } | &What::Write { grant, fence, taken, .. } => {
+                    let change = match event.what {
+                        What::Write { basis, version, .. } => Some((basis, version)),
+                        _ => None,
+                    };
+                    let (resource, requested) = (by, requested[grant.index()]);
+                    timeline.operations.push(Operation { at, line, resource, grant, requested, fence, taken, change });
                 }
                 What::Fault { .. } | What::Clock { .. } | What::Note { .. } => {}
             }

@@ -1,7 +1,5 @@
 //! What a URL of libpq says, and how it names another database.
 
-use std::path::PathBuf;
-
 use fencepost_postgres::Tls;
 use percent_encoding::percent_decode_str;
 
@@ -29,35 +27,27 @@ pub(super) fn with_database(url: &str, database: &str) -> Result<String, String>
 /// checked, also where libpq would not.
 pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
     let (before, options) = url.split_once('?').unwrap_or((url, ""));
-    let (mut kept, mut tls, mut mode, mut trusts) =
-        (Vec::new(), Tls::default(), std::env::var("PGSSLMODE").ok(), false);
-    let (mut cert, mut key) = (None, None);
-    for option in options.split('&').filter(|option| !option.is_empty()) {
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        match (name, value) {
-            ("sslmode", _) => mode = Some(value.to_owned()),
-            ("sslrootcert", file) => (trusts, tls.ca) = (true, (file != "system").then(|| file.into())),
-            ("sslcert", file) => cert = Some(file.into()),
-            ("sslkey", file) => key = Some(file.into()),
-            _ => kept.push(option),
-        }
-    }
-    let named = trusts || cert.is_some();
-    let variable = |name| std::env::var_os(name).filter(|file| !file.is_empty() && file != "system").map(PathBuf::from);
-    tls.ca = tls.ca.or_else(|| variable("PGSSLROOTCERT").filter(|_| !trusts));
-    tls.client = match (cert.or_else(|| variable("PGSSLCERT")), key.or_else(|| variable("PGSSLKEY"))) {
-        (None, None) => None,
-        (Some(cert), Some(key)) => Some((cert, key)),
-        _ => return Err("sslcert and sslkey belong together".to_owned()),
+    let is_of_tls =
+        |option: &&str| matches!(option.split('=').next(), Some("sslmode" | "sslrootcert" | "sslcert" | "sslkey"));
+    let (of_tls, kept): (Vec<_>, Vec<_>) = options.split('&').filter(|option| !option.is_empty()).partition(is_of_tls);
+    let in_url = |name: &str| of_tls.iter().rev().find_map(|option| option.strip_prefix(name)?.strip_prefix('='));
+    let setting = |name, variable| {
+        in_url(name).map(str::to_owned).or_else(|| std::env::var(variable).ok().filter(|value| !value.is_empty()))
     };
-    let wanted = match mode.as_deref() {
-        None | Some("" | "allow" | "prefer") => named,
+    let wanted = match setting("sslmode", "PGSSLMODE").as_deref() {
+        None | Some("allow" | "prefer") => in_url("sslrootcert").or(in_url("sslcert")).is_some(),
         Some("disable") => false,
         Some("require" | "verify-ca" | "verify-full") => true,
         Some(_) => return Err("sslmode is disable, allow, prefer, require, verify-ca or verify-full".to_owned()),
     };
+    let ca = setting("sslrootcert", "PGSSLROOTCERT").filter(|file| file != "system").map(Into::into);
+    let client = match (setting("sslcert", "PGSSLCERT"), setting("sslkey", "PGSSLKEY")) {
+        (Some(cert), Some(key)) => Some((cert.into(), key.into())),
+        (Some(_), None) | (None, Some(_)) if wanted => return Err("sslcert and sslkey belong together".to_owned()),
+        _ => None,
+    };
     let kept = if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) };
-    Ok((format!("{before}{kept}"), wanted.then_some(tls)))
+    Ok((format!("{before}{kept}"), wanted.then_some(Tls { ca, client })))
 }
 
 #[cfg(test)]

@@ -50,7 +50,10 @@ impl Target {
         // Two runs at once must not meet on a name.
         let prefix = format!("bench/{:.8}", Owner::random()?.to_string());
         let mut target = Self { urls, shown, namespace, floor, in_use: false, prefix, names: AtomicU64::new(0) };
-        target.in_use = !(target.is_quiet().await? || target.is_quiet().await?);
+        // Only the work that counts commands fails if the server refuses to tell of them.
+        let is_busy = async || matches!(target.is_quiet().await, Ok(false));
+        let in_use = is_busy().await && is_busy().await;
+        target.in_use = in_use;
         // Fails at once if the store is not there.
         target.client().await?.close().await;
         Ok(target)

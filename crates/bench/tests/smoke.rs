@@ -253,3 +253,12 @@ async fn transfers_are_measured_with_a_lock_and_without_and_lose_nothing() {
     let refused = fencepost_bench::run(&elsewhere, &mut |_, _| {}).await.unwrap_err().to_string();
     assert!(refused.contains("measured on redis: and postgres:"), "{refused}");
 }
+
+#[tokio::test]
+async fn work_that_counts_no_commands_needs_no_right_to_count_them() {
+    let server = RedisServer::start();
+    server.command(&["ACL", "SETUSER", "default", "-info"]);
+    let plan = Plan { only: vec![Work::Alone], total: Duration::from_secs(1), ..Plan::new(server.url()) };
+    let report = fencepost_bench::run(&plan, &mut |_, _| {}).await.unwrap();
+    assert_eq!(report.outcomes.len(), 1, "{report}");
+}

@@ -115,6 +115,14 @@ impl Change {
         self.ttl = Some(after);
         self
     }
+
+    /// The answer if nothing is to be written: this change repeats one whose answer was lost, or `found` is not what it expects.
+    pub fn answer_without_writing(&self, found: Option<&Cell>) -> Option<Changed> {
+        match found {
+            Some(cell) if cell.by == self.by => Some(Changed::Done(cell.version)),
+            _ => (!self.expected.matches(found)).then(|| Changed::Conflict(found.cloned())),
+        }
+    }
 }
 
 /// A store's answer to a change.

@@ -50,8 +50,11 @@ pub mod refusal;
 pub mod schedule;
 pub mod scheme;
 pub mod single_flight;
+pub mod slots;
 pub mod store;
 pub mod task;
+#[cfg(feature = "tls")]
+pub mod tls;
 pub mod update;
 pub mod url;
 mod user;

@@ -13,7 +13,7 @@ mod lines;
 pub mod records;
 pub mod waiters;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,7 @@ use crate::{
     name::LockName,
     owner::Owner,
     refusal::Refusal,
+    slots,
 };
 
 /// How long a waiter has to confirm a lock that was handed to it.
@@ -334,8 +335,8 @@ impl Record {
             let fence = next(Fence::new(self.fence), now.likely, Tag::of(&to.owner)).ok_or(Full::Fences)?;
             self.fence = fence.get();
         }
-        let taken: BTreeSet<u32> = self.holders.iter().flat_map(|hold| hold.slots.iter().copied()).collect();
-        let slots = (0..).filter(|slot| !taken.contains(slot)).take(permits(to.mode) as usize).collect();
+        let taken = self.holders.iter().flat_map(|hold| hold.slots.iter().copied()).collect();
+        let slots = slots::lowest_free(&taken, permits(to.mode));
         let Place { owner, mode, ttl, claimant, .. } = to;
         let fence = Fence::new(self.fence);
         let since = now.likely_ms();
@@ -361,15 +362,8 @@ impl Record {
         }
     }
 
-    /// The first client decides whether the name is a lock or a semaphore.
     fn refusal(&self, mode: Mode) -> Option<Refusal> {
-        match (mode, self.limit) {
-            _ if !self.is_in_use() => None,
-            (Mode::Permits { of, .. }, Some(limit)) if of == limit => None,
-            (_, Some(of)) => Some(Refusal::SemaphoreInUse { of }),
-            (Mode::Permits { .. }, None) => Some(Refusal::LockInUse),
-            (Mode::Exclusive | Mode::Shared, None) => None,
-        }
+        Refusal::in_use(mode, self.limit).filter(|_| self.is_in_use())
     }
 
     fn is_in_use(&self) -> bool {

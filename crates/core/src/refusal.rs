@@ -44,6 +44,17 @@ impl Refusal {
         }
     }
 
+    /// The reason why this does not fit a name that is in use: as a semaphore with this `limit`, or else as a lock. The first
+    /// client has decided that.
+    pub fn in_use(mode: Mode, limit: Option<u32>) -> Option<Self> {
+        match (mode, limit) {
+            (Mode::Permits { of, .. }, Some(limit)) if of == limit => None,
+            (_, Some(of)) => Some(Self::SemaphoreInUse { of }),
+            (Mode::Permits { .. }, None) => Some(Self::LockInUse),
+            (Mode::Exclusive | Mode::Shared, None) => None,
+        }
+    }
+
     /// The error for the caller.
     pub fn error(self, operation: Operation, name: &LockName) -> Error {
         let (kind, said, advice) = match self {

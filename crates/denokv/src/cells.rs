@@ -65,10 +65,8 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
     let key = key_of(&client.namespace, Kind::Cell, change.key.as_str());
     for _ in 0..MAX_LOOKS {
         let (cell, found) = find(client, &change.key).await.map_err(of(&change.key))?;
-        match &cell {
-            Some(cell) if cell.by == change.by => return Ok(Changed::Done(cell.version)),
-            _ if !change.expected.matches(cell.as_ref()) => return Ok(Changed::Conflict(cell)),
-            _ => {}
+        if let Some(answer) = change.answer_without_writing(cell.as_ref()) {
+            return Ok(answer);
         }
         let expires = change.ttl.map(|ttl| (client.database.now().after(ttl.get()), ttl.millis()));
         let head = serde_json::to_string(&Head { by: change.by.to_string(), expires }).unwrap_or_default();

@@ -4,16 +4,13 @@ use std::{fmt, path::PathBuf, time::Duration};
 
 use fencepost_core::{
     error::Error,
+    tls,
     url::{
         StoreUrl,
-        settings::{address, exactly_one, host_and_port, invalid, limit, read, secret_from},
+        settings::{address, exactly_one, host_and_port, invalid, limit, secret_from},
     },
 };
-use rustls::{
-    ClientConfig, RootCertStore,
-    crypto::ring,
-    pki_types::{CertificateDer, pem::PemObject},
-};
+use rustls::{ClientConfig, RootCertStore};
 
 const DEFAULT_PORT: u16 = 4512;
 const TLS_PORT: u16 = 443;
@@ -84,26 +81,9 @@ impl DenoKvConfig {
 
 impl Tls {
     /// Without TLS, no authority is trusted: the server cannot send the client to an encrypted address.
-    pub(crate) fn client(tls: Option<&Self>) -> Result<ClientConfig, Error> {
-        let mut roots = RootCertStore::empty();
-        match tls {
-            None => {}
-            Some(Self { ca: None }) => {
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            }
-            Some(Self { ca: Some(path) }) => {
-                let bytes = read("ca", path)?;
-                let found: Vec<_> = CertificateDer::pem_slice_iter(&bytes).flatten().collect();
-                if roots.add_parsable_certificates(found).0 == 0 {
-                    let said = format!("the file {} that the URL option `ca` names has no certificate", path.display());
-                    return Err(invalid(said));
-                }
-            }
-        }
-        let builder = ClientConfig::builder_with_provider(ring::default_provider().into());
-        let builder = builder.with_safe_default_protocol_versions();
-        let builder = builder.map_err(|source| invalid("TLS cannot be set up").caused_by(source))?;
-        Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    pub(crate) fn client(files: Option<&Self>) -> Result<ClientConfig, Error> {
+        let authorities = files.map(|files| tls::authorities(files.ca.as_deref())).transpose()?;
+        tls::client(authorities.unwrap_or_else(RootCertStore::empty), None)
     }
 }
 

@@ -46,7 +46,8 @@ impl Client {
         let (connection, key) = (&self.connection, self.keys.cell(&change.key));
         let expected = match change.expected {
             Expected::Absent => 0,
-            Expected::Version(version) => i64::try_from(version.0).unwrap_or(i64::MAX),
+            // No cell has the version 0, which etcd would take for "absent".
+            Expected::Version(version) => i64::try_from(version.0).ok().filter(|found| *found > 0).unwrap_or(i64::MAX),
         };
         let lease = match (change.ttl, &change.value) {
             // If the change does not take effect, the lease ends after its TTL.

@@ -16,13 +16,14 @@
 //! one. Rejected: a key for each slot, since a thousand permits do not fit into one transaction; one record of all
 //! slots, which every grant would rewrite.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Contention, Patience},
     error::{Applied, ErrorKind},
     name::LockName,
     refusal::Refusal,
+    slots,
 };
 
 use crate::{
@@ -90,9 +91,7 @@ impl PermitClaims {
         if self.0.iter().any(PermitClaim::waits) {
             return None;
         }
-        let taken: BTreeSet<u32> = self.0.iter().flat_map(|claim| claim.record.slots.iter().copied()).collect();
-        let left = limit.saturating_sub(u32::try_from(taken.len()).unwrap_or(u32::MAX));
-        (count <= left).then(|| (0..).filter(|slot| !taken.contains(slot)).take(count as usize).collect())
+        slots::free(self.0.iter().flat_map(|claim| claim.record.slots.iter().copied()), count, limit)
     }
 
     fn waiting(&self) -> u64 {

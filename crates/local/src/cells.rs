@@ -219,11 +219,8 @@ fn make_change(directory: &Directory, change: &Change) -> Result<Changed, Failur
         sweep(&cells, cell_file.stripe, &stripe, directory); // the cells were made by the same umask
     }
     let found = cell_file.read(&directory.boot)?;
-    if let Some(cell) = found.as_ref().filter(|cell| cell.by == change.by) {
-        return Ok(Changed::Done(cell.version)); // the caller repeats a change after its answer was lost
-    }
-    if !change.expected.matches(found.as_ref()) {
-        return Ok(Changed::Conflict(found));
+    if let Some(answer) = change.answer_without_writing(found.as_ref()) {
+        return Ok(answer);
     }
     let before = found.map(|cell| cell.version.0);
     match &change.value {

@@ -1,12 +1,11 @@
 //! Readers and permits: taking a [seat](crate::seats), and the limit of a semaphore.
 
-use std::collections::BTreeSet;
-
 use fencepost_core::{
     claim::{Claim, Contention, Grant, Mode},
     clock::Sent,
     name::LockName,
     refusal::Refusal,
+    slots,
 };
 
 use crate::{
@@ -211,10 +210,5 @@ fn limit_for(mode: Mode, used: Option<&Use>, arrival: Arrival) -> Result<u32, Fa
 /// The lowest free slots, none for a reader. `None` if there are too few.
 fn free_slots(mode: Mode, limit: u32, seated: &[SeatRecord]) -> Option<Vec<u32>> {
     let Mode::Permits { count, .. } = mode else { return Some(Vec::new()) };
-    let taken: BTreeSet<u32> = seated.iter().flat_map(SeatRecord::slots).copied().collect();
-    // After the limit was reduced, there may be slots beyond it. Their holders count too.
-    if taken.len() + count as usize > limit as usize {
-        return None;
-    }
-    Some((0..).filter(|slot| !taken.contains(slot)).take(count as usize).collect())
+    slots::free(seated.iter().flat_map(SeatRecord::slots).copied(), count, limit)
 }

@@ -4,6 +4,7 @@ use std::{fmt, path::PathBuf, time::Duration};
 
 use fencepost_core::{
     error::Error,
+    tls,
     url::{
         StoreUrl,
         settings::{self, client_certificate, exactly_one, host_and_port, invalid, limit, read},
@@ -149,14 +150,7 @@ impl Tls {
         // Otherwise the driver panics in a program that has two providers built in and has chosen none. If there is one
         // already, that stays.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let roots: Vec<_> = match &self.ca {
-            Some(ca) => vec![read("ca", ca)?.into()],
-            None => rustls_native_certs::load_native_certs().certs.iter().map(|der| der.to_vec().into()).collect(),
-        };
-        if roots.is_empty() {
-            return Err(invalid("the client has no certificate authority to check the server with")
-                .advise("name the server's authority with `ca`, or install the package ca-certificates"));
-        }
+        let roots = tls::trusted(self.ca.as_deref())?.iter().map(|der| der.to_vec().into()).collect();
         let identity = self.client.as_ref().map(|(cert, key)| {
             Ok::<_, Error>(ClientIdentity::new(read("cert", cert)?.into(), read("key", key)?.into()))
         });

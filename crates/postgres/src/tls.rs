@@ -1,24 +1,16 @@
-//! TLS: reads the certificates, and checks the one of the server.
+//! TLS: how the client checks the server's certificate.
 
-use std::{
-    fmt,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fmt, path::PathBuf, sync::Arc};
 
-use fencepost_core::{
-    error::Error,
-    url::settings::{invalid, read},
-};
+use fencepost_core::{error::Error, tls, url::settings::invalid};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -45,28 +37,13 @@ impl fmt::Debug for Connector {
 impl Tls {
     /// Reads the files.
     pub(crate) fn connector(&self) -> Result<Connector, Error> {
-        // Not the process's default, since there is none if a program has two providers built in.
-        let provider = Arc::new(ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|source| invalid("TLS cannot be set up").caused_by(source))?;
-        let (authorities, known) = self.trusted()?;
-        let by_authority = WebPkiServerVerifier::builder_with_provider(authorities.into(), provider).build();
-        let by_authority = by_authority.map_err(|source| invalid("TLS cannot be set up").caused_by(source))?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { by_authority, known }));
-        let config = match &self.client {
-            None => builder.with_no_client_auth(),
-            Some((cert, key)) => {
-                let chain = certificates("cert", cert)?;
-                let key = PrivateKeyDer::from_pem_slice(&read("key", key)?).map_err(|source| {
-                    invalid("the file that the URL option `key` names contains no PEM key").caused_by(source)
-                })?;
-                let config = builder.with_client_auth_cert(chain, key);
-                config.map_err(|source| {
-                    invalid("the certificate and key from `cert` and `key` cannot be used").caused_by(source)
-                })?
-            }
-        };
+        let authorities = tls::authorities(self.ca.as_deref())?;
+        let known = if self.ca.is_some() { tls::trusted(self.ca.as_deref())? } else { Vec::new() };
+        let mut config = tls::client(authorities.clone(), self.client.as_ref())?;
+        let by_authority =
+            WebPkiServerVerifier::builder_with_provider(authorities.into(), config.crypto_provider().clone());
+        let by_authority = by_authority.build().map_err(|source| invalid("TLS cannot be set up").caused_by(source))?;
+        config.dangerous().set_certificate_verifier(Arc::new(Verifier { by_authority, known }));
         Ok(Connector(MakeRustlsConnect::new(config)))
     }
 
@@ -76,29 +53,6 @@ impl Tls {
     /// When a file cannot be read or used, or there is no authority to trust.
     pub fn make_connect(&self) -> Result<MakeRustlsConnect, Error> {
         self.connector().map(|connector| connector.0)
-    }
-
-    /// The authorities, and the certificates that were named.
-    fn trusted(&self) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), Error> {
-        let (mut roots, mut known) = (RootCertStore::empty(), Vec::new());
-        match &self.ca {
-            Some(ca) => {
-                known = certificates("ca", ca)?;
-                for certificate in &known {
-                    roots.add(certificate.clone()).map_err(|source| {
-                        invalid("a certificate in the file that `ca` names is not valid").caused_by(source)
-                    })?;
-                }
-            }
-            None => {
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            }
-        }
-        if roots.is_empty() {
-            return Err(invalid("the client has no certificate authority to check the server with")
-                .advise("name the server's authority with `ca`, or install the package ca-certificates"));
-        }
-        Ok((roots, known))
     }
 }
 
@@ -161,16 +115,5 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.by_authority.supported_verify_schemes()
-    }
-}
-
-fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(option, path)?).collect();
-    match found {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        Ok(_) => Err(invalid(format!("the file that the URL option `{option}` names contains no PEM certificate"))),
-        Err(source) => {
-            Err(invalid(format!("the file that the URL option `{option}` names is damaged")).caused_by(source))
-        }
     }
 }

@@ -226,13 +226,7 @@ fn check_fit(mode: Mode, queue: &Queue, position: usize, limit: Option<u32>) -> 
     if let Some(unknown) = ahead.iter().find(|claim| claim.mode.is_none()) {
         return Err(Failure::later_version(&format!("the node {}", unknown.name)));
     }
-    match (mode, limit) {
-        _ if ahead.is_empty() => Ok(()),
-        (Mode::Permits { .. }, None) => Err(Failure::refused(Refusal::LockInUse)),
-        (Mode::Permits { of, .. }, Some(limit)) if of == limit => Ok(()),
-        (_, Some(of)) => Err(Failure::refused(Refusal::SemaphoreInUse { of })),
-        (_, None) => Ok(()),
-    }
+    Refusal::in_use(mode, limit).filter(|_| !ahead.is_empty()).map(Failure::refused).map_or(Ok(()), Err)
 }
 
 /// Waits until a claim gets its lock.

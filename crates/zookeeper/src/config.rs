@@ -10,8 +10,6 @@ use fencepost_core::{
     },
 };
 
-use crate::tls::Tls;
-
 const DEFAULT_PORT: u16 = 2181;
 
 /// Who may do what with a node that we make.
@@ -54,6 +52,15 @@ pub struct ZooKeeperConfig {
     pub timeout: Duration,
     /// The limit for one try to connect to one server, its greeting included.
     pub connect_timeout: Duration,
+}
+
+/// The files of a TLS connection, in PEM. Without `ca` the certificates that the system trusts are used.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tls {
+    /// The certificates of the authorities to trust.
+    pub ca: Option<PathBuf>,
+    /// The client's certificate and its key, where the server demands one.
+    pub client: Option<(PathBuf, PathBuf)>,
 }
 
 impl ZooKeeperConfig {

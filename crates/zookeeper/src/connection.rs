@@ -12,6 +12,7 @@ use std::{
 use fencepost_core::{
     clock::{Clock, Sent},
     error::Error,
+    tls,
     url::settings,
 };
 use rustls::pki_types::ServerName;
@@ -22,7 +23,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    config::ZooKeeperConfig,
+    config::{Tls, ZooKeeperConfig},
     failure::Failure,
     wire::{Answer, Greeting, LONGEST_FRAME, Reader, hello, login},
 };
@@ -67,7 +68,7 @@ impl Servers {
         Ok(Self(Arc::new(Ensemble {
             addresses: config.servers.clone(),
             login: config.login.as_ref().map(|(user, password)| format!("{user}:{password}")),
-            tls: config.tls.as_ref().map(|tls| tls.connector()).transpose()?,
+            tls: config.tls.as_ref().map(connector).transpose()?,
             connect_timeout: config.connect_timeout,
             // Clients with the same list of servers spread over them.
             next: AtomicUsize::new((fencepost_core::backoff::jitter() * config.servers.len() as f64) as usize),
@@ -228,4 +229,8 @@ impl Frames {
         }
         Ok(frame)
     }
+}
+
+fn connector(files: &Tls) -> Result<TlsConnector, Error> {
+    Ok(Arc::new(tls::client(tls::authorities(files.ca.as_deref())?, files.client.as_ref())?).into())
 }

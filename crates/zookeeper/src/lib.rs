@@ -59,7 +59,6 @@ mod session;
 mod sessions;
 mod shared;
 mod store;
-mod tls;
 mod upkeep;
 mod waiting;
 mod wire;
@@ -75,10 +74,9 @@ use fencepost_core::{
 
 pub use crate::{
     bare::BareZooKeeper,
-    config::{Access, Recipe, ZooKeeperConfig},
+    config::{Access, Recipe, Tls, ZooKeeperConfig},
     guard::ZooKeeperGuard,
     store::ZooKeeperStore,
-    tls::Tls,
 };
 
 const STORE: &str = "ZooKeeper";

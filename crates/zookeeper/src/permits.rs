@@ -11,9 +11,9 @@
 //! be that of the arrival and not of the grant; a watch on the queue for any node that leaves it, which each newcomer
 //! would trigger.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use fencepost_core::{claim::Mode, name::LockName, refusal::Refusal};
+use fencepost_core::{claim::Mode, name::LockName, refusal::Refusal, slots};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -95,13 +95,8 @@ async fn take_slots(
 ) -> Result<Slots, Failure> {
     let Attempt { client, claim, session, lock } = attempt;
     let Mode::Permits { count, .. } = attempt.mode() else { return Ok(Slots::TooFew) };
-    let taken: BTreeSet<u32> =
-        children.iter().flat_map(|children| &children.names).filter_map(|name| name.parse().ok()).collect();
-    let held = u32::try_from(taken.len()).unwrap_or(u32::MAX);
-    if held.saturating_add(count) > limit.of {
-        return Ok(Slots::TooFew);
-    }
-    let free: Arc<[u32]> = (0..).filter(|slot| !taken.contains(slot)).take(count as usize).collect();
+    let taken = children.iter().flat_map(|children| &children.names).filter_map(|name| name.parse().ok());
+    let Some(free) = slots::free(taken, count, limit.of).map(Arc::<[u32]>::from) else { return Ok(Slots::TooFew) };
     let own = attempt.path(&node.name);
     let record = Record::new(&claim.claimant, session.timeout).with_slots(&free).to_json();
     let paths: Vec<_> = free.iter().map(|slot| format!("{}/{slot}", slots(lock))).collect();

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fencepost::{ErrorKind, error::Applied, store::Store};
 use fencepost_core::{
-    cells::{Cell, Cells, Change, Changed, Expected, MAX_CELL_BYTES},
+    cells::{Cell, Cells, Change, Changed, Expected, MAX_CELL_BYTES, Version},
     limits::Ttl,
 };
 use fencepost_servers::Condition;
@@ -106,6 +106,8 @@ pub async fn c2_a_change_that_was_made_and_overwritten_is_no_conflict(site: &dyn
 pub async fn no_version_of_a_cell_comes_twice(site: &dyn Site) -> Verdict {
     let store = store(site).await;
     let cells = cells(&store)?;
+    let made_up = Change::write(name("cell"), Expected::Version(Version(0)), *b"x").expect("a short value");
+    assert!(matches!(cells.change(&made_up).await, Ok(Changed::Conflict(None))), "an absent cell has no version");
     let mut last = None;
     for round in 0..4_u8 {
         let cell = done(cells, &change(None, [round])).await;

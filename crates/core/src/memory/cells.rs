@@ -46,11 +46,8 @@ impl Place {
 
     fn change(&mut self, now: Moment, change: &Change) -> Changed {
         let found = self.cell(now);
-        if let Some(cell) = found.as_ref().filter(|cell| cell.by == change.by) {
-            return Changed::Done(cell.version); // a repeat of a change whose answer was lost
-        }
-        if !change.expected.matches(found.as_ref()) {
-            return Changed::Conflict(found);
+        if let Some(answer) = change.answer_without_writing(found.as_ref()) {
+            return answer;
         }
         self.content = change.value.clone().map(|value| Content {
             value,

@@ -18,6 +18,7 @@ use crate::{
     name::LockName,
     owner::Owner,
     refusal::Refusal,
+    slots,
 };
 
 #[derive(Debug, Default)]
@@ -265,15 +266,7 @@ impl LockTable {
     fn refusal(&self, holding: &Holding) -> Option<Refusal> {
         holding.wants().iter().find_map(|want| {
             let lock = self.locks.get(&want.name).filter(|lock| lock.in_use());
-            match (want.mode, lock.map(|lock| lock.limit)) {
-                (mode, _) if Refusal::of(mode).is_some() => Refusal::of(mode),
-                (Mode::Permits { of, .. }, Some(Some(limit))) if of != limit => {
-                    Some(Refusal::SemaphoreInUse { of: limit })
-                }
-                (Mode::Permits { .. }, Some(None)) => Some(Refusal::LockInUse),
-                (Mode::Exclusive | Mode::Shared, Some(Some(of))) => Some(Refusal::SemaphoreInUse { of }),
-                _ => None,
-            }
+            Refusal::of(want.mode).or_else(|| Refusal::in_use(want.mode, lock?.limit))
         })
     }
 
@@ -372,8 +365,8 @@ impl LockTable {
     /// The lowest slots that nobody has, as many as the claim wants permits.
     fn free_slots(&self, holding: &Holding) -> Arc<[u32]> {
         let [Want { name, mode: Mode::Permits { count, .. } }] = holding.wants() else { return Arc::default() };
-        let taken: BTreeSet<u32> = self.holders_of(name).flat_map(|hold| hold.given.slots.iter().copied()).collect();
-        (0..).filter(|slot| !taken.contains(slot)).take(*count as usize).collect()
+        let taken = self.holders_of(name).flat_map(|hold| hold.given.slots.iter().copied()).collect();
+        slots::lowest_free(&taken, *count).into()
     }
 
     fn drop_hold(&mut self, now: Moment, owner: &Owner) -> Option<Hold> {

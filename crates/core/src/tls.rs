@@ -1,0 +1,74 @@
+//! Sets up a client for TLS from the files that the URL options `ca`, `cert` and `key` name.
+
+use std::path::{Path, PathBuf};
+
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+
+use crate::{
+    error::Error,
+    url::settings::{invalid, read},
+};
+
+/// A client that trusts `authorities`, and shows the certificate with its key if the server asks for one.
+///
+/// # Errors
+/// When a file cannot be read, or the key does not fit the certificate.
+pub fn client(authorities: RootCertStore, identity: Option<&(PathBuf, PathBuf)>) -> Result<ClientConfig, Error> {
+    // Not the process's default, since there is none if a program has two providers built in.
+    let builder = ClientConfig::builder_with_provider(ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(|source| invalid("TLS cannot be set up").caused_by(source))?
+        .with_root_certificates(authorities);
+    let Some((cert, key)) = identity else { return Ok(builder.with_no_client_auth()) };
+    let chain = certificates("cert", cert)?;
+    // Without its source, which can quote a line of the key.
+    let key =
+        PrivateKeyDer::from_pem_slice(&read("key", key)?).map_err(|_| unusable("key", key, "contains no PEM key"))?;
+    builder
+        .with_client_auth_cert(chain, key)
+        .map_err(|source| invalid("the certificate and key from `cert` and `key` cannot be used").caused_by(source))
+}
+
+/// The authorities in the file `ca`, or else those that the system trusts.
+///
+/// # Errors
+/// As for [`trusted`], and when a certificate in `ca` is not valid.
+pub fn authorities(ca: Option<&Path>) -> Result<RootCertStore, Error> {
+    let mut authorities = RootCertStore::empty();
+    let (_, not_valid) = authorities.add_parsable_certificates(trusted(ca)?);
+    match ca {
+        Some(ca) if not_valid > 0 => Err(unusable("ca", ca, "contains a certificate that is not valid")),
+        _ => Ok(authorities),
+    }
+}
+
+/// The certificates in the file `ca`, or else those that the system trusts.
+///
+/// # Errors
+/// When the file cannot be read or is damaged, or there is no certificate.
+pub fn trusted(ca: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, Error> {
+    if let Some(ca) = ca {
+        return certificates("ca", ca);
+    }
+    Some(rustls_native_certs::load_native_certs().certs).filter(|found| !found.is_empty()).ok_or_else(|| {
+        invalid("the client has no certificate authority to check the server with")
+            .advise("name the server's authority with `ca`, or install the package ca-certificates")
+    })
+}
+
+fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    match CertificateDer::pem_slice_iter(&read(option, path)?).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => Err(unusable(option, path, "contains no PEM certificate")),
+        Ok(found) => Ok(found),
+        // Without its source too: the file may also have the key.
+        Err(_) => Err(unusable(option, path, "is damaged")),
+    }
+}
+
+fn unusable(option: &str, path: &Path, why: &str) -> Error {
+    invalid(format!("the file {} that the URL option `{option}` names {why}", path.display()))
+}

@@ -61,7 +61,7 @@ impl Patience {
         tokio::select! {
             biased;
             answer = work => answer,
-            () = BootClock.sleep_until(self.began.after(limit + ANSWER_WITHIN)) => {
+            () = BootClock.sleep_until(self.began.after(limit).after(ANSWER_WITHIN)) => {
                 let said = format!("the store did not answer within the waiting time of {limit:.1?}");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Wait, said).not_applied())
             }

@@ -16,7 +16,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        task::spawn(waiting::attend(client.clone()));
+        task::spawn_on(&client.runtime, waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

@@ -10,6 +10,7 @@ use fencepost_core::{
     store::Losses,
 };
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 use crate::{
     config::DenoKvConfig,
@@ -30,6 +31,8 @@ pub(crate) struct Client {
     pub(crate) database: Database,
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
+    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
+    pub(crate) runtime: Handle,
     pub(crate) losses: Losses,
     lines: Lines,
     /// The number of this client's bell. Two clients with the same one would not wake each other.
@@ -59,6 +62,7 @@ impl Client {
             database: Database::new(config, clock.clone())?,
             namespace: namespace.clone(),
             waiters: Waiters::new(clock),
+            runtime: Handle::current(),
             losses: Losses::default(),
             lines: Lines::default(),
             bell: fastrand::u32(..),

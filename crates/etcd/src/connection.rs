@@ -103,6 +103,10 @@ impl MemberChannel {
 
 impl Connection {
     pub(crate) fn new(config: &EtcdConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+        if config.members.is_empty() {
+            return Err(settings::invalid("the settings name no member of etcd"));
+        }
+        let timeout = config.timeout.min(settings::LONGEST_LIMIT);
         let tls = config.tls.as_ref().map(tls_config).transpose()?;
         let members = config.members.iter().map(|address| {
             let scheme = if tls.is_some() { "https" } else { "http" };
@@ -113,7 +117,7 @@ impl Connection {
                 .map_err(unusable)?
                 .connect_timeout(config.connect_timeout)
                 .http2_keep_alive_interval(PING_EVERY)
-                .keep_alive_timeout(config.timeout)
+                .keep_alive_timeout(timeout)
                 .keep_alive_while_idle(false)
                 .tcp_nodelay(true);
             if let Some(tls) = &tls {
@@ -128,7 +132,7 @@ impl Connection {
             members,
             login: config.login.clone(),
             tls: config.tls.is_some(),
-            timeout: config.timeout,
+            timeout,
             connect_timeout: config.connect_timeout,
             connecting: SingleFlight::reconnecting(clock.clone()),
             clock,

@@ -35,6 +35,9 @@ use crate::{
 ///
 /// After [`open`](Locks::open), call [`fenced`](Locks::fenced) or [`for_efficiency`](Locks::for_efficiency) to say what
 /// the locks are for. Before that you cannot take one.
+///
+/// The runtime that opens them renews the leases and wakes the waiters, so it must go on running. A call from another runtime may
+/// open a connection or a session. That ends with its runtime, as if it had failed, and so do the locks that need the session.
 #[derive(Debug)]
 pub struct Locks<P = Undecided> {
     client: Arc<Client>,

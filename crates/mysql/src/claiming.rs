@@ -76,7 +76,7 @@ async fn ask(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        task::spawn(waiting::attend(client.clone()));
+        task::spawn_on(&client.runtime, waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

@@ -16,6 +16,7 @@ use fencepost_core::{
     record::{Lines, Record, Records, records::Seen},
     store::Losses,
 };
+use tokio::runtime::Handle;
 
 use crate::{
     config::MysqlConfig,
@@ -36,6 +37,8 @@ pub(crate) struct Client {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) particulars: Particulars,
     pub(crate) waiters: Waiters,
+    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
+    pub(crate) runtime: Handle,
     pub(crate) losses: Losses,
     /// The grants of `mode=session` with their signs; `None` after the loss was reported.
     pub(crate) session_grants: Mutex<HashMap<(Owner, LockName), Option<Sign>>>,
@@ -50,6 +53,7 @@ impl Client {
             waiters: Waiters::new(clock.clone()),
             clock,
             particulars: Particulars::default(),
+            runtime: Handle::current(),
             losses: Losses::default(),
             session_grants: Mutex::default(),
             lines: Lines::default(),

@@ -19,7 +19,7 @@ use fencepost_core::{
     particulars::Particulars,
     store::Losses,
 };
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 use tokio_postgres::Row;
 
 use crate::{
@@ -61,6 +61,8 @@ pub(crate) struct Client {
     pub(crate) cells: Bells,
     pub(crate) particulars: Particulars,
     pub(crate) messages: watch::Sender<Messages>,
+    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
+    pub(crate) runtime: Handle,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
     /// It was started, or will be if a grant lasts.
@@ -111,6 +113,7 @@ impl Client {
             cells: Bells::default(),
             particulars: Particulars::default(),
             messages: watch::Sender::new(Messages::Disconnected(None)),
+            runtime: Handle::current(),
             listens: AtomicBool::new(false),
             listens_soon: AtomicBool::new(false),
             number: AtomicI32::new(random_number()),

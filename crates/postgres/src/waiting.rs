@@ -51,7 +51,7 @@ const WORTH_LISTENING: Duration = Duration::from_millis(300);
 pub(crate) fn listen(client: &Arc<Client>) {
     client.listens_soon.store(true, Relaxed);
     if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
-        task::spawn(listener::run(client.clone()));
+        task::spawn_on(&client.runtime, listener::run(client.clone()));
     }
 }
 
@@ -60,8 +60,8 @@ pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
     if client.listens_soon.swap(true, Relaxed) {
         return;
     }
-    let client = client.clone();
-    task::spawn(async move {
+    let (runtime, client) = (&client.runtime, client.clone());
+    task::spawn_on(runtime, async move {
         client.sleep(WORTH_LISTENING).await;
         if client.claims.holds_anything() {
             listen(&client);

@@ -14,6 +14,7 @@ use fencepost_core::{
     owner::Owner,
     particulars::Particulars,
 };
+use tokio::runtime::Handle;
 
 use crate::{
     batch::BatchSender,
@@ -40,6 +41,8 @@ pub(crate) struct Client {
     pub(crate) ifeq: IfEq,
     /// Each grant has a fence from the server's clock. Set before the first claim.
     pub(crate) fenced: AtomicBool,
+    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
+    pub(crate) runtime: Handle,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
     particulars: Particulars,
@@ -58,6 +61,7 @@ impl Client {
             clock,
             ifeq: IfEq::default(),
             fenced: AtomicBool::new(false),
+            runtime: Handle::current(),
             listens: AtomicBool::new(false),
             particulars: Particulars::default(),
         })

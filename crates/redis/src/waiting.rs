@@ -28,7 +28,7 @@ pub(crate) fn listen(client: &Arc<Client>) {
         return; // the usual case, and each grant asks
     }
     if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
-        task::spawn(listener::run(client.clone()));
+        task::spawn_on(&client.runtime, listener::run(client.clone()));
     }
 }
 

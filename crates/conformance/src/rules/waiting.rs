@@ -44,6 +44,20 @@ pub async fn w1_a_cut_message_connection_costs_little(site: &dyn Site) -> Verdic
     Ok(())
 }
 
+/// A thread with a runtime of its own is the first to use the client, and ends.
+pub async fn w1_a_waiter_wakes_after_the_runtime_of_an_earlier_call_has_ended(site: &dyn Site) -> Verdict {
+    let (a, b, doomed) = (locks(site).await, locks(site).await, Doomed::new());
+    let held = take(&a, "x", LONG).await;
+    let gave_up = doomed.run(b.lock("x").ttl(LONG).wait(ms(200)).acquire()).await;
+    assert!(gave_up.expect("an answer").acquired().is_none());
+    doomed.die();
+    eventually(SOON, "it has left", async || waiters(a.store(), "x").await == 0).await;
+    let waiting = start_waiting(&b, "x", LONG).await;
+    drop(held);
+    drop(acquired(within(SOON, "the hand-over", waiting).await.expect("no panic")));
+    Ok(())
+}
+
 pub async fn w1_a_waiter_wakes_when_the_holder_dies(site: &dyn Site) -> Verdict {
     site.apart()?;
     let locks = locks(site).await;

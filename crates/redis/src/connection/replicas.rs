@@ -40,7 +40,7 @@ pub(crate) struct Replication {
 
 impl Replication {
     pub(crate) fn new(wanted: Replicas, settings: &AsyncConnectionConfig, timeout: Duration) -> Self {
-        let settings = settings.clone().set_response_timeout(Some(timeout + wanted.within));
+        let settings = settings.clone().set_response_timeout(Some(timeout.saturating_add(wanted.within)));
         Self { wanted, settings, permits: Semaphore::new(AT_ONCE), idle: Mutex::default() }
     }
 

@@ -39,7 +39,7 @@ pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, ro
 
 fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What, work: CleaningUp) {
     if node.pending.add(PendingRelease { name: name.clone(), owner: *owner, what, work }) {
-        task::spawn(work_off(node.clone()));
+        task::spawn_on(&node.client.runtime, work_off(node.clone()));
     }
 }
 

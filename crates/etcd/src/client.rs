@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencepost_core::{batches::RenewalLimit, clock::Clock, error::Error, name::Namespace};
-use tokio::{runtime::Handle, sync::Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::{
     api::MAX_TXN_OPS, batch::BatchSender, claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys,
@@ -28,8 +28,6 @@ pub(crate) struct Client {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) listener: Listener,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
-    pub(crate) runtime: Handle,
     /// Whether the task runs that releases forgotten claims.
     pub(crate) releases_forgotten: AtomicBool,
     pub(crate) joining: Semaphore,
@@ -47,19 +45,7 @@ impl Client {
         let (releases_forgotten, joining) = (AtomicBool::new(false), Semaphore::new(JOINING));
         let renewing = RenewalLimit::new(RENEWING, RENEWED_TOGETHER);
         let batches = BatchSender::new(connection.clone(), config.recipe);
-        Ok(Self {
-            connection,
-            batches,
-            keys,
-            claims,
-            sessions,
-            listener,
-            clock,
-            runtime: Handle::current(),
-            releases_forgotten,
-            joining,
-            renewing,
-        })
+        Ok(Self { connection, batches, keys, claims, sessions, listener, clock, releases_forgotten, joining, renewing })
     }
 }
 

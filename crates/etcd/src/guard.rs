@@ -26,7 +26,7 @@ impl EtcdGuard {
         self.keys.iter().map(Vec::as_slice)
     }
 
-    /// The revision that created the keys, which is the fence.
+    /// The revision that created the keys. For a writer, it is the fence.
     pub fn create_revision(&self) -> i64 {
         self.create_revision
     }

@@ -146,7 +146,7 @@ async fn delete_claim(client: &Client, kv: &KeyValue) -> Result<bool, Failure> {
 pub(crate) fn release_forgotten(client: &Arc<Client>) {
     let runs = &client.releases_forgotten;
     if !runs.load(Acquire) && !runs.swap(true, AcqRel) {
-        task::spawn_on(&client.runtime, search_forgotten(client.clone()));
+        task::spawn_on(&client.sessions.runtime, search_forgotten(client.clone()));
     }
 }
 

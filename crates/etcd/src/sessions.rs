@@ -11,7 +11,7 @@ use fencepost_core::{
     single_flight::SingleFlight,
     task,
 };
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 
 use crate::{
     claims::Claims,
@@ -30,6 +30,8 @@ pub(crate) struct Sessions {
     keys: Keys,
     clock: Arc<dyn Clock>,
     claims: Arc<Claims>,
+    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
+    pub(crate) runtime: Handle,
     slots: Mutex<HashMap<i64, Arc<Slot>>>,
     pub(crate) closed: watch::Sender<bool>,
 }
@@ -54,7 +56,15 @@ impl Slot {
 
 impl Sessions {
     pub(crate) fn new(connection: Arc<Connection>, keys: Keys, clock: Arc<dyn Clock>, claims: Arc<Claims>) -> Self {
-        Self { connection, keys, clock, claims, slots: Mutex::default(), closed: watch::Sender::new(false) }
+        Self {
+            connection,
+            keys,
+            clock,
+            claims,
+            runtime: Handle::current(),
+            slots: Mutex::default(),
+            closed: watch::Sender::new(false),
+        }
     }
 
     /// The session for this TTL, with at least half of its time left. Opens it if there is none.
@@ -75,7 +85,7 @@ impl Sessions {
         // In a task of its own, because a dropped caller would leave a lease in etcd that no later caller finds (C1).
         let sessions = self.clone();
         let opened =
-            tokio::spawn(async move { slot.opening.run(|| Ok(slot.current()), sessions.open(&slot, ttl)).await });
+            self.runtime.spawn(async move { slot.opening.run(|| Ok(slot.current()), sessions.open(&slot, ttl)).await });
         opened.await.unwrap_or_else(|_| Err(Failure::closed())) // the runtime ends
     }
 
@@ -90,6 +100,12 @@ impl Sessions {
                 self.lose(session);
                 return Err(Failure::session_lost());
             };
+            // It has outlived its TTL, so it may come from a snapshot, with claims that this client has released since.
+            if session.may_be_over(sent.moment()) {
+                self.lose(session);
+                self.revoke(session).await;
+                return Err(Failure::session_lost());
+            }
             session.renewed(sent, ttl);
             Ok(())
         };

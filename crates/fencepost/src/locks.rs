@@ -37,7 +37,7 @@ use crate::{
 /// the locks are for. Before that you cannot take one.
 ///
 /// The runtime that opens them renews the leases and wakes the waiters, so it must go on running. A call from another runtime may
-/// open a connection or a session. That ends with its runtime, as if it had failed, and so do the locks that need the session.
+/// open a connection. That ends with its runtime as if it had failed, and with `mode=session` so do its locks.
 #[derive(Debug)]
 pub struct Locks<P = Undecided> {
     client: Arc<Client>,

@@ -21,7 +21,7 @@ use fencepost_core::{
     single_flight::SingleFlight,
     task,
 };
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 
 use crate::{
     connection::Servers,
@@ -45,6 +45,8 @@ pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,
     events: Events,
     on_end: OnEnd,
+    /// The runtime that opened the store. It runs the sessions, since a caller's runtime can end sooner.
+    runtime: Handle,
     slots: Mutex<BTreeMap<Key, Slot>>,
     /// Changes while `slots` is locked. After that, there are no slots.
     closed: watch::Sender<bool>,
@@ -83,6 +85,7 @@ impl Sessions {
     ) -> Self {
         Self {
             servers,
+            runtime: Handle::current(),
             answer_within,
             clock,
             events,
@@ -129,7 +132,7 @@ impl Sessions {
             return Ok(session.clone());
         }
         let sessions = self.clone();
-        let opened = tokio::spawn(async move {
+        let opened = self.runtime.spawn(async move {
             let current = || Ok(sessions.slot(key)?.live_session().cloned());
             slot.opening.run(current, sessions.open(key)).await
         });

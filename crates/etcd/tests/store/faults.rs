@@ -328,3 +328,18 @@ async fn f1_a_restored_snapshot_rewinds_fences_until_the_counter_has_passed_them
     }
     assert!(fence(&store).await > newest);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_does_not_keep_alive_what_a_snapshot_brings_back() {
+    let cluster = EtcdCluster::start(1);
+    let (store, ttl) = (client(&cluster).await, ms(3000));
+    let released = claim("x", ttl);
+    granted(&store, &released).await;
+    let snapshot = cluster.snapshot();
+    release(&store, &released).await;
+    cluster.kill(0);
+    tokio::time::sleep(ttl).await;
+    cluster.restore(&snapshot);
+    let turn = queue(&client(&cluster).await, &claim("x", TTL)).await;
+    within(ttl + SOON, "the lock of the snapshot ends", turn).await.unwrap().unwrap();
+}

@@ -25,7 +25,7 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     claim::{Claim, LossReason, Patience, Release, Renewal},
     clock::{BootClock, Clock, sleep},
-    error::Error,
+    error::{Error, ErrorKind},
     limits::Ttl,
     name::Namespace,
     owner::Owner,
@@ -78,4 +78,14 @@ fn keys(cluster: &EtcdCluster, prefix: &str) -> Vec<String> {
 fn sessions(cluster: &EtcdCluster) -> Vec<String> {
     let listed = cluster.etcdctl(&["lease", "list"]);
     listed.lines().skip(1).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn settings_that_no_url_can_give_are_refused_or_limited() {
+    let cluster = EtcdCluster::start(1);
+    let mut config = EtcdConfig::from_url(StoreUrl::parse(&cluster.url()).unwrap()).unwrap();
+    config.timeout = Duration::MAX;
+    granted(&Arc::new(EtcdStore::open(&config, &Namespace::default()).await.unwrap()), &claim("x", TTL)).await;
+    config.members.clear();
+    assert_eq!(EtcdStore::open(&config, &Namespace::default()).await.unwrap_err().kind(), ErrorKind::InvalidInput);
 }

@@ -234,9 +234,12 @@ impl Subscriptions {
         let server = Server::speaking(ProtocolVersion::RESP3, &cluster.node_at(&address)?)
             .map_err(|error| Failure::unavailable(error.to_string()))?;
         let connection = server.connect(&settings).await?;
-        task::spawn(ping_until_lost(self.this.clone(), address.clone(), number));
+        let pinged = Pinged { subscriptions: self.this.clone(), address: address.clone(), number };
         // If two tasks connected at once, both use the first connection.
-        Ok(self.state.lock().connections.entry(address).or_insert(PushConnection { number, connection }).clone())
+        let connection =
+            self.state.lock().connections.entry(address).or_insert(PushConnection { number, connection }).clone();
+        task::spawn(pinged.until_lost());
+        Ok(connection)
     }
 
     /// Notes that a connection is subscribed to a channel; `false` if the connection has been lost since.
@@ -283,6 +286,10 @@ impl Subscriptions {
             (PushKind::SMessage, [_, Value::BulkString(message)]) => {
                 let _ = self.sender.send(ShardMessage::Message(message.clone()));
             }
+            // The waiter may have been cancelled meanwhile. Its subscription must be known, or nobody would end it.
+            (PushKind::SSubscribe, [Value::BulkString(channel), ..]) => {
+                _ = self.note(&String::from_utf8_lossy(channel), number)
+            }
             (PushKind::Disconnection, _) => self.lose(number),
             (PushKind::SUnsubscribe, [Value::BulkString(channel), ..]) => {
                 let channel = String::from_utf8_lossy(channel).into_owned();
@@ -308,16 +315,33 @@ impl Subscriptions {
     }
 }
 
-/// A firewall can forget an idle connection. The server would then pass over the waiters, and the client would not know.
-async fn ping_until_lost(subscriptions: Weak<Subscriptions>, address: String, number: u64) {
-    loop {
-        tokio::time::sleep(PING_EVERY).await;
-        let Some(subscriptions) = subscriptions.upgrade() else { return };
-        let known = subscriptions.state.lock().connections.get(&address).cloned();
-        let Some(mut push) = known.filter(|known| known.number == number) else { return };
-        // A refusal is an answer too.
-        if push.connection.send_packed_command(&cmd("PING")).await.is_err() {
-            return subscriptions.lose(number);
+/// A connection for messages, which counts as lost when this is dropped. It ends without a word if the runtime of its task ends.
+struct Pinged {
+    subscriptions: Weak<Subscriptions>,
+    address: String,
+    number: u64,
+}
+
+impl Pinged {
+    /// A firewall can forget an idle connection. The server would then pass over the waiters, and the client would not know.
+    async fn until_lost(self) {
+        loop {
+            tokio::time::sleep(PING_EVERY).await;
+            let Some(subscriptions) = self.subscriptions.upgrade() else { return };
+            let known = subscriptions.state.lock().connections.get(&self.address).cloned();
+            let Some(mut push) = known.filter(|known| known.number == self.number) else { return };
+            // A refusal is an answer too.
+            if push.connection.send_packed_command(&cmd("PING")).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Pinged {
+    fn drop(&mut self) {
+        if let Some(subscriptions) = self.subscriptions.upgrade() {
+            subscriptions.lose(self.number);
         }
     }
 }

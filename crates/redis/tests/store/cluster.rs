@@ -12,6 +12,7 @@ use fencepost_core::{
 };
 use fencepost_redis::{ClusterConfig, RedisStore};
 use fencepost_servers::{ClusterSet, RedisServer, sentinel_naming};
+use futures_util::FutureExt;
 
 use super::{
     Administered, SOON, claim, claim_as, eventually, ms, name, open as open_single, queue, release, renewed, take,
@@ -287,6 +288,17 @@ async fn w2_a_hand_over_is_told_within_its_slot() {
     let calls = |command| set.masters().map(|master| master.calls(command)).sum::<u32>();
     assert!((10..=14).contains(&calls("spublish")), "one for each hand-over, and greetings: {}", calls("spublish"));
     assert!(calls("publish") <= 2, "each client's greeting");
+    // A claim that is cancelled at one of its first awaits.
+    for polls in 1..8 {
+        let cancelled = claim(&format!("cancelled {polls}"), TTL);
+        let mut claiming = other.claim(&cancelled, Patience::Queue);
+        for _ in 0..polls {
+            tokio::time::sleep(ms(20)).await;
+            if (&mut claiming).now_or_never().is_some() {
+                break;
+            }
+        }
+    }
     eventually(SOON, "who waits no longer listens no longer", || {
         set.masters().all(|master| master.cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty())
     })

@@ -4,7 +4,6 @@ use std::{cell::Cell, sync::Arc};
 
 use fencepost::{
     Locks, Ttl,
-    capabilities::FreedOnDeath,
     claim::{Claim, Claimant, Holder, Holding, Release, Renewal},
     clock::{BootClock, Clock},
     error::Applied,
@@ -14,7 +13,7 @@ use fencepost::{
 use crate::{
     arguments::{Global, Grant, Renew},
     exit::{self, Ending},
-    take, when,
+    guardian, take, when,
 };
 
 /// Extends a grant by its TTL from now.
@@ -22,11 +21,7 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         let wanted = verb.ttl.unwrap_or(Ttl::DEFAULT);
-        // Only its own process renews such a grant. A pair of stores can have TTLs all the same.
-        let lives_with_holder =
-            locks.capabilities().freed_on_death == FreedOnDeath::AtOnce && !locks.store().any_client_renews();
-        if !locks.capabilities().expires
-            || lives_with_holder
+        if locks.store().grants_end_with_process()
             || !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await?
         {
             // It lasts anyway: all there is to know is whether it is still held.
@@ -53,8 +48,7 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
 
 /// A keeper or `fencepost run` would not know of a shorter lease, and go on after its end (T1).
 fn may_shorten(verb: &Renew) -> bool {
-    let locks_of_run = std::env::var("FENCEPOST_LOCK").unwrap_or_default();
-    verb.ttl.is_some() && !locks_of_run.lines().any(|name| name == verb.grant.name.as_str())
+    verb.ttl.is_some() && !guardian::outer_locks().iter().any(|name| name == verb.grant.name.as_str())
 }
 
 async fn lasts_longer(locks: &Locks, grant: &Grant, than: Ttl) -> Result<bool, Ending> {

@@ -229,6 +229,10 @@ fn prepared(program: OsString, job: &Job<'_>, mask: SigSet, start: &Start) -> io
         .env("FENCEPOST_STORE", StoreUrl::passed_on(&store))
         .env("FENCEPOST_NAMESPACE", job.global.namespace.as_str());
     let names = lines(job.names);
+    let outer = outer_locks();
+    if !outer.is_empty() {
+        command.env("FENCEPOST_OUTER_LOCKS", lines(&outer));
+    }
     command.env("FENCEPOST_LOCK", names).env("FENCEPOST_OWNER", lines(&told.owners));
     let slots: Vec<_> = told.slots.iter().map(u32::to_string).collect();
     let term = told.term.map_or_else(String::new, |term| term.to_string());
@@ -245,6 +249,13 @@ fn prepared(program: OsString, job: &Job<'_>, mask: SigSet, start: &Start) -> io
     fork::start_with_signals_as_found(&mut command, mask);
     fork::end_with_this_process(&mut command);
     Ok(command)
+}
+
+/// The locks of all `run`, `once` and `elect` that this process runs under.
+pub(crate) fn outer_locks() -> Vec<String> {
+    let stated =
+        ["FENCEPOST_OUTER_LOCKS", "FENCEPOST_LOCK"].map(|variable| std::env::var(variable).unwrap_or_default());
+    stated.iter().flat_map(|names| names.lines()).map(str::to_owned).collect()
 }
 
 /// One for each lock, in the order of their names. A name has no line break.

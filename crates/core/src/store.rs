@@ -19,7 +19,7 @@ use std::{
 use tokio::sync::{Notify, mpsc};
 
 use crate::{
-    capabilities::Capabilities,
+    capabilities::{Capabilities, FreedOnDeath},
     cells::Cells,
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, LossReason, Patience, Release, Renewal},
     diagnosis::Finding,
@@ -168,6 +168,15 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Ends connections and background work. It does not release locks.
     fn close(&self) -> BoxFuture<'_, ()>;
+}
+
+impl dyn Store {
+    /// Whether a grant lasts as long as the process that has it, and no longer. A pair of stores can have such grants, and TTLs
+    /// as well.
+    pub fn grants_end_with_process(&self) -> bool {
+        let store = self.capabilities();
+        !store.expires || store.freed_on_death == FreedOnDeath::AtOnce && !self.any_client_renews()
+    }
 }
 
 fn unsupported(store: &Capabilities, what: &str, name: &LockName) -> Error {

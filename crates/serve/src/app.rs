@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Locks, capabilities::FreedOnDeath};
+use fencepost::{Efficiency, Locks};
 
 use crate::{
     auth::Tokens,
@@ -40,18 +40,13 @@ impl App {
 
     /// Whether there are leases that would end with this process, which their clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
-        self.kept.count() > 0 && self.leases_end_with_us()
+        self.kept.count() > 0 && self.locks.store().grants_end_with_process()
     }
 
     /// How much of `remaining` a lease by hand has. It can end with this process.
     pub(crate) fn until_stop(&self, remaining: Duration) -> Duration {
-        let stop = self.stopping.at().filter(|_| self.leases_end_with_us());
+        let stop = self.stopping.at().filter(|_| self.locks.store().grants_end_with_process());
         stop.map_or(remaining, |stop| stop.since(self.locks.clock().now()).min(remaining))
-    }
-
-    /// Whether leases by hand end with this process. A pair of stores can have TTLs all the same.
-    fn leases_end_with_us(&self) -> bool {
-        self.locks.capabilities().freed_on_death == FreedOnDeath::AtOnce && !self.locks.store().any_client_renews()
     }
 
     /// Leaves the leases by hand that the service keeps to end after their TTL, where the store has TTLs.

@@ -148,7 +148,10 @@ fn a_url_with_a_password_reaches_no_command_and_a_fencepost_in_it_refuses_instea
 fn t1_renew_does_not_shorten_a_lease_behind_the_back_of_its_holder() {
     let (_server, world) = World::on_redis(&[]);
     let left = |name| world.who(name)["holders"][0]["expires_in_ms"].as_u64().unwrap();
-    let mut running = world.run(&["--ttl", "10m"], "a", "$FENCEPOST renew a --ttl 1m; echo $?; exec sleep 1000");
+    let inside =
+        "$FENCEPOST run inner -- $FENCEPOST once innermost -- $FENCEPOST renew a --ttl 1m --owner $FENCEPOST_OWNER";
+    let script = format!("$FENCEPOST renew a --ttl 1m && {inside}; echo $?; exec sleep 1000");
+    let mut running = world.run(&["--ttl", "10m"], "a", &script);
     assert_eq!(running.line(), "0");
     assert!(left("a") > 60_000);
     let owner = world.finish(&["acquire", "--no-keep", "--ttl", "10m", "b"]).stdout;

@@ -11,7 +11,6 @@ use std::{
 
 use fencepost_core::{
     backoff::Backoff,
-    capabilities::FreedOnDeath,
     claim::{Claim, Release},
     clock::{self, Clock, Moment},
     error::{Applied, Error, Retry},
@@ -106,10 +105,7 @@ impl Cleaner {
 
 impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
-        // Such a grant lives as long as this client. A pair of stores can have one, and TTLs as well.
-        let store = self.store.capabilities();
-        let lives_with_us = !store.expires || store.freed_on_death == FreedOnDeath::AtOnce;
-        let never_expires = last_request == LastRequest::Answered && lives_with_us;
+        let never_expires = last_request == LastRequest::Answered && self.store.grants_end_with_process();
         let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
         loop {
             let mut first_try = Some(&self.first_tries);

@@ -1,7 +1,6 @@
 //! Locks that their owner can take again while it holds them (O4).
 
 use std::{
-    collections::HashMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -13,6 +12,7 @@ use fencepost_core::{
     limits::Wait,
     mutex::Mutex,
     name::LockName,
+    per_lock::PerLock,
     purpose::{Decided, Purpose},
 };
 
@@ -26,7 +26,7 @@ use crate::{lease::Lease, locks::Locks, request::Attempt};
 #[derive(Debug)]
 pub struct Reentrant<P> {
     locks: Locks<P>,
-    held: Arc<Mutex<HashMap<LockName, Arc<Slot<P>>>>>,
+    held: Arc<PerLock<Slot<P>>>,
 }
 
 /// What an owner has of one lock.
@@ -37,19 +37,29 @@ struct Slot<P> {
     claiming: tokio::sync::Mutex<()>,
 }
 
+impl<P> Default for Slot<P> {
+    fn default() -> Self {
+        Self { lease: Mutex::default(), claiming: tokio::sync::Mutex::default() }
+    }
+}
+
 impl<P: Purpose> Slot<P> {
     /// Another entry, if the owner holds the lock.
-    fn enter_again(&self) -> Result<Option<Entry<P>>, Error> {
+    fn enter_again(self: &Arc<Self>) -> Result<Option<Entry<P>>, Error> {
         let Some(lease) = self.lease.lock().upgrade() else { return Ok(None) };
         lease.check()?; // an entry into a lost lease would protect nothing
-        Ok(Some(Entry(lease)))
+        Ok(Some(Entry { lease, _slot: self.clone() }))
     }
 }
 
 /// One entry into a lock.
 #[derive(Debug)]
 #[must_use = "an entry that is dropped is left"]
-pub struct Entry<P>(Arc<Lease<P>>);
+pub struct Entry<P> {
+    lease: Arc<Lease<P>>,
+    /// The owner finds the lease as long as somebody has this.
+    _slot: Arc<Slot<P>>,
+}
 
 impl<P: Decided> Reentrant<P> {
     pub(crate) fn new(locks: Locks<P>) -> Self {
@@ -68,7 +78,7 @@ impl<P: Decided> Reentrant<P> {
     pub async fn enter(&self, name: &str, ttl: Duration, wait: Wait) -> Result<Attempt<Entry<P>>, Error> {
         let name = LockName::new(name)?;
         let started = self.locks.clock().now();
-        let slot = self.slot(&name);
+        let slot = self.held.get(&name);
         if let Some(entry) = slot.enter_again()? {
             return Ok(Attempt::Acquired(entry));
         }
@@ -90,30 +100,17 @@ impl<P: Decided> Reentrant<P> {
             Attempt::Acquired(lease) => {
                 let lease = Arc::new(lease);
                 *slot.lease.lock() = Arc::downgrade(&lease);
-                Ok(Attempt::Acquired(Entry(lease)))
+                Ok(Attempt::Acquired(Entry { lease, _slot: slot.clone() }))
             }
             Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
         }
-    }
-
-    fn slot(&self, name: &LockName) -> Arc<Slot<P>> {
-        let mut held = self.held.lock();
-        // Only before the map would grow, so that the search costs a constant for each name.
-        if held.len() == held.capacity() {
-            // If only the map has a slot, no task is about to enter. If its lease is gone too, the slot is unused.
-            held.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.lease.lock().strong_count() > 0);
-            let kept = held.len();
-            held.reserve(kept);
-        }
-        let unused = || Arc::new(Slot { lease: Mutex::default(), claiming: tokio::sync::Mutex::default() });
-        held.entry(name.clone()).or_insert_with(unused).clone()
     }
 }
 
 impl<P: Purpose> Entry<P> {
     /// The lease that all entries share.
     pub fn lease(&self) -> &Lease<P> {
-        &self.0
+        &self.lease
     }
 
     /// Leaves the lock. The last entry releases it and answers the outcome; the others answer `None`.
@@ -124,7 +121,7 @@ impl<P: Purpose> Entry<P> {
     /// # Cancel safety
     /// Safe. If you drop the future, the entry has left all the same.
     pub async fn leave(self) -> Result<Option<Release>, Error> {
-        match Arc::into_inner(self.0) {
+        match Arc::into_inner(self.lease) {
             Some(mut lease) => lease.release().await.map(Some),
             None => Ok(None),
         }

@@ -94,6 +94,20 @@ fn it_waits_for_them_too_while_it_moves_to_a_store_with_ttls() {
     waits_for_leases_by_hand(Some(&format!("file:{}?moving_to=memory:stopping", old.path().display())));
 }
 
+#[test]
+fn after_its_grace_it_leaves_a_lease_by_hand_to_the_ttl_of_the_new_store() {
+    let old = tempfile::tempdir().unwrap();
+    let store = format!("file:{}?moving_to=memory:left", old.path().display());
+    let mut world = World::set_up(Some(&store), |config| config.grace = Duration::from_millis(100));
+    assert_eq!(world.post("/v1/locks/a/take", r#"{"ttl": "1m"}"#).status, 201);
+    let stopped = world.stop();
+    let held = world.runtime.block_on(async {
+        stopped.await.unwrap();
+        fencepost::Locks::open("memory:left").await.unwrap().store().inspect(None).await.unwrap()
+    });
+    assert_eq!(held.len(), 1);
+}
+
 fn waits_for_leases_by_hand(store: Option<&str>) {
     let mut world = World::set_up(store, |config| config.grace = Duration::from_secs(10));
     let lease = world.post("/v1/locks/a/take", r#"{"ttl": "1m"}"#).json();

@@ -23,13 +23,14 @@
 //! **Arrivals at a latch have names.** Rejected: the usual counter, because after a crash or an unknown outcome a client cannot know
 //! whether to count down again.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use fencepost_core::{
     clock,
     error::{Error, ErrorKind, Operation},
     invisible,
     limits::Wait,
+    mutex::Mutex,
     name::LockName,
     owner::Owner,
 };
@@ -160,6 +161,8 @@ impl Latch {
 pub struct Barrier {
     cell: Cell<Round>,
     parties: u32,
+    /// How long after a change the cell expires.
+    lasts: Option<Duration>,
 }
 
 /// The value in a barrier's cell.
@@ -185,15 +188,16 @@ impl Barrier {
     pub(crate) fn new(client: Arc<Client>, name: &str, parties: u32) -> Result<Self, Error> {
         let cell = Cell::new(client, "barrier", &LockName::new(name)?)?;
         checked_parties(parties)?;
-        Ok(Self { cell, parties })
+        Ok(Self { cell, parties, lasts: None })
     }
 
-    /// The same barrier, but the store removes it this long after its last change.
+    /// The same barrier, but the store removes it this long after its last change. Parties that wait keep it from expiring. If
+    /// none of them reaches the store for half this time, it can expire all the same, and they go on.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] outside the limits of a [`Ttl`](crate::Ttl).
     pub fn expiring(self, after: Duration) -> Result<Self, Error> {
-        Ok(Self { cell: self.cell.expiring(after)?, ..self })
+        Ok(Self { cell: self.cell.expiring(after)?, lasts: Some(after), ..self })
     }
 
     /// Waits until the barrier opens.
@@ -214,13 +218,15 @@ impl Barrier {
             stage: Stage::Joining,
             _pending: self.cell.pending(),
         };
-        let mut last = Ok(false);
+        let (mut last, leaving) = (Ok(false), self.leaving());
         let update = self.cell.update(|found| {
             let mut round = found.unwrap_or_else(|| self.new_round());
             if round.parties != self.parties {
                 last = Err(other_number(round.parties));
                 return Edit::Leave;
             }
+            // A caller that gave up and comes again must not meet itself.
+            leaving.lock().iter().for_each(|party| _ = round.waiting.remove(party));
             round.waiting.insert(place.party.clone());
             let all = round.waiting.len() >= self.parties as usize;
             if all {
@@ -230,6 +236,7 @@ impl Barrier {
             Edit::Write(round)
         });
         update.await?.settled("it")?;
+        drop(leaving);
         place.stage = Stage::Waiting;
         if last? {
             place.stage = Stage::Left;
@@ -238,7 +245,11 @@ impl Barrier {
         // Not by a number of the round, which would start again if the barrier is removed and made again.
         let waits = |round: &Round| round.waiting.contains(&place.party);
         let left = wait.left_after(self.cell.clock().now().since(started));
-        let open = until(&self.cell, left, |round| Ok(!round.is_some_and(waits))).await?;
+        let open = tokio::select! {
+            biased;
+            open = until(&self.cell, left, |round| Ok(!round.is_some_and(waits))) => open?,
+            Err(error) = self.keep_round() => return Err(error),
+        };
         // The barrier can open before this party has left.
         let timed_out = !open && self.leave(&place.party, Stage::Waiting).await?;
         place.stage = Stage::Left;
@@ -254,6 +265,25 @@ impl Barrier {
     /// If you drop the future, the barrier may be removed or not.
     pub async fn remove(&self) -> Result<(), Error> {
         self.cell.update(|_| Edit::Remove).await?.settled("it")
+    }
+
+    fn leaving(&self) -> Arc<Mutex<Vec<String>>> {
+        self.cell.raw.client.leaving.get(&self.cell.raw.key)
+    }
+
+    /// Writes the round again before it expires, since that would let all parties go on. One party's write serves all.
+    async fn keep_round(&self) -> Result<Infallible, Error> {
+        let Some(lasts) = self.lasts else { return std::future::pending().await };
+        let mut seen = None;
+        loop {
+            let found = self.cell.fetch().await?;
+            let version = found.seen.version();
+            seen = match found.value.as_ref().filter(|_| version == seen) {
+                Some(round) => self.cell.write(&found, round).await?.map_or_else(|newer| newer.seen.version(), Some),
+                None => version,
+            };
+            clock::sleep(self.cell.clock(), lasts / 4).await;
+        }
     }
 
     fn new_round(&self) -> Round {
@@ -296,10 +326,13 @@ impl Drop for Place {
         if self.stage != Stage::Left {
             let barrier = Barrier { cell: self.barrier.cell.while_closing(), ..self.barrier };
             let (party, stage) = (std::mem::take(&mut self.party), self.stage);
+            let leaving = barrier.leaving();
+            leaving.lock().push(party.clone());
             self.barrier.cell.in_background(async move {
                 if let Err(error) = barrier.leave(&party, stage).await {
                     tracing::warn!(%error, "a party could not leave the barrier, which still counts it");
                 }
+                drop(leaving);
             });
         }
     }

@@ -16,6 +16,7 @@ use fencepost_core::{
     claim::{Claimant, LossReason},
     clock::{self, Clock},
     error::{Error, ErrorKind, Operation},
+    mutex::Mutex,
     per_lock::PerLock,
     process::Process,
     store::{LossReporter, Store},
@@ -43,6 +44,8 @@ pub(crate) struct Client {
     pub(crate) neighbours: Neighbours,
     /// The waiter that has a lock's mutex watches for dead holders, for all waiters that are far back there.
     pub(crate) lookouts: PerLock<tokio::sync::Mutex<()>>,
+    /// For each barrier, the parties of this client that have stopped waiting, and that the store may still count.
+    pub(crate) leaving: PerLock<Mutex<Vec<String>>>,
     closed: AtomicBool,
     closing: Notify,
 }
@@ -70,6 +73,7 @@ impl Client {
             with_process: OnceLock::new(),
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
+            leaving: PerLock::default(),
             closed: AtomicBool::new(false),
             closing: Notify::new(),
         }))

@@ -163,7 +163,8 @@ impl<P: Purpose> Campaign<P> {
     /// Whether a candidate of higher priority waits.
     async fn higher_priority_waits(&self) -> Result<bool, Error> {
         let Some(ours) = self.priority else { return Ok(false) };
-        let states = self.election.locks.store().inspect(Some(&self.election.name)).await?;
+        let Election { locks, name, cell } = &self.election;
+        let (_, states) = cell.raw.with_retries(|| locks.store().inspect(Some(name))).await?;
         let mut waiters = states.iter().flat_map(|state| &state.waiters);
         Ok(waiters.any(|waiter| priority_of(&waiter.claimant) > ours))
     }

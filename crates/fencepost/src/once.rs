@@ -246,8 +246,9 @@ impl<P: Purpose> Once<P> {
                 record.answer(&self).map(Begun::after)
             }
             None => {
+                lease.check()?; // the read may have taken long
                 let by = (*client.claimant).clone();
-                let place = Place { cell, found, fingerprint: self.fingerprint, by };
+                let place = Place { cell: cell.while_closing(), found, fingerprint: self.fingerprint, by };
                 Ok(Begun::Ours(Box::new(OnceGuard { lease, place })))
             }
         }
@@ -356,6 +357,7 @@ impl<P: Purpose> OnceGuard<P> {
     }
 
     async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        let _pending = self.place.cell.pending(); // a client that closes waits for the write
         let kept = self.place.keep(json).await;
         self.leave().await;
         kept

@@ -19,8 +19,8 @@ const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
 /// What the cells of all types share, so that it is compiled once.
 #[derive(Clone)]
 pub(crate) struct RawCell {
-    pub(super) client: Arc<Client>,
-    pub(super) key: LockName,
+    pub(crate) client: Arc<Client>,
+    pub(crate) key: LockName,
     /// Whether it works while the client closes.
     pub(super) while_closing: bool,
 }

@@ -22,6 +22,8 @@ use crate::{
 pub(super) struct Proclamation {
     cell: Cell<Leader>,
     leader: Leader,
+    /// Whether the term is the fence. A term that was counted afterwards can be higher for a leader that has lost its lock already.
+    is_fenced: bool,
     /// Whether it was withdrawn, or a later leader has replaced it.
     ended: bool,
 }
@@ -44,7 +46,8 @@ impl Proclamation {
             Some(fence) => fence.get(),
             None => next_term(&term_counter).await?,
         };
-        let mut proclamation = Self { cell, leader: Leader { term, claimant, word }, ended: false };
+        let is_fenced = lease.issued_fence().is_some();
+        let mut proclamation = Self { cell, leader: Leader { term, claimant, word }, is_fenced, ended: false };
         proclamation.publish(None).await?;
         Ok(proclamation)
     }
@@ -59,7 +62,7 @@ impl Proclamation {
         loop {
             let later = found.value.as_ref().is_some_and(|other| other.term > leader.term);
             if self.ended || later {
-                self.ended = true;
+                self.ended |= self.is_fenced;
                 let reason = LossReason::TakenOver;
                 return Err(
                     Error::new(ErrorKind::Lost(reason), Operation::Update, "another candidate leads now").not_applied()

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -13,7 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Member, Members};
-use crate::{lease::Lease, request::Attempt};
+use crate::{client::watchdog::LeaseState, lease::Lease, request::Attempt};
 
 impl<P: Decided> Member<P> {
     /// Divides the work of the group into `count` shards, with numbers from 0. Each member holds the lock
@@ -32,6 +33,7 @@ impl<P: Decided> Member<P> {
             count,
             ttl,
             owned: BTreeSet::new(),
+            leases: HashMap::new(),
             requested: HashMap::new(),
             has_answer,
             answered,
@@ -54,6 +56,8 @@ pub struct Shards<'a, P> {
     ttl: Duration,
     /// The shards that `next` has reported as gained, and not as left.
     owned: BTreeSet<u32>,
+    /// The newest lease of each shard that was not left. A late call of `lost` can be about an older one.
+    leases: HashMap<u32, Weak<LeaseState>>,
     /// Dropping a receiver cancels the request for that shard, or releases its lease.
     requested: HashMap<u32, oneshot::Receiver<Answer<P>>>,
     /// Each request sends its shard after its answer.
@@ -108,6 +112,7 @@ impl<P: Decided> Shards<'_, P> {
                     match answer {
                         Ok(Attempt::Acquired(lease)) => {
                             self.owned.insert(shard);
+                            self.leases.insert(shard, Arc::downgrade(&lease.state()));
                             return Ok(ShardEvent::Gained { shard, lease });
                         }
                         Ok(Attempt::Busy(_)) => None,
@@ -137,16 +142,14 @@ impl<P: Decided> Shards<'_, P> {
     fn divide(&mut self, view: &BTreeSet<String>) {
         for shard in 0..self.count {
             let assigned = owner_of(view.iter().map(String::as_str), &shard.to_string()) == Some(self.member.id());
-            let (owned, requested) = (self.owned.contains(&shard), self.requested.contains_key(&shard));
-            match (assigned, owned, requested) {
-                (true, false, false) => self.request(shard),
-                (false, true, _) => {
-                    self.owned.remove(&shard);
+            if !assigned {
+                self.requested.remove(&shard); // this cancels the request
+                let lease = self.leases.remove(&shard).and_then(|lease| lease.upgrade());
+                if self.owned.remove(&shard) || lease.is_some_and(|lease| lease.loss().is_none()) {
                     self.to_leave.push(shard);
                 }
-                // This cancels the request.
-                (false, false, true) => drop(self.requested.remove(&shard)),
-                _ => {}
+            } else if !self.owned.contains(&shard) && !self.requested.contains_key(&shard) {
+                self.request(shard);
             }
         }
     }

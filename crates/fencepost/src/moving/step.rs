@@ -33,7 +33,8 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
     };
     let other = StoreUrl::parse(&other)?;
     let shares_host = url.hosts().iter().any(|host| other.hosts().contains(host)) || url.hosts() == other.hosts();
-    if url.scheme() == other.scheme() && url.path() == other.path() && shares_host {
+    let same_path = url.path().trim_end_matches('/') == other.path().trim_end_matches('/');
+    if url.scheme() == other.scheme() && same_path && shares_host {
         return Err(if url.scheme().starts_with("redlock") {
             invalid("the old and the new Redlock have a server in common, so they cannot be two stores")
                 .advise("add or replace one server at a time, as docs/stores/redlock.md says")

@@ -7,11 +7,15 @@ use std::{
     time::Duration,
 };
 
-use fencepost::{ErrorKind, Wait, barrier::Passage, clock::BootClock};
+use fencepost::{
+    ErrorKind, Wait,
+    barrier::Passage,
+    clock::{BootClock, ManualClock},
+};
 
 use crate::{
-    faults::{Call, Fate, Faulty, settle},
-    open,
+    faults::{Call, Fate, Faulty, pass, settle},
+    open, open_on,
 };
 
 /// The new barrier of the same name counts its rounds anew: by their number it cannot be told from the removed one.
@@ -82,4 +86,28 @@ async fn a_party_waits_on_after_the_store_has_failed_for_a_moment() {
     let last = open("barrier-failure").await.barrier("start", 2).unwrap().wait(Wait::Once).await;
     assert_eq!(waiting.await.unwrap().unwrap(), Passage::Open { last: false });
     assert_eq!(last.unwrap(), Passage::Open { last: true });
+}
+
+#[tokio::test]
+async fn a_party_that_gives_up_and_comes_again_does_not_meet_itself() {
+    let barrier = open("barrier-twice").await.barrier("start", 2).unwrap();
+    tokio::select! {
+        passage = barrier.wait(Wait::Forever) => panic!("{passage:?}"),
+        () = settle() => {}
+    }
+    assert_eq!(barrier.wait(Wait::Once).await.unwrap(), Passage::TimedOut);
+}
+
+#[tokio::test]
+async fn a_barrier_expires_only_when_nobody_waits() {
+    let (clock, lasts) = (ManualClock::new(), Duration::from_secs(8));
+    let locks = open_on("barrier-expiring", &clock).await;
+    let barrier = locks.barrier("start", 2).unwrap().expiring(lasts).unwrap();
+    let first = barrier.clone();
+    let waiting = tokio::spawn(async move { first.wait(Wait::Forever).await });
+    pass(&clock, lasts * 3).await;
+    assert_eq!(barrier.wait(Wait::Once).await.unwrap(), Passage::Open { last: true });
+    assert_eq!(waiting.await.unwrap().unwrap(), Passage::Open { last: false });
+    pass(&clock, lasts * 2).await;
+    assert_eq!(locks.barrier("start", 3).unwrap().wait(Wait::Once).await.unwrap(), Passage::TimedOut);
 }

@@ -45,7 +45,7 @@ pub(crate) enum Fate {
     Undone,
 }
 
-/// A client of a memory space. `fate` decides what becomes of its claims, releases and cells, and hears of its other calls.
+/// A client of a memory space. `fate` decides what becomes of its claims, releases, listings and cells, and hears of its other calls.
 pub(crate) struct Faulty {
     store: Arc<dyn Store>,
     capabilities: Capabilities,
@@ -131,8 +131,7 @@ impl StoreLayer for Faulty {
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
-        (self.fate)(Call::Inspect);
-        self.store.inspect(only)
+        Box::pin(self.ended(Operation::Inspect, Call::Inspect, self.store.inspect(only)))
     }
 
     fn cells(&self) -> Option<&dyn Cells> {

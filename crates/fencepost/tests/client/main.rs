@@ -7,6 +7,7 @@ mod barriers;
 mod blocking;
 mod cleaning;
 mod crowds;
+mod elections;
 mod faults;
 mod fenced_by;
 mod floor_plan;

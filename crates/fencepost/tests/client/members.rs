@@ -216,3 +216,16 @@ async fn a_member_that_is_cut_off_owns_nothing_once_the_others_take_it_for_dead(
     clock.advance(TTL); // a pause, after which no task has run yet
     assert!(!cut_off.owns(&key));
 }
+
+/// The job of an earlier lease ends late.
+#[tokio::test]
+async fn a_shard_is_left_although_it_was_called_lost() {
+    let members = open("shards-late").await.members("group").unwrap();
+    let member = members.join("a", TTL).await.unwrap();
+    let mut shards = member.shards(1, TTL).unwrap();
+    let _gained = shards.next().await.unwrap();
+    shards.lost(0);
+    let _owner = members.join("b", TTL).await.unwrap();
+    let event = tokio::time::timeout(Duration::from_secs(20), shards.next()).await.expect("it is told");
+    assert!(matches!(event, Ok(ShardEvent::Leave { shard: 0 })), "{event:?}");
+}

@@ -155,7 +155,11 @@ async fn what_two_stores_cannot_do_together_is_refused() {
     refused(locks.election("e").unwrap_err());
     let Acquired(several) = locks.several(["a", "b"]).acquire().await.unwrap() else { panic!("they are free") };
     assert_eq!(several.leases().len(), 2, "one after the other");
-    for same in ["memory:one?moving_to=memory:one", "redlock://a,b,c?moving_to=redlock://a,b,c,d,e"] {
+    for same in [
+        "memory:one?moving_to=memory:one",
+        "file:/one?moving_to=file:/one/",
+        "redlock://a,b,c?moving_to=redlock://a,b,c,d,e",
+    ] {
         let error = Locks::open(same).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
     }

@@ -2,18 +2,26 @@
 
 use std::{
     convert::Infallible,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use fencepost::{
     Error, ErrorKind, Locks,
+    clock::{BootClock, ManualClock},
     once::{Begun, NotKept, Ran},
     url::StoreUrl,
 };
 use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{PostgresServer, RedisServer};
 
-use crate::open;
+use crate::{
+    faults::{Call, Fate, Faulty, settle},
+    open,
+};
 
 /// The outcome of work under a key, and whether the work has begun.
 async fn ran(url: &str) -> (Result<Ran<String, Infallible>, Error>, bool) {
@@ -99,4 +107,35 @@ async fn a_result_that_cannot_be_read_again_is_not_kept() {
     let (first, second) = (run().await, run().await);
     assert!(matches!(first, Ran::NotKept { why: NotKept::Unfit(_), .. }), "{first:?}");
     assert!(matches!(second, Ran::Refused(_)), "{second:?}");
+}
+
+#[tokio::test]
+async fn a_client_that_closes_still_keeps_the_result_of_finished_work() {
+    let faulty = Faulty::new("once-closing", BootClock::shared(), |call| match call {
+        Call::Change(_) => Fate::AnsweredAfter(Box::pin(settle())),
+        _ => Fate::Answered,
+    });
+    let locks = faulty.await.locks(BootClock::shared());
+    let Begun::<_, u32>::Ours(guard) = locks.once("sum").begin().await.unwrap() else { panic!("the key is new") };
+    let keeping = tokio::spawn(guard.keep(&7));
+    tokio::task::yield_now().await;
+    locks.close().await;
+    assert!(open("once-closing").await.once("sum").kept::<u32>().await.unwrap().is_some());
+    keeping.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn no_work_begins_with_a_lease_that_was_lost_while_the_client_looked_for_a_result() {
+    let (clock, claimed) = (Arc::new(ManualClock::new()), AtomicBool::new(false));
+    let time = clock.clone();
+    let faulty = Faulty::new("once-slow", clock.clone(), move |call| {
+        match call {
+            Call::Claim(_) => claimed.store(true, Relaxed),
+            Call::Change(_) if claimed.load(Relaxed) => time.advance(Duration::from_secs(60)),
+            _ => {}
+        }
+        Fate::Answered
+    });
+    let begun = faulty.await.locks(clock).once("sum").begin::<u32>().await;
+    assert!(begun.is_err_and(|error| matches!(error.kind(), ErrorKind::Lost(_))));
 }

@@ -1,0 +1,42 @@
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use fencepost::{
+    ErrorKind, LockName, Locks,
+    clock::BootClock,
+    store::cells::{Change, Expected},
+};
+use fencepost_servers::RedisServer;
+
+use crate::faults::{Call, Fate, Faulty};
+
+#[tokio::test]
+async fn a_candidate_asks_again_who_else_waits() {
+    let failed = AtomicBool::new(false);
+    let faulty = Faulty::new("election-failure", BootClock::shared(), move |call| match call {
+        Call::Inspect if !failed.swap(true, Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let election = faulty.await.locks(BootClock::shared()).election("boss").unwrap();
+    assert!(election.campaign("me").priority(1).acquire().await.unwrap().acquired().is_some());
+}
+
+/// A leader whose lock a failover has lost can count its term after the next one.
+#[tokio::test]
+async fn a_leader_without_a_fence_speaks_again_when_a_word_of_a_higher_term_has_gone() {
+    let server = RedisServer::start();
+    let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
+    let election = locks.election("boss").unwrap();
+    let campaign = election.campaign("me").ttl(Duration::from_secs(600));
+    let leadership = campaign.acquire().await.unwrap().acquired().unwrap();
+    let (cells, key) = (locks.store().cells().unwrap(), LockName::new("election/boss").unwrap());
+    let own = cells.read(&key).await.unwrap().unwrap();
+    let higher = String::from_utf8_lossy(&own.value).replace(r#""term":1"#, r#""term":2"#).into_bytes();
+    cells.change(&Change::write(key.clone(), Expected::Version(own.version), higher).unwrap()).await.unwrap();
+    leadership.proclaim("still me").await.unwrap_err();
+    let version = cells.read(&key).await.unwrap().unwrap().version;
+    cells.change(&Change::remove(key, version).unwrap()).await.unwrap();
+    leadership.proclaim("still me").await.unwrap();
+}

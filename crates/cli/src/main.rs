@@ -34,11 +34,16 @@ mod when;
 mod wire;
 
 use std::{
-    io::{IsTerminal, Write},
+    io::IsTerminal,
     pin::{Pin, pin},
 };
 
 use clap::CommandFactory;
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
+};
 
 use crate::{
     arguments::{Arguments, Refusal, Verb},
@@ -116,23 +121,27 @@ fn print(text: &str) -> Ending {
 }
 
 /// Writes to stdout; answers whether anybody still reads.
-fn write(text: &[u8]) -> Result<bool, Ending> {
-    let mut stdout = std::io::stdout();
-    match stdout.write_all(text).and_then(|()| stdout.flush()) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Ending::internal(format!("cannot write to stdout: {error}"))),
+fn write(mut text: &[u8]) -> Result<bool, Ending> {
+    let stdout = std::io::stdout();
+    while !text.is_empty() {
+        match rustix::io::write(&stdout, text) {
+            Ok(written) => text = &text[written..],
+            // Programs such as ssh make a pipe non-blocking for all that share it.
+            Err(Errno::AGAIN | Errno::INTR) => _ = poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], None),
+            Err(Errno::PIPE) => return Ok(false),
+            Err(Errno::BADF) => break, // closed by the caller, who wants no output
+            Err(error) => return Err(Ending::internal(format!("cannot write to stdout: {error}"))),
+        }
     }
+    Ok(true)
 }
 
 /// Whether stdout is a pipe or a terminal whose other end is gone.
 fn nobody_reads() -> bool {
-    use rustix::event::{PollFd, PollFlags, Timespec};
     let stdout = std::io::stdout();
     let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
     let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
-    rustix::event::poll(&mut watched, Some(&at_once)).is_ok()
-        && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+    poll(&mut watched, Some(&at_once)).is_ok() && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
 /// Begins to log to stderr: warnings, with `-v` this program's own steps, and what libraries say only when asked for more. Called in

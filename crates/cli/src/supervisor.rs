@@ -41,7 +41,7 @@ use crate::{
     program,
     signals::{self, Caught, Signals},
     take::{self, Patience},
-    terminal::Terminal,
+    terminal::{self, Terminal},
     watched::Watched,
     wire::{Ended, Line, Order, Report, Start, Told},
 };
@@ -123,6 +123,12 @@ fn fork_guardian(job: &Job<'_>) -> io::Result<(OwnedFd, Line, signals::Blocked)>
     fork::forget_children()?;
     // Should the guardian be killed, the command falls to this process, which ends it.
     tree::adopt_orphans()?;
+    if tree::is_out_of_sight() && !job.global.quiet {
+        exit::say(
+            "warning: /proc belongs to another pid namespace, so processes that the command starts can outlive the lock; \
+             mount a /proc for this one",
+        );
+    }
     let (near, far) = Line::pair()?;
     match fork::fork()? {
         Side::Parent(guardian) => Ok((guardian, near, held)),
@@ -249,7 +255,7 @@ impl Supervisor<'_> {
                         }
                     }
                     Some(Report::NotStarted(error)) => return self.not_started(error),
-                    Some(Report::TooLate) => return self.too_late(),
+                    Some(Report::TooLate) => return Outcome { by_our_signal: asked_to_end(&came, None), ..self.too_late() },
                     Some(Report::Stopped(signal)) => self.stop_as_well(signal, place),
                     Some(Report::Ended(ended)) => {
                         let interrupted = |caught: &Caught| caught.by_key && caught.number == Signal::INT.as_raw();
@@ -259,7 +265,10 @@ impl Supervisor<'_> {
                         let held_too_long = most.zip(told).is_some_and(|(most, told)| most.since(told) < Duration::from_secs(1));
                         let outcome = self.ended(&ended, by_interrupt_key, held_too_long, lost);
                         let by_quit_key = by_key && ended.signal == Some(Signal::QUIT.as_raw());
-                        let by_our_signal = outcome.by_our_signal || by_quit_key || asked_to_end(&came, &ended);
+                        // Some shells do not pass on that the terminal has closed. Then only the command is told.
+                        let has_closed = || self.terminal.is_some() && Terminal::of_this_session().is_none();
+                        let by_hang_up = ended.signal == Some(Signal::HUP.as_raw()) && has_closed();
+                        let by_our_signal = outcome.by_our_signal || by_quit_key || by_hang_up || asked_to_end(&came, ended.signal);
                         return Outcome { by_our_signal, ..outcome };
                     }
                     None => return self.guardian_died(place).await,
@@ -375,6 +384,11 @@ impl Supervisor<'_> {
         if !by_terminal.contains(&signal) {
             return; // somebody stopped the command alone; the lease is renewed meanwhile
         }
+        if place == Place::InThisJob && signal == Signal::TSTP.as_raw() && terminal::has_no_shell_above() {
+            // The kernel would have ignored the key, if the guardian did not look like a shell to it.
+            let _ = rustix::process::kill_current_process_group(Signal::CONT);
+            return;
+        }
         self.take_terminal_back(place);
         signals::stop_this_process();
         self.lend_terminal(place);
@@ -416,9 +430,9 @@ impl End {
 
 /// Whether signals that came asked for the end of more than the command: those that always mean it, or another
 /// that the command died of.
-fn asked_to_end(came: &[Caught], ended: &Ended) -> bool {
+fn asked_to_end(came: &[Caught], died_of: Option<i32>) -> bool {
     let ends = [Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw);
-    came.iter().any(|caught| ends.contains(&caught.number) || ended.signal == Some(caught.number))
+    came.iter().any(|caught| ends.contains(&caught.number) || died_of == Some(caught.number))
 }
 
 /// What there is to say of processes that would not die.

@@ -53,3 +53,8 @@ impl Terminal {
             && rustix::termios::tcsetpgrp(&self.0, rustix::process::getpgrp()).is_ok()
     }
 }
+
+/// Whether this job leads its session, as under `ssh -t host ./job.sh`. Nobody could continue it after a stop.
+pub(crate) fn has_no_shell_above() -> bool {
+    rustix::process::getsid(None) == Ok(rustix::process::getpgrp())
+}

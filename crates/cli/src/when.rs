@@ -24,7 +24,12 @@ pub(crate) fn holder(holder: &Holder) -> String {
 
 /// Who, without what a terminal would obey.
 pub(crate) fn claimant(claimant: &Claimant) -> String {
-    harmless(&claimant.to_string())
+    // The library does not limit labels.
+    let mut text = harmless(&claimant.to_string());
+    if let Some((end, _)) = text.char_indices().nth(2000) {
+        text.replace_range(end.., "…");
+    }
+    text
 }
 
 /// How long ago a wall-clock instant was, by this host's clock.

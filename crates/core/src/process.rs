@@ -61,7 +61,14 @@ impl Process {
         let (Some(here), Some((scope, pid, start))) = (Process::this().and_then(Process::parts), self.parts()) else {
             return Life::Unknown;
         };
-        if here.0 == scope { kernel::life(pid, start) } else { Life::Unknown }
+        if here.0 != scope {
+            return Life::Unknown;
+        }
+        match kernel::life(pid, start) {
+            // This process was restored from a checkpoint, and may look at the numbers of another host now.
+            Life::Ended if kernel::describe().as_deref() != Process::this().map(Process::as_str) => Life::Unknown,
+            life => life,
+        }
     }
 
     /// What it shares with the processes that can see it, its number, and its start time.

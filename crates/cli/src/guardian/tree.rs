@@ -20,6 +20,11 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
     Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
 }
 
+/// Whether /proc has the numbers of another pid namespace, as after `unshare --pid` alone. No descendant is found there.
+pub(crate) fn is_out_of_sight() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|own| own != Path::new(&std::process::id().to_string()))
+}
+
 /// What a child did.
 pub(crate) enum Change {
     /// This child ended or stopped.
@@ -64,11 +69,11 @@ pub(crate) fn siblings() -> impl Iterator<Item = Pid> {
     children.into_iter().flatten().filter(|child| *child != rustix::process::getpid())
 }
 
-/// The descendants that have not ended.
+/// The descendants that have not ended, or that /proc hides.
 pub(crate) fn alive() -> Vec<i32> {
     let mut alive = Vec::new();
     walk(|_, child| {
-        if stat(child).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X')) {
+        if stat(child).is_none_or(|stat| !matches!(stat.state, 'Z' | 'X')) {
             alive.push(child.as_raw_pid());
         }
     });
@@ -129,8 +134,9 @@ impl Families {
 /// stranger since.
 fn signal_one(parent: Pid, child: Pid, signal: Signal) -> Result<(), Errno> {
     let descriptor = rustix::process::pidfd_open(child, PidfdFlags::empty())?;
-    let above = stat(child).and_then(|stat| stat.parent);
-    if above != Some(parent) && above != Some(rustix::process::getpid()) {
+    let (this, above) = (rustix::process::getpid(), || stat(child).and_then(|stat| stat.parent));
+    // A child of this process keeps its number until it is reaped here, also where `hidepid` hides it.
+    if parent != this && !above().is_some_and(|above| above == parent || above == this) {
         return Err(Errno::SRCH);
     }
     rustix::process::pidfd_send_signal(descriptor, signal)
@@ -152,8 +158,9 @@ struct Stat {
 }
 
 fn stat(pid: Pid) -> Option<Stat> {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
-    // The program's name stands in brackets and may hold anything, brackets and spaces included.
+    let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
+    // The program's name stands in brackets and may hold anything: brackets, spaces, and a character that the kernel has cut in two.
+    let stat = String::from_utf8_lossy(&stat);
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
     Some(Stat { state: fields.next()?.chars().next()?, parent: fields.next().and_then(pid_from) })

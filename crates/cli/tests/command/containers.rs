@@ -46,3 +46,31 @@ fn without_proc_it_says_what_is_missing() {
     assert_eq!(finished.code, 70, "{}", finished.stderr);
     assert!(finished.stderr.contains("/proc is not mounted"), "{}", finished.stderr);
 }
+
+#[test]
+fn it_warns_of_the_proc_of_another_namespace() {
+    let world = World::new();
+    let Some(finished) = as_process_1(&world, &["sh", "-c", "unshare --pid --fork $FENCEPOST run a -- true"]) else {
+        return;
+    };
+    assert_eq!(finished.code, 0, "{}", finished.stderr);
+    assert!(finished.stderr.contains("/proc belongs to another pid namespace"), "{}", finished.stderr);
+}
+
+/// Its clock counts from another start.
+#[test]
+fn a_result_is_kept_for_a_process_in_another_time_namespace() {
+    let world = World::new();
+    let once = "$FENCEPOST once k -- sh -c 'echo ran >&2'";
+    let script =
+        format!("unshare --time --fork true || exit 99; {once}; unshare --time --boottime 100000 --fork {once}");
+    let Some(finished) = as_process_1(&world, &["sh", "-c", &script]).filter(|finished| finished.code != 99) else {
+        return;
+    };
+    assert_eq!(
+        (finished.code, finished.stderr.lines().filter(|line| *line == "ran").count()),
+        (0, 1),
+        "{}",
+        finished.stderr
+    );
+}

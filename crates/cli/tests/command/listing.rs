@@ -30,6 +30,16 @@ async fn the_members_of_a_group_are_listed() {
     eventually(|| world.finish(&["ls", "--json"]).stdout == "[]\n");
 }
 
+/// The library does not limit labels.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_with_a_huge_label_is_listed_and_makes_its_lock_busy() {
+    let (_server, world) = World::on_redis(&[]);
+    let locks = fencepost::Locks::open(&world.store).await.unwrap().for_efficiency();
+    let _held = locks.lock("a").label("job", "x".repeat(70_000)).acquire().await.unwrap();
+    assert_eq!(world.finish(&["ls"]).code, 0);
+    assert_eq!(world.finish(&["acquire", "--wait", "0s", "a"]).code, 75);
+}
+
 /// A second value on stderr is one too many for a program that reads both streams as one.
 #[test]
 fn a_listing_for_programs_is_one_value_on_stdout_and_nothing_on_stderr() {

@@ -152,6 +152,18 @@ fn what_a_command_leaves_behind_may_finish_and_is_then_ended() {
     assert!(finished.stderr.contains("ended 1 process that the command left behind"), "{}", finished.stderr);
 }
 
+/// The kernel cuts the name of a process after 15 bytes.
+#[test]
+fn a_process_whose_name_ends_within_a_character_is_ended_too() {
+    let world = World::new();
+    let program = world.directory.path().join("резервирование");
+    std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
+    let mut running = world.run(&["--grace", "200ms"], "a", &format!("{} 100 >&- 2>&- & echo $!", program.display()));
+    let left = running.line_pid();
+    assert_eq!(running.ended().code, 0);
+    assert!(rustix::process::test_kill_process(left).is_err(), "it runs on");
+}
+
 #[test]
 fn max_hold_ends_a_command_that_takes_too_long() {
     let world = World::new();

@@ -178,3 +178,16 @@ fn output_that_cannot_be_written_is_no_success() {
     assert_eq!(once(&world, &[], "a", &script).ended().stdout, "result\n", "it was kept");
     assert_eq!(runs(&world), 1);
 }
+
+#[test]
+fn all_output_reaches_a_slow_reader_of_a_non_blocking_pipe() {
+    let world = World::new();
+    let (reader, writer) = std::io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&writer, true).unwrap();
+    let mut once =
+        world.command(&["once", "k", "--", "head", "-c", "200000", "/dev/zero"]).stdout(writer).spawn().unwrap();
+    while rustix::io::ioctl_fionread(&reader).unwrap() == 0 {}
+    std::thread::sleep(std::time::Duration::from_millis(300)); // the pipe gets full
+    assert_eq!(std::io::read_to_string(reader).unwrap().len(), 200_000);
+    assert!(once.wait().unwrap().success());
+}

@@ -15,7 +15,11 @@ struct Typist {
 impl Typist {
     /// An interactive shell on a terminal of its own.
     fn at(world: &World) -> Self {
-        let mut command = world.program("script", &["-qec", "bash --norc --noprofile -i", "/dev/null"]);
+        Self::of(world, "bash --norc --noprofile -i")
+    }
+
+    fn of(world: &World, program: &str) -> Self {
+        let mut command = world.program("script", &["-qec", program, "/dev/null"]);
         command.env("PS1", "$ ").env("TERM", "dumb").stdin(Stdio::piped());
         let child = command.spawn().expect("`script` of util-linux");
         Self { child, seen: String::new() }
@@ -181,4 +185,28 @@ fn the_quit_key_ends_elect_and_leaves_the_key_of_once_free() {
         typist.sees("status 131.");
     }
     assert_eq!(world.finish(&["once", "a", "--", "true"]).code, 0, "a kept result would be that of another command");
+}
+
+/// As under `ssh -t host ./job.sh`.
+#[test]
+fn the_stop_key_does_not_freeze_a_script_without_a_shell_above() {
+    let world = World::new();
+    let mut typist = Typist::of(&world, "$FENCEPOST run a -- sh -c 'echo ready; read x; echo got $x'; echo went on");
+    typist.sees("ready");
+    typist.types("\x1a");
+    typist.sees("^Z");
+    typist.types("hello\n");
+    typist.sees("went on");
+}
+
+/// dash does not pass the hang-up on to its jobs.
+#[test]
+fn once_keeps_nothing_of_a_command_whose_terminal_has_closed() {
+    let world = World::new();
+    let mut typist = Typist::of(&world, "exec sh -i");
+    typist.types("$FENCEPOST once a -- sh -c 'echo rea\"\"dy; exec sleep 1000'\n");
+    typist.sees("ready");
+    drop(typist);
+    let again = world.finish(&["once", "--wait", "20s", "a", "--", "sh", "-c", "echo again"]);
+    assert_eq!((again.code, again.stdout.as_str()), (0, "again\n"), "{}", again.stderr);
 }

@@ -51,7 +51,7 @@ impl DirectoryConfig {
         };
         if url.user().is_some() || url.hosts().iter().any(|host| host != "localhost") {
             let said = format!("{url} names a host, but a directory URL has none");
-            return refuse(said, format!("write file:{} with one slash or three", url.path()));
+            return refuse(said, "write file:/PATH, with one slash or three".to_owned());
         }
         let config = Self::new(url.path())
             .on_network(url.take_switch("network")?.unwrap_or(false))

@@ -146,6 +146,12 @@ fn sharing(base: &Path) -> Option<Finding> {
             Ok(setting) => found(&format!("every user can lock, also with fs.protected_regular={}", setting.trim())),
             Err(_) => found("every user can lock"),
         },
+        (false, _, true) if mode & 0o2000 == 0 => found("the group can write, and the setgid bit is not set")
+            .matters(
+                Severity::Risk,
+                "new files belong to the first user's own group, so the other users may get no lock",
+            )
+            .change(format!("chmod g+s {}", for_a_shell(base))),
         (false, _, true) => found("the group can lock"),
         (false, _, false) => found("one user can lock"),
     })

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt},
+    os::unix::fs::{FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -38,7 +38,9 @@ pub(crate) struct Site {
 
 impl Site {
     /// The site of `namespace`. Refuses a directory that cannot have locks.
-    pub(crate) fn of(config: DirectoryConfig, namespace: &Namespace) -> Result<Self, Error> {
+    pub(crate) fn of(mut config: DirectoryConfig, namespace: &Namespace) -> Result<Self, Error> {
+        // The working directory can change.
+        config.path = std::path::absolute(&config.path).map_err(|error| failed("finding", &config.path, &error))?;
         let path = config.directory_of(namespace);
         let DirectoryConfig { path: base, network, by_clock } = config;
         if is_directory(&base)? && !network {
@@ -154,8 +156,7 @@ fn make(path: &Path, mode: Mode) -> Result<(), Error> {
         return Ok(());
     }
     if let Some(parent) = path.parent() {
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(parent);
-        made.map_err(|error| failed("creating", parent, &error))?;
+        make(parent, Mode::RWXU)?;
     }
     files::make_directory(path, mode).map_err(|failure| failure.into_error(Operation::Open, None))
 }

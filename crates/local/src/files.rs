@@ -67,7 +67,8 @@ pub(crate) fn make_file(path: &Path, mode: Mode) -> Result<OwnedFd, Errno> {
 pub(crate) fn make_directory(path: &Path, mode: Mode) -> Result<(), Failure> {
     let make = |path: &Path| {
         rustix::fs::mkdir(path, mode)?;
-        if is_shared(mode) { rustix::fs::chmod(path, mode) } else { Ok(()) }
+        // Also for one user, whom `umask 177` would lock out. But some file systems have no modes.
+        rustix::fs::chmod(path, mode).or_else(|errno| if is_shared(mode) { Err(errno) } else { Ok(()) })
     };
     put(path, mode, make).map(drop).map_err(Failure::system("creating", path))
 }

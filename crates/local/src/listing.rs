@@ -71,7 +71,7 @@ fn remove(client: &Client, paths: &LockPaths, if_fence: Option<Fence>) -> Result
         return Ok(Forced::OtherFence(current()?.and_then(|holder| holder.fence)));
     }
     // The seats belong to the removed file. Removing them wakes the waiters.
-    for (seat, _) in seats::all(paths, at, queue::lives)? {
+    for (seat, _) in seats::readable(paths, at, queue::lives)? {
         files::remove(&seat)?;
     }
     Ok(Forced::Broken(Some(holder)))
@@ -123,7 +123,7 @@ impl Found {
         }
         // If another client has locked the file, it only looks at the seats, or is about to take one.
         let paths = LockPaths { name, file: path.to_owned() };
-        let found = seats::all(&paths, lock.identity(path)?, queue::is_alive)?;
+        let found = seats::readable(&paths, lock.identity(path)?, queue::is_alive)?;
         let mut holders: Vec<Holder> = found.into_iter().map(|(_, record)| record.holder(seats)).collect();
         holders.sort_by_key(|holder| (holder.since_unix_ms, holder.slots.first().copied(), holder.owner));
         if !holders.is_empty() {

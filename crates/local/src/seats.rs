@@ -186,22 +186,17 @@ impl Seat {
 /// Who has a seat at this very file of the lock, with the paths of the seats. `lives` says whether the owner of one
 /// lives: [`queue::lives`] also removes the seats of dead owners, and [`queue::is_alive`] changes nothing.
 pub(crate) fn all(paths: &LockPaths, at: Identity, lives: Lives) -> Result<Vec<(PathBuf, SeatRecord)>, Failure> {
-    let mut all = Vec::new();
-    each(&paths.seats(), at, lives, |path, record| {
-        all.push((path, record));
-        true
-    })?;
-    Ok(all)
+    each(&paths.seats(), at, lives)?.collect()
+}
+
+/// The same without the seats that cannot be read, for an administrator who lists or breaks locks.
+pub(crate) fn readable(paths: &LockPaths, at: Identity, lives: Lives) -> Result<Vec<(PathBuf, SeatRecord)>, Failure> {
+    each(&paths.seats(), at, lives)?.filter(|seat| !matches!(seat, Err(Failure::Foreign { .. }))).collect()
 }
 
 /// Anybody with a seat at this very file of the lock.
 pub(crate) fn anyone(paths: &LockPaths, at: Identity) -> Result<Option<SeatRecord>, Failure> {
-    let mut first = None;
-    each(&paths.seats(), at, queue::lives, |_, record| {
-        first = Some(record);
-        false
-    })?;
-    Ok(first)
+    Ok(each(&paths.seats(), at, queue::lives)?.next().transpose()?.map(|(_, record)| record))
 }
 
 /// Removes the seat of an owner, if there is one. The owner learns of that by its watch.
@@ -215,23 +210,17 @@ pub(crate) fn remove_of(paths: &LockPaths, at: Identity, owner: &Owner) -> Resul
 
 type Lives = fn(&Path) -> Result<bool, Failure>;
 
-/// Calls `found` for each seat, until it answers that it has seen enough.
 fn each(
     seats: &Path,
     at: Identity,
     lives: Lives,
-    mut found: impl FnMut(PathBuf, SeatRecord) -> bool,
-) -> Result<(), Failure> {
-    for entry in files::entries(seats)? {
-        let path = entry?.path();
+) -> Result<impl Iterator<Item = Result<(PathBuf, SeatRecord), Failure>>, Failure> {
+    let seat_at = move |path: PathBuf| {
         // A seat of another file is lost, and its owner is about to learn that.
-        if let Some(record) = read(&path, lives)?.filter(|record| record.of_file == (at.inode, at.born))
-            && !found(path, record)
-        {
-            return Ok(());
-        }
-    }
-    Ok(())
+        let record = read(&path, lives)?.filter(|record| record.of_file == (at.inode, at.born));
+        Ok(record.map(|record| (path, record)))
+    };
+    Ok(files::entries(seats)?.filter_map(move |entry| entry.and_then(|entry| seat_at(entry.path())).transpose()))
 }
 
 /// The text of a seat; `None` if its owner is dead, or it has none yet.

@@ -1,6 +1,6 @@
 //! A cell's file: a line of text, and the value after it.
 
-use std::time::Duration;
+use std::{sync::LazyLock, time::Duration};
 
 use fencepost_core::{
     cells::{Cell, Version},
@@ -42,8 +42,14 @@ impl Expiry {
     }
 }
 
+/// As the host counts it. A time namespace shifts the clock of its processes.
 fn since_boot_ms() -> u64 {
-    BootClock.now().as_nanos() / 1_000_000
+    static SHIFT_MS: LazyLock<Option<i64>> = LazyLock::new(|| {
+        let offsets = std::fs::read_to_string("/proc/self/timens_offsets").ok()?;
+        let seconds = offsets.split_ascii_whitespace().skip_while(|word| *word != "boottime").nth(1)?;
+        seconds.parse::<i64>().ok()?.checked_mul(1000)
+    });
+    (BootClock.now().as_nanos() / 1_000_000).saturating_add_signed(-SHIFT_MS.unwrap_or(0))
 }
 
 impl<'a> CellRecord<'a> {

@@ -34,6 +34,7 @@ async fn the_rights_of_a_directory_are_told_and_nothing_is_made() {
     for (mode, severity, words) in [
         (0o700, Severity::Ok, "one user"),
         (0o2770, Severity::Ok, "the group"),
+        (0o770, Severity::Risk, "setgid"),
         (0o1777, Severity::Ok, "every user can lock"),
         (0o777, Severity::Risk, "chmod 1777"),
     ] {

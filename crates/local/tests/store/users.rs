@@ -68,6 +68,7 @@ async fn c4_everybody_who_may_write_a_directory_can_use_all_of_it() {
         let (executable, locks) = (executable_for_all(&scene), installed(&scene, mode, owner));
         let start = |user| Doer::start(&executable, Some(user), TEST, "use", &locks);
         // One after the other, and then at once.
+        start(User { umask: "177", ..SOMEBODY }).await_word("used");
         start(SOMEBODY).await_word("used");
         start(SOMEBODY_ELSE).await_word(others);
         start(A_THIRD).await_word(others);

@@ -65,6 +65,16 @@ impl FencedTable {
         ]
     }
 
+    /// A column that was there before may compare as text, or round.
+    fn find_unfit_column(&self) -> String {
+        format!(
+            "SELECT 1 FROM information_schema.columns WHERE table_schema = DATABASE() AND table_name = {} \
+             AND column_name = {} AND data_type NOT IN ('bigint', 'decimal')",
+            bytes(&self.table),
+            bytes(&self.column),
+        )
+    }
+
     /// A table that is renamed keeps its trigger, with the old name.
     fn find_trigger(&self) -> String {
         format!(
@@ -93,6 +103,10 @@ impl FencedTable {
 pub async fn fence_table(config: &MysqlConfig, table: &FencedTable) -> Result<(), Error> {
     let connection = Connection::new(config, BootClock::shared())?;
     let made = async {
+        if !connection.call(table.find_unfit_column()).await?.rows.is_empty() {
+            let said = format!("the table is not fenced: its column {} cannot compare fences", quoted(&table.column));
+            return Err(Failure::misconfigured(said).advise("make it a BIGINT, or name another column"));
+        }
         for statement in table.statements() {
             match connection.call_once(statement).await {
                 Err(failure) if failure.cause != Cause::Exists => return Err(failure),

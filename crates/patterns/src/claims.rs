@@ -1,7 +1,7 @@
 //! Tickets: pieces of work that one worker at a time gets.
 //!
 //! A worker takes tickets for a limited time. A ticket that it acknowledges in that time is done for good. Any other
-//! ticket comes back; the next worker gets it first, with a higher count. A worker can acknowledge only tickets that it
+//! ticket comes back; another worker gets it, with a higher count. A worker can acknowledge only tickets that it
 //! still has. So if a paused worker and its successor both worked on a ticket, only the successor can acknowledge it.
 //!
 //! | what happens | what comes of it |

@@ -103,7 +103,9 @@ impl FencedTable {
         match client.query_opt(&seen, &with).await {
             Ok(Some(row)) => {
                 let seen: Option<i64> = row.try_get(0).map_err(Refused::Failed)?;
-                Err(Refused::Stale { seen: seen.and_then(|seen| u64::try_from(seen).ok()).unwrap_or_default() })
+                // With a fence that is not newer, another client has inserted the row since the update.
+                let newer = seen.and_then(|seen| u64::try_from(seen).ok()).filter(|seen| *seen > fence.get());
+                Err(newer.map_or(Refused::Missing, |seen| Refused::Stale { seen }))
             }
             Ok(None) => Err(Refused::Missing),
             Err(error) => Err(Refused::Failed(error)),

@@ -30,6 +30,8 @@ async fn a_fenced_table_rejects_an_older_fence() {
     server.sql("UPDATE `the orders` SET state = 'seen'"); // keeps the fence
     assert!(write(fences[0]).is_err());
     assert!(fence_table(&config(&server.url()), &FencedTable::new("nowhere").unwrap()).await.is_err());
+    let of_text = fence_table(&config(&server.url()), &table.clone().column("state").unwrap()).await.unwrap_err();
+    assert!(of_text.to_string().contains("cannot compare fences"), "{of_text}");
     server.sql("RENAME TABLE `the orders` TO archive; CREATE TABLE `the orders` (id INT PRIMARY KEY)");
     let error = fence_table(&config(&server.url()), &table).await.unwrap_err();
     assert!(error.to_string().contains("on another table"), "{error}");

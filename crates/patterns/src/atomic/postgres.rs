@@ -80,9 +80,10 @@ impl Amounts {
         let lock = format!(
             "SELECT {key} = $1, {number} FROM {table} WHERE {key} = $1 OR {key} = $2 ORDER BY {key} FOR UPDATE"
         );
+        // The locks do not keep out another transfer of the same transaction.
         let change = format!(
             "UPDATE {table} SET {number} = {number} + CASE WHEN {key} = $1 THEN -$3::bigint ELSE $3::bigint END \
-             WHERE {key} = $1 OR {key} = $2"
+             WHERE ({key} = $1 OR {key} = $2) AND ({look}) >= $3::bigint RETURNING {key} = $1, {number}"
         );
         Self { take, look, lock, change }
     }
@@ -144,21 +145,35 @@ impl<S: ToStatement + Send + Sync> Amounts<S> {
         if from == to {
             return Ok(Err(Refusal::SameAccount));
         }
-        let (mut has, mut gets) = (None, None);
-        for row in transaction.query(&self.lock, &[from, to]).await? {
-            let place = if row.try_get(0)? { &mut has } else { &mut gets };
-            *place = Some(row.try_get::<_, i64>(1)?);
-        }
         let missing = |key: &K| Ok(Err(Refusal::Missing { what: format!("{key:?}") }));
-        let Some(has) = has else { return missing(from) };
-        let Some(gets) = gets else { return missing(to) };
-        if has < amount {
-            return Ok(Err(Refusal::Insufficient { has }));
+        for _ in 0..MAX_CONFLICTS {
+            let (has, gets) = from_and_to(transaction.query(&self.lock, &[from, to]).await?)?;
+            let Some(has) = has else { return missing(from) };
+            let Some(gets) = gets else { return missing(to) };
+            if has < amount {
+                return Ok(Err(Refusal::Insufficient { has }));
+            }
+            if gets.checked_add(amount).is_none() {
+                return Ok(Err(Refusal::Overflow { has: gets }));
+            }
+            match from_and_to(transaction.query(&self.change, &[from, to, &amount]).await?)? {
+                (None, None) => {}
+                // A trigger may have kept one row as it was. Another try would change the other one twice.
+                (left, sum) => return Ok(Ok((left.unwrap_or(has), sum.unwrap_or(gets)))),
+            }
         }
-        let Some(sum) = gets.checked_add(amount) else { return Ok(Err(Refusal::Overflow { has: gets })) };
-        transaction.execute(&self.change, &[from, to, &amount]).await?;
-        Ok(Ok((has - amount, sum)))
+        Ok(Err(Refusal::Contended { conflicts: MAX_CONFLICTS }))
     }
+}
+
+/// The amounts in the two rows of a transfer.
+fn from_and_to(rows: Vec<tokio_postgres::Row>) -> PgResult<(Option<i64>, Option<i64>)> {
+    let (mut from, mut to) = (None, None);
+    for row in rows {
+        let place = if row.try_get(0)? { &mut from } else { &mut to };
+        *place = Some(row.try_get(1)?);
+    }
+    Ok((from, to))
 }
 
 /// A column that changes on condition of its version, which another column counts (`bigint`, not null, 0 at first).
@@ -265,7 +280,7 @@ where
             (Some(seen), Some(new)) => self.client.execute(&self.of.write, &[self.key, new, &seen]).await?,
             (Some(seen), None) => self.client.execute(&self.of.remove, &[self.key, &seen]).await?,
             (None, Some(new)) => self.client.execute(&self.of.make, &[self.key, new]).await?,
-            (None, None) => 1, // nothing is there, as is wanted
+            (None, None) => u64::from(self.client.query_opt(&self.of.read, &[self.key]).await?.is_none()),
         };
         Ok(if changed == 1 { Set::Done } else { Set::Conflict(None) })
     }

@@ -64,7 +64,11 @@ fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision>
     if through || remembered > Some(due) {
         // In one write, of one length: a process that is killed leaves the old text or the new one.
         file.rewind()?;
-        file.write_all(format!("{boot} {:020}", if through { after } else { due }).as_bytes())?;
+        let line = format!("{boot} {:020}", if through { after } else { due });
+        file.write_all(line.as_bytes())?;
+        if text.len() > line.len() {
+            file.set_len(line.len() as u64)?; // what an editor has added
+        }
     }
     Ok(rate.decide(through, left.abs()))
 }
@@ -94,6 +98,16 @@ mod tests {
         std::fs::write(&path, format!("before {:020}", i64::MAX)).unwrap();
         let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
         assert_eq!(step(&path, hourly, 1, "now").unwrap(), Decision::Through { left: 0 });
+    }
+
+    #[test]
+    fn a_longer_text_does_not_end_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rate");
+        std::fs::write(&path, format!("now {:020}\n", 0)).unwrap();
+        let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
+        step(&path, hourly, 1, "now").unwrap();
+        assert!(matches!(step(&path, hourly, 1, "now").unwrap(), Decision::Denied { .. }));
     }
 
     #[test]

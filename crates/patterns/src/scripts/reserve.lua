@@ -5,16 +5,16 @@
 -- ARGV[1]  the amount, from 1 to 2^63 - 1
 --
 -- Replies {'done', what is left}, {'insufficient', what is there}, {'missing'}, {'not a number'}, or
--- {'other order', amount, state} for an order that is there with another amount or stock, or that is cancelled.
+-- {'other order', amount, state} for an order that is there with another amount or stock, or is not reserved or confirmed.
 -- Atomic: both. A repeat for an order that is there answers as the first did.
 
 local order = redis.call('HMGET', KEYS[2], 'amount', 'state', 'stock')
 if order[1] then
     -- Orders of earlier versions name no stock.
-    if order[1] == ARGV[1] and (order[3] or KEYS[1]) == KEYS[1] and order[2] ~= 'cancelled' then
+    if order[1] == ARGV[1] and (order[3] or KEYS[1]) == KEYS[1] and (order[2] == 'reserved' or order[2] == 'confirmed') then
         return {'done', redis.call('GET', KEYS[1]) or '0'}
     end
-    return {'other order', order[1], order[2]}
+    return {'other order', order[1], order[2] or ''}
 end
 if redis.call('EXISTS', KEYS[1]) == 0 then return {'missing'} end
 if not whole(KEYS[1]) then return {'not a number'} end

@@ -10,9 +10,9 @@
 
 local order = redis.call('HMGET', KEYS[2], 'amount', 'state', 'stock')
 if not order[1] then return {'missing'} end
-if (order[3] or KEYS[1]) ~= KEYS[1] then return {'other order', order[1], order[2]} end
+if (order[3] or KEYS[1]) ~= KEYS[1] then return {'other order', order[1], order[2] or ''} end
 if order[2] == ARGV[1] then return {'done'} end
-if order[2] ~= 'reserved' then return {'other order', order[1], order[2]} end
+if order[2] ~= 'reserved' then return {'other order', order[1], order[2] or ''} end
 if ARGV[1] == 'cancelled' and not count('INCRBY', KEYS[1], order[1]) then return {'not a number', 2} end
 redis.call('HSET', KEYS[2], 'state', ARGV[1])
 return {'done'}

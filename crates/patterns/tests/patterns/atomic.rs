@@ -291,7 +291,7 @@ async fn a_script_that_the_server_forgot_needs_no_further_right() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_postgres_refuses_is_told_by_type_and_changes_nothing() {
     let server = database();
-    server.sql(&format!("INSERT INTO accounts VALUES ('a', 5), ('full', {})", i64::MAX));
+    server.sql(&format!("INSERT INTO accounts VALUES ('a', 5), ('b', 0), ('full', {})", i64::MAX));
     let mut client = client(&server.url()).await;
     let accounts = accounts();
     assert_eq!(accounts.take(&client, &"a", 3).await.unwrap(), Ok(2));
@@ -307,6 +307,8 @@ async fn what_postgres_refuses_is_told_by_type_and_changes_nothing() {
     assert!(matches!(transfer("a", "none", 1).await, Err(Refusal::Missing { .. })));
     assert!(matches!(transfer("none", "a", 1).await, Err(Refusal::Missing { .. })));
     assert_eq!(transfer("full", "a", 1).await, Ok((i64::MAX - 1, 3)));
+    let both: [_; 2] = tokio::join!(transfer("a", "b", 3), transfer("a", "b", 3)).into();
+    assert!(both.contains(&Ok((0, 3))) && both.contains(&Err(Refusal::Insufficient { has: 0 })), "{both:?}");
     transaction.rollback().await.unwrap();
     assert_eq!(server.value("SELECT balance FROM accounts WHERE name = 'a'"), "2");
     // What keeps every change from happening looks as if others were always faster.
@@ -392,6 +394,11 @@ async fn a_write_compares_what_was_seen_whatever_the_connection_has_watched_sinc
     let ours = b"ours".to_vec();
     assert!(matches!(watching.key("a").set(a.seen, Some(&ours)).await.unwrap(), Set::Conflict(_)));
     assert!(matches!(watching.key("b").set(b.seen, Some(&ours)).await.unwrap(), Set::Done));
+    let absent = watching.key("c").read().await.unwrap().unwrap();
+    watching.key("b").read().await.unwrap().unwrap();
+    server.command(&["RPUSH", "c", "another's"]);
+    assert!(matches!(watching.key("c").set(absent.seen, Some(&ours)).await.unwrap(), Set::Conflict(_)));
+    assert_eq!(watching.update(&["a", "a"], Edit::Write).await.unwrap(), Update::Refused(Refusal::SameAccount));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -408,6 +415,9 @@ async fn an_order_is_of_one_stock() {
     assert_eq!(amounts.cancel("pears", "order").await.unwrap(), Err(other));
     assert_eq!(amounts.reserve("apples", "older", 2).await.unwrap(), Ok(4));
     assert_eq!(amounts.cancel("apples", "older").await.unwrap(), Ok(()));
+    server.command(&["HSET", "the application's", "amount", "2"]);
+    let other = Refusal::OtherOrder { amount: 2, state: String::new() };
+    assert_eq!(amounts.reserve("pears", "the application's", 2).await.unwrap(), Err(other));
 }
 
 #[tokio::test]

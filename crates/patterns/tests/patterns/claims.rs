@@ -186,6 +186,10 @@ async fn a_worker_keeps_and_settles_its_tickets_on_a_full_server() {
     assert_eq!(mails.extend(&mut redis, &worker, &["a", "b"], SPAN).await.unwrap(), ["a", "b"]);
     assert_eq!(mails.done(&mut redis, &worker, &["a"]).await.unwrap(), ["a"]);
     assert_eq!(mails.give_back(&mut redis, &worker, &["b"]).await.unwrap(), ["b"]);
+    for _ in 0..2 {
+        assert_eq!(mails.take(&mut redis, &worker, 1, Duration::from_millis(1)).await.unwrap().len(), 1);
+        tokio::time::sleep(Duration::from_millis(20)).await; // the ticket comes back
+    }
     let full = mails.put(&mut redis, &["c"]).await.unwrap_err();
     assert_eq!(full.code(), Some("OOM"), "{full}");
 }

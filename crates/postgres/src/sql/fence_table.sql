@@ -9,6 +9,11 @@ DECLARE
     offered bigint := pg_catalog.to_jsonb(NEW) OPERATOR(pg_catalog.->>) TG_ARGV[0];
     seen    bigint := pg_catalog.to_jsonb(OLD) OPERATOR(pg_catalog.->>) TG_ARGV[0];
 BEGIN
+    -- After a rename, every fence would pass.
+    IF seen IS NULL AND NOT pg_catalog.jsonb_exists(pg_catalog.to_jsonb(OLD), TG_ARGV[0]) THEN
+        RAISE EXCEPTION 'the fence of % cannot be checked, because its column % is gone', TG_TABLE_NAME, TG_ARGV[0]
+            USING HINT = 'run `fencepost fence-table` with the new name of the column, or drop the trigger.';
+    END IF;
     -- A column that was there before may be without a number, which must not be a way around: then it would take any.
     IF coalesce(offered, 0) OPERATOR(pg_catalog.<) seen THEN
         RAISE EXCEPTION 'the fence % is stale: this row of % has seen %', coalesce(offered, 0), TG_TABLE_NAME, seen

@@ -86,4 +86,15 @@ async fn f1_a_fence_is_not_taken_away() {
         let late = data.execute("UPDATE t SET fence = $1 WHERE id = 1", &[&fence]).await.unwrap_err();
         assert!(matches!(Refused::of(late), Refused::Stale { seen: 5 }), "{fence:?}");
     }
+    // The row comes right after the update has missed it.
+    server.sql(
+        "postgres",
+        "CREATE FUNCTION late() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (3, 0); RETURN NULL; END'; \
+         CREATE TRIGGER late AFTER UPDATE ON t EXECUTE FUNCTION late()",
+    );
+    let missed = table.advance(&data, "id = $2", &[&3_i64], Fence::new(5).unwrap()).await;
+    assert!(matches!(missed, Err(Refused::Missing)), "{missed:?}");
+    server.sql("postgres", "ALTER TABLE t RENAME fence TO renamed");
+    let unchecked = server.try_sql("postgres", "UPDATE t SET renamed = 1").unwrap_err();
+    assert!(unchecked.contains("its column fence is gone"), "{unchecked}");
 }

@@ -46,7 +46,8 @@ pub struct Scripted<'a, C> {
 }
 
 /// Uses `WATCH`, `MULTI` and `EXEC`, for values that are too long to send twice. It needs a connection of its own,
-/// since Redis watches keys for a connection. A value that was written again counts as changed, even if it is the same.
+/// since Redis watches keys for a connection. A value that was written again counts as changed, even if it is the same,
+/// unless you have read other keys in between.
 /// It needs Redis 6.0 or later, like [`Scripted`].
 #[derive(Debug)]
 pub struct Watching {
@@ -82,7 +83,7 @@ impl<'a, C: ConnectionLike + Send> Scripted<'a, C> {
     }
 
     /// Changes several keys as `edit` says, all or none, like [`CompareAndSet::update`]. [`Edit::Remove`] removes all
-    /// of them; `None` in the place of a key removes that one.
+    /// of them; `None` in the place of a key removes that one. A key that is named twice is refused.
     ///
     /// # Errors
     /// An error of the connection or the server.
@@ -207,7 +208,7 @@ impl Ways for &mut Watching {
 
     async fn put(&mut self, keys: &[String], old: &Values, new: &Values) -> RedisResult<bool> {
         let is_watched = self.watched.as_ref().is_some_and(|(watched, seen)| watched == keys && seen == old);
-        if !is_watched && self.get(keys).await? != *old {
+        if !is_watched && shown(self, keys).await?.as_ref() != Ok(old) {
             return Ok(false);
         }
         self.watched = None;
@@ -230,6 +231,10 @@ async fn together<W: Ways>(
     keys: &[&str],
     mut edit: impl FnMut(Values) -> Edit<Values> + Send,
 ) -> RedisResult<Update<Values>> {
+    // Of two values for one key, only the last one would stay.
+    if keys.iter().collect::<std::collections::HashSet<_>>().len() < keys.len() {
+        return Ok(Update::Refused(Refusal::SameAccount));
+    }
     let keys: Vec<_> = keys.iter().map(|key| (*key).to_owned()).collect();
     let count = keys.len();
     let edited = |old: Option<Values>| {

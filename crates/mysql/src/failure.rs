@@ -215,7 +215,7 @@ fn answered(answer: &ServerError) -> Failure {
         1062 | 1213 | 1020 => {
             Failure::unavailable("MySQL rolled the change back, because it collided with another one").because(Cause::Conflict)
         }
-        1205 => Failure::unavailable("another transaction has locked the lock's row").because(Cause::Locked).advise(
+        1205 => Failure::unavailable("another transaction has locked the lock's row or table").because(Cause::Locked).advise(
             "end the oldest transaction: SELECT trx_mysql_thread_id, trx_started FROM information_schema.innodb_trx ORDER BY 2",
         ),
         1290 | 1792 | 1836 => Failure::read_only("MySQL"),
@@ -226,6 +226,7 @@ fn answered(answer: &ServerError) -> Failure {
             .advise("raise `max_connections`, or the limit of the user"),
         1021 | 1114 => Failure::unavailable("MySQL's disk is full").advise("free space on it; locks that are held stay held"),
         1047 => Failure::unavailable("this node of the cluster takes no statements now"),
+        3032 => Failure::unavailable("MySQL is in offline mode"),
         1317 | 1969 | 3024 => Failure::unavailable("MySQL cancelled the statement, because of a time limit or an administrator"),
         // The server stops, or an administrator ended the connection.
         1053 | 1077 | 1079 | 1080 | 1152 | 1184 | 1927 | 3168 | 4031 => Failure::broken(),

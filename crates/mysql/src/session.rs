@@ -13,10 +13,10 @@ use crate::{
     statements::{column, takes_writes},
 };
 
-/// The server's own settings must not change what the statements mean, or let them wait for a row for as long as the client
+/// The server's own settings must not change what the statements mean, or let them wait for a row or a table as long as the client
 /// waits for the answer. A connection is idle between two renewals.
 const SETTINGS: &str = "SET SESSION autocommit = 1, sql_mode = 'STRICT_ALL_TABLES', innodb_lock_wait_timeout = 1, \
-    wait_timeout = 28800";
+    lock_wait_timeout = 1, wait_timeout = 28800";
 
 /// Statements that wait for their turn on the connection.
 const QUEUE: usize = 64;

@@ -324,6 +324,11 @@ pub(crate) fn is_deposed(error: &RedisError) -> bool {
 pub(crate) const NO_RIGHT_TO_DATABASE: &str = "No permissions to access database";
 
 fn no_database(number: u32, text: &str) -> Failure {
+    // The `redis` crate reports each refusal of `SELECT` alike, without its code.
+    let others = [("is busy", "BUSY"), ("Authentication required", "NOAUTH"), (TOO_MANY_CLIENTS, "ERR")];
+    if let Some((_, code)) = others.into_iter().find(|(part, _)| text.contains(part)) {
+        return Failure::refused(code, text);
+    }
     if text.contains(NO_RIGHT_TO_DATABASE) {
         return denied(format!("the URL names database {number}, but the ACL does not allow this database"))
             .advise("name one that the user's `db=` allows");

@@ -79,6 +79,18 @@ async fn r1_a_locked_row_disturbs_no_other_lease() {
     assert!(matches!(store.renew(&claims[7..8]).await.remove(0), Ok(Renewal::Renewed { .. })));
 }
 
+/// As `mysqldump` does. MySQL would keep each connection that the client gives up, until the table is free.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locked_table_costs_no_connection() {
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    granted(&store, &claim("x", TTL)).await;
+    let mut dump = mysql_async::Conn::from_url(server.url()).await.unwrap();
+    mysql_async::prelude::Queryable::query_drop(&mut dump, "LOCK TABLES fencepost_locks READ").await.unwrap();
+    let error = store.claim(&claim("y", TTL), Patience::Once).await.unwrap_err();
+    assert!(error.to_string().contains("has locked the lock's row or table"), "{error}");
+}
+
 /// A server closes what is idle, and administrators end connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_connection_is_made_again() {

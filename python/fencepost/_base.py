@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import inspect
 import json
 import logging
 import os
 import sys
 import threading
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from pathlib import Path
 from typing import Generic, TypeVar, Union
+from weakref import WeakKeyDictionary
 
 from fencepost import _native
-from fencepost.errors import Invalid, Lost, Unsupported
+from fencepost.errors import Error, Invalid, Lost, Unsupported
 
 logger = logging.getLogger("fencepost")
 
@@ -23,6 +26,9 @@ Span = Union[float, timedelta, str]
 
 Held = TypeVar("Held", bound="BaseLease")
 Request = TypeVar("Request")
+Result = TypeVar("Result")
+
+_MANAGERS = (contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager)
 
 
 class NoFence(Unsupported, AttributeError):
@@ -34,6 +40,7 @@ class BaseLease:
 
     def __init__(self, native: _native.Lease) -> None:
         self._native = native
+        self._released = False
 
     @property
     def names(self) -> list[str]:
@@ -116,19 +123,21 @@ class BaseLease:
 class Entries(Generic[Held]):
     """The leases of `with` blocks that use one request, each found again by the thread or task that entered."""
 
-    _guard = threading.Lock()
+    # Re-entrant, since the garbage collector or a signal handler can end a block while this thread has it.
+    _guard = threading.RLock()
 
     @classmethod
     def forked(cls) -> None:
         """Replace the guard, which another thread of the parent may have held."""
-        cls._guard = threading.Lock()
+        cls._guard = threading.RLock()
 
     def __init__(self) -> None:
         self._entered: list[tuple[Hashable, Held]] = []
         self._strangers = 0
 
     def push(self, who: Hashable, lease: Held) -> None:
-        self._entered.append((who, lease))
+        with self._guard:
+            self._entered.append((who, lease))
 
     def pop(self, who: Hashable) -> list[Held]:
         """Note that a block has ended, and return the leases to release now.
@@ -149,11 +158,20 @@ os.register_at_fork(after_in_child=Entries.forked)
 
 
 class ReadWrite(Generic[Request]):
-    """A lock that many readers or one writer can hold. Made by `read_write`."""
+    """A lock that many readers or one writer can hold. Made by `read_write`. Each thread or task is an owner."""
 
-    def __init__(self, native: _native.ReadWrite, request: Callable[[Callable[[], _native.Call]], Request]) -> None:
-        self._native = native
+    def __init__(
+        self, new_owner: Callable[[], _native.ReadWrite], request: Callable[[Callable[[], _native.Call]], Request]
+    ) -> None:
+        self._new_owner = new_owner
+        self._owners: WeakKeyDictionary[object, _native.ReadWrite] = WeakKeyDictionary()
         self._request = request
+
+    def _owner(self) -> _native.ReadWrite:
+        task = None
+        with contextlib.suppress(RuntimeError):  # no event loop runs
+            task = asyncio.current_task()
+        return self._owners.setdefault(task or threading.current_thread(), self._new_owner())
 
     def read(
         self,
@@ -165,7 +183,7 @@ class ReadWrite(Generic[Request]):
     ) -> Request:
         """Ask for a reader, which shares the lock with other readers."""
         chosen = options(ttl, wait, max_hold, labels)
-        return self._request(lambda: self._native.read(chosen))
+        return self._request(lambda: self._owner().read(chosen))
 
     def write(
         self,
@@ -177,7 +195,7 @@ class ReadWrite(Generic[Request]):
     ) -> Request:
         """Ask for the writer, which holds the lock alone."""
         chosen = options(ttl, wait, max_hold, labels)
-        return self._request(lambda: self._native.write(chosen))
+        return self._request(lambda: self._owner().write(chosen))
 
 
 class BaseElection(Generic[Request]):
@@ -237,8 +255,8 @@ class BaseLocks(Generic[Request]):
         return self._request(lambda: self._client.lock(name, chosen))
 
     def read_write(self, name: str) -> ReadWrite[Request]:
-        """Return the read-write lock `name`. Each call makes another owner."""
-        return ReadWrite(self._client.read_write(name), self._request)
+        """Return the read-write lock `name`."""
+        return ReadWrite(lambda: self._client.read_write(name), self._request)
 
     def semaphore(
         self,
@@ -265,6 +283,8 @@ class BaseLocks(Generic[Request]):
         labels: Mapping[str, str] | None = None,
     ) -> Request:
         """Ask for several locks, all or none."""
+        if isinstance(names, str):
+            raise Invalid(f"{names!r} is one name, and each of its letters would be a lock; pass a list of names")
         wanted, chosen = list(names), options(ttl, wait, max_hold, labels)
         return self._request(lambda: self._client.several(wanted, chosen))
 
@@ -293,12 +313,36 @@ def _whole_number(digits: str) -> int:
     return number
 
 
-def refuse_generator(function: Callable[..., object]) -> None:
-    """Raise `Invalid` if the body of the function runs only after its call has returned."""
+@contextlib.contextmanager
+def logging_errors(kind: type[Error] = Error) -> Iterator[None]:
+    """Log these errors of a clean-up, so that they do not replace the outcome of the work."""
+    try:
+        yield
+    except kind as error:
+        logger.warning("%s", error)
+
+
+def lock_name(name: str | None, function: Callable[..., object]) -> str:
+    """Return the name of the lock of a decorated function. Raise `Invalid` if the function cannot have one."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise Invalid(
             f"{name_of(function)} is a generator, which would run without the lock; take the lock in its body"
         )
+    if not name and getattr(function, "__name__", None) == "<lambda>":
+        raise Invalid("all lambdas would share one lock; give the lock a name")
+    return name or name_of(function)
+
+
+def finished(function: Callable[..., object], result: Result) -> Result:
+    """Return the result of a decorated function. Raise `Invalid` if its body runs only later."""
+    if inspect.isawaitable(result) or isinstance(result, (Iterator, AsyncIterator, *_MANAGERS)):
+        body = inspect.unwrap(function)
+        if inspect.iscoroutinefunction(body) or inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
+            raise Invalid(
+                f"{name_of(function)} is a coroutine or generator behind another decorator, and would run without "
+                "the lock; take the lock in its body"
+            )
+    return result
 
 
 def name_of(function: Callable[..., object]) -> str:

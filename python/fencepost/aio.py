@@ -20,10 +20,10 @@ from fencepost._base import (
     Entries,
     Span,
     encode,
+    lock_name,
     logger,
-    name_of,
+    logging_errors,
     options,
-    refuse_generator,
 )
 from fencepost._process import forward_log, opens
 from fencepost.errors import Busy, Error, Invalid, Unavailable
@@ -51,6 +51,7 @@ class Lease(BaseLease):
     async def release(self) -> bool:
         """Release the lock. The answer is False if the store had ended the lease before."""
         released: bool = await run(self._native.release())
+        self._released |= released
         return released
 
     async def run(self, work: Awaitable[Result]) -> Result:
@@ -68,7 +69,7 @@ class Lease(BaseLease):
         finally:
             working.cancel()
             lost.cancel()
-            await asyncio.wait((working, lost))
+            await _until_ended(working, lost)
 
     async def __aenter__(self) -> Lease:
         return self
@@ -77,12 +78,12 @@ class Lease(BaseLease):
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
     ) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
+        if self._released:
+            return
         loss, released = self._loss(), True
         if loss is None:
-            try:
+            with logging_errors(Unavailable if error is None else Error):
                 released = await self.release()
-            except Unavailable as unavailable:
-                logger.warning("%s", unavailable)
         elif len(self.names) > 1:
             # The client may still hold the other locks.
             with contextlib.suppress(Error):
@@ -248,8 +249,7 @@ class Locks(BaseLocks[Lock]):
         """
 
         def decorate(function: Callable[Given, Awaitable[Result]]) -> Callable[Given, Awaitable[Result | None]]:
-            refuse_generator(function)
-            title = name or name_of(function)
+            title = lock_name(name, function)
 
             @functools.wraps(function)
             async def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
@@ -266,7 +266,8 @@ class Locks(BaseLocks[Lock]):
                         return await function(*args, **given)
                     except BaseException:
                         if retry_failed:
-                            await run(turn.give_back())
+                            with logging_errors():
+                                await run(turn.give_back())
                         raise
 
             return run_if_due
@@ -283,10 +284,11 @@ class Locks(BaseLocks[Lock]):
         labels: Mapping[str, str] | None = None,
     ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Awaitable[Result]]]:
         """Decorate a coroutine function that runs under a lock. `name` is the function's own name unless you set it."""
+        if callable(name):
+            raise Invalid("the decorator needs parentheses: write `exclusive()`")
 
         def decorate(function: Callable[Given, Awaitable[Result]]) -> Callable[Given, Awaitable[Result]]:
-            refuse_generator(function)
-            title = name or name_of(function)
+            title = lock_name(name, function)
             lock = self.lock(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)
 
             @functools.wraps(function)
@@ -370,3 +372,14 @@ class _Answers:
 
 
 _answers: WeakKeyDictionary[asyncio.AbstractEventLoop, _Answers] = WeakKeyDictionary()
+
+
+async def _until_ended(*tasks: asyncio.Future[Any]) -> None:
+    """Wait for the tasks. A cancellation takes effect only after their end."""
+    try:
+        await asyncio.wait(tasks)
+    except asyncio.CancelledError:
+        while not all(task.done() for task in tasks):
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait(tasks)
+        raise

@@ -21,10 +21,11 @@ from fencepost._base import (
     Entries,
     Span,
     encode,
+    finished,
+    lock_name,
     logger,
-    name_of,
+    logging_errors,
     options,
-    refuse_generator,
 )
 from fencepost._process import forward_log
 from fencepost.errors import Busy, Error, Invalid, Unavailable
@@ -58,6 +59,7 @@ class Lease(BaseLease):
     def release(self) -> bool:
         """Release the lock. The answer is False if the store had ended the lease before."""
         released: bool = run(self._native.release())
+        self._released |= released
         return released
 
     def __enter__(self) -> Lease:
@@ -65,12 +67,12 @@ class Lease(BaseLease):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
+        if self._released:
+            return
         loss, released = self._loss(), True
         if loss is None:
-            try:
+            with logging_errors(Unavailable if error is None else Error):
                 released = self.release()
-            except Unavailable as unavailable:
-                logger.warning("%s", unavailable)
         elif len(self.names) > 1:
             # The client may still hold the other locks.
             with contextlib.suppress(Error):
@@ -102,7 +104,7 @@ class Lock:
     """A request for a lock: use it in a `with` statement, or call `acquire`.
 
     Several threads can use one request. Each entry takes a lease of its own. If a block can end in another thread
-    than it began in, as a dependency of FastAPI can, write `with request.acquire():`.
+    than it began in, as a dependency of FastAPI can, or is in a generator, write `with request.acquire():`.
     """
 
     def __init__(self, begin: Callable[[], _native.Call]) -> None:
@@ -219,6 +221,8 @@ class Locks(BaseLocks[Lock]):
             result = work()
             if inspect.isawaitable(result):
                 raise Invalid("the work is a coroutine, which has not run; await `locks.aio.once` instead")
+            if inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise Invalid("the work is a generator, which has not run; return a list instead")
         except BaseException:
             run(begun.leave())
             raise
@@ -242,10 +246,9 @@ class Locks(BaseLocks[Lock]):
         """
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
-            refuse_generator(function)
             if inspect.iscoroutinefunction(function):
                 return self.aio.once_per(period, name, retry_failed=retry_failed)(function)  # type: ignore[return-value]
-            title = name or name_of(function)
+            title = lock_name(name, function)
 
             @functools.wraps(function)
             def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
@@ -259,10 +262,11 @@ class Locks(BaseLocks[Lock]):
                     if turn is None:
                         return None
                     try:
-                        return function(*args, **given)
+                        return finished(function, function(*args, **given))
                     except BaseException:
                         if retry_failed:
-                            run(turn.give_back())
+                            with logging_errors():
+                                run(turn.give_back())
                         raise
 
             return run_if_due
@@ -279,10 +283,11 @@ class Locks(BaseLocks[Lock]):
         labels: Mapping[str, str] | None = None,
     ) -> Callable[[Callable[Given, Result]], Callable[Given, Result]]:
         """Decorate a function that runs under a lock. `name` is the function's own name unless you set it."""
+        if callable(name):
+            raise Invalid("the decorator needs parentheses: write `exclusive()`")
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result]:
-            refuse_generator(function)
-            title = name or name_of(function)
+            title = lock_name(name, function)
             if inspect.iscoroutinefunction(function):
                 chosen = self.aio.exclusive(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)
                 return chosen(function)  # type: ignore[return-value]
@@ -291,7 +296,7 @@ class Locks(BaseLocks[Lock]):
             @functools.wraps(function)
             def run_alone(*args: Given.args, **given: Given.kwargs) -> Result:
                 with lock:
-                    return function(*args, **given)
+                    return finished(function, function(*args, **given))
 
             return run_alone
 

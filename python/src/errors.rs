@@ -37,6 +37,10 @@ pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
     filled.and_then(|()| exception(py, class, error.to_string(), &facts)).unwrap_or_else(|failed| failed)
 }
 
+pub(crate) fn invalid(py: Python<'_>, said: String) -> PyErr {
+    exception(py, "Invalid", said, &PyDict::new(py)).unwrap_or_else(|failed| failed)
+}
+
 /// The lock `name` is held by another client.
 pub(crate) fn busy(py: Python<'_>, name: &str, busy: &Contention) -> PyErr {
     let facts = PyDict::new(py);

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use fencepost::url::parse_span;
-use pyo3::{exceptions::PyValueError, prelude::*};
+use pyo3::{prelude::*, types::PyBool};
+
+use crate::errors;
 
 /// Seconds as a number, a `timedelta`, or a text such as `1m30s`.
 pub(crate) struct Span(pub(crate) Duration);
@@ -12,12 +14,16 @@ impl<'py> FromPyObject<'_, 'py> for Span {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let py = given.py();
         let refused = || {
             let given = given.repr().map_or_else(|_| "this".to_owned(), |text| text.to_string());
-            PyValueError::new_err(format!(
-                "{given} is no time span: use seconds, a timedelta, or a text such as \"1m30s\""
-            ))
+            let said = format!("{given} is no time span: use seconds, a timedelta, or a text such as \"1m30s\"");
+            errors::invalid(py, said)
         };
+        // `wait=True` would mean one second.
+        if given.is_instance_of::<PyBool>() && given.is_truthy()? {
+            return Err(refused());
+        }
         if let Ok(text) = given.extract::<String>() {
             return parse_span(&text).map(Self).ok_or_else(refused);
         }

@@ -124,7 +124,9 @@ def test_l2_work_is_cancelled_when_the_lease_is_lost_and_has_stopped_before_it_i
         holder = asyncio.create_task(hold(None))
         while not (await redis_locks.aio.state("a")).holders:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
-        holder.cancel()
+        for _ in range(2):
+            await asyncio.sleep(0.005)
+            holder.cancel()
         async with redis_locks.aio.lock("a"):
             ends.append("next holder")
         with pytest.raises(asyncio.CancelledError):

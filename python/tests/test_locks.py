@@ -117,8 +117,8 @@ def test_time_spans(redis_locks: fencepost.Locks) -> None:
         with redis_locks.lock("a", ttl=ttl) as lease:
             assert lease.remaining is not None
             assert 50 < lease.remaining <= 60
-    for bad in (-1, float("nan"), float("inf"), "soon", "", timedelta(seconds=-1), b"1s"):
-        with pytest.raises(ValueError, match="is no time span"):
+    for bad in (-1, float("nan"), float("inf"), "soon", "", timedelta(seconds=-1), b"1s", True):
+        with pytest.raises(fencepost.Invalid, match="is no time span"):
             redis_locks.lock("a", ttl=bad).acquire()  # type: ignore[arg-type]
 
 

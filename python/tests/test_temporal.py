@@ -176,9 +176,9 @@ class Visits:
 
     @workflow.run
     async def run(self, times: int) -> list[int]:
-        fences = []
+        fences, lock = [], Lock("visits", limit=timedelta(seconds=30))
         for _ in range(times):
-            async with Lock("visits", limit=timedelta(seconds=30)) as grant:
+            async with lock as grant:
                 fences.append(grant.fence)
         return fences
 

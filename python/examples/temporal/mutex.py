@@ -54,29 +54,30 @@ class Grant:
 
 
 class Lock:
-    """The lock `name`, for `async with` in a workflow. The worker needs the activity `ask`."""
+    """The lock `name`, for one `async with` at a time in a workflow. The worker needs the activity `ask`."""
 
     def __init__(self, name: str, *, limit: timedelta) -> None:
-        me = workflow.info()
         self._name = name
-        self._request = Request(str(workflow.uuid4()), me.workflow_id, me.run_id, limit.total_seconds())
-        self._grant: Grant | None = None
+        self._limit = limit
 
     async def __aenter__(self) -> Grant:
+        me = workflow.info()
+        self._request = Request(str(workflow.uuid4()), me.workflow_id, me.run_id, self._limit.total_seconds())
+        grants: list[Grant] = []
+
         def granted(grant: Grant) -> None:
-            self._grant = grant
+            grants.append(grant)
 
         workflow.set_signal_handler(self._request.id, granted)
         try:
             await workflow.execute_local_activity(
                 ask, args=[self._name, self._request], start_to_close_timeout=timedelta(seconds=10)
             )
-            await workflow.wait_condition(lambda: self._grant is not None)
+            await workflow.wait_condition(lambda: bool(grants))
         except BaseException:
             await self.__aexit__()
             raise
-        assert self._grant
-        return self._grant
+        return grants[0]
 
     async def __aexit__(self, *_: object) -> None:
         mutex = workflow.get_external_workflow_handle_for(Mutex.run, _id(self._name))

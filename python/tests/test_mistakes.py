@@ -1,0 +1,58 @@
+"""Uses that look right, and must not run work without its lock or hide what went wrong."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import fencepost
+
+
+def test_a_body_that_would_run_after_the_release_is_refused(redis_locks: fencepost.Locks) -> None:
+    def steps() -> Iterator[int]:
+        yield 1
+
+    with pytest.raises(fencepost.Invalid, match="without the lock"):
+        redis_locks.exclusive()(contextlib.contextmanager(steps))()
+    with pytest.raises(fencepost.Invalid, match="has not run"):
+        redis_locks.once("steps", steps)
+    assert redis_locks.exclusive()(functools.wraps(steps)(lambda: list(steps())))() == [1]
+
+
+def test_names_that_would_lock_something_else_are_refused(redis_locks: fencepost.Locks) -> None:
+    with pytest.raises(fencepost.Invalid, match="list of names"):
+        redis_locks.several("stock")
+    with pytest.raises(fencepost.Invalid, match="lambda"):
+        redis_locks.once_per("1h")(lambda: None)
+    with pytest.raises(fencepost.Invalid, match="parentheses"):
+        redis_locks.exclusive(print)  # type: ignore[arg-type]
+
+
+def test_a_release_within_the_block_is_no_loss(redis_locks: fencepost.Locks) -> None:
+    with redis_locks.lock("a") as lease:
+        assert lease.release()
+
+
+def test_a_thread_waits_for_the_reader_of_another_thread(redis_locks: fencepost.Locks) -> None:
+    prices = redis_locks.read_write("prices")
+    with prices.read(), ThreadPoolExecutor() as threads:
+        with pytest.raises(fencepost.Busy):
+            threads.submit(prices.write(wait=0.05).acquire).result()
+        with pytest.raises(fencepost.Invalid):
+            prices.write().acquire()
+
+
+def test_a_failed_release_does_not_replace_the_exception_of_the_block(
+    redis_locks: fencepost.Locks, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def denied() -> bool:
+        raise fencepost.Denied("the user has lost its rights")
+
+    lease = redis_locks.lock("a").acquire()
+    monkeypatch.setattr(lease, "release", denied)
+    with pytest.raises(KeyError), lease:
+        raise KeyError

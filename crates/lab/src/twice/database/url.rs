@@ -30,7 +30,13 @@ pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
     let is_of_tls =
         |option: &&str| matches!(option.split('=').next(), Some("sslmode" | "sslrootcert" | "sslcert" | "sslkey"));
     let (of_tls, kept): (Vec<_>, Vec<_>) = options.split('&').filter(|option| !option.is_empty()).partition(is_of_tls);
-    let in_url = |name: &str| of_tls.iter().rev().find_map(|option| option.strip_prefix(name)?.strip_prefix('='));
+    let in_url = |name: &str| {
+        of_tls
+            .iter()
+            .rev()
+            .find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
+            .filter(|value| !value.is_empty())
+    };
     let setting = |name, variable| {
         in_url(name).map(str::to_owned).or_else(|| std::env::var(variable).ok().filter(|value| !value.is_empty()))
     };
@@ -43,7 +49,9 @@ pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
     let ca = setting("sslrootcert", "PGSSLROOTCERT").filter(|file| file != "system").map(Into::into);
     let client = match (setting("sslcert", "PGSSLCERT"), setting("sslkey", "PGSSLKEY")) {
         (Some(cert), Some(key)) => Some((cert.into(), key.into())),
-        (Some(_), None) | (None, Some(_)) if wanted => return Err("sslcert and sslkey belong together".to_owned()),
+        (Some(_), None) | (None, Some(_)) if wanted && in_url("sslcert").or(in_url("sslkey")).is_some() => {
+            return Err("sslcert and sslkey belong together".to_owned());
+        }
         _ => None,
     };
     let kept = if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) };
@@ -74,6 +82,7 @@ mod tests {
         for option in ["sslrootcert=system", "sslrootcert=/ca.pem", "sslcert=c&sslkey=k"] {
             assert!(without_tls(&format!("postgres://h/x?{option}")).unwrap().1.is_some(), "{option}");
         }
+        assert_eq!(without_tls("postgres://h/x?sslmode=&sslrootcert="), Ok(("postgres://h/x".to_owned(), None)));
         assert!(without_tls("postgres://h/x?sslmode=perhaps").is_err());
         assert!(without_tls("postgres://h/x?sslmode=require&sslcert=c").is_err());
     }

@@ -35,3 +35,46 @@ pub fn spawn_in(tasks: &mut JoinSet<()>, work: impl Future<Output = ()> + Send +
     }
     boxed(tasks, Box::pin(work));
 }
+
+/// The runtime that opened a store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
+#[derive(Debug)]
+pub struct Home {
+    runtime: Handle,
+    /// Ends only with the runtime.
+    witness: JoinHandle<()>,
+}
+
+impl Home {
+    /// The caller's runtime.
+    pub fn here() -> Self {
+        Self { runtime: Handle::current(), witness: spawn(std::future::pending()) }
+    }
+
+    /// That runtime. If it has ended, as one that only starts a program does, the caller's.
+    pub fn runtime(&self) -> Handle {
+        if self.witness.is_finished() { Handle::current() } else { self.runtime.clone() }
+    }
+
+    /// As [`spawn`], on [that runtime](Home::runtime).
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        spawn_on(&self.runtime(), work);
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        self.witness.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_runs_although_its_home_has_ended() {
+        let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let home = runtime().block_on(async { Home::here() });
+        runtime().block_on(async { home.runtime().spawn(async {}).await }).unwrap();
+    }
+}

@@ -6,7 +6,6 @@ use fencepost_core::{
     claim::{Claim, Claimed, Grant, Patience},
     error::Error,
     record::records,
-    task,
 };
 
 use crate::{client::Client, waiting};
@@ -16,7 +15,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        task::spawn_on(&client.runtime, waiting::attend(client.clone()));
+        client.home.spawn(waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

@@ -8,9 +8,9 @@ use fencepost_core::{
     name::{LockName, Namespace},
     record::{Lines, Record, Records, records::Seen, waiters::Waiters},
     store::Losses,
+    task::Home,
 };
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
 
 use crate::{
     config::DenoKvConfig,
@@ -31,8 +31,7 @@ pub(crate) struct Client {
     pub(crate) database: Database,
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
-    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
-    pub(crate) runtime: Handle,
+    pub(crate) home: Home,
     pub(crate) losses: Losses,
     lines: Lines,
     /// The number of this client's bell. Two clients with the same one would not wake each other.
@@ -62,7 +61,7 @@ impl Client {
             database: Database::new(config, clock.clone())?,
             namespace: namespace.clone(),
             waiters: Waiters::new(clock),
-            runtime: Handle::current(),
+            home: Home::here(),
             losses: Losses::default(),
             lines: Lines::default(),
             bell: fastrand::u32(..),

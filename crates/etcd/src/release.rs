@@ -16,7 +16,6 @@ use std::{
 use fencepost_core::{
     claim::{Claim, Holding, Release},
     clock::sleep,
-    task,
 };
 use futures_util::future::join_all;
 
@@ -146,7 +145,7 @@ async fn delete_claim(client: &Client, kv: &KeyValue) -> Result<bool, Failure> {
 pub(crate) fn release_forgotten(client: &Arc<Client>) {
     let runs = &client.releases_forgotten;
     if !runs.load(Acquire) && !runs.swap(true, AcqRel) {
-        task::spawn_on(&client.sessions.runtime, search_forgotten(client.clone()));
+        client.sessions.home.spawn(search_forgotten(client.clone()));
     }
 }
 

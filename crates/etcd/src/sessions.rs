@@ -9,9 +9,9 @@ use fencepost_core::{
     limits::Ttl,
     mutex::Mutex,
     single_flight::SingleFlight,
-    task,
+    task::{self, Home},
 };
-use tokio::{runtime::Handle, sync::watch};
+use tokio::sync::watch;
 
 use crate::{
     claims::Claims,
@@ -30,8 +30,7 @@ pub(crate) struct Sessions {
     keys: Keys,
     clock: Arc<dyn Clock>,
     claims: Arc<Claims>,
-    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
-    pub(crate) runtime: Handle,
+    pub(crate) home: Home,
     slots: Mutex<HashMap<i64, Arc<Slot>>>,
     pub(crate) closed: watch::Sender<bool>,
 }
@@ -61,7 +60,7 @@ impl Sessions {
             keys,
             clock,
             claims,
-            runtime: Handle::current(),
+            home: Home::here(),
             slots: Mutex::default(),
             closed: watch::Sender::new(false),
         }
@@ -84,8 +83,10 @@ impl Sessions {
         }
         // In a task of its own, because a dropped caller would leave a lease in etcd that no later caller finds (C1).
         let sessions = self.clone();
-        let opened =
-            self.runtime.spawn(async move { slot.opening.run(|| Ok(slot.current()), sessions.open(&slot, ttl)).await });
+        let opened = self
+            .home
+            .runtime()
+            .spawn(async move { slot.opening.run(|| Ok(slot.current()), sessions.open(&slot, ttl)).await });
         opened.await.unwrap_or_else(|_| Err(Failure::closed())) // the runtime ends
     }
 

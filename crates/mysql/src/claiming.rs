@@ -8,7 +8,6 @@ use fencepost_core::{
     error::{Error, Operation},
     fence::Fence,
     record::{Record, records},
-    task,
 };
 
 use crate::{
@@ -76,7 +75,7 @@ async fn ask(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        task::spawn_on(&client.runtime, waiting::attend(client.clone()));
+        client.home.spawn(waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

@@ -15,8 +15,8 @@ use fencepost_core::{
     particulars::Particulars,
     record::{Lines, Record, Records, records::Seen},
     store::Losses,
+    task::Home,
 };
-use tokio::runtime::Handle;
 
 use crate::{
     config::MysqlConfig,
@@ -37,8 +37,7 @@ pub(crate) struct Client {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) particulars: Particulars,
     pub(crate) waiters: Waiters,
-    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
-    pub(crate) runtime: Handle,
+    pub(crate) home: Home,
     pub(crate) losses: Losses,
     /// The grants of `mode=session` with their signs; `None` after the loss was reported.
     pub(crate) session_grants: Mutex<HashMap<(Owner, LockName), Option<Sign>>>,
@@ -53,7 +52,7 @@ impl Client {
             waiters: Waiters::new(clock.clone()),
             clock,
             particulars: Particulars::default(),
-            runtime: Handle::current(),
+            home: Home::here(),
             losses: Losses::default(),
             session_grants: Mutex::default(),
             lines: Lines::default(),

@@ -18,8 +18,9 @@ use fencepost_core::{
     name::Namespace,
     particulars::Particulars,
     store::Losses,
+    task::Home,
 };
-use tokio::{runtime::Handle, sync::watch};
+use tokio::sync::watch;
 use tokio_postgres::Row;
 
 use crate::{
@@ -61,8 +62,7 @@ pub(crate) struct Client {
     pub(crate) cells: Bells,
     pub(crate) particulars: Particulars,
     pub(crate) messages: watch::Sender<Messages>,
-    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
-    pub(crate) runtime: Handle,
+    pub(crate) home: Home,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
     /// It was started, or will be if a grant lasts.
@@ -113,7 +113,7 @@ impl Client {
             cells: Bells::default(),
             particulars: Particulars::default(),
             messages: watch::Sender::new(Messages::Disconnected(None)),
-            runtime: Handle::current(),
+            home: Home::here(),
             listens: AtomicBool::new(false),
             listens_soon: AtomicBool::new(false),
             number: AtomicI32::new(random_number()),

@@ -36,8 +36,6 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::task;
-
 pub(crate) use self::listener::{CHECK_EVERY, POLL_EVERY, pooler};
 use crate::{
     client::{Client, Messages},
@@ -51,7 +49,7 @@ const WORTH_LISTENING: Duration = Duration::from_millis(300);
 pub(crate) fn listen(client: &Arc<Client>) {
     client.listens_soon.store(true, Relaxed);
     if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
-        task::spawn_on(&client.runtime, listener::run(client.clone()));
+        client.home.spawn(listener::run(client.clone()));
     }
 }
 
@@ -60,8 +58,8 @@ pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
     if client.listens_soon.swap(true, Relaxed) {
         return;
     }
-    let (runtime, client) = (&client.runtime, client.clone());
-    task::spawn_on(runtime, async move {
+    let (home, client) = (&client.home, client.clone());
+    home.spawn(async move {
         client.sleep(WORTH_LISTENING).await;
         if client.claims.holds_anything() {
             listen(&client);

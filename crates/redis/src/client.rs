@@ -13,8 +13,8 @@ use fencepost_core::{
     name::{LockName, Namespace},
     owner::Owner,
     particulars::Particulars,
+    task::Home,
 };
-use tokio::runtime::Handle;
 
 use crate::{
     batch::BatchSender,
@@ -41,8 +41,7 @@ pub(crate) struct Client {
     pub(crate) ifeq: IfEq,
     /// Each grant has a fence from the server's clock. Set before the first claim.
     pub(crate) fenced: AtomicBool,
-    /// The runtime that opened the store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
-    pub(crate) runtime: Handle,
+    pub(crate) home: Home,
     /// The task that listens for messages was started.
     pub(crate) listens: AtomicBool,
     particulars: Particulars,
@@ -61,7 +60,7 @@ impl Client {
             clock,
             ifeq: IfEq::default(),
             fenced: AtomicBool::new(false),
-            runtime: Handle::current(),
+            home: Home::here(),
             listens: AtomicBool::new(false),
             particulars: Particulars::default(),
         })

@@ -17,7 +17,7 @@ mod listener;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use fencepost_core::{owner::Owner, task};
+use fencepost_core::owner::Owner;
 
 pub(crate) use self::listener::forbidden;
 use crate::{claims::Messages, client::Client, failure::Failure};
@@ -28,7 +28,7 @@ pub(crate) fn listen(client: &Arc<Client>) {
         return; // the usual case, and each grant asks
     }
     if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
-        task::spawn_on(&client.runtime, listener::run(client.clone()));
+        client.home.spawn(listener::run(client.clone()));
     }
 }
 

@@ -19,9 +19,9 @@ use fencepost_core::{
     limits::Ttl,
     mutex::Mutex,
     single_flight::SingleFlight,
-    task,
+    task::{self, Home},
 };
-use tokio::{runtime::Handle, sync::watch};
+use tokio::sync::watch;
 
 use crate::{
     connection::Servers,
@@ -45,8 +45,7 @@ pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,
     events: Events,
     on_end: OnEnd,
-    /// The runtime that opened the store. It runs the sessions, since a caller's runtime can end sooner.
-    runtime: Handle,
+    home: Home,
     slots: Mutex<BTreeMap<Key, Slot>>,
     /// Changes while `slots` is locked. After that, there are no slots.
     closed: watch::Sender<bool>,
@@ -85,7 +84,7 @@ impl Sessions {
     ) -> Self {
         Self {
             servers,
-            runtime: Handle::current(),
+            home: Home::here(),
             answer_within,
             clock,
             events,
@@ -132,7 +131,7 @@ impl Sessions {
             return Ok(session.clone());
         }
         let sessions = self.clone();
-        let opened = self.runtime.spawn(async move {
+        let opened = self.home.runtime().spawn(async move {
             let current = || Ok(sessions.slot(key)?.live_session().cloned());
             slot.opening.run(current, sessions.open(key)).await
         });

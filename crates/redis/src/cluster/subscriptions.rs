@@ -315,7 +315,7 @@ impl Subscriptions {
     }
 }
 
-/// A connection for messages, which counts as lost when this is dropped. It ends without a word if the runtime of its task ends.
+/// Marks a connection for messages as lost when its ping task ends. That also happens when the runtime of both ends.
 struct Pinged {
     subscriptions: Weak<Subscriptions>,
     address: String,

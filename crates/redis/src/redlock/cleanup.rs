@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp, task};
+use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp};
 
 use super::{
     node::Node,
@@ -39,7 +39,7 @@ pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, ro
 
 fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, what: What, work: CleaningUp) {
     if node.pending.add(PendingRelease { name: name.clone(), owner: *owner, what, work }) {
-        task::spawn_on(&node.client.runtime, work_off(node.clone()));
+        node.client.home.spawn(work_off(node.clone()));
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{diagnosis::opening::check_server, failure::Failure};
 
 /// Fails without a quorum of servers, and warns if servers are missing or do not vote yet.
 pub(super) async fn check_servers(nodes: &[Arc<Node>], config: &RedlockConfig, spare: usize) -> Result<(), Error> {
-    let within = config.nodes.first().map_or(Duration::ZERO, |server| server.connect_timeout * 2);
+    let within = config.nodes.first().map_or(Duration::ZERO, |server| server.connect_timeout.saturating_mul(2));
     let checked = join_all(nodes.iter().map(|node| check_node(node, within))).await;
     assess(nodes, checked, spare)?;
     let longest = config.restart_guard.span(Ttl::DEFAULT.get());

@@ -27,7 +27,7 @@ use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration}
 
 use fencepost_core::{
     clock,
-    error::{Error, ErrorKind, Operation},
+    error::{Error, ErrorKind, Operation, Retry},
     invisible,
     limits::Wait,
     mutex::Mutex,
@@ -278,10 +278,14 @@ impl Barrier {
         loop {
             let found = self.cell.fetch().await?;
             let version = found.seen.version();
-            seen = match found.value.as_ref().filter(|_| version == seen) {
-                Some(round) => self.cell.write(&found, round).await?.map_or_else(|newer| newer.seen.version(), Some),
-                None => version,
-            };
+            let unchanged = found.value.as_ref().filter(|_| version == seen);
+            seen = version;
+            // After a failure, the next read tells whether the store is still there.
+            if let Some(round) = unchanged
+                && let Ok(written) = self.cell.write(&found, round).await
+            {
+                seen = written.map_or_else(|newer| newer.seen.version(), Some);
+            }
             clock::sleep(self.cell.clock(), lasts / 4).await;
         }
     }
@@ -329,8 +333,11 @@ impl Drop for Place {
             let leaving = barrier.leaving();
             leaving.lock().push(party.clone());
             self.barrier.cell.in_background(async move {
-                if let Err(error) = barrier.leave(&party, stage).await {
+                while let Err(error) = barrier.leave(&party, stage).await {
                     tracing::warn!(%error, "a party could not leave the barrier, which still counts it");
+                    if error.retry() != Retry::Later {
+                        break;
+                    }
                 }
                 drop(leaving);
             });

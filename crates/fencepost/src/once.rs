@@ -357,8 +357,9 @@ impl<P: Purpose> OnceGuard<P> {
     }
 
     async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
-        let _pending = self.place.cell.pending(); // a client that closes waits for the write
+        let keeping = self.place.cell.raw.client.keeping.read().await;
         let kept = self.place.keep(json).await;
+        drop(keeping);
         self.leave().await;
         kept
     }

@@ -22,9 +22,9 @@ use crate::{
 pub(super) struct Proclamation {
     cell: Cell<Leader>,
     leader: Leader,
-    /// Whether the term is the fence. A term that was counted afterwards can be higher for a leader that has lost its lock already.
+    /// Whether the term is the fence. Without one, a deposed leader can count a higher term, so that proves no loss.
     is_fenced: bool,
-    /// Whether it was withdrawn, or a later leader has replaced it.
+    /// Whether it was withdrawn, or a leader with a higher fence has replaced it.
     ended: bool,
 }
 

@@ -89,7 +89,8 @@ impl<P: Decided> Shards<'_, P> {
     ///
     /// # Errors
     /// As for [`LockRequest::acquire`](crate::lock::LockRequest::acquire) for one of the shards; the next call asks for
-    /// it again. [`ErrorKind::Closed`] if the locks are closed, after the last [`ShardEvent::Leave`].
+    /// it again. [`ErrorKind::Closed`] if the locks are closed, after a [`ShardEvent::Leave`] for each shard that
+    /// was not [lost](Shards::lost).
     ///
     /// # Cancel safety
     /// Safe: no event is lost.

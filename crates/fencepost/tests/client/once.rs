@@ -117,10 +117,13 @@ async fn a_client_that_closes_still_keeps_the_result_of_finished_work() {
     });
     let locks = faulty.await.locks(BootClock::shared());
     let Begun::<_, u32>::Ours(guard) = locks.once("sum").begin().await.unwrap() else { panic!("the key is new") };
+    let other = open("once-closing").await;
+    let waiting = tokio::spawn(async move { other.once("sum").wait(Duration::from_secs(60)).begin::<u32>().await });
+    settle().await;
     let keeping = tokio::spawn(guard.keep(&7));
     tokio::task::yield_now().await;
     locks.close().await;
-    assert!(open("once-closing").await.once("sum").kept::<u32>().await.unwrap().is_some());
+    assert!(matches!(waiting.await.unwrap(), Ok(Begun::Repeated(_))));
     keeping.await.unwrap().unwrap();
 }
 

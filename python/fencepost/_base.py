@@ -100,6 +100,10 @@ class BaseLease:
             return loss
         return None
 
+    def _entered(self) -> None:
+        if self._released:
+            raise Lost("the lease was released; acquire the lock again", lock=self.name)
+
     def _left(self, loss: Lost | None, released: bool, error: BaseException | None) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
         if loss is None and not released:
@@ -158,7 +162,10 @@ os.register_at_fork(after_in_child=Entries.forked)
 
 
 class ReadWrite(Generic[Request]):
-    """A lock that many readers or one writer can hold. Made by `read_write`. Each thread or task is an owner."""
+    """A lock that many readers or one writer can hold. Made by `read_write`.
+
+    Each thread or task is an owner, also one that `lease.run` starts: its writer waits for the reader of its parent.
+    """
 
     def __init__(
         self, new_owner: Callable[[], _native.ReadWrite], request: Callable[[Callable[[], _native.Call]], Request]
@@ -335,13 +342,16 @@ def lock_name(name: str | None, function: Callable[..., object]) -> str:
 
 def finished(function: Callable[..., object], result: Result) -> Result:
     """Return the result of a decorated function. Raise `Invalid` if its body runs only later."""
-    if inspect.isawaitable(result) or isinstance(result, (Iterator, AsyncIterator, *_MANAGERS)):
-        body = inspect.unwrap(function)
-        if inspect.iscoroutinefunction(body) or inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
-            raise Invalid(
-                f"{name_of(function)} is a coroutine or generator behind another decorator, and would run without "
-                "the lock; take the lock in its body"
-            )
+    body = inspect.unwrap(function)
+    if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
+        is_pending = isinstance(result, (Iterator, AsyncIterator, *_MANAGERS))
+    else:
+        is_pending = inspect.iscoroutinefunction(body) and inspect.isawaitable(result)
+    if is_pending:
+        raise Invalid(
+            f"{name_of(function)} is a coroutine or generator behind another decorator, and would run without the "
+            "lock; take the lock in its body"
+        )
     return result
 
 

@@ -72,6 +72,7 @@ class Lease(BaseLease):
             await _until_ended(working, lost)
 
     async def __aenter__(self) -> Lease:
+        self._entered()
         return self
 
     async def __aexit__(

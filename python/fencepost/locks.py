@@ -63,6 +63,7 @@ class Lease(BaseLease):
         return released
 
     def __enter__(self) -> Lease:
+        self._entered()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:

@@ -35,6 +35,8 @@ def test_names_that_would_lock_something_else_are_refused(redis_locks: fencepost
 def test_a_release_within_the_block_is_no_loss(redis_locks: fencepost.Locks) -> None:
     with redis_locks.lock("a") as lease:
         assert lease.release()
+    with pytest.raises(fencepost.Lost), lease:
+        pytest.fail("the block runs without its lock")
 
 
 def test_a_thread_waits_for_the_reader_of_another_thread(redis_locks: fencepost.Locks) -> None:

@@ -242,6 +242,9 @@ impl Supervisor<'_> {
                     if caught.number == Signal::CONT.as_raw() {
                         self.lend_terminal(place);
                     }
+                    if caught.by_key {
+                        undo_stop_key(caught.number, place); // the command may ignore the key
+                    }
                     came.push(caught);
                     if !(caught.by_key && place == Place::InThisJob) {
                         self.tell(&Order::Signal(caught.number));
@@ -384,9 +387,7 @@ impl Supervisor<'_> {
         if !by_terminal.contains(&signal) {
             return; // somebody stopped the command alone; the lease is renewed meanwhile
         }
-        if place == Place::InThisJob && signal == Signal::TSTP.as_raw() && terminal::has_no_shell_above() {
-            // The kernel would have ignored the key, if the guardian did not look like a shell to it.
-            let _ = rustix::process::kill_current_process_group(Signal::CONT);
+        if undo_stop_key(signal, place) {
             return;
         }
         self.take_terminal_back(place);
@@ -426,6 +427,15 @@ impl End {
         // The interrupt key asks this process to end too, even where it reached only the command's process group.
         Outcome { by_our_signal: ending.by_interrupt_key, ending, end: self }
     }
+}
+
+/// Continues a stopped job that nobody else could continue, and answers whether it is one. The kernel would have ignored the stop
+/// key, but takes the guardian for a shell.
+fn undo_stop_key(signal: i32, place: Place) -> bool {
+    place == Place::InThisJob
+        && signal == Signal::TSTP.as_raw()
+        && terminal::has_no_shell_above()
+        && rustix::process::kill_current_process_group(Signal::CONT).is_ok()
 }
 
 /// Whether signals that came asked for the end of more than the command: those that always mean it, or another

@@ -56,5 +56,6 @@ impl Terminal {
 
 /// Whether this job leads its session, as under `ssh -t host ./job.sh`. Nobody could continue it after a stop.
 pub(crate) fn has_no_shell_above() -> bool {
-    rustix::process::getsid(None) == Ok(rustix::process::getpgrp())
+    // The number is 0 if the leader is in another pid namespace, which rustix cannot say.
+    nix::unistd::getsid(None).is_ok_and(|session| session.as_raw() != 0 && session == nix::unistd::getpgrp())
 }

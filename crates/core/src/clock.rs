@@ -9,7 +9,7 @@ mod manual;
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::{Duration, SystemTime},
 };
 
@@ -102,6 +102,15 @@ impl BootClock {
     /// The clock, ready to share.
     pub fn shared() -> Arc<dyn Clock> {
         Arc::new(Self)
+    }
+
+    /// The time as the host counts it, for moments that processes share. A time namespace shifts the clock of its processes.
+    pub fn of_host(self) -> Moment {
+        static SHIFT_SECONDS: LazyLock<Option<i64>> = LazyLock::new(|| {
+            let offsets = std::fs::read_to_string("/proc/self/timens_offsets").ok()?;
+            offsets.split_ascii_whitespace().skip_while(|word| *word != "boottime").nth(1)?.parse().ok()
+        });
+        Moment(self.now().0.saturating_add_signed(SHIFT_SECONDS.unwrap_or(0).saturating_mul(-1_000_000_000)))
     }
 }
 

@@ -262,7 +262,7 @@ pub enum Refusal {
         /// What was asked for.
         amount: i64,
     },
-    /// A transfer has the same account twice.
+    /// A transfer or an update names the same account or key twice.
     SameAccount,
     /// An order of this name exists with another amount, or it ended the other way.
     OtherOrder {
@@ -295,7 +295,7 @@ impl fmt::Display for Refusal {
             Self::WrongType { what, holds } => write!(f, "{what:?} is a {holds}, not a single value"),
             Self::Overflow { has } => write!(f, "the amount is {has}, and the sum would exceed 63 bits"),
             Self::NotPositive { amount } => write!(f, "the amount {amount} must be more than zero"),
-            Self::SameAccount => f.write_str("source and destination are the same"),
+            Self::SameAccount => f.write_str("the same account or key is named twice"),
             Self::OtherOrder { amount, state } => write!(f, "the order is already {state}, with an amount of {amount}"),
             Self::Contended { conflicts } => write!(f, "other clients changed it first, {conflicts} times in a row"),
             Self::OtherSlot { keys: [a, b] } => write!(

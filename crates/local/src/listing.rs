@@ -34,14 +34,14 @@ pub(crate) fn inspect(directory: &Path, only: Option<&LockName>) -> Result<Vec<L
     let mut found = Found::default();
     if let Some(name) = only {
         let paths = LockPaths::of(directory, name);
-        found.lock_file(&paths.file)?;
+        found.lock_file(&paths.file, seats::all)?;
         found.queue(&paths.queue())?;
     } else {
         for entry in files::entries(directory)? {
             let path = entry?.path();
             let file_name = path.file_name().unwrap_or_default().as_encoded_bytes();
             if file_name.ends_with(LOCK_SUFFIX.as_bytes()) {
-                found.lock_file(&path)?;
+                found.lock_file(&path, seats::readable)?;
             } else if file_name.ends_with(QUEUE_SUFFIX.as_bytes()) {
                 found.queue(&path)?;
             }
@@ -108,7 +108,7 @@ pub(crate) async fn raise_fences(directory: &Arc<Directory>, above: Fence) -> Re
 struct Found(BTreeMap<LockName, LockState>);
 
 impl Found {
-    fn lock_file(&mut self, path: &Path) -> Result<(), Failure> {
+    fn lock_file(&mut self, path: &Path, seated: seats::Search) -> Result<(), Failure> {
         let Some(lock) = LockFile::open_to_read(path)? else { return Ok(()) };
         let held = lock.is_held(path)?;
         let page = lock.page(path)?;
@@ -123,7 +123,7 @@ impl Found {
         }
         // If another client has locked the file, it only looks at the seats, or is about to take one.
         let paths = LockPaths { name, file: path.to_owned() };
-        let found = seats::readable(&paths, lock.identity(path)?, queue::is_alive)?;
+        let found = seated(&paths, lock.identity(path)?, queue::is_alive)?;
         let mut holders: Vec<Holder> = found.into_iter().map(|(_, record)| record.holder(seats)).collect();
         holders.sort_by_key(|holder| (holder.since_unix_ms, holder.slots.first().copied(), holder.owner));
         if !holders.is_empty() {

@@ -189,7 +189,7 @@ pub(crate) fn all(paths: &LockPaths, at: Identity, lives: Lives) -> Result<Vec<(
     each(&paths.seats(), at, lives)?.collect()
 }
 
-/// The same without the seats that cannot be read, for an administrator who lists or breaks locks.
+/// The same without the seats that cannot be read, so that one of them does not stop work on all the others.
 pub(crate) fn readable(paths: &LockPaths, at: Identity, lives: Lives) -> Result<Vec<(PathBuf, SeatRecord)>, Failure> {
     each(&paths.seats(), at, lives)?.filter(|seat| !matches!(seat, Err(Failure::Foreign { .. }))).collect()
 }
@@ -209,6 +209,9 @@ pub(crate) fn remove_of(paths: &LockPaths, at: Identity, owner: &Owner) -> Resul
 }
 
 type Lives = fn(&Path) -> Result<bool, Failure>;
+
+/// [`all`] or [`readable`].
+pub(crate) type Search = fn(&LockPaths, Identity, Lives) -> Result<Vec<(PathBuf, SeatRecord)>, Failure>;
 
 fn each(
     seats: &Path,

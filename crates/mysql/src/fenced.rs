@@ -107,6 +107,10 @@ pub async fn fence_table(config: &MysqlConfig, table: &FencedTable) -> Result<()
             let said = format!("the table is not fenced: its column {} cannot compare fences", quoted(&table.column));
             return Err(Failure::misconfigured(said).advise("make it a BIGINT, or name another column"));
         }
+        // Transactions of the application keep these statements waiting.
+        connection
+            .call(format!("SET SESSION lock_wait_timeout = {}", config.timeout.as_secs().clamp(1, 86_400)))
+            .await?;
         for statement in table.statements() {
             match connection.call_once(statement).await {
                 Err(failure) if failure.cause != Cause::Exists => return Err(failure),

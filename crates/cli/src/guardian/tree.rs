@@ -178,7 +178,11 @@ mod tests {
 
     #[test]
     fn who_ended_is_not_alive_though_nobody_has_asked_for_its_code() {
-        let mut child = Command::new("sleep").arg("1000").stdin(Stdio::null()).spawn().unwrap();
+        // The kernel cuts this name within a character.
+        let folder = tempfile::tempdir().unwrap();
+        let program = folder.path().join("резервирование");
+        std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
+        let mut child = Command::new(program).arg("1000").stdin(Stdio::null()).spawn().unwrap();
         let pid = child.id().try_into().unwrap();
         assert!(alive().contains(&pid));
         child.kill().unwrap();

@@ -186,7 +186,7 @@ fn all_output_reaches_a_slow_reader_of_a_non_blocking_pipe() {
     rustix::io::ioctl_fionbio(&writer, true).unwrap();
     let mut once =
         world.command(&["once", "k", "--", "head", "-c", "200000", "/dev/zero"]).stdout(writer).spawn().unwrap();
-    while rustix::io::ioctl_fionread(&reader).unwrap() == 0 {}
+    crate::world::eventually(|| rustix::io::ioctl_fionread(&reader).unwrap() > 0);
     std::thread::sleep(std::time::Duration::from_millis(300)); // the pipe gets full
     assert_eq!(std::io::read_to_string(reader).unwrap().len(), 200_000);
     assert!(once.wait().unwrap().success());

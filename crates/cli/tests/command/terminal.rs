@@ -191,12 +191,15 @@ fn the_quit_key_ends_elect_and_leaves_the_key_of_once_free() {
 #[test]
 fn the_stop_key_does_not_freeze_a_script_without_a_shell_above() {
     let world = World::new();
-    let mut typist = Typist::of(&world, "$FENCEPOST run a -- sh -c 'echo ready; read x; echo got $x'; echo went on");
-    typist.sees("ready");
-    typist.types("\x1a");
-    typist.sees("^Z");
-    typist.types("hello\n");
-    typist.sees("went on");
+    for first in ["true", "trap \"\" TSTP"] {
+        let script = format!("$FENCEPOST run a -- sh -c '{first}; echo ready; read x'; echo went on");
+        let mut typist = Typist::of(&world, &script);
+        typist.sees("ready");
+        typist.types("\x1a");
+        typist.sees("^Z");
+        typist.types("hello\n");
+        typist.sees("went on");
+    }
 }
 
 /// dash does not pass the hang-up on to its jobs.

@@ -1,10 +1,10 @@
 //! A cell's file: a line of text, and the value after it.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use fencepost_core::{
     cells::{Cell, Version},
-    clock::{BootClock, Clock, wall_unix_ms},
+    clock::{BootClock, wall_unix_ms},
     owner::Owner,
 };
 
@@ -42,14 +42,8 @@ impl Expiry {
     }
 }
 
-/// As the host counts it. A time namespace shifts the clock of its processes.
 fn since_boot_ms() -> u64 {
-    static SHIFT_MS: LazyLock<Option<i64>> = LazyLock::new(|| {
-        let offsets = std::fs::read_to_string("/proc/self/timens_offsets").ok()?;
-        let seconds = offsets.split_ascii_whitespace().skip_while(|word| *word != "boottime").nth(1)?;
-        seconds.parse::<i64>().ok()?.checked_mul(1000)
-    });
-    (BootClock.now().as_nanos() / 1_000_000).saturating_add_signed(-SHIFT_MS.unwrap_or(0))
+    BootClock.of_host().as_nanos() / 1_000_000
 }
 
 impl<'a> CellRecord<'a> {

@@ -250,6 +250,7 @@ async fn a_living_seat_that_cannot_be_read_is_not_free() {
     granted(&store, &held).await;
     fs::write(scene.file("x").with_extension("seats").join(held.owner().to_string()), "garbage").unwrap();
     other.claim(&claim("x"), Patience::Once).await.unwrap_err();
+    other.inspect(Some(held.name())).await.unwrap_err();
     granted(&other, &claim("y")).await;
     assert_eq!(other.inspect(None).await.expect("the other locks are listed").len(), 1);
 }

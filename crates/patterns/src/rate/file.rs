@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fencepost_core::clock::{BootClock, Clock};
+use fencepost_core::clock::BootClock;
 
 use super::{Decision, Rate};
 use crate::alone;
@@ -49,7 +49,7 @@ fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision>
     alone::wait_for(&file)?;
     let mut text = String::new();
     file.read_to_string(&mut text)?;
-    let now = (BootClock.now().as_nanos() / 1000) as i64; // 292,000 years
+    let now = (BootClock.of_host().as_nanos() / 1000) as i64; // 292,000 years
     // After a restart, and in a file that is no rate, nothing is remembered. A moment that the clock can have reached since the start is
     // of this start, whatever the id: in systemd-nspawn, LXC and Proxmox it is the container's own.
     let remembered = text.split_once(' ').and_then(|(of, due)| {

@@ -397,7 +397,9 @@ async fn a_write_compares_what_was_seen_whatever_the_connection_has_watched_sinc
     let absent = watching.key("c").read().await.unwrap().unwrap();
     watching.key("b").read().await.unwrap().unwrap();
     server.command(&["RPUSH", "c", "another's"]);
-    assert!(matches!(watching.key("c").set(absent.seen, Some(&ours)).await.unwrap(), Set::Conflict(_)));
+    for _ in 0..2 {
+        assert!(matches!(watching.key("c").set(absent.seen.clone(), Some(&ours)).await.unwrap(), Set::Conflict(_)));
+    }
     assert_eq!(watching.update(&["a", "a"], Edit::Write).await.unwrap(), Update::Refused(Refusal::SameAccount));
 }
 

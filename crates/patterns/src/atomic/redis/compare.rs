@@ -159,6 +159,8 @@ pub trait Ways: Send {
     fn connection(&mut self) -> (&mut Self::Connection, bool);
     /// What the keys hold.
     fn get(&mut self, keys: &[String]) -> impl Future<Output = RedisResult<Values>> + Send;
+    /// Lets no write rely on the last read.
+    fn forget(&mut self) {}
     /// Whether it was written.
     fn put(&mut self, keys: &[String], old: &Values, new: &Values) -> impl Future<Output = RedisResult<bool>> + Send;
 }
@@ -204,6 +206,10 @@ impl Ways for &mut Watching {
         let (values,): (Values,) = watch.query_async(&mut self.connection).await?;
         self.watched = Some((keys.to_vec(), values.clone()));
         Ok(values)
+    }
+
+    fn forget(&mut self) {
+        self.watched = None;
     }
 
     async fn put(&mut self, keys: &[String], old: &Values, new: &Values) -> RedisResult<bool> {
@@ -257,6 +263,7 @@ async fn shown<W: Ways>(by: &mut W, keys: &[String]) -> RedisResult<Outcome<Valu
         let (connection, _) = by.connection();
         let holds: String = redis::cmd("TYPE").arg(key).query_async(connection).await?;
         if !["none", "string"].contains(&holds.as_str()) {
+            by.forget();
             return Ok(Err(Refusal::WrongType { what: key.clone(), holds }));
         }
     }

@@ -112,6 +112,10 @@ impl Sentinels {
         let role = match (answers.first(), &replication) {
             (Some(Value::Array(role)), _) => role.first().and_then(|role| String::from_redis_value(role.clone()).ok()),
             (_, Some(info)) => info::field(info, "role").map(str::to_owned),
+            // Such as BUSY. `ERR` means that the command was renamed.
+            (Some(Value::ServerError(error)), None) if !matches!(error.code(), "NOPERM" | "ERR") => {
+                return Err(Failure::answered(&error.clone().into()).not_applied());
+            }
             _ => {
                 return Err(Failure::new(
                     ErrorKind::PermissionDenied,

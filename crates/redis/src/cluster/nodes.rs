@@ -104,9 +104,8 @@ impl Cluster {
 
     /// Every master that has slots.
     pub(crate) async fn masters(&self) -> Result<Vec<Arc<Connection>>, Failure> {
-        if self.state.lock().map.masters.is_empty() {
-            self.update_map(None).await?;
-        }
+        // No redirection tells a client that only lists locks of a new master.
+        self.update_map(None).await?;
         Ok(self.state.lock().map.masters.clone())
     }
 
@@ -234,7 +233,7 @@ impl Cluster {
         let address = node.destination();
         match answer {
             Ok(reply) => {
-                match slots::read(reply.value, address.rsplit_once(':').map_or(&*address, |(host, _)| host))? {
+                match slots::read(reply.value, &self.node_at(&address)?.host)? {
                     // It has left the cluster, or has not joined it yet. With its map, the client would forget all other nodes.
                     ranges if ranges.is_empty() => Err(Failure::unavailable(format!("{address} knows no slots"))),
                     ranges => Ok(ranges),

@@ -75,7 +75,11 @@ impl Cluster {
                     redirected = Some((self.redirected_to(&address, &master)?, true));
                     redirections += 1;
                 }
-                Redirection::Wait => clock::sleep(&*self.clock, pause.pause()).await,
+                Redirection::Wait => {
+                    clock::sleep(&*self.clock, pause.pause()).await;
+                    // A master that has left the cluster says that the cluster is down.
+                    let _ = self.update_map(None).await;
+                }
                 Redirection::AskForMaster { sent, reconnect } => {
                     *unanswered |= sent;
                     if sent && delivery == Delivery::Once {

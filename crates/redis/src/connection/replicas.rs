@@ -108,6 +108,9 @@ impl Replication {
             Value::Int(number) => {
                 format!("only {number} of {count} replicas acknowledged the change within {within:?}")
             }
+            Value::ServerError(error) if error.code() == "UNBLOCKED" => {
+                "the master was replaced while the client waited for its replicas".to_owned()
+            }
             Value::ServerError(error) => {
                 return Some(
                     Failure::answered(&error.into())

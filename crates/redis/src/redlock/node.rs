@@ -217,7 +217,10 @@ impl Node {
     pub(super) async fn eligibility(&self) -> Option<Eligibility> {
         let generation = self.connection.generation();
         match *self.identity() {
-            Some(known) if known.generation == generation => return Some(known.eligibility),
+            // A replica can become a master on the same connection.
+            Some(known) if known.generation == generation && !matches!(known.eligibility, Eligibility::Never) => {
+                return Some(known.eligibility);
+            }
             _ => {}
         }
         Box::pin(self.identify()).await.ok()

@@ -20,7 +20,9 @@ use crate::{
     failure::Failure,
 };
 
-const ANNOUNCED: &str = "+switch-master";
+const SWITCHED: &str = "+switch-master";
+/// An administrator has named a master by hand.
+const MONITORED: &str = "+monitor";
 
 /// One task for each sentinel, until this is dropped.
 #[derive(Debug)]
@@ -80,7 +82,8 @@ impl Listener {
         let limit = self.sentinel.config.connect_timeout;
         let listening = async {
             let (mut sink, stream) = self.sentinel.server.open_pubsub().await?.split();
-            sink.subscribe(ANNOUNCED).await.map_err(|error| Failure::answered(&error))?;
+            sink.subscribe(SWITCHED).await.map_err(|error| Failure::answered(&error))?;
+            let _ = sink.subscribe(MONITORED).await; // an older ACL does not allow it
             Ok((sink, stream))
         };
         let listening = tokio::time::timeout(limit, listening).await;
@@ -91,9 +94,10 @@ impl Listener {
         }
         let following = async {
             while let Some(message) = stream.next().await {
-                // SERVICE OLD-HOST OLD-PORT NEW-HOST NEW-PORT
                 let text = String::from_utf8_lossy(message.get_payload_bytes()).into_owned();
-                if let [service, _, _, host, port] = text.split(' ').collect::<Vec<_>>()[..]
+                // The second and third word of a switch are the old master.
+                if let [service, _, _, host, port] | ["master", service, host, port, "quorum", _] =
+                    text.split(' ').collect::<Vec<_>>()[..]
                     && service == self.service
                     && let Ok(port) = port.parse()
                 {

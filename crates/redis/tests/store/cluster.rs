@@ -447,6 +447,24 @@ async fn a_node_of_the_url_that_has_left_the_cluster_is_not_believed() {
     }
 }
 
+/// Neither client gets a redirection.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_has_left_the_cluster_is_asked_no_more() {
+    let set = ClusterSet::start();
+    let slot = set.slot_of("x");
+    let (gone, successor) = (set.master_of(slot), set.replica_of(slot));
+    let (holder, lister) = (open(&set.url()).await.unwrap(), open(&set.url()).await.unwrap());
+    let mine = take(&holder, "x", TTL).await;
+    set.settle();
+    set.fail_over(slot);
+    let id = gone.cli(&["CLUSTER", "MYID"]);
+    eventually(SOON, "it is a replica", || gone.cli(&["ROLE"]).contains(&successor.address().port().to_string())).await;
+    set.nodes().iter().for_each(|node| drop(node.cli(&["CLUSTER", "FORGET", &id])));
+    assert_eq!(gone.cli(&["CLUSTER", "RESET", "HARD"]), "OK");
+    assert_eq!(lister.inspect(None).await.unwrap().len(), 1);
+    assert_eq!(release(&holder, &mine).await, Release::Released);
+}
+
 /// Otherwise a firewall forgets the connection, and the waiter is out of reach without knowing it.
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_the_connection_of_a_subscription_is_tried_regularly() {

@@ -78,3 +78,11 @@ async fn client(server: &RedisServer) -> Arc<RedisStore> {
 async fn eventually(limit: Duration, what: &str, mut happened: impl FnMut() -> bool) {
     eventually_async(limit, what, async || happened()).await;
 }
+
+/// Keeps a server with a short `lua-time-limit` in a script.
+async fn make_busy(server: &fencepost_servers::RedisServer) -> std::net::TcpStream {
+    let mut script = std::net::TcpStream::connect(server.address()).unwrap();
+    std::io::Write::write_all(&mut script, b"EVAL \"while true do end\" 0\r\n").unwrap();
+    eventually(SOON, "it is busy", || server.cli(&["PING"]).contains("BUSY")).await;
+    script
+}

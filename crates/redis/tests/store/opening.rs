@@ -135,9 +135,7 @@ async fn c4_what_the_url_asks_too_much_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_busy_server_has_its_databases() {
     let server = RedisServer::start_with(&["--lua-time-limit", "10"]);
-    let mut script = std::net::TcpStream::connect(server.address()).unwrap();
-    std::io::Write::write_all(&mut script, b"EVAL \"while true do end\" 0\r\n").unwrap();
-    super::eventually(super::SOON, "it is busy", || server.cli(&["PING"]).contains("BUSY")).await;
+    let _script = super::make_busy(&server).await;
     let error = open(&format!("{}/3", server.url())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
 }

@@ -298,3 +298,37 @@ async fn r1_claims_that_queued_for_a_frozen_master_delay_no_renewal_at_the_new_o
     within(FAILOVER * 2, "an answer of the new master", answered).await;
     old.thaw();
 }
+
+/// No failover is announced, and the old master goes on granting.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_an_administrator_names_is_followed() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let (sentinel, url) = sentinel_naming(old.address());
+    let store = open(&url).await.unwrap();
+    take(&store, "before", TTL).await;
+    eventually(SOON, "it listens", || sentinel.cli(&["CLIENT", "LIST"]).contains(" sub=2")).await;
+    sentinel.cli(&["SENTINEL", "REMOVE", SERVICE]);
+    sentinel.cli(&["SENTINEL", "MONITOR", SERVICE, "127.0.0.1", &new.address().port().to_string(), "3"]);
+    eventually(SOON, "it asks for the role", || new.calls("role") > 0).await;
+    take(&store, "after", TTL).await;
+    assert_eq!(new.cli(&["EXISTS", "fencepost:{after}"]), "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_busy_master_is_no_matter_of_rights() {
+    let master = RedisServer::start_with(&["--lua-time-limit", "10"]);
+    let (_sentinel, url) = sentinel_naming(master.address());
+    let _script = super::make_busy(&master).await;
+    refused(&url, ErrorKind::Unavailable, "busy").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_claim_can_be_repeated_if_its_master_is_deposed_while_it_waits_for_replicas() {
+    let (master, next) = (RedisServer::start(), RedisServer::start());
+    let store = open_single(&format!("{}?replicas=1&replicas_timeout=20s", master.url())).await.unwrap();
+    let claiming = tokio::spawn(async move { store.claim(&claim("x", TTL), Patience::Once).await });
+    eventually(SOON, "it waits", || master.cli(&["CLIENT", "LIST"]).contains("cmd=wait")).await;
+    master.cli(&["REPLICAOF", "127.0.0.1", &next.address().port().to_string()]);
+    let error = claiming.await.unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+}

@@ -186,9 +186,7 @@ async fn l2_a_server_that_was_busy_counts_again() {
     assert!(is_granted(&once(&store, &mine).await));
     // On a new connection, the client asks who the server is.
     servers[0].cli(&["CLIENT", "KILL", "TYPE", "normal"]);
-    let mut script = std::net::TcpStream::connect(servers[0].address()).unwrap();
-    std::io::Write::write_all(&mut script, b"EVAL \"while true do end\" 0\r\n").unwrap();
-    eventually(SOON, "it is busy", || servers[0].cli(&["PING"]).contains("BUSY")).await;
+    let _script = crate::make_busy(&servers[0]).await;
     renewed(&store, &mine).await.unwrap_err();
     servers[0].cli(&["SCRIPT", "KILL"]);
     eventually_async(SOON, "its vote counts", async || is_renewed(&renewed(&store, &mine).await)).await;
@@ -211,4 +209,19 @@ async fn f1_a_record_that_is_put_back_has_its_fence() {
     }
     let broken = store.force(held.name(), grant.fence).await.unwrap();
     assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l2_a_server_that_was_a_replica_counts_again() {
+    let (servers, other) = (servers(1), RedisServer::start());
+    let (store, mine) = (client(&servers).await, claim("x", LONG));
+    assert!(is_granted(&once(&store, &mine).await));
+    other.freeze(); // so that it replaces no data
+    servers[0].cli(&["REPLICAOF", "127.0.0.1", &other.address().port().to_string()]);
+    servers[0].cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    for _ in 0..3 {
+        renewed(&store, &mine).await.unwrap_err();
+    }
+    servers[0].cli(&["REPLICAOF", "NO", "ONE"]);
+    eventually_async(SOON, "its vote counts", async || is_renewed(&renewed(&store, &mine).await)).await;
 }

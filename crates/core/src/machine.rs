@@ -164,6 +164,11 @@ impl LeaseMachine {
         Some(self.deadline.min(self.hold_until)).filter(|at| *at != NEVER)
     }
 
+    /// When the store ends the grant without a renewal. The store knows nothing of the holder's own limit.
+    pub fn expiry(&self) -> Option<Moment> {
+        Some(self.deadline).filter(|at| *at != NEVER)
+    }
+
     /// The TTL that the store has granted; `None` if grants do not expire.
     pub fn ttl(&self) -> Option<Duration> {
         self.granted_ttl

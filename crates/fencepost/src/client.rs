@@ -21,16 +21,11 @@ use fencepost_core::{
     process::Process,
     store::{LossReporter, Store},
 };
-use tokio::{
-    runtime::Handle,
-    sync::{Notify, RwLock},
-};
+use tokio::{runtime::Handle, sync::Notify};
 
 use self::{cleaner::Cleaner, takeover::Neighbours, watchdog::Watchdog};
 
-/// How long [`Client::close`] waits for results of `once` to be written.
-const KEEP_WITHIN: Duration = Duration::from_secs(2);
-/// How long it waits for that, and for the locks to be released.
+/// How long [`Client::close`] waits for the locks to be released.
 const GIVE_BACK_WITHIN: Duration = Duration::from_secs(4);
 /// How long the store may take to close after that.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
@@ -51,8 +46,6 @@ pub(crate) struct Client {
     pub(crate) lookouts: PerLock<tokio::sync::Mutex<()>>,
     /// For each barrier, the parties of this client that have stopped waiting, and that the store may still count.
     pub(crate) leaving: PerLock<Mutex<Vec<String>>>,
-    /// Shared by all who write a result of `once`. If its key were released first, a waiter would do the work again.
-    pub(crate) keeping: RwLock<()>,
     closed: AtomicBool,
     closing: Notify,
 }
@@ -81,7 +74,6 @@ impl Client {
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
             leaving: PerLock::default(),
-            keeping: RwLock::default(),
             closed: AtomicBool::new(false),
             closing: Notify::new(),
         }))
@@ -117,16 +109,10 @@ impl Client {
     pub(crate) async fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.closing.notify_waiters();
-        let until = self.clock.now().after(GIVE_BACK_WITHIN);
-        tokio::select! {
-            biased;
-            _ = self.keeping.write() => {}
-            () = clock::sleep(&*self.clock, KEEP_WITHIN) => {}
-        }
         self.watchdog.lose_all(LossReason::Closed);
         tokio::select! {
             () = self.cleaner.idle() => {}
-            () = self.clock.sleep_until(until) => {
+            () = clock::sleep(&*self.clock, GIVE_BACK_WITHIN) => {
                 tracing::warn!("the client closed before it could release every lock; the rest expire after their TTL");
             }
         }

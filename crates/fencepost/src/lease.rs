@@ -10,6 +10,7 @@ use fencepost_core::{
     fence::Fence,
     name::LockName,
     owner::Owner,
+    presence::Presence,
     purpose::{Correctness, Purpose},
 };
 
@@ -83,6 +84,8 @@ impl<P: Purpose> Lease<P> {
     /// # Cancel safety
     /// If you drop the future, the client releases the lock in the background, as writer or as reader.
     pub async fn downgrade(mut self) -> Result<Lease<P, Shared>, Error> {
+        // Its watchers learn of it first: the store may let readers in long before it answers.
+        self.start_anew(self.held.state.claim.clone())?;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         let answer = self.run(async {
             loop {
@@ -99,15 +102,21 @@ impl<P: Purpose> Lease<P> {
         if self.ttl().is_some() || matches!(answer, Renewal::Lost(_)) {
             self.held.client.watchdog.renewed_by_hand(self.owner(), answer);
         }
-        self.check()?;
         let claim = Claim { holding: self.held.state.claim.holding.shared(), ..(*self.held.state.claim).clone() };
-        let state = self.held.client.watchdog.replace_claim(Arc::new(claim));
-        let state = state.ok_or_else(|| self.held.loss_error(self.held.state.loss().unwrap_or(LossReason::Closed)))?;
-        self.held.state.report_loss(LossReason::Closed);
+        self.start_anew(Arc::new(claim))?;
         if let Some(role) = &mut self.role {
             role.downgrade();
         }
-        Ok(self.retyped(state))
+        Ok(self.retyped())
+    }
+
+    /// Goes on with this claim, and ends the watchers.
+    fn start_anew(&mut self, claim: Arc<Claim>) -> Result<(), Error> {
+        self.check()?;
+        let state = self.held.client.watchdog.replace_claim(claim);
+        let state = state.ok_or_else(|| self.held.loss_error(self.held.state.loss().unwrap_or(LossReason::Closed)))?;
+        mem::replace(&mut self.held.state, state).report_loss(LossReason::Closed);
+        Ok(())
     }
 }
 
@@ -274,6 +283,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         self.release_state = ReleaseState::Started;
         let _pending = self.held.client.cleaner.begin(); // a client that closes waits for this
         self.held.client.watchdog.forget(self.owner());
+        let unreleased = Presence::until(|| self.held.client.watchdog.note_unreleased(&self.held.state.claim));
         let was_lost = self.held.state.loss().is_some_and(|reason| reason != LossReason::Closed);
         self.held.state.report_loss(LossReason::Closed); // to its watchers
         let (store, clock) = (&*self.held.client.store, &*self.held.client.clock);
@@ -287,6 +297,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
             }
         };
         let (answer, unclear) = answer.map_err(|error| self.with_expiry(error))?;
+        unreleased.stay();
         // The lease has not ended by itself, so an earlier try has released it, and its answer was lost.
         let answer = if unclear && !was_lost && clock.now() < until { Release::Released } else { answer };
         (self.release_state, self.role) = (ReleaseState::Done, None);
@@ -330,15 +341,14 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
 
     /// The same lease without its mode in its type, for a list of leases of several kinds.
     pub fn in_any_mode(self) -> Lease<P, AnyMode> {
-        let state = self.held.state.clone();
-        self.retyped(state)
+        self.retyped()
     }
 
     /// The same grant as a guard of another type.
-    fn retyped<T: Hold>(mut self, state: Arc<LeaseState>) -> Lease<P, T> {
+    fn retyped<T: Hold>(mut self) -> Lease<P, T> {
         let release_state = mem::replace(&mut self.release_state, ReleaseState::Done); // the new guard releases the lock
         Lease {
-            held: LeaseWatcher { client: self.held.client.clone(), state },
+            held: self.held.clone(),
             fence: self.fence,
             slots: self.slots.clone(),
             release_state,
@@ -349,7 +359,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
 
     /// Adds to the error when the lock expires.
     fn with_expiry(&self, error: Error) -> Error {
-        let Some(deadline) = self.deadline() else { return error };
+        let Some(deadline) = self.held.state.expiry() else { return error };
         let left = deadline.since(self.held.client.clock.now()).as_secs() + 1;
         let free = format!("the lock expires by itself in about {left} s");
         let advice = error.advice().map_or_else(|| free.clone(), |advice| format!("{advice}; {free}"));

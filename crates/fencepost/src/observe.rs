@@ -44,6 +44,7 @@ use std::{
 };
 
 use fencepost_core::{
+    cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, LossReason, Patience, Release, Renewal},
     clock::{Clock, Moment},
     error::{Applied, Error},
@@ -62,6 +63,7 @@ use tracing::Instrument;
 pub struct Observed {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
+    cells: ObservedCells,
     grants: Arc<Mutex<HashMap<Owner, OpenGrant>>>,
 }
 
@@ -75,7 +77,7 @@ struct OpenGrant {
 impl Observed {
     /// Wraps `store`.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, clock, grants: Arc::default() }
+        Self { cells: ObservedCells(store.clone()), store, clock, grants: Arc::default() }
     }
 
     fn label(&self) -> &'static str {
@@ -109,16 +111,8 @@ impl Observed {
         }
     }
 
-    fn failed(&self, error: &Error) {
-        let operation = error.operation().to_string();
-        let kind = format!("{:?}", error.kind());
-        metrics::counter!("fencepost_errors_total", "store" => self.label(), "operation" => operation, "kind" => kind)
-            .increment(1);
-        tracing::debug!(target: "fencepost", %error, "the store answered with an error");
-    }
-
     fn noted<T>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-        answer.inspect_err(|error| self.failed(error))
+        answer.inspect_err(|error| count_error(self.label(), error))
     }
 
     fn open_grants(&self) -> MutexGuard<'_, HashMap<Owner, OpenGrant>> {
@@ -165,7 +159,7 @@ impl StoreLayer for Observed {
             for (claim, answer) in claims.iter().zip(&answers) {
                 match answer {
                     Ok(renewal) => self.renewed(claim.owner(), renewal),
-                    Err(error) => self.failed(error),
+                    Err(error) => count_error(self.label(), error),
                 }
             }
             answers
@@ -219,6 +213,53 @@ impl StoreLayer for Observed {
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
         Box::pin(async move { self.noted(self.store.force(name, if_fence).await) })
     }
+
+    fn resize<'a>(&'a self, name: &'a LockName, of: u32) -> BoxFuture<'a, Result<Option<u32>, Error>> {
+        Box::pin(async move { self.noted(self.store.resize(name, of).await) })
+    }
+
+    fn cells(&self) -> Option<&dyn Cells> {
+        self.store.cells().map(|_| &self.cells as _)
+    }
+}
+
+/// The cells of a store that has some.
+#[derive(Debug)]
+struct ObservedCells(Arc<dyn Store>);
+
+impl ObservedCells {
+    fn noted<'a, T: 'a>(
+        &'a self,
+        call: impl FnOnce(&'a dyn Cells) -> BoxFuture<'a, Result<T, Error>>,
+    ) -> BoxFuture<'a, Result<T, Error>> {
+        let answer = call(self.0.cells().expect("only a store with cells hands these out"));
+        Box::pin(async move { answer.await.inspect_err(|error| count_error(self.0.capabilities().store, error)) })
+    }
+}
+
+impl Cells for ObservedCells {
+    fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
+        self.noted(|cells| cells.read(key))
+    }
+
+    fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
+        self.noted(|cells| cells.read_to_change(key))
+    }
+
+    fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
+        self.noted(|cells| cells.change(change))
+    }
+
+    fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
+        self.noted(|cells| cells.changed(key, seen))
+    }
+}
+
+fn count_error(store: &'static str, error: &Error) {
+    let (operation, kind) = (error.operation().to_string(), format!("{:?}", error.kind()));
+    metrics::counter!("fencepost_errors_total", "store" => store, "operation" => operation, "kind" => kind)
+        .increment(1);
+    tracing::debug!(target: "fencepost", %error, "the store answered with an error");
 }
 
 fn count_loss(store: &'static str, reason: LossReason) {

@@ -357,9 +357,8 @@ impl<P: Purpose> OnceGuard<P> {
     }
 
     async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
-        let keeping = self.place.cell.raw.client.keeping.read().await;
-        let kept = self.place.keep(json).await;
-        drop(keeping);
+        // Also if the client closes meanwhile: a waiter that found no result would do the work again.
+        let kept = self.place.cell.raw.client.cleaner.before_release(self.lease.name(), self.place.keep(json)).await;
         self.leave().await;
         kept
     }

@@ -56,8 +56,8 @@ impl<P: Purpose> Semaphore<P> {
         self.limit
     }
 
-    /// Changes the limit of a semaphore in use, for all clients. This client uses the new limit from now on; the claims
-    /// of others fail until they use it too. Holders keep their permits: if there are more than the new limit, the
+    /// Changes the limit of a semaphore in use, for all clients. This value uses the new limit from now on. The claims
+    /// of other clients and of earlier clones fail until they use it too. Holders keep their permits: if there are more than the new limit, the
     /// store grants none until enough are released.
     ///
     /// The answer is the former limit, or `None` if the semaphore has neither holders nor waiters and nothing had to

@@ -14,12 +14,14 @@ use fencepost_core::{
     claim::{Claim, Release},
     clock::{self, Clock, Moment},
     error::{Applied, Error, Retry},
+    name::LockName,
+    per_lock::PerLock,
     store::Store,
     task,
 };
 use tokio::{
     runtime::Handle,
-    sync::{Notify, Semaphore},
+    sync::{Mutex, Notify, Semaphore},
 };
 
 /// The pause before a second release. A claim that the store received after the first release is applied by then.
@@ -42,6 +44,8 @@ struct Shared {
     first_tries: Semaphore,
     /// Apart from the first tries, so that one silent server of a cluster does not stop the releases at the others.
     retries: Semaphore,
+    /// A release waits for the mutex of its lock.
+    delays: PerLock<Mutex<()>>,
     pending: AtomicUsize,
     finished: Notify,
 }
@@ -63,6 +67,7 @@ impl Cleaner {
             runtime,
             first_tries: Semaphore::new(AT_ONCE),
             retries: Semaphore::new(AT_ONCE),
+            delays: PerLock::default(),
             pending: AtomicUsize::new(0),
             finished: Notify::new(),
         }))
@@ -85,6 +90,13 @@ impl Cleaner {
         });
     }
 
+    /// Does `work` before the cleaner releases the lock `name`, and before the client is closed.
+    pub(crate) async fn before_release<T>(&self, name: &LockName, work: impl Future<Output = T>) -> T {
+        let _pending = self.begin();
+        let _delay = self.0.delays.get(name).lock_owned().await;
+        work.await
+    }
+
     /// Makes [`idle`](Cleaner::idle) wait until the answer is dropped.
     pub(crate) fn begin(&self) -> PendingWork {
         self.0.pending.fetch_add(1, Ordering::AcqRel);
@@ -105,6 +117,7 @@ impl Cleaner {
 
 impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
+        drop(self.delays.get(claim.name()).lock_owned().await);
         let never_expires = last_request == LastRequest::Answered && self.store.grants_end_with_process();
         let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
         loop {

@@ -12,7 +12,7 @@
 mod state;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque},
     hash::BuildHasherDefault,
     sync::Arc,
 };
@@ -61,6 +61,8 @@ struct Schedule {
     /// When the task wakes next.
     alarm: Option<Moment>,
     early_losses: VecDeque<(Owner, LossReason)>,
+    /// The grants of leases whose release has failed or was cancelled. They are released when the client closes.
+    unreleased: HashMap<Owner, Arc<Claim>>,
     closed: bool,
 }
 
@@ -109,7 +111,14 @@ impl Watchdog {
 
     /// Never renews this lease again (R2). Answers whether it was neither lost nor forgotten before.
     pub(crate) fn forget(&self, owner: &Owner) -> bool {
-        self.0.schedule.lock().remove(owner).is_some()
+        let mut schedule = self.0.schedule.lock();
+        schedule.unreleased.remove(owner);
+        schedule.remove(owner).is_some()
+    }
+
+    /// Notes a grant that the store may still have, until it is forgotten again.
+    pub(crate) fn note_unreleased(&self, claim: &Arc<Claim>) {
+        self.0.schedule.lock().unreleased.insert(*claim.owner(), claim.clone());
     }
 
     /// Finds out whether a lease has ended, without waiting for the task to run (L1).
@@ -126,6 +135,7 @@ impl Watchdog {
         let mut schedule = self.0.schedule.lock();
         schedule.closed = true;
         self.0.advance_all(&mut schedule, Event::Revoked(reason));
+        schedule.unreleased.drain().for_each(|(_, claim)| self.0.cleaner.release(claim, LastRequest::Answered));
         drop(schedule);
         self.0.changed.notify_one();
     }

@@ -22,6 +22,7 @@ pub(crate) enum Call<'a> {
     Claim(&'a Claim),
     Renew(&'a [Arc<Claim>]),
     Release,
+    Downgrade,
     Inspect,
     /// Of a cell.
     Read,
@@ -45,7 +46,7 @@ pub(crate) enum Fate {
     Undone,
 }
 
-/// A client of a memory space. `fate` decides what becomes of its claims, releases, listings and cells, and hears of its other calls.
+/// A client of a memory space. `fate` decides what becomes of its calls, but only hears of renewals and of closing.
 pub(crate) struct Faulty {
     store: Arc<dyn Store>,
     capabilities: Capabilities,
@@ -128,6 +129,10 @@ impl StoreLayer for Faulty {
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         Box::pin(self.ended(Operation::Release, Call::Release, self.store.release(holding)))
+    }
+
+    fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {
+        Box::pin(self.ended(Operation::Renew, Call::Downgrade, self.store.downgrade(claim)))
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {

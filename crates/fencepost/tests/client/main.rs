@@ -8,6 +8,7 @@ mod blocking;
 mod cleaning;
 mod crowds;
 mod elections;
+mod endings;
 mod faults;
 mod fenced_by;
 mod floor_plan;

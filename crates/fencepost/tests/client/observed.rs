@@ -86,6 +86,17 @@ fn a_lease_that_ends_while_the_store_is_silent_is_counted_as_lost() {
     assert_eq!(seen.get("fencepost_lost_total"), Some(&1), "{seen:?}");
 }
 
+#[test]
+fn a_failed_call_for_a_cell_is_counted() {
+    let seen = counted(async {
+        let store =
+            Faulty::new("denied", BootClock::shared(), |_| Fate::Refused(fencepost::ErrorKind::PermissionDenied));
+        let locks = Locks::with_observed_store(Arc::new(store.await), BootClock::shared()).unwrap();
+        locks.cell::<u32>("number").unwrap().read().await.unwrap_err();
+    });
+    assert_eq!(seen.get("fencepost_errors_total"), Some(&1), "{seen:?}");
+}
+
 fn counted(work: impl Future<Output = ()>) -> HashMap<String, u64> {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();

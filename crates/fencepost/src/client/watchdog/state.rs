@@ -36,6 +36,11 @@ impl LeaseState {
         self.machine.lock().deadline()
     }
 
+    /// When the store ends it.
+    pub(crate) fn expiry(&self) -> Option<Moment> {
+        self.machine.lock().expiry()
+    }
+
     pub(crate) fn ttl(&self) -> Option<Duration> {
         self.machine.lock().ttl()
     }

@@ -110,6 +110,7 @@ pub(crate) async fn lead(
         candidate.priority.into_iter().fold(campaign, Campaign::priority)
     };
     let first = campaign(Wait::Once).acquire().await?;
+    app.stopping.refuse()?; // the try may have been slow
     if let (Attempt::Busy(busy), Some(Duration::ZERO)) = (&first, wait) {
         return Err(Problem::busy(name.as_str(), busy));
     }

@@ -99,7 +99,7 @@ impl App {
         for (holder, owner) in holders.iter().zip(owners) {
             let holding = Holding::one(Want { name: name.clone(), mode: holder.mode }, owner);
             broken |= self.locks.store().release(&holding).await? == Release::Released;
-            self.streams.released(&owner);
+            self.streams.released(name, &owner);
         }
         Ok(Broken { broken, holder: broken.then(|| Party::holding(first)) })
     }

@@ -108,6 +108,7 @@ pub(crate) async fn hold(
     let (request, wait_for) = (Request::new(name, &taking, &peer, access)?, taking.wait.map(Duration::from));
     // One try first: then the client learns whether it waits.
     let first = request.of(&app, Wait::Once).acquire().await?;
+    app.stopping.refuse()?; // the try may have been slow
     if let (Attempt::Busy(busy), Some(Duration::ZERO)) = (&first, wait_for) {
         return Err(Problem::busy(request.name.as_str(), busy));
     }
@@ -203,7 +204,7 @@ pub(crate) async fn wait<L>(
 /// How often a comment shows that the other side is there. A client that is gone without a word is noticed within the TTL.
 /// If the comments stop because the lease nears its end, `losing` comes before the client takes the silence for a hang.
 fn beat(ttl: Duration) -> Duration {
-    (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(15))
+    (ttl / 8).clamp(Duration::from_millis(1), Duration::from_secs(15))
 }
 
 /// Holds the lease until it is lost or the service stops, and tells the client. If the client closes the connection, this future
@@ -274,7 +275,7 @@ pub(crate) async fn keep<H: Hold>(
             client.show_life();
         }
     };
-    let released = app.streams.until_released(*lease.owner());
+    let released = app.streams.until_released(lease.name().clone(), *lease.owner());
     client.tell("held", &held).await;
     let reason = tokio::select! {
         biased;

@@ -21,6 +21,7 @@ use fencepost::{
     store::deadline,
     url::parse_span,
 };
+use fencepost_core::presence::Presence;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -193,16 +194,15 @@ impl App {
     }
 
     pub(crate) async fn release(&self, name: &LockName, owner: &Owner) -> Result<(), Problem> {
+        // Also if the caller goes away, or the answer is lost: the store may have released it.
+        let _stream = Presence::until(|| self.streams.released(name, owner));
         let released = match self.kept.remove(name, owner) {
             Some(mut lease) => lease.release().await?,
             // The owner value decides, whatever the mode.
             None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await?,
         };
         match released {
-            Release::Released => {
-                self.streams.released(owner);
-                Ok(())
-            }
+            Release::Released => Ok(()),
             Release::AlreadyExpired => Err(Problem::lost(name.as_str(), "it had expired, or was released before")),
             Release::HeldByOther => Err(Problem::lost(name.as_str(), "another client holds the lock now")),
         }

@@ -101,7 +101,17 @@ pub(super) async fn keep_detached(
     let found = cell.fetch_to_change().await?;
     let kept = match &found.value {
         Some(record) => record.compare(&value),
-        None => Place { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by }.keep(value).await,
+        None => {
+            let (ours, place) =
+                (value.as_ref().ok().cloned(), Place { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by });
+            match (place.keep(value).await, ours) {
+                // The caller may have repeated this call while it was under way.
+                (Err(NotKept::AnotherWas), Some(ours)) => {
+                    place.cell.read().await?.map_or(Err(NotKept::AnotherWas), |record| record.compare(&Ok(ours)))
+                }
+                (kept, _) => kept,
+            }
+        }
     };
     if !matches!(kept, Err(NotKept::Unknown(_))) {
         let until = client.clock.now().after(RELEASE_TIMEOUT);

@@ -36,6 +36,14 @@ async fn ran(url: &str) -> (Result<Ran<String, Infallible>, Error>, bool) {
     (outcome, begun.load(Relaxed))
 }
 
+async fn slow_to_change(space: &str) -> Locks<fencepost::Correctness> {
+    let faulty = Faulty::new(space, BootClock::shared(), |call| match call {
+        Call::Change(_) => Fate::AnsweredAfter(Box::pin(settle())),
+        _ => Fate::Answered,
+    });
+    faulty.await.locks(BootClock::shared())
+}
+
 #[tokio::test]
 async fn nothing_is_begun_by_a_role_that_may_lock_and_not_remember() {
     let server = PostgresServer::start();
@@ -88,14 +96,14 @@ async fn a_kept_number_comes_back_exactly() {
 /// A caller that gets no answer repeats the call.
 #[tokio::test]
 async fn a_repeated_keep_finds_its_own_result() {
-    let locks = open("once-repeated").await.without_takeover();
+    let locks = slow_to_change("once-repeated").await.without_takeover();
     let Begun::<_, u32>::Ours(guard) = locks.once("sum").begin().await.unwrap() else { panic!("the key is new") };
     let lease = guard.into_lease();
     let owner = *lease.owner();
     lease.detach().await.unwrap();
-    for _ in 0..2 {
-        locks.once("sum").keep(&owner, &7).await.unwrap();
-    }
+    let keep = async || locks.once("sum").keep(&owner, &7).await.unwrap();
+    tokio::join!(keep(), keep());
+    keep().await;
     assert!(matches!(locks.once("sum").keep(&owner, &8).await, Err(NotKept::AnotherWas)));
 }
 
@@ -111,11 +119,7 @@ async fn a_result_that_cannot_be_read_again_is_not_kept() {
 
 #[tokio::test]
 async fn a_client_that_closes_still_keeps_the_result_of_finished_work() {
-    let faulty = Faulty::new("once-closing", BootClock::shared(), |call| match call {
-        Call::Change(_) => Fate::AnsweredAfter(Box::pin(settle())),
-        _ => Fate::Answered,
-    });
-    let locks = faulty.await.locks(BootClock::shared());
+    let locks = slow_to_change("once-closing").await;
     let Begun::<_, u32>::Ours(guard) = locks.once("sum").begin().await.unwrap() else { panic!("the key is new") };
     let other = open("once-closing").await;
     let waiting = tokio::spawn(async move { other.once("sum").wait(Duration::from_secs(60)).begin::<u32>().await });

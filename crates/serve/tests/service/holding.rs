@@ -187,3 +187,15 @@ fn l4_a_stream_ends_when_somebody_releases_its_lease() {
     assert_eq!(world.post("/v1/locks/a/release", &format!(r#"{{"owner": {}}}"#, held["owner"])).status, 204);
     holder.expect("lost");
 }
+
+/// The answer to the first release was lost.
+#[test]
+fn l4_a_stream_ends_when_somebody_repeats_the_release_of_its_lease() {
+    let server = fencepost_servers::RedisServer::start();
+    let world = World::on(&server.url());
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=1h");
+    let held = holder.expect("held");
+    server.command(&["DEL", "fencepost:{a}"]);
+    assert_eq!(world.post("/v1/locks/a/release", &format!(r#"{{"owner": {}}}"#, held["owner"])).status, 410);
+    assert_eq!(holder.expect("lost")["reason"], "somebody released it by its owner value");
+}

@@ -288,21 +288,17 @@ async fn w2_a_hand_over_is_told_within_its_slot() {
     let calls = |command| set.masters().map(|master| master.calls(command)).sum::<u32>();
     assert!((10..=14).contains(&calls("spublish")), "one for each hand-over, and greetings: {}", calls("spublish"));
     assert!(calls("publish") <= 2, "each client's greeting");
-    // A claim that is cancelled at one of its first awaits.
-    for polls in 1..8 {
-        let cancelled = claim(&format!("cancelled {polls}"), TTL);
-        let mut claiming = other.claim(&cancelled, Patience::Queue);
-        for _ in 0..polls {
-            tokio::time::sleep(ms(20)).await;
-            if (&mut claiming).now_or_never().is_some() {
-                break;
-            }
-        }
+    let listens = || !set.master_of(slot).cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty();
+    eventually(SOON, "who waits no longer listens no longer", || !listens()).await;
+    let cancelled = claim("x", TTL);
+    let mut claiming = other.claim(&cancelled, Patience::Queue);
+    // Step by step, until it has subscribed and has not seen the answer.
+    while !listens() && (&mut claiming).now_or_never().is_none() {
+        tokio::time::sleep(ms(100)).await;
     }
-    eventually(SOON, "who waits no longer listens no longer", || {
-        set.masters().all(|master| master.cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty())
-    })
-    .await;
+    drop(claiming);
+    release(&other, &cancelled).await;
+    eventually(SOON, "nor does a claim that was cancelled", || !listens()).await;
 }
 
 /// The subscription goes with the slot, and the waiter subscribes anew.

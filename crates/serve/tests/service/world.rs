@@ -7,6 +7,7 @@ use std::{
 };
 
 use fencepost::{Efficiency, Locks};
+use fencepost_core::clock::{BootClock, Clock};
 use fencepost_serve::{Config, Listen, Service};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -160,9 +161,11 @@ impl Events {
     /// The next event with its data; comments are passed over.
     #[track_caller]
     pub(crate) fn next(&mut self) -> (String, Value) {
+        let until = BootClock.now().after(LONG * 2);
         loop {
             let block = self.block();
             assert!(!block.is_empty(), "the stream has ended");
+            assert!(BootClock.now() < until, "only signs of life come");
             let line = |name| block.lines().find_map(|line: &str| line.strip_prefix(name)).map(str::trim);
             if let (Some(event), Some(data)) = (line("event:"), line("data:")) {
                 return (event.to_owned(), serde_json::from_str(data).unwrap());

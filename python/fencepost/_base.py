@@ -344,7 +344,7 @@ def finished(function: Callable[..., object], result: Result) -> Result:
     """Return the result of a decorated function. Raise `Invalid` if its body runs only later."""
     body = inspect.unwrap(function)
     if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
-        is_pending = isinstance(result, (Iterator, AsyncIterator, *_MANAGERS))
+        is_pending = inspect.isawaitable(result) or isinstance(result, (Iterator, AsyncIterator, *_MANAGERS))
     else:
         is_pending = inspect.iscoroutinefunction(body) and inspect.isawaitable(result)
     if is_pending:

@@ -47,6 +47,9 @@ pub const MAX_PARTIES: u32 = 2_000;
 /// The longest name of a party, in bytes.
 pub const MAX_PARTY_BYTES: usize = 100;
 
+/// How long a party tries to leave a barrier while the store is out of reach.
+const LEAVING_LASTS: Duration = Duration::from_secs(600);
+
 /// A latch opens when the expected number of parties have arrived, and stays open. Made by
 /// [`Locks::latch`](crate::Locks::latch).
 ///
@@ -280,11 +283,12 @@ impl Barrier {
             let version = found.seen.version();
             let unchanged = found.value.as_ref().filter(|_| version == seen);
             seen = version;
-            // After a failure, the next read tells whether the store is still there.
-            if let Some(round) = unchanged
-                && let Ok(written) = self.cell.write(&found, round).await
-            {
-                seen = written.map_or_else(|newer| newer.seen.version(), Some);
+            if let Some(round) = unchanged {
+                match self.cell.write(&found, round).await {
+                    Ok(written) => seen = written.map_or_else(|newer| newer.seen.version(), Some),
+                    Err(error) if self.cell.fetch().await?.seen.version() == version => return Err(error),
+                    Err(_) => {} // only the answer was lost, or another party has written
+                }
             }
             clock::sleep(self.cell.clock(), lasts / 4).await;
         }
@@ -333,9 +337,10 @@ impl Drop for Place {
             let leaving = barrier.leaving();
             leaving.lock().push(party.clone());
             self.barrier.cell.in_background(async move {
+                let until = barrier.cell.clock().now().after(LEAVING_LASTS);
                 while let Err(error) = barrier.leave(&party, stage).await {
                     tracing::warn!(%error, "a party could not leave the barrier, which still counts it");
-                    if error.retry() != Retry::Later {
+                    if error.retry() != Retry::Later || barrier.cell.clock().now() >= until {
                         break;
                     }
                 }

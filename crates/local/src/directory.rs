@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    os::unix::fs::{FileTypeExt, MetadataExt},
+    os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -156,7 +156,12 @@ fn make(path: &Path, mode: Mode) -> Result<(), Error> {
         return Ok(());
     }
     if let Some(parent) = path.parent() {
-        make(parent, Mode::RWXU)?;
+        let missing: Vec<_> = parent.ancestors().take_while(|above| !above.exists()).collect();
+        for above in missing.into_iter().rev() {
+            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(above);
+            made.map_err(|error| failed("creating", parent, &error))?;
+            let _ = rustix::fs::chmod(above, Mode::RWXU); // whatever the umask is
+        }
     }
     files::make_directory(path, mode).map_err(|failure| failure.into_error(Operation::Open, None))
 }

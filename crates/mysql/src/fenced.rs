@@ -109,7 +109,10 @@ pub async fn fence_table(config: &MysqlConfig, table: &FencedTable) -> Result<()
         }
         // Transactions of the application keep these statements waiting.
         connection
-            .call(format!("SET SESSION lock_wait_timeout = {}", config.timeout.as_secs().clamp(1, 86_400)))
+            .call(format!(
+                "SET SESSION lock_wait_timeout = {}",
+                config.timeout.as_secs().saturating_sub(1).clamp(1, 86_400)
+            ))
             .await?;
         for statement in table.statements() {
             match connection.call_once(statement).await {

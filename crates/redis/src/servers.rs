@@ -118,7 +118,11 @@ impl Servers {
     pub(crate) async fn masters(&self) -> Result<Vec<Arc<Connection>>, Failure> {
         match self {
             Self::One { connection, .. } => Ok(vec![connection.clone()]),
-            Self::Cluster { cluster, .. } => cluster.masters().await,
+            Self::Cluster { cluster, .. } => {
+                // No redirection tells a client that only lists locks of a new master.
+                let _ = cluster.update_map(None).await;
+                cluster.masters().await
+            }
         }
     }
 

@@ -184,7 +184,7 @@ pub(crate) async fn wait<L>(
     client.tell("waiting", &Waiting { name: name.to_string(), holder }).await;
     let show_life = async {
         loop {
-            clock::sleep(&**app.locks.clock(), beat(ttl)).await;
+            clock::sleep(&**app.locks.clock(), beat(ttl).max(Duration::from_millis(50))).await; // a wait can be long
             client.show_life();
         }
     };

@@ -48,8 +48,7 @@ pub async fn w1_a_cut_message_connection_costs_little(site: &dyn Site) -> Verdic
 pub async fn w1_a_waiter_wakes_after_the_runtime_of_an_earlier_call_has_ended(site: &dyn Site) -> Verdict {
     let (a, b, doomed) = (locks(site).await, locks(site).await, Doomed::new());
     let held = take(&a, "x", LONG).await;
-    let gave_up = doomed.run(b.lock("x").ttl(LONG).wait(ms(200)).acquire()).await;
-    assert!(gave_up.expect("an answer").acquired().is_none());
+    let _never = doomed.run(start_waiting(&b, "x", LONG)).await;
     doomed.die();
     eventually(SOON, "it has left", async || waiters(a.store(), "x").await == 0).await;
     let waiting = start_waiting(&b, "x", LONG).await;

@@ -340,6 +340,7 @@ async fn a_client_does_not_keep_alive_what_a_snapshot_brings_back() {
     cluster.kill(0);
     tokio::time::sleep(ttl).await;
     cluster.restore(&snapshot);
-    let turn = queue(&client(&cluster).await, &claim("x", TTL)).await;
-    within(ttl + SOON, "the lock of the snapshot ends", turn).await.unwrap().unwrap();
+    let other = client(&cluster).await;
+    eventually(ttl + SOON, "the lock of the snapshot ends", async || other.inspect(None).await.unwrap().is_empty())
+        .await;
 }

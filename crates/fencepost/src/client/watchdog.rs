@@ -118,7 +118,12 @@ impl Watchdog {
 
     /// Notes a grant that the store may still have, until it is forgotten again.
     pub(crate) fn note_unreleased(&self, claim: &Arc<Claim>) {
-        self.0.schedule.lock().unreleased.insert(*claim.owner(), claim.clone());
+        let mut schedule = self.0.schedule.lock();
+        if schedule.closed {
+            self.0.cleaner.release(claim.clone(), LastRequest::Answered);
+        } else {
+            schedule.unreleased.insert(*claim.owner(), claim.clone());
+        }
     }
 
     /// Finds out whether a lease has ended, without waiting for the task to run (L1).

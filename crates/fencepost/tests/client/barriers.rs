@@ -111,3 +111,16 @@ async fn a_barrier_expires_only_when_nobody_waits() {
     pass(&clock, lasts * 2).await;
     assert_eq!(locks.barrier("start", 3).unwrap().wait(Wait::Once).await.unwrap(), Passage::TimedOut);
 }
+
+#[tokio::test]
+async fn a_party_that_cannot_keep_its_barrier_from_expiring_does_not_pass() {
+    let (clock, joined) = (ManualClock::new(), AtomicBool::new(false));
+    let faulty = Faulty::new("barrier-denied", Arc::new(clock.clone()), move |call| match call {
+        Call::Change(_) if joined.swap(true, Relaxed) => Fate::Refused(ErrorKind::PermissionDenied),
+        _ => Fate::Answered,
+    });
+    let barrier = faulty.await.locks(Arc::new(clock.clone())).barrier("start", 2).unwrap();
+    let waiting = tokio::spawn(async move { barrier.expiring(Duration::from_secs(8))?.wait(Wait::Forever).await });
+    pass(&clock, Duration::from_secs(10)).await;
+    assert_eq!(waiting.await.unwrap().unwrap_err().kind(), ErrorKind::PermissionDenied);
+}

@@ -104,8 +104,9 @@ impl Cluster {
 
     /// Every master that has slots.
     pub(crate) async fn masters(&self) -> Result<Vec<Arc<Connection>>, Failure> {
-        // No redirection tells a client that only lists locks of a new master.
-        self.update_map(None).await?;
+        if self.state.lock().map.masters.is_empty() {
+            self.update_map(None).await?;
+        }
         Ok(self.state.lock().map.masters.clone())
     }
 
@@ -164,7 +165,7 @@ impl Cluster {
     }
 
     /// Asks for the map, `first` before the others. Callers that come during a request wait for its answer.
-    pub(super) async fn update_map(&self, first: Option<&Arc<Connection>>) -> Result<(), Failure> {
+    pub(crate) async fn update_map(&self, first: Option<&Arc<Connection>>) -> Result<(), Failure> {
         let came = self.clock.now();
         let mut last = self.asked.lock().await;
         // Callers share a failure too. Otherwise they would wait for one time limit after another.

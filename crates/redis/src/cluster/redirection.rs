@@ -17,6 +17,8 @@ pub(super) enum Redirection {
     Ask(String),
     /// To the same master, after a pause: the cluster is not ready for it. The master did nothing.
     Wait,
+    /// The same, and the map may be wrong: a master that has left the cluster also says that it is down.
+    Down,
     /// To the slot's master, which may be another one by now.
     AskForMaster {
         /// The first one may have done it.
@@ -45,7 +47,8 @@ impl Redirection {
             }
             (redis::ErrorKind::Server(Moved), Some((address, _))) => Self::Moved(address.to_owned()),
             (redis::ErrorKind::Server(Ask), Some((address, _))) => Self::Ask(address.to_owned()),
-            (redis::ErrorKind::Server(TryAgain | ClusterDown), _) => Self::Wait,
+            (redis::ErrorKind::Server(TryAgain), _) => Self::Wait,
+            (redis::ErrorKind::Server(ClusterDown), _) => Self::Down,
             _ if is_deposed(error) => Self::AskForMaster { sent: false, reconnect: false },
             _ if error.is_connection_dropped() => Self::AskForMaster { sent: true, reconnect: true },
             _ if error.is_timeout() => Self::AskForMaster { sent: true, reconnect: false },

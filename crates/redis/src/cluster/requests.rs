@@ -75,9 +75,9 @@ impl Cluster {
                     redirected = Some((self.redirected_to(&address, &master)?, true));
                     redirections += 1;
                 }
-                Redirection::Wait => {
+                Redirection::Wait => clock::sleep(&*self.clock, pause.pause()).await,
+                Redirection::Down => {
                     clock::sleep(&*self.clock, pause.pause()).await;
-                    // A master that has left the cluster says that the cluster is down.
                     let _ = self.update_map(None).await;
                 }
                 Redirection::AskForMaster { sent, reconnect } => {

@@ -95,7 +95,7 @@ impl Listener {
         let following = async {
             while let Some(message) = stream.next().await {
                 let text = String::from_utf8_lossy(message.get_payload_bytes()).into_owned();
-                // The second and third word of a switch are the old master.
+                // SERVICE OLD-HOST OLD-PORT HOST PORT, or: master SERVICE HOST PORT quorum N
                 if let [service, _, _, host, port] | ["master", service, host, port, "quorum", _] =
                     text.split(' ').collect::<Vec<_>>()[..]
                     && service == self.service

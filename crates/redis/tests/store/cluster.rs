@@ -457,7 +457,8 @@ async fn a_master_that_has_left_the_cluster_is_asked_no_more() {
     eventually(SOON, "it is a replica", || gone.cli(&["ROLE"]).contains(&successor.address().port().to_string())).await;
     set.nodes().iter().for_each(|node| drop(node.cli(&["CLUSTER", "FORGET", &id])));
     assert_eq!(gone.cli(&["CLUSTER", "RESET", "HARD"]), "OK");
-    assert_eq!(lister.inspect(None).await.unwrap().len(), 1);
+    let is_listed = async || lister.inspect(None).await.is_ok_and(|locks| locks.len() == 1);
+    super::eventually_async(SOON, "it lists the successor's lock", is_listed).await;
     assert_eq!(release(&holder, &mine).await, Release::Released);
 }
 

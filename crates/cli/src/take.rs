@@ -187,7 +187,7 @@ async fn warn_of_ourselves(global: &Global, locks: &Locks<Efficiency>, names: &[
         }) {
             exit::say(&format!(
                 "warning: this command already runs under the lock {name} and now waits for itself; remove the inner \
-                 `fencepost run`"
+                 call of `fencepost`"
             ));
         }
     }

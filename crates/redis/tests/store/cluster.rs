@@ -288,7 +288,7 @@ async fn w2_a_hand_over_is_told_within_its_slot() {
     let calls = |command| set.masters().map(|master| master.calls(command)).sum::<u32>();
     assert!((10..=14).contains(&calls("spublish")), "one for each hand-over, and greetings: {}", calls("spublish"));
     assert!(calls("publish") <= 2, "each client's greeting");
-    let listens = || !set.master_of(slot).cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty();
+    let listens = || set.masters().any(|master| !master.cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty());
     eventually(SOON, "who waits no longer listens no longer", || !listens()).await;
     let cancelled = claim("x", TTL);
     let mut claiming = other.claim(&cancelled, Patience::Queue);

@@ -12,6 +12,11 @@ use crate::{mutex::Mutex, name::LockName};
 pub struct PerLock<T>(Mutex<HashMap<LockName, Weak<T>>>);
 
 impl<T: Default> PerLock<T> {
+    /// The value that others have for this lock.
+    pub fn find(&self, lock: &LockName) -> Option<Arc<T>> {
+        self.0.lock().get(lock).and_then(Weak::upgrade)
+    }
+
     /// The value that others have for this lock, or a new one.
     pub fn get(&self, lock: &LockName) -> Arc<T> {
         let mut all = self.0.lock();

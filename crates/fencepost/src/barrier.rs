@@ -164,8 +164,6 @@ impl Latch {
 pub struct Barrier {
     cell: Cell<Round>,
     parties: u32,
-    /// How long after a change the cell expires.
-    lasts: Option<Duration>,
 }
 
 /// The value in a barrier's cell.
@@ -191,7 +189,7 @@ impl Barrier {
     pub(crate) fn new(client: Arc<Client>, name: &str, parties: u32) -> Result<Self, Error> {
         let cell = Cell::new(client, "barrier", &LockName::new(name)?)?;
         checked_parties(parties)?;
-        Ok(Self { cell, parties, lasts: None })
+        Ok(Self { cell, parties })
     }
 
     /// The same barrier, but the store removes it this long after its last change. Parties that wait keep it from expiring. If
@@ -200,7 +198,7 @@ impl Barrier {
     /// # Errors
     /// [`ErrorKind::InvalidInput`] outside the limits of a [`Ttl`](crate::Ttl).
     pub fn expiring(self, after: Duration) -> Result<Self, Error> {
-        Ok(Self { cell: self.cell.expiring(after)?, lasts: Some(after), ..self })
+        Ok(Self { cell: self.cell.expiring(after)?, ..self })
     }
 
     /// Waits until the barrier opens.
@@ -276,7 +274,7 @@ impl Barrier {
 
     /// Writes the round again before it expires, since that would let all parties go on. One party's write serves all.
     async fn keep_round(&self) -> Result<Infallible, Error> {
-        let Some(lasts) = self.lasts else { return std::future::pending().await };
+        let Some(lasts) = self.cell.lasts() else { return std::future::pending().await };
         let mut seen = None;
         loop {
             let found = self.cell.fetch().await?;

@@ -95,6 +95,14 @@ impl<T> Cell<T> {
         cell
     }
 
+    /// How long after a change the value expires, if that is the same for all values.
+    pub(crate) fn lasts(&self) -> Option<Duration> {
+        match self.expires {
+            Expires::After(ttl) => Some(ttl.get()),
+            Expires::Never | Expires::By(_) => None,
+        }
+    }
+
     pub(crate) fn clock(&self) -> &dyn Clock {
         &*self.raw.client.clock
     }

@@ -117,7 +117,9 @@ impl Cleaner {
 
 impl Shared {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
-        drop(self.delays.get(claim.name()).lock_owned().await);
+        if let Some(delay) = self.delays.find(claim.name()) {
+            drop(delay.lock().await);
+        }
         let never_expires = last_request == LastRequest::Answered && self.store.grants_end_with_process();
         let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
         loop {

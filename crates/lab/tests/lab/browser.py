@@ -17,7 +17,11 @@ class Browser:
         self.events, events = os.pipe()
         # The protocol has the descriptors 3 for what we say and 4 for what it says.
         launch = f'exec "$0" "$@" 3<&{commands} 4>&{events}'
-        arguments = ["--headless", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--remote-debugging-pipe", f"--user-data-dir={profile}"]
+        arguments = ["--headless", "--disable-gpu", "--hide-scrollbars", "--remote-debugging-pipe", f"--user-data-dir={profile}"]
+        # By itself, the browser would ask other hosts for updates.
+        arguments += ["--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
+        if os.geteuid() == 0:
+            arguments.append("--no-sandbox")  # root cannot start it with one
         self.process = subprocess.Popen(["bash", "-c", launch, BROWSER, *arguments], pass_fds=(commands, events),
                                         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         os.close(commands)

@@ -19,6 +19,7 @@ use std::{
 use fencepost_core::{
     clock::{BootClock, Clock, Moment, Sent, wall_unix_ms},
     error::{Error, ErrorKind, Operation},
+    files::Files,
     record::Now,
 };
 use http::{
@@ -66,9 +67,11 @@ const SILENCE: Duration = Duration::from_secs(15);
 /// The version of a value, which rises with each change of the database.
 pub type Stamp = [u8; 10];
 
+type Http = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+
 /// A database of Deno KV.
 pub struct Database {
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: Files<Http>,
     url: String,
     token: HeaderValue,
     timeout: Duration,
@@ -148,16 +151,10 @@ impl Database {
 
 impl Database {
     pub(crate) fn new(config: &DenoKvConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_keepalive(Some(Duration::from_secs(10)));
-        let connector = HttpsConnectorBuilder::new().with_tls_config(Tls::client(config.tls.as_ref())?);
-        let connector = connector.https_or_http().enable_http1().enable_http2().wrap_connector(tcp);
-        let mut http = Client::builder(TokioExecutor::new());
-        http.pool_timer(TokioTimer::new()).pool_max_idle_per_host(1);
+        let tls = config.tls.clone();
+        let paths = tls.iter().filter_map(|tls| tls.ca.clone()).collect();
         Ok(Self {
-            http: http.build(connector),
+            http: Files::read(paths, move || http(tls.as_ref()))?,
             url: config.http_url(),
             token: bearer(&config.token)?,
             timeout: config.timeout,
@@ -303,7 +300,10 @@ impl Database {
         *request.method_mut() = Method::POST;
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let (sent, token) = (self.clock.now(), request.headers().get(AUTHORIZATION).cloned());
-        let answer = self.http.request(request).await.map_err(|error| unreachable(&error, &address))?;
+        let answer = self.http.last().request(request).await.map_err(|error| {
+            self.http.newest(); // the next try trusts the authorities that the file has now
+            unreachable(&error, &address)
+        })?;
         let date = answer.headers().get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
         let unix = date.and_then(|date| date.duration_since(SystemTime::UNIX_EPOCH).ok());
         match answer.status() {
@@ -357,6 +357,17 @@ impl Watching {
             self.rest.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
     }
+}
+
+fn http(tls: Option<&Tls>) -> Result<Http, Error> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_keepalive(Some(Duration::from_secs(10)));
+    let connector = HttpsConnectorBuilder::new().with_tls_config(Tls::client(tls)?);
+    let connector = connector.https_or_http().enable_http1().enable_http2().wrap_connector(tcp);
+    let mut http = Client::builder(TokioExecutor::new());
+    Ok(http.pool_timer(TokioTimer::new()).pool_max_idle_per_host(1).build(connector))
 }
 
 fn bearer(token: &str) -> Result<HeaderValue, Error> {

@@ -17,6 +17,7 @@ use std::{
 use fencepost_core::{
     clock::Clock,
     error::{Applied, Error},
+    files::{self, Files},
     mutex::Mutex,
     single_flight::SingleFlight,
     store::BoxFuture,
@@ -42,7 +43,9 @@ use crate::{
 const PING_EVERY: Duration = Duration::from_secs(6);
 
 pub(crate) struct Connection {
-    members: Vec<(String, Endpoint)>,
+    members: Vec<String>,
+    /// One for each member.
+    endpoints: Files<Vec<Endpoint>>,
     login: Option<(String, String)>,
     pub(crate) tls: bool,
     pub(crate) timeout: Duration,
@@ -106,34 +109,17 @@ impl Connection {
         if config.members.is_empty() {
             return Err(settings::invalid("the settings name no member of etcd"));
         }
-        let timeout = config.timeout.min(settings::LONGEST_LIMIT);
-        let tls = config.tls.as_ref().map(tls_config).transpose()?;
-        let members = config.members.iter().map(|address| {
-            let scheme = if tls.is_some() { "https" } else { "http" };
-            let unusable =
-                |source| settings::invalid("the connection cannot be set up with these settings").caused_by(source);
-            // A frozen member or a firewall that forgot the connection answers no ping, and calls end with it.
-            let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
-                .map_err(unusable)?
-                .connect_timeout(config.connect_timeout)
-                .http2_keep_alive_interval(PING_EVERY)
-                .keep_alive_timeout(timeout)
-                .keep_alive_while_idle(false)
-                .tcp_nodelay(true);
-            if let Some(tls) = &tls {
-                endpoint = endpoint.tls_config(tls.clone()).map_err(unusable)?;
-            }
-            Ok((address.clone(), endpoint))
-        });
-        let members = members.collect::<Result<Vec<_>, Error>>()?;
+        let config = EtcdConfig { timeout: config.timeout.min(settings::LONGEST_LIMIT), ..config.clone() };
+        let paths = config.tls.as_ref().map(|tls| files::of_tls(tls.ca.as_deref(), tls.client.as_ref()));
         // Clients with the same list of members spread over them.
-        let member = fastrand::usize(..members.len());
+        let member = fastrand::usize(..config.members.len());
         Ok(Self {
-            members,
+            members: config.members.clone(),
             login: config.login.clone(),
             tls: config.tls.is_some(),
-            timeout,
+            timeout: config.timeout,
             connect_timeout: config.connect_timeout,
+            endpoints: Files::read(paths.unwrap_or_default(), move || endpoints(&config))?,
             connecting: SingleFlight::reconnecting(clock.clone()),
             clock,
             current: Mutex::new(Current { member, ..Current::default() }),
@@ -263,7 +249,7 @@ impl Connection {
             return Err(Failure::closed());
         }
         (current.member, current.generation) = (member, current.generation + 1);
-        let address = self.members[member].0.as_str().into();
+        let address = self.members[member].as_str().into();
         let proven = Arc::new(AtomicBool::new(token.is_some()));
         let channel = MemberChannel { channel, generation: current.generation, address, proven, token };
         current.channel = Some(channel.clone());
@@ -272,9 +258,9 @@ impl Connection {
     }
 
     async fn connect(&self, member: usize) -> Result<(Channel, Option<MetadataValue<Ascii>>), Failure> {
-        let (address, endpoint) = &self.members[member];
+        let (address, endpoints) = (&self.members[member], self.endpoints.newest());
         // The time limit of `Endpoint` covers neither the TLS handshake nor the search for the host's address.
-        let channel = match tokio::time::timeout(self.connect_timeout, endpoint.connect()).await {
+        let channel = match tokio::time::timeout(self.connect_timeout, endpoints[member].connect()).await {
             Ok(Ok(channel)) => channel,
             Ok(Err(error)) => return Err(Failure::connecting(&error, address, self.tls)),
             Err(_) => return Err(Failure::no_answer(address, Applied::No)),
@@ -297,6 +283,27 @@ impl Connection {
         let current = self.current.lock();
         if current.closed { Err(Failure::closed()) } else { Ok(current.channel.clone()) }
     }
+}
+
+fn endpoints(config: &EtcdConfig) -> Result<Vec<Endpoint>, Error> {
+    let tls = config.tls.as_ref().map(tls_config).transpose()?;
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let endpoint = |address| {
+        // A frozen member or a firewall that forgot the connection answers no ping, and calls end with it.
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
+            .connect_timeout(config.connect_timeout)
+            .http2_keep_alive_interval(PING_EVERY)
+            .keep_alive_timeout(config.timeout)
+            .keep_alive_while_idle(false)
+            .tcp_nodelay(true);
+        match &tls {
+            Some(tls) => endpoint.tls_config(tls.clone()),
+            None => Ok(endpoint),
+        }
+    };
+    let endpoints = config.members.iter().map(endpoint).collect::<Result<_, _>>();
+    endpoints
+        .map_err(|source| settings::invalid("the connection cannot be set up with these settings").caused_by(source))
 }
 
 fn tls_config(tls: &Tls) -> Result<ClientTlsConfig, Error> {

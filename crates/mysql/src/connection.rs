@@ -11,6 +11,7 @@ use std::{
 use fencepost_core::{
     clock::Clock,
     error::{Applied, Error, ErrorKind},
+    files::{self, Files},
     mutex::Mutex,
     single_flight::SingleFlight,
     store::BoxFuture,
@@ -31,7 +32,7 @@ const SESSION_SILENCE: Duration = Duration::from_secs(15);
 #[derive(Debug)]
 pub(crate) struct Connection {
     /// Each server's address, and the driver's settings for it.
-    servers: Vec<(String, Opts)>,
+    servers: Files<Vec<(String, Opts)>>,
     pub(crate) mode: Mode,
     timeout: Duration,
     connect_timeout: Duration,
@@ -52,10 +53,14 @@ struct Current {
 
 impl Connection {
     pub(crate) fn new(config: &MysqlConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
-        let addresses = config.addresses().into_iter().enumerate();
-        let servers = addresses.map(|(place, address)| Ok((address, config.options(place)?)));
+        let paths = config.tls.as_ref().map(|tls| files::of_tls(tls.ca.as_deref(), tls.client.as_ref()));
+        let settings = config.clone();
+        let servers = move || {
+            let addresses = settings.addresses().into_iter().enumerate();
+            addresses.map(|(place, address)| Ok((address, settings.options(place)?))).collect::<Result<_, Error>>()
+        };
         Ok(Self {
-            servers: servers.collect::<Result<_, Error>>()?,
+            servers: Files::read(paths.unwrap_or_default(), servers)?,
             mode: config.mode,
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
@@ -177,10 +182,11 @@ impl Connection {
     /// Connects to the first server that takes writes, and begins with the last one that did. Each gets a part of the time
     /// limit.
     async fn dial(&self) -> Result<Session, Failure> {
-        let (count, first) = (self.servers.len(), self.last.load(Relaxed));
+        let servers = self.servers.newest();
+        let (count, first) = (servers.len(), self.last.load(Relaxed));
         let mut worst = None::<Failure>;
         for place in (0..count).map(|step| (first + step) % count) {
-            let (address, options) = &self.servers[place];
+            let (address, options) = &servers[place];
             let connected = self.connect(address, options);
             let connected = tokio::time::timeout(self.connect_timeout / count as u32, connected).await;
             let failure = match connected {

@@ -11,11 +11,13 @@ use std::{
 use fencepost_core::{
     clock::Clock,
     error::{Applied, Error, ErrorKind},
+    files::Files,
     mutex::Mutex,
     single_flight::SingleFlight,
 };
 use tokio::sync::mpsc;
 use tokio_postgres::Row;
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
     abandoned::AbandonedSessions,
@@ -23,7 +25,7 @@ use crate::{
     failure::Failure,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
-    tls::Connector,
+    tls::Tls,
 };
 
 /// After so many timeouts in a row, the client gives the connection up: a firewall that forgot it drops packets
@@ -33,7 +35,7 @@ const TIMEOUTS_IN_A_ROW: u32 = 2;
 #[derive(Debug)]
 pub(crate) struct Connection {
     config: PostgresConfig,
-    tls: Option<Connector>,
+    tls: Option<Files<MakeRustlsConnect>>,
     current: Mutex<Current>,
     pub(crate) abandoned: AbandonedSessions,
     /// The last host that took writes.
@@ -55,7 +57,7 @@ impl Connection {
     pub(crate) fn new(config: &PostgresConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         config.check()?;
         Ok(Self {
-            tls: config.tls.as_ref().map(|tls| tls.connector()).transpose()?,
+            tls: config.tls.clone().map(Tls::followed).transpose()?,
             config: config.clone(),
             current: Mutex::default(),
             abandoned: AbandonedSessions::default(),
@@ -260,12 +262,12 @@ impl Connection {
         path: Option<&str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
     ) -> Result<Session, Failure> {
-        let hosts = &self.config.hosts;
+        let (hosts, tls) = (&self.config.hosts, self.tls.as_ref().map(Files::newest));
         let (first, share) = (self.host.load(Relaxed), self.config.connect_timeout / hosts.len() as u32);
         let (mut worst, mut read_only) = (None::<Failure>, None);
         for place in (0..hosts.len()).map(|step| (first + step) % hosts.len()) {
             let host = &hosts[place];
-            let dialled = Session::connect(&self.config, host, self.tls.as_ref(), path, messages.clone());
+            let dialled = Session::connect(&self.config, host, tls.as_deref(), path, messages.clone());
             match tokio::time::timeout(share, dialled)
                 .await
                 .unwrap_or_else(|_| Err(Failure::no_answer(&host.to_string())))

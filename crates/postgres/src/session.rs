@@ -32,12 +32,12 @@ use tokio_postgres::{
     tls::MakeTlsConnect,
     types::{ToSql, Type},
 };
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
     config::{Host, PostgresConfig},
     failure::Failure,
     statements::{self, STATEMENTS, Statement},
-    tls::Connector,
 };
 
 /// A parameter of a statement.
@@ -93,7 +93,7 @@ impl Session {
     pub(crate) fn connect<'a>(
         config: &'a PostgresConfig,
         host: &'a Host,
-        tls: Option<&'a Connector>,
+        tls: Option<&'a MakeRustlsConnect>,
         path: Option<&'a str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
     ) -> BoxFuture<'a, Result<Self, Failure>> {
@@ -102,7 +102,7 @@ impl Session {
             let unconfirmed = Arc::new(AtomicU64::new(0));
             let dial = async |settings: Config| match tls {
                 None => dial(&settings, NoTls, unconfirmed.clone(), messages.clone()).await,
-                Some(tls) => dial(&settings, tls.0.clone(), unconfirmed.clone(), messages.clone()).await,
+                Some(tls) => dial(&settings, tls.clone(), unconfirmed.clone(), messages.clone()).await,
             };
             let client = match dial(settings(config, host, Some((&mark, path)))).await {
                 Err(error) if refuses_settings(&error) => dial(settings(config, host, None)).await,

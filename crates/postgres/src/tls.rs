@@ -1,8 +1,13 @@
 //! TLS: how the client checks the server's certificate.
 
-use std::{fmt, path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc};
 
-use fencepost_core::{error::Error, tls, url::settings::invalid};
+use fencepost_core::{
+    error::Error,
+    files::{self, Files},
+    tls,
+    url::settings::invalid,
+};
 use rustls::{
     CertificateError, DigitallySignedStruct, SignatureScheme,
     client::{
@@ -24,19 +29,12 @@ pub struct Tls {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
-/// Makes TLS connections.
-#[derive(Clone)]
-pub(crate) struct Connector(pub(crate) MakeRustlsConnect);
-
-impl fmt::Debug for Connector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Connector")
-    }
-}
-
 impl Tls {
-    /// Reads the files.
-    pub(crate) fn connector(&self) -> Result<Connector, Error> {
+    /// Makes connections with these files by the crate `tokio-postgres`, for your own use.
+    ///
+    /// # Errors
+    /// When a file cannot be read or used, or there is no authority to trust.
+    pub fn make_connect(&self) -> Result<MakeRustlsConnect, Error> {
         let authorities = tls::authorities(self.ca.as_deref())?;
         let known = if self.ca.is_some() { tls::trusted(self.ca.as_deref())? } else { Vec::new() };
         let mut config = tls::client(authorities.clone(), self.client.as_ref())?;
@@ -44,15 +42,12 @@ impl Tls {
             WebPkiServerVerifier::builder_with_provider(authorities.into(), config.crypto_provider().clone());
         let by_authority = by_authority.build().map_err(|source| invalid("TLS cannot be set up").caused_by(source))?;
         config.dangerous().set_certificate_verifier(Arc::new(Verifier { by_authority, known }));
-        Ok(Connector(MakeRustlsConnect::new(config)))
+        Ok(MakeRustlsConnect::new(config))
     }
 
-    /// Makes connections with these files by the crate `tokio-postgres`, for your own use.
-    ///
-    /// # Errors
-    /// When a file cannot be read or used, or there is no authority to trust.
-    pub fn make_connect(&self) -> Result<MakeRustlsConnect, Error> {
-        self.connector().map(|connector| connector.0)
+    /// The same for the files as they are at each new connection.
+    pub(crate) fn followed(self) -> Result<Files<MakeRustlsConnect>, Error> {
+        Files::read(files::of_tls(self.ca.as_deref(), self.client.as_ref()), move || self.make_connect())
     }
 }
 

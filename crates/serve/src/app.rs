@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use fencepost::{Efficiency, Locks};
+use fencepost_core::files::Files;
 
 use crate::{
     auth::Tokens,
     config::Config,
-    files::Files,
     kept::Kept,
     problem::{FULL, Problem},
     stopping::Stopping,

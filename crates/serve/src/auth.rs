@@ -16,13 +16,13 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use fencepost_core::files::Files;
 use http::{HeaderMap, HeaderValue, Method, header, request::Parts, uri::Authority};
 use sha2::{Digest, Sha256};
 
 use crate::{
     app::App,
     config::Listen,
-    files::Files,
     problem::{FORBIDDEN, Problem, UNAUTHORIZED},
 };
 
@@ -80,8 +80,8 @@ impl Tokens {
     /// Reads the file, and again when it changes. It may become empty later, which revokes all tokens.
     pub(crate) fn follow(path: &Path) -> io::Result<Files<Self>> {
         let from = path.to_owned();
-        let tokens = Files::read(&[path.to_owned()], move || Self::read(&from))?;
-        if tokens.get().0.is_empty() {
+        let tokens = Files::read(vec![path.to_owned()], move || Self::read(&from))?;
+        if tokens.last().0.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 format!("{}: the file has no token", path.display()),
@@ -149,7 +149,7 @@ fn access(app: &App, request: &Request) -> Result<Access, Problem> {
     let Some(tokens) = app.tokens.as_ref().filter(|_| !OPEN.contains(&path) && !path.starts_with("/problems/")) else {
         return Ok(Access::default());
     };
-    let access = tokens.get().access(request.headers())?;
+    let access = tokens.last().access(request.headers())?;
     if access.read_only && ![Method::GET, Method::HEAD].contains(request.method()) {
         return Err(Problem::new(FORBIDDEN, "this token is only for reading"));
     }

@@ -28,7 +28,6 @@ mod config;
 mod connection;
 mod elections;
 mod events;
-mod files;
 mod force;
 mod health;
 mod hold;

@@ -5,8 +5,9 @@ use std::{io, sync::Arc, time::Duration};
 use axum::Router;
 use fencepost::{
     Locks, Undecided,
-    clock::{self, Clock, Moment},
+    clock::{self, Moment},
 };
+use fencepost_core::files::Files;
 use fencepost_core::{store::BoxFuture, task};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -24,7 +25,6 @@ use crate::{
     auth::Tokens,
     config::{Config, Listen, Tls},
     connection::{Listener, Peer, Stream},
-    files::Files,
     health, names, router,
     stopping::Stopping,
     tls,
@@ -60,8 +60,7 @@ impl Service {
         config.check()?;
         let tokens = config.tokens.as_deref().map(Tokens::follow);
         let tls = config.tls.clone().map(|Tls { certificate, key }| {
-            let paths = [certificate.clone(), key.clone()];
-            Files::read(&paths, move || tls::read(&certificate, &key))
+            Files::read(vec![certificate.clone(), key.clone()], move || tls::read(&certificate, &key))
         });
         let (tokens, tls) = (tokens.transpose()?, tls.transpose()?);
         let (listener, address) = Listener::bind(&config.listen).await?;
@@ -131,7 +130,7 @@ impl Service {
                 () = app.kept.changed(), if end.is_some() => {}
                 accepted = listener.accept(), if connections.len() < most + SPARE_CONNECTIONS => match accepted {
                     Ok((stream, peer)) => {
-                        let tls = tls.as_ref().map(|files| files.get());
+                        let tls = tls.as_ref().map(|files| files.last());
                         let router = if connections.len() < most { &router } else { &probes };
                         task::spawn_in(&mut connections, serve(app.clone(), router.clone(), stream, tls, peer));
                     }
@@ -160,6 +159,9 @@ fn room(wanted: usize) -> usize {
     files.and_then(|files| usize::try_from(files / 2).ok()).map_or(wanted, |files| wanted.min(files))
 }
 
+/// How often the service looks for new tokens and a new certificate.
+const LOOK_AT_FILES_EVERY: Duration = Duration::from_secs(1);
+
 /// The work beside the requests. It ends when the set is dropped.
 fn upkeep(app: Arc<App>, tls: Option<Arc<Files<ServerConfig>>>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
@@ -168,17 +170,15 @@ fn upkeep(app: Arc<App>, tls: Option<Arc<Files<ServerConfig>>>) -> JoinSet<()> {
     task::spawn_in(&mut tasks, async move { watching.watcher.watch(&watching.locks).await });
     task::spawn_in(&mut tasks, async move {
         let clock = &**app.locks.clock();
-        let (tokens, tls) = (follow(app.tokens.as_ref(), clock), follow(tls.as_deref(), clock));
-        tokio::join!(app.kept.end_those_due(clock), tokens, tls, health::sum_up(clock));
+        let follow_files = async {
+            loop {
+                clock::sleep(clock, LOOK_AT_FILES_EVERY).await;
+                let _ = (app.tokens.as_ref().map(Files::newest), tls.as_deref().map(Files::newest));
+            }
+        };
+        tokio::join!(app.kept.end_those_due(clock), follow_files, health::sum_up(clock));
     });
     tasks
-}
-
-async fn follow<T>(files: Option<&Files<T>>, clock: &dyn Clock) {
-    match files {
-        Some(files) => files.follow(clock).await,
-        None => std::future::pending().await,
-    }
 }
 
 /// A connection of any kind. With one type for all kinds, the HTTP server is compiled once.

@@ -29,6 +29,11 @@ impl Certificates {
         files
     }
 
+    /// Puts the files of another authority in the place of these, as a tool does that renews certificates.
+    pub fn replace_by(&self, others: &Self) {
+        crate::copy_files(others.directory(), self.directory()).expect("a temporary directory");
+    }
+
     /// The directory of the files.
     pub fn directory(&self) -> &Path {
         self.0.path()

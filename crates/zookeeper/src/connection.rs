@@ -12,10 +12,11 @@ use std::{
 use fencepost_core::{
     clock::{Clock, Sent},
     error::Error,
+    files::{self, Files},
     tls,
     url::settings,
 };
-use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf},
     net::TcpStream,
@@ -38,7 +39,7 @@ struct Ensemble {
     addresses: Vec<(String, u16)>,
     /// `USER:PASSWORD`.
     login: Option<String>,
-    tls: Option<TlsConnector>,
+    tls: Option<Files<ClientConfig>>,
     connect_timeout: Duration,
     /// The server to try first.
     next: AtomicUsize,
@@ -68,7 +69,7 @@ impl Servers {
         Ok(Self(Arc::new(Ensemble {
             addresses: config.servers.clone(),
             login: config.login.as_ref().map(|(user, password)| format!("{user}:{password}")),
-            tls: config.tls.as_ref().map(connector).transpose()?,
+            tls: config.tls.clone().map(tls_settings).transpose()?,
             connect_timeout: config.connect_timeout,
             // Clients with the same list of servers spread over them.
             next: AtomicUsize::new((fencepost_core::backoff::jitter() * config.servers.len() as f64) as usize),
@@ -128,7 +129,7 @@ impl Servers {
             Some(tls) => {
                 let name = ServerName::try_from(host.to_owned())
                     .map_err(|_| Rejection::Unavailable("has no valid host name".into()))?;
-                let secured = tls.connect(name, stream).await;
+                let secured = TlsConnector::from(tls.newest()).connect(name, stream).await;
                 Box::new(secured.map_err(|error| match error.kind() {
                     // A server that is starting or shutting down closes the connection.
                     io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
@@ -231,6 +232,7 @@ impl Frames {
     }
 }
 
-fn connector(files: &Tls) -> Result<TlsConnector, Error> {
-    Ok(Arc::new(tls::client(tls::authorities(files.ca.as_deref())?, files.client.as_ref())?).into())
+fn tls_settings(Tls { ca, client }: Tls) -> Result<Files<ClientConfig>, Error> {
+    let paths = files::of_tls(ca.as_deref(), client.as_ref());
+    Files::read(paths, move || tls::client(tls::authorities(ca.as_deref())?, client.as_ref()))
 }

@@ -91,6 +91,11 @@ pub(crate) async fn within<T>(limit: Duration, what: &str, future: impl Future<O
     tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("within {limit:?}: {what}"))
 }
 
+/// Waits until the client has a new connection to a server that was restarted.
+pub(crate) async fn answers_again(store: &Arc<impl Store + ?Sized>) {
+    eventually(Duration::from_secs(30), "the store answers again", async || store.inspect(None).await.is_ok()).await;
+}
+
 /// Waits for a condition that nothing announces.
 pub(crate) async fn eventually(limit: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let until = now().after(limit);

@@ -18,16 +18,16 @@ use tokio_rustls::{
 
 use super::{
     TTL, claim, granted, open,
-    steps::{ms, queue, release, within},
+    steps::{answers_again, ms, queue, release, within},
 };
 
 /// A proxy without TLS, or with it, that passes on what the server says after `edit`.
-async fn proxy(server: SocketAddr, tls: Option<TlsAcceptor>, edit: fn(&mut [u8])) -> SocketAddr {
+async fn proxy(server: SocketAddr, tls: Option<Arc<Certificates>>, edit: fn(&mut [u8])) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let tls = tls.clone();
+            let tls = tls.as_deref().map(acceptor);
             tokio::spawn(async move {
                 match tls {
                     Some(tls) => pass_on(tls.accept(client).await?, server, edit).await,
@@ -37,6 +37,14 @@ async fn proxy(server: SocketAddr, tls: Option<TlsAcceptor>, edit: fn(&mut [u8])
         }
     });
     address
+}
+
+fn acceptor(files: &Certificates) -> TlsAcceptor {
+    let chain = CertificateDer::pem_file_iter(files.path("server.pem")).unwrap().map(Result::unwrap).collect();
+    let key = PrivateKeyDer::from_pem_file(files.path("server.key")).unwrap();
+    let provider = tokio_rustls::rustls::crypto::ring::default_provider().into();
+    let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    Arc::new(config.with_no_client_auth().with_single_cert(chain, key).unwrap()).into()
 }
 
 async fn pass_on(client: impl AsyncRead + AsyncWrite, server: SocketAddr, edit: fn(&mut [u8])) -> io::Result<()> {
@@ -62,13 +70,8 @@ async fn pass_on(client: impl AsyncRead + AsyncWrite, server: SocketAddr, edit: 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_checks_the_server() {
     let Some(server) = DenoKvServer::start_or_skip() else { return };
-    let (files, other) = (Certificates::make(&[], "client"), Certificates::make(&[], "client"));
-    let chain = CertificateDer::pem_file_iter(files.path("server.pem")).unwrap().map(Result::unwrap).collect();
-    let key = PrivateKeyDer::from_pem_file(files.path("server.key")).unwrap();
-    let provider = tokio_rustls::rustls::crypto::ring::default_provider().into();
-    let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-    let config = config.with_no_client_auth().with_single_cert(chain, key).unwrap();
-    let address = proxy(server.address(), Some(TlsAcceptor::from(Arc::new(config))), |_| {}).await;
+    let (files, other) = (Arc::new(Certificates::make(&[], "client")), Certificates::make(&[], "client"));
+    let address = proxy(server.address(), Some(files.clone()), |_| {}).await;
     let url = |ca: &str| format!("denokvs://{address}?token={}&ca={ca}", server.token());
     let store = open(&url(&files.at("ca.pem"))).await.unwrap();
     let holder = claim("x", TTL);
@@ -78,6 +81,12 @@ async fn tls_checks_the_server() {
     assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
     let plain = open(&format!("denokv://{address}?token={}", server.token())).await.unwrap_err();
     assert!(!plain.to_string().contains(server.token()), "{plain}");
+
+    // A new connection trusts the new authority.
+    server.kill();
+    files.replace_by(&other);
+    server.launch();
+    answers_again(&store).await;
 }
 
 /// Without the time of the server, no lease could end.

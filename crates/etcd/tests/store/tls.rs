@@ -54,4 +54,10 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     let crossed = format!("etcds://{}?ca={}", other.address(0), at("ca.pem"));
     let crossed = within(limit, "the refusal", open(&crossed)).await.unwrap_err();
     assert!(crossed.advice().is_some_and(|advice| advice.contains("without TLS write `etcd:`")), "{crossed}");
+
+    // A new connection has the new certificates.
+    cluster.kill(0);
+    files.replace_by(&Certificates::make(&[], "client"));
+    cluster.launch(0);
+    answers_again(&a).await;
 }

@@ -9,7 +9,9 @@ use fencepost_core::{
 };
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
-use super::{SOON, TTL, claim, client, eventually, granted, ms, name, open, queue, release, take, within};
+use super::{
+    SOON, TTL, answers_again, claim, client, eventually, granted, ms, name, open, queue, release, take, within,
+};
 
 /// Each of these settings breaks programs that depend on the default.
 #[tokio::test(flavor = "multi_thread")]
@@ -143,10 +145,18 @@ async fn tls_checks_the_server() {
     let plain = open(&server.url()).await.unwrap_err();
     assert!(plain.to_string().contains("sslmode=verify-full"), "{plain}");
     let url = format!("{}?ca={}", server.url(), files.at("ca.pem"));
-    granted(&open(&url).await.unwrap(), &claim("x", TTL)).await;
+    let store = open(&url).await.unwrap();
+    granted(&store, &claim("x", TTL)).await;
     let other = Certificates::make(&[], "root");
     let error = open(&url.replace(&files.at("ca.pem"), &other.at("ca.pem"))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
+
+    // A new connection has the new certificates.
+    server.kill();
+    files.replace_by(&other);
+    give_to_all(&files);
+    server.launch();
+    answers_again(&store).await;
 }
 
 /// The server does not run as this user.

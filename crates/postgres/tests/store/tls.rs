@@ -3,7 +3,7 @@
 use fencepost_core::error::{Applied, ErrorKind};
 use fencepost_servers::{Certificates, PostgresServer};
 
-use super::{SOON, TTL, claim, config, granted, open, queued, within};
+use super::{SOON, TTL, answers_again, claim, config, granted, open, queued, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
@@ -34,6 +34,15 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
         let missing = full.replace(&format!("{option}={}", at("")), &format!("{option}=/nowhere/"));
         assert_eq!(open(&missing).await.unwrap_err().kind(), ErrorKind::InvalidInput, "{option}");
     }
+
+    // A new connection has the new certificates. The administrator comes without TLS.
+    server.demand("hostnossl all all 127.0.0.1/32 trust");
+    server.wait_for("SELECT true");
+    files.replace_by(&Certificates::make(&[], "postgres"));
+    server.encrypt(&files.path("server.pem"), &files.path("server.key"), &files.path("ca.pem"));
+    server.kill();
+    server.launch();
+    answers_again(&a).await;
 }
 
 /// As PostgreSQL's manual makes one: it is no authority's, is called an authority itself, and has its name in the old place alone.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use fencepost_core::{
     clock::{self, Clock},
     error::Error,
+    files::{self, Files},
     store::BoxFuture,
 };
 use redis::{
@@ -22,7 +23,7 @@ use crate::{
 /// The server at one address.
 #[derive(Debug)]
 pub(crate) struct Server {
-    client: Client,
+    client: Files<Client>,
     config: RedisConfig,
     /// `HOST:PORT`, for people and for telling servers apart.
     pub(crate) address: String,
@@ -35,7 +36,10 @@ impl Server {
 
     /// With RESP3, messages arrive between the answers to commands.
     pub(crate) fn speaking(protocol: ProtocolVersion, config: &RedisConfig) -> Result<Self, Error> {
-        Ok(Self { client: config.client(protocol)?, config: config.clone(), address: config.address() })
+        let paths = config.tls.as_ref().map(|tls| files::of_tls(tls.ca.as_deref(), tls.client.as_ref()));
+        let settings = config.clone();
+        let client = Files::read(paths.unwrap_or_default(), move || settings.client(protocol))?;
+        Ok(Self { client, config: config.clone(), address: config.address() })
     }
 
     /// A connection for commands.
@@ -45,7 +49,8 @@ impl Server {
         settings: &'a AsyncConnectionConfig,
     ) -> BoxFuture<'a, Result<MultiplexedConnection, Failure>> {
         Box::pin(async move {
-            let connecting = self.client.get_multiplexed_async_connection_with_config(settings);
+            let client = self.client.newest();
+            let connecting = client.get_multiplexed_async_connection_with_config(settings);
             let connection = match self.config.tls {
                 None => connecting.await,
                 Some(_) => tokio::select! {
@@ -62,7 +67,7 @@ impl Server {
 
     /// A connection for messages.
     pub(crate) async fn open_pubsub(&self) -> Result<PubSub, Failure> {
-        match self.client.get_async_pubsub().await {
+        match self.client.newest().get_async_pubsub().await {
             Ok(connection) => Ok(connection),
             Err(error) => Err(self.why_not_connected(error).await),
         }

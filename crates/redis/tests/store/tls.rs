@@ -9,7 +9,7 @@ use fencepost_core::{
 };
 use fencepost_servers::{RedisServer, Reply, SERVICE, sentinel_naming_with};
 
-use super::{Administered, SOON, claim, cluster, eventually, open, redlock, sentinel, within};
+use super::{Administered, SOON, answers_again, claim, cluster, eventually, open, redlock, sentinel, within};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -83,6 +83,22 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     refused(open(&format!("{url}?ca={}", files.at("ca.pem"))), "no certificate").await;
     let missing = open(&format!("{url}?ca=/nowhere")).await.unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::InvalidInput);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_connection_has_the_new_certificates() {
+    let files = Certificates::make();
+    let (server, port) = files.server(&[]);
+    let url = format!("rediss://127.0.0.1:{port}?{}", files.options());
+    let (a, b) = (open(&url).await.unwrap(), open(&url).await.unwrap());
+    serves(a.clone(), b.clone(), &["x"]).await;
+    server.kill();
+    files.0.replace_by(&Certificates::make().0);
+    server.launch();
+    for store in [&a, &b] {
+        answers_again(store).await;
+    }
+    serves(a, b, &["y"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,12 +7,11 @@ use fencepost_servers::Certificates;
 
 use super::*;
 
-/// A server with a port for TLS beside the plain one. It wants its key and its certificate in one file.
+/// A server with a port for TLS beside the plain one.
 async fn server_with_tls(files: &Certificates) -> (ZooKeeperServer, u16) {
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let at = |file: &str| files.at(file);
-    let read = |file| std::fs::read(files.path(file)).unwrap();
-    std::fs::write(files.path("both.pem"), [read("server.key"), read("server.pem")].concat()).unwrap();
+    put_into_one_file(files);
     let lines = [
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned(),
         format!("secureClientPortAddress=127.0.0.1\nsecureClientPort={port}"),
@@ -22,6 +21,12 @@ async fn server_with_tls(files: &Certificates) -> (ZooKeeperServer, u16) {
     // The plain port answers first.
     eventually(SOON * 4, "it listens", async || TcpStream::connect(("127.0.0.1", port)).is_ok()).await;
     (server, port)
+}
+
+/// The server wants its key and its certificate that way.
+fn put_into_one_file(files: &Certificates) {
+    let read = |file| std::fs::read(files.path(file)).unwrap();
+    std::fs::write(files.path("both.pem"), [read("server.key"), read("server.pem")].concat()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,4 +69,11 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     assert!(matches!(plain.kind(), ErrorKind::Unavailable | ErrorKind::Misconfigured), "{plain}");
     let crossed = refused(format!("zookeepers://{}?ca={}", server.address(), at("ca.pem"))).await;
     assert!(matches!(crossed.kind(), ErrorKind::Unavailable | ErrorKind::Misconfigured), "{crossed}");
+
+    // A new connection has the new certificates.
+    server.kill();
+    files.replace_by(&Certificates::make(&[], "client"));
+    put_into_one_file(&files);
+    server.launch();
+    answers_again(&a).await;
 }

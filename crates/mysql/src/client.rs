@@ -65,6 +65,11 @@ impl Client {
         Ok(answer.filter(|answer| answer.changed > 0).map(|answer| answer.number))
     }
 
+    /// Whether this client got the grant with `mode=session`.
+    pub(crate) fn got_in_session(&self, claim: &Claim) -> bool {
+        self.session_grants.lock().contains_key(&(*claim.owner(), claim.name().clone()))
+    }
+
     /// Whether this client got the grant in a session that has ended since.
     pub(crate) fn has_lost_session(&self, claim: &Claim) -> bool {
         let grants = self.session_grants.lock();

@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencepost_core::{
-    clock::Clock,
+    clock::{Clock, Moment},
     error::{Applied, Error, ErrorKind},
     files::{self, Files},
     mutex::Mutex,
@@ -23,11 +23,13 @@ use crate::{
     failure::{Cause, Failure},
     session::{Answer, Repeat, Session},
     sign::Sign,
-    statements::TABLES,
+    statements::{TABLES, takes_writes},
 };
 
 /// How long a client in `mode=session` keeps a connection that does not answer, since its grants end with it.
 const SESSION_SILENCE: Duration = Duration::from_secs(15);
+/// How often a client that only reads asks whether the server takes writes.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -43,6 +45,8 @@ pub(crate) struct Connection {
     connecting: SingleFlight<Failure>,
     /// The client could write at least once.
     took_writes: AtomicBool,
+    /// When [`look`](Self::look) last asked whether the server takes writes.
+    checked: Mutex<Moment>,
 }
 
 #[derive(Debug, Default)]
@@ -65,6 +69,7 @@ impl Connection {
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
             current: Mutex::default(),
+            checked: Mutex::new(clock.now()),
             last: AtomicUsize::new(0),
             connecting: SingleFlight::reconnecting(clock.clone()),
             clock,
@@ -81,6 +86,20 @@ impl Connection {
             }
             answer => answer,
         }
+    }
+
+    /// The same for a query that no change follows. A client that only reads would stay on a former primary, which refuses none of
+    /// its statements. So it asks now and then whether the server still takes writes.
+    pub(crate) async fn look(&self, text: String) -> Result<Answer, Failure> {
+        let now = self.clock.now();
+        if now.since(*self.checked.lock()) >= CHECK_EVERY {
+            *self.checked.lock() = now;
+            let (session, answer) = (self.session().await?, self.call("SELECT @@global.read_only".to_owned()).await?);
+            if !takes_writes(answer.rows.first().ok_or_else(Failure::unexpected_answer)?)? {
+                self.forget(&session);
+            }
+        }
+        self.call(text).await
     }
 
     /// Sends a statement that must not be applied twice.
@@ -109,8 +128,7 @@ impl Connection {
     }
 
     async fn send_on(&self, session: &Arc<Session>, text: &str, repeat: Repeat) -> Result<Answer, Failure> {
-        let answer = tokio::time::timeout(self.timeout, session.send(text.to_owned(), repeat)).await;
-        answer.unwrap_or_else(|_| Err(Failure::no_answer())).map_err(|failure| {
+        session.send_within(self.timeout, text.to_owned(), repeat).await.map_err(|failure| {
             if failure.cause == Cause::ReadOnly {
                 self.forget(session); // another server may take writes by now
             }

@@ -211,8 +211,8 @@ fn answered(answer: &ServerError) -> Failure {
             .advise("set `log_bin_trust_function_creators = 1`, or let an administrator run this"),
         1054 => Failure::misconfigured(format!("Fencepost's tables have other columns: {}", said()))
             .advise("use the version of Fencepost that created them"),
-        // Another client was faster: a duplicate key, a deadlock, a write on another node of a Galera cluster.
-        1062 | 1213 | 1020 => {
+        // Another client was faster: a duplicate key, a deadlock, a write on another node of a cluster.
+        1062 | 1213 | 1020 | 3101 => {
             Failure::unavailable("MySQL rolled the change back, because it collided with another one").because(Cause::Conflict)
         }
         1205 => Failure::unavailable("another transaction has locked the lock's row or table").because(Cause::Locked).advise(
@@ -225,13 +225,15 @@ fn answered(answer: &ServerError) -> Failure {
         1040 | 1203 | 1226 => Failure::unavailable(format!("MySQL has no free connection: {}", said()))
             .advise("raise `max_connections`, or the limit of the user"),
         1021 | 1114 => Failure::unavailable("MySQL's disk is full").advise("free space on it; locks that are held stay held"),
+        1037 | 1041 | 1135 => Failure::unavailable("MySQL has no memory or no thread left"),
+        9001 => Failure::unavailable("the proxy has no connection to MySQL"),
         1047 => Failure::unavailable("this node of the cluster takes no statements now"),
         3032 => Failure::unavailable("MySQL is in offline mode"),
         1317 | 1969 | 3024 => Failure::unavailable("MySQL cancelled the statement, because of a time limit or an administrator"),
         // The server stops, or an administrator ended the connection.
         1053 | 1077 | 1079 | 1080 | 1152 | 1184 | 1927 | 3168 | 4031 => Failure::broken(),
         // The commit has failed half-way, or a proxy has lost its connection to the server.
-        1180 | 2006 | 2013 => Failure::broken(),
+        1158..=1161 | 1180 | 2002 | 2003 | 2006 | 2013 | 3100 => Failure::broken(),
         code => Failure::misconfigured(format!("MySQL refused the statement with the error {code} ({})", answer.state)),
     }
 }
@@ -244,5 +246,13 @@ mod tests {
     fn c2_a_proxy_that_has_lost_the_server_does_not_know_the_outcome() {
         let failure = answered(&ServerError { code: 2013, message: String::new(), state: "HY000".to_owned() });
         assert_eq!((failure.kind, failure.applied), (ErrorKind::Unavailable, Applied::Unknown));
+    }
+
+    #[test]
+    fn c2_what_passes_with_a_failover_or_the_load_is_worth_another_try() {
+        for code in [1041, 1135, 1160, 2003, 3100, 3101, 9001] {
+            let failure = answered(&ServerError { code, message: String::new(), state: "HY000".to_owned() });
+            assert_eq!(failure.kind, ErrorKind::Unavailable, "{code}");
+        }
     }
 }

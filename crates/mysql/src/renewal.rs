@@ -18,29 +18,12 @@ use crate::{
 /// Locks renewed by one statement. Their rows stay locked until it ends.
 const BATCH: usize = 250;
 
-/// Renews exclusive grants together, and each other one by itself. If one of a batch was lost, or somebody has locked its row,
-/// each of the batch is renewed by itself, so that it disturbs no other (R1).
+/// Renews exclusive grants together, and each other one by itself.
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
     let mut answers = Vec::with_capacity(claims.len());
-    let is_alone = |claim: &Claim| claim.holding.wants()[0].mode == Mode::Exclusive;
     for alike in claims.chunk_by(|a, b| a.ttl == b.ttl && is_alone(a) == is_alone(b)) {
         for batch in alike.chunks(BATCH) {
-            if batch.len() > 1 && is_alone(&batch[0]) {
-                match renew_batch(client, batch).await {
-                    Ok(Some(renewal)) => {
-                        answers.extend(batch.iter().map(|_| Ok(renewal)));
-                        continue;
-                    }
-                    Err(failure) if failure.cause != Cause::Locked => {
-                        answers.extend(batch.iter().map(|claim| Err(of(claim)(failure.clone()))));
-                        continue;
-                    }
-                    Ok(None) | Err(_) => {}
-                }
-            }
-            for claim in batch {
-                answers.push(records::renew(client, claim).await);
-            }
+            answers.extend(renew_alike(client, batch).await);
         }
     }
     // A batch does not look at signs, and the server may not know yet that this client has given up a connection.
@@ -52,11 +35,39 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
     answers
 }
 
+fn is_alone(claim: &Claim) -> bool {
+    claim.holding.wants()[0].mode == Mode::Exclusive
+}
+
+/// One lease that was lost, or whose row somebody has locked, must not disturb the others (R1). To find a lost one, the client halves
+/// the batch: two statements for each lease could take longer than the watchdog waits for all.
+async fn renew_alike(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    if is_alone(&claims[0]) {
+        match renew_batch(client, claims).await {
+            Ok(Some(renewal)) => return claims.iter().map(|_| Ok(renewal)).collect(),
+            Ok(None) if claims.len() > 1 => {
+                let (first, second) = claims.split_at(claims.len() / 2);
+                let mut answers = Box::pin(renew_alike(client, first)).await;
+                answers.extend(Box::pin(renew_alike(client, second)).await);
+                return answers;
+            }
+            Ok(None) => {}
+            // Each half with the locked row would wait for it again.
+            Err(failure) if failure.cause == Cause::Locked && claims.len() > 1 => {}
+            Err(failure) => return claims.iter().map(|claim| Err(of(claim)(failure.clone()))).collect(),
+        }
+    }
+    let mut answers = Vec::with_capacity(claims.len());
+    for claim in claims {
+        answers.push(records::renew(client, claim).await);
+    }
+    answers
+}
+
 /// Makes the grant of a session a lease, so that it outlives this client.
 pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Renewal>, Error> {
     client.waiters.remove(claim.owner(), claim.name());
-    let grant = (*claim.owner(), claim.name().clone());
-    if !client.session_grants.lock().contains_key(&grant) {
+    if !client.got_in_session(claim) {
         return Ok(None);
     }
     let detached = records::change(client, claim.name(), |record, now| {
@@ -66,14 +77,17 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
         }))
     });
     let (held, seen) = detached.await.map_err(|error| error.during(Operation::Renew))?;
-    client.session_grants.lock().remove(&grant);
+    client.session_grants.lock().remove(&(*claim.owner(), claim.name().clone()));
     Ok(Some(held.map_or_else(Renewal::Lost, |()| Renewal::Renewed { counted_from: seen.sent, ttl: claim.ttl.get() })))
 }
 
-/// `None` unless all were renewed.
+/// `None` unless all were renewed. The statement needs no version of the row, so waiters that come and go cannot make it fail.
 async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Result<Option<Renewal>, Failure> {
     let ttl = claims[0].ttl;
-    let text = statements::renew(&client.namespace, claims.iter().map(|claim| &**claim), ttl.millis());
+    let mut text = statements::renew(&client.namespace, claims.iter().map(|claim| &**claim), ttl.millis());
+    if !claims.iter().all(|claim| client.got_in_session(claim)) {
+        text += statements::IN_NO_SESSION; // another client's session may have ended
+    }
     let counted_from = Sent::now(&*client.clock);
     let answer = unless_conflict(client.connection.call(text).await)?;
     let all = answer.is_some_and(|answer| answer.changed == claims.len() as u64);

@@ -1,7 +1,13 @@
 //! One connection to one server. A task of its own owns it and sends one statement after the other, so a caller can drop its
 //! future at any point without breaking the connection (C1).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use fencepost_core::{clock::Clock, task};
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
@@ -27,6 +33,8 @@ const IDLE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Session {
     requests: mpsc::Sender<Request>,
+    /// How many statements the server has answered.
+    answers: Arc<AtomicU64>,
     /// In `mode=session`.
     pub(crate) sign: Option<Sign>,
 }
@@ -71,8 +79,9 @@ impl Session {
             return Err(Failure::read_only(address));
         }
         let (to, requests) = mpsc::channel(QUEUE);
-        task::spawn(drive(connection, requests, timeout, clock));
-        Ok(Self { requests: to, sign: None })
+        let answers = Arc::<AtomicU64>::default();
+        task::spawn(drive(connection, requests, answers.clone(), timeout, clock));
+        Ok(Self { requests: to, answers, sign: None })
     }
 
     /// Takes a new sign of life, unless other clients could not see it.
@@ -108,12 +117,32 @@ impl Session {
         answered.await.unwrap_or_else(|_| Err(Failure::broken()))
     }
 
+    /// The same, unless the server answers nothing for so long. The wait behind other statements does not count: under load, each
+    /// would otherwise reach the server just as its time is up.
+    pub(crate) async fn send_within(&self, limit: Duration, text: String, repeat: Repeat) -> Result<Answer, Failure> {
+        let mut sending = std::pin::pin!(self.send(text, repeat));
+        loop {
+            let before = self.answers.load(Relaxed);
+            match tokio::time::timeout(limit, &mut sending).await {
+                Ok(answer) => return answer,
+                Err(_) if self.answers.load(Relaxed) == before => return Err(Failure::no_answer()),
+                Err(_) => {}
+            }
+        }
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.requests.is_closed()
     }
 }
 
-async fn drive(mut connection: Conn, mut requests: mpsc::Receiver<Request>, timeout: Duration, clock: Arc<dyn Clock>) {
+async fn drive(
+    mut connection: Conn,
+    mut requests: mpsc::Receiver<Request>,
+    answers: Arc<AtomicU64>,
+    timeout: Duration,
+    clock: Arc<dyn Clock>,
+) {
     let mut used = clock.now();
     while let Some(Request { text, repeat, answer }) = requests.recv().await {
         if answer.is_closed() {
@@ -141,6 +170,7 @@ async fn drive(mut connection: Conn, mut requests: mpsc::Receiver<Request>, time
         if is_broken {
             return;
         }
+        answers.fetch_add(1, Relaxed);
         used = clock.now();
     }
     let _ = connection.disconnect().await; // the server would also notice by itself

@@ -173,6 +173,9 @@ pub(crate) fn renew<'a>(namespace: &Namespace, claims: impl Iterator<Item = &'a 
     )
 }
 
+/// One more condition for [`renew`]: the holder's record names no session.
+pub(crate) const IN_NO_SESSION: &str = " AND LOCATE('fencepost.session', claimant) = 0";
+
 /// Lets a lease last for its TTL from now. A statement that comes late must not undo a later one (T1). So it never shortens the
 /// lease, and a change of the TTL has the row's version as its condition.
 fn extend() -> String {

@@ -2,6 +2,7 @@
 //! MySQL's own.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
 
+mod distance;
 mod fenced;
 mod servers;
 mod sessions;

@@ -132,6 +132,13 @@ async fn the_client_finds_the_server_that_takes_writes() {
     primary.kill();
     granted(&store, &claim("x", TTL)).await;
     assert_eq!(replica.sql("SHOW TABLES").len(), 2);
+
+    // Back again. The former primary keeps its connections, and the client only waits for a cell.
+    primary.launch();
+    replica.sql("SET GLOBAL read_only = ON");
+    let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
+    client(&primary).await.change(&change).await.unwrap();
+    within(SOON, "it sees the cell on the new primary", store.changed(&name("cell"), None)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,7 +55,7 @@ use crate::{
 const PROTOCOL: u64 = 3;
 /// The server reads so many ranges of keys in one request, and checks so many keys.
 pub(crate) const MAX_KEYS: usize = 10;
-/// Requests of one client at the same time. Each needs a connection, unless the server speaks HTTP/2.
+/// Requests of one client at the same time. Each needs a connection.
 const AT_ONCE: usize = 8;
 /// How long the client uses what it learnt about the database. The protocol sets a time too, which is longer.
 const KNOWN_FOR: Duration = Duration::from_secs(600);
@@ -365,7 +365,8 @@ fn http(tls: Option<&Tls>) -> Result<Http, Error> {
     tcp.set_nodelay(true);
     tcp.set_keepalive(Some(Duration::from_secs(10)));
     let connector = HttpsConnectorBuilder::new().with_tls_config(Tls::client(tls)?);
-    let connector = connector.https_or_http().enable_http1().enable_http2().wrap_connector(tcp);
+    // With HTTP/2, a request that times out would leave its silent connection to all later ones.
+    let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
     let mut http = Client::builder(TokioExecutor::new());
     Ok(http.pool_timer(TokioTimer::new()).pool_max_idle_per_host(1).build(connector))
 }

@@ -1,12 +1,13 @@
 //! What stands between a client and the server.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, pin::pin, sync::Arc};
 
 use fencepost_core::error::ErrorKind;
 use fencepost_servers::{Certificates, DenoKvServer};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split},
     net::{TcpListener, TcpStream},
+    sync::Notify,
 };
 use tokio_rustls::{
     TlsAcceptor,
@@ -44,7 +45,9 @@ fn acceptor(files: &Certificates) -> TlsAcceptor {
     let key = PrivateKeyDer::from_pem_file(files.path("server.key")).unwrap();
     let provider = tokio_rustls::rustls::crypto::ring::default_provider().into();
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-    Arc::new(config.with_no_client_auth().with_single_cert(chain, key).unwrap()).into()
+    let mut config = config.with_no_client_auth().with_single_cert(chain, key).unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Arc::new(config).into()
 }
 
 async fn pass_on(client: impl AsyncRead + AsyncWrite, server: SocketAddr, edit: fn(&mut [u8])) -> io::Result<()> {
@@ -86,6 +89,32 @@ async fn tls_checks_the_server() {
     server.kill();
     files.replace_by(&other);
     server.launch();
+    answers_again(&store).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l2_a_connection_that_falls_silent_is_replaced() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let (files, listener) = (Certificates::make(&[], "client"), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let url =
+        format!("denokvs://{}?token={}&ca={}", listener.local_addr().unwrap(), server.token(), files.at("ca.pem"));
+    let (tls, address, silence) = (acceptor(&files), server.address(), Arc::new(Notify::new()));
+    let silenced = silence.clone();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (accepted, silenced) = (tls.accept(client), silenced.clone());
+            tokio::spawn(async move {
+                let mut passing = pin!(pass_on(accepted.await?, address, |_| {}));
+                tokio::select! {
+                    ended = &mut passing => ended,
+                    () = silenced.notified() => std::future::pending().await,
+                }
+            });
+        }
+    });
+    let store = open(&url).await.unwrap();
+    granted(&store, &claim("x", TTL)).await;
+    silence.notify_waiters();
     answers_again(&store).await;
 }
 

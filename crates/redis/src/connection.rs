@@ -90,7 +90,7 @@ impl Connection {
     pub(crate) async fn send(&self, request: Request<'_>, delivery: Delivery) -> Result<Reply, Failure> {
         match delivery {
             Delivery::Once => self.send_once(request, delivery, false).await.map_err(|error| self.failure(error)),
-            Delivery::Repeatable | Delivery::Replicated => {
+            Delivery::Repeatable | Delivery::Replicated | Delivery::Renewal => {
                 self.repeatedly(|| self.send_once(request, delivery, false)).await
             }
         }
@@ -103,7 +103,7 @@ impl Connection {
         delivery: Delivery,
         asking: bool,
     ) -> Result<Reply, SendError> {
-        if asking || (delivery == Delivery::Replicated && self.replication.is_some()) {
+        if asking || (delivery.is_replicated() && self.replication.is_some()) {
             return Box::pin(self.send_in_pipeline(request, delivery, asking)).await;
         }
         match request {
@@ -149,9 +149,9 @@ impl Connection {
         commands: Vec<Cmd>,
         delivery: Delivery,
     ) -> Result<(Vec<Value>, Option<Failure>), SendError> {
-        if let (Delivery::Replicated, Some(replication)) = (delivery, &self.replication) {
+        if let Some(replication) = self.replication.as_ref().filter(|_| delivery.is_replicated()) {
             // First, because the master can change while the request waits for its turn.
-            let _turn = replication.turn().await;
+            let _turn = replication.turn(delivery).await;
             let (_, generation) = self.connection().await.map_err(SendError::Unsent)?;
             let server = self.server.borrow().clone().ok_or_else(|| SendError::Unsent(Failure::closed()))?;
             return match replication.send(&server, commands).await {
@@ -201,11 +201,19 @@ impl Connection {
         }
     }
 
-    /// Completes when commands go to another server than this one. Cancel safe.
-    pub(crate) async fn until_moved_from(&self, server: &Server) {
-        let moved = |now: &Option<Arc<Server>>| now.as_ref().is_some_and(|now| now.address != server.address);
-        // The sender lives in `self`, so that the wait cannot fail.
-        let _ = self.server.subscribe().wait_for(moved).await;
+    /// Completes when commands go to another server than this one, where the client has subscribed to `channel`. Cancel safe.
+    pub(crate) async fn until_moved_from(&self, server: &Server, channel: &str) {
+        let mut now = self.server.subscribe();
+        let is_elsewhere = |now: &Option<Arc<Server>>| now.as_ref().is_some_and(|now| now.address != server.address);
+        // The same address can lead a new connection to a new master, while the former one keeps the subscription.
+        let has_no_subscriber =
+            async || matches!(self.query(cmd("PUBLISH").arg(channel).arg("hello")).await, Ok(Value::Int(0)));
+        while !is_elsewhere(&now.borrow_and_update()) {
+            let _ = now.changed().await; // the sender lives in `self`
+            if !is_elsewhere(&now.borrow()) && has_no_subscriber().await {
+                return;
+            }
+        }
     }
 
     /// Drops the connection unless it leads to `address`, and connects again at once, so that the connection for messages

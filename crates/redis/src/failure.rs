@@ -292,8 +292,8 @@ fn refused_by_tls(error: &RedisError) -> Option<Failure> {
     is_refused_by_tls(error).then(|| Failure::misconfigured(said()).advise(advice))
 }
 
-/// The refusal of every new client when `maxclients` is reached.
-const TOO_MANY_CLIENTS: &str = "max number of clients reached";
+/// The refusal of every new client when `maxclients` is reached. A cluster's node goes on in other words.
+const TOO_MANY_CLIENTS: &str = "max number of clients";
 
 /// A server's refusal. Redis 5 and 6 give every error inside a script the code `ERR` and wrap the real one, as in
 /// `ERR Error running script (call to f_…): @user_script:12: @user_script: 12: -OOM command not allowed …`.
@@ -382,6 +382,14 @@ mod tests {
         match parse_redis_value(format!("-{line}\r\n").as_bytes()) {
             Ok(Value::ServerError(error)) => ServerError::into(error),
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn c2_a_full_node_of_a_cluster_is_worth_another_try() {
+        let full = told("ERR max number of clients + cluster connections reached");
+        for failure in [Failure::answered(&full), Failure::login(&full, "h:1")] {
+            assert_eq!(failure.kind, ErrorKind::Unavailable, "{failure:?}");
         }
     }
 

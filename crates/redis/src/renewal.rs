@@ -63,7 +63,7 @@ async fn without_script(client: &Client, claim: &Claim) -> Option<Result<Renewal
     // In this order on one connection. The renewal alone would not show that the key had lost its expiry.
     let (left, renewed) = tokio::join!(
         client.servers.ask(&key, &look),
-        client.servers.send(&key, Request::Command(&renew), Delivery::Replicated)
+        client.servers.send(&key, Request::Command(&renew), Delivery::Renewal)
     );
     match renewed {
         Ok(Reply { value: Value::Okay, unreplicated, .. }) => {

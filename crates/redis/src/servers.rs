@@ -89,7 +89,7 @@ impl Servers {
         self.send(&keys[0], Request::Script { script, keys, arguments: &arguments }, delivery).await
     }
 
-    /// Calls a script many times, with as few round trips as the servers allow. In a cluster, the calls to a master that
+    /// Calls a script for renewals many times, with as few round trips as the servers allow. In a cluster, the calls to a master that
     /// does not answer `within` this time fail.
     pub(crate) async fn call_many(
         &self,
@@ -100,7 +100,7 @@ impl Servers {
         match self {
             Self::One { .. } => {
                 let calls = calls.iter();
-                join_all(calls.map(|(keys, arguments)| self.call(script, keys, arguments, Delivery::Replicated))).await
+                join_all(calls.map(|(keys, arguments)| self.call(script, keys, arguments, Delivery::Renewal))).await
             }
             Self::Cluster { cluster, .. } => cluster.call_many(script, calls, within).await,
         }
@@ -184,9 +184,9 @@ impl Servers {
 
     /// Completes when another server took the place of a master, which may lack some of the data. `server` is the one that
     /// messages come from. Cancel safe.
-    pub(crate) async fn until_master_replaced(&self, server: &Server) {
+    pub(crate) async fn until_master_replaced(&self, server: &Server, channel: &str) {
         match self {
-            Self::One { connection, .. } => connection.until_moved_from(server).await,
+            Self::One { connection, .. } => connection.until_moved_from(server, channel).await,
             Self::Cluster { cluster, .. } => cluster.until_master_replaced().await,
         }
     }

@@ -186,7 +186,7 @@ impl Cluster {
                     0 => script.by_text(keys, arguments),
                     _ => script.by_hash(keys, arguments),
                 });
-                master.send_all(commands.collect(), Delivery::Replicated).await.ok()
+                master.send_all(commands.collect(), Delivery::Renewal).await.ok()
             }
             None => None,
         };
@@ -199,7 +199,7 @@ impl Cluster {
                 _ => {
                     let arguments: Vec<_> = arguments.iter().map(String::as_bytes).collect();
                     let request = Request::Script { script, keys, arguments: &arguments };
-                    self.send(&keys[0], request, Delivery::Replicated).await
+                    self.send(&keys[0], request, Delivery::Renewal).await
                 }
             }
         });

@@ -20,13 +20,16 @@ use fencepost_core::{
 use redis::{AsyncConnectionConfig, Cmd, RedisError, Value, aio::MultiplexedConnection, pipe};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{request::SendError, server::Server};
+use super::{
+    request::{Delivery, SendError},
+    server::Server,
+};
 use crate::{
     config::Replicas,
     failure::{Failure, is_deposed},
 };
 
-/// Connections that wait for replicas at once. More grants wait for one of them.
+/// Connections that wait for replicas at once: so many for grants, and as many for renewals. More requests wait for one of them.
 const AT_ONCE: usize = 16;
 
 /// The connections that wait for replicas.
@@ -34,14 +37,21 @@ const AT_ONCE: usize = 16;
 pub(crate) struct Replication {
     wanted: Replicas,
     settings: AsyncConnectionConfig,
-    permits: Semaphore,
+    for_grants: Semaphore,
+    for_renewals: Semaphore,
     idle: Mutex<Vec<(Arc<Server>, MultiplexedConnection)>>,
 }
 
 impl Replication {
     pub(crate) fn new(wanted: Replicas, settings: &AsyncConnectionConfig, timeout: Duration) -> Self {
         let settings = settings.clone().set_response_timeout(Some(timeout.saturating_add(wanted.within)));
-        Self { wanted, settings, permits: Semaphore::new(AT_ONCE), idle: Mutex::default() }
+        Self {
+            wanted,
+            settings,
+            for_grants: Semaphore::new(AT_ONCE),
+            for_renewals: Semaphore::new(AT_ONCE),
+            idle: Mutex::default(),
+        }
     }
 
     /// How many replicas must have a grant.
@@ -49,9 +59,10 @@ impl Replication {
         self.wanted.count
     }
 
-    /// Waits until one more request may wait for replicas. The semaphore is never closed.
-    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.permits.acquire().await.ok()
+    /// Waits until one more request may wait for replicas. The semaphores are never closed.
+    pub(crate) async fn turn(&self, delivery: Delivery) -> Option<SemaphorePermit<'_>> {
+        let permits = if delivery == Delivery::Renewal { &self.for_renewals } else { &self.for_grants };
+        permits.acquire().await.ok()
     }
 
     /// Sends commands to `server` and waits for the replicas, in the caller's [`turn`](Self::turn). A command that

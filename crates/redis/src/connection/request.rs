@@ -21,6 +21,14 @@ pub(crate) enum Delivery {
     Repeatable,
     /// The client can repeat it, and the change counts only once enough replicas have it.
     Replicated,
+    /// The same for a renewal, which must not wait behind claims.
+    Renewal,
+}
+
+impl Delivery {
+    pub(crate) fn is_replicated(self) -> bool {
+        matches!(self, Self::Replicated | Self::Renewal)
+    }
 }
 
 /// A server's answer.

@@ -64,11 +64,13 @@ pub(super) async fn force(client: &QuorumClient, name: &LockName, if_fence: Opti
     if client.nodes.len() - failures.len() < needed {
         return Err(client.failed(Operation::Force, Some(name), &failures));
     }
-    if others.len() >= needed {
-        return Ok(Forced::OtherFence(others.into_iter().flatten().max()));
-    }
-    // A record at fewer servers was no lease. It is gone now too.
-    Ok(agreed(&broken, needed).map_or(Forced::NotHeld, |holder| Forced::Broken(Some(holder))))
+    // A silent server may have the record too. A record at fewer servers even so was no lease, and is gone now.
+    let enough = needed.saturating_sub(failures.len()).max(1);
+    Ok(match agreed(&broken, enough) {
+        Some(holder) if others.len() < needed => Forced::Broken(Some(holder)),
+        _ if others.len() >= enough => Forced::OtherFence(others.into_iter().flatten().max()),
+        _ => Forced::NotHeld,
+    })
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

@@ -75,7 +75,7 @@ async fn listen(client: &Client, gap: &Notify) {
                 tokio::select! {
                     () = receive(client, stream) => {}
                     () = until_dead(sink, &*client.clock, client.servers.connect_timeout()) => {}
-                    () = client.servers.until_master_replaced(&server) => {}
+                    () = client.servers.until_master_replaced(&server, &client.channel) => {}
                 }
                 claims.messages.send_replace(Messages::Disconnected);
             }

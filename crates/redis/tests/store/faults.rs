@@ -213,11 +213,15 @@ async fn follows_the_name(options: &str) {
     let store = open(&store_url).await.unwrap();
     let mine = take(&store, "x", TTL).await;
     super::eventually(SOON, "the replica has it", || new.cli(&["EXISTS", "fencepost:{x}"]) == "1").await;
+    let has_subscriber = |server: &RedisServer| !server.cli(&["PUBSUB", "CHANNELS", "fencepost:*"]).is_empty();
+    let _turn = queue(&store, &claim("x", TTL)).await;
+    super::eventually(SOON, "the client listens", || has_subscriber(&old)).await;
     new.cli(&["REPLICAOF", "NO", "ONE"]);
     *leads_to.lock().unwrap() = new.address();
     follow(&old, &new);
     let renewed = store.renew(std::slice::from_ref(&mine)).await.pop().unwrap();
     assert!(matches!(renewed, Ok(Renewal::Renewed { .. })), "{renewed:?}");
+    super::eventually(SOON, "the client listens at the new master", || has_subscriber(&new)).await;
     assert_eq!(release(&store, &mine).await, Release::Released);
 }
 

@@ -234,6 +234,23 @@ async fn r1_waiting_for_replicas_disturbs_no_other() {
     }
 }
 
+/// Without a replica, each request waits for its whole limit. Sixteen at a time, the claims need 10 s.
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_a_renewal_does_not_wait_behind_claims_that_wait_for_replicas() {
+    let server = RedisServer::start();
+    let mine = take(&super::client(&server).await, "mine", TTL).await;
+    let store = super::open(&format!("{}?replicas=1&replicas_timeout=500ms", server.url())).await.unwrap();
+    let claims: Vec<_> = (0..320).map(|number| claim(&number.to_string(), TTL)).collect();
+    tokio::select! {
+        biased;
+        _ = futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))) => panic!("too quick"),
+        renewal = within(SOON, "an answer", async {
+            eventually(SOON, "the claims wait", || server.cli(&["CLIENT", "LIST"]).contains("cmd=wait")).await;
+            super::renewed(&store, &mine).await
+        }) => assert!(renewal.is_err_and(|error| error.to_string().contains("0 of 1 replicas"))),
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_undo_that_failed_leaves_the_lock_to_its_ttl() {
     let set = SentinelSet::start();

@@ -225,3 +225,16 @@ async fn l2_a_server_that_was_a_replica_counts_again() {
     servers[0].cli(&["REPLICAOF", "NO", "ONE"]);
     eventually_async(SOON, "its vote counts", async || is_renewed(&renewed(&store, &mine).await)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_that_a_silent_server_may_have_is_broken_and_not_called_free() {
+    let servers = servers(3);
+    let store = client(&servers).await;
+    let held = steps::take(&store, "x", LONG).await;
+    eventually(SOON, "all have it", || servers.iter().all(|server| server.cli(&["EXISTS", "fencepost:{x}"]) == "1"))
+        .await;
+    servers[1].cli(&["FLUSHALL"]);
+    servers[2].freeze();
+    let forced = store.force(held.name(), None).await.unwrap();
+    assert!(matches!(forced, Forced::Broken(Some(_))), "{forced:?}");
+}

@@ -23,6 +23,7 @@ use crate::{
     abandoned::AbandonedSessions,
     config::PostgresConfig,
     failure::Failure,
+    record::one_value,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
     tls::Tls,
@@ -119,6 +120,18 @@ impl Connection {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether the server of a session is read-only by now, and another one takes writes. The session does not end by that, and
+    /// reads go on as if nothing had changed.
+    pub(crate) async fn is_on_a_former_primary(&self, session: &Session) -> bool {
+        const READ_ONLY: &str = "SELECT pg_catalog.current_setting('transaction_read_only')";
+        self.took_writes.load(Relaxed)
+            && self
+                .in_time(session.query_text(READ_ONLY, &[]))
+                .await
+                .is_ok_and(|rows| matches!(one_value(&rows), Ok("on")))
+            && self.unversioned().await.is_ok_and(|other| !other.read_only)
     }
 
     /// Makes fences follow the server's clock, now and on each later connection, which can lead to a restored database.

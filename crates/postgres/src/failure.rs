@@ -8,7 +8,7 @@ use fencepost_core::{
     name::LockName,
     refusal::Refusal,
 };
-use tokio_postgres::error::{DbError, SqlState};
+use tokio_postgres::error::{DbError, Severity, SqlState};
 
 /// The store's name in messages.
 pub(crate) const STORE: &str = "PostgreSQL";
@@ -187,6 +187,12 @@ fn explained(answer: &DbError) -> Failure {
     let said = || one_line(answer.message());
     let migrate = "run `fencepost migrate --store URL` once to create Fencepost's own tables";
     match code.code() {
+        // The server may have written the commit before it failed.
+        _ if answer.parsed_severity() == Some(Severity::Panic) => {
+            Failure::lost(format!("PostgreSQL has crashed: {}", said()))
+        }
+        // A disk that fails, or a pooler or a storage service that has lost its server.
+        "40003" | "58000" | "58030" | "XX000" => Failure::lost(format!("PostgreSQL failed: {}", said())),
         // Each verb is one transaction: what the server refuses is rolled back.
         "3F000" | "42P01" | "42883" => {
             Failure::misconfigured(format!("a schema, table or function is missing in this database: {}", said()))

@@ -186,6 +186,11 @@ BEGIN
     DELETE FROM fencepost.claims AS q
     WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner = a_owner RETURNING q.* INTO c;
     IF c.ticket IS NOT NULL THEN
+        -- A waiter leaves as it comes, without waiting for the disk. The row would stay locked meanwhile, and with enough waiters
+        -- for every renewal. No caller grants anything afterwards.
+        IF NOT c.holds THEN
+            PERFORM set_config('synchronous_commit', 'off', true);
+        END IF;
         UPDATE fencepost.locks AS k
         SET waiters = greatest(k.waiters - (NOT c.holds)::integer, 0), readers = greatest(k.readers - c.holds::integer, 0)
         WHERE k.namespace = a_namespace AND k.name = a_name

@@ -186,8 +186,15 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
     let mut passing_on = JoinSet::new();
     let (mut checked_at, mut pauses_until) = (None, client.clock.now());
     let began = client.clock.now();
+    let mut primary_checked_at = began;
     client.claims.announce_all_again();
     loop {
+        if primary_checked_at.after(CHECK_EVERY) <= client.clock.now() {
+            if client.connection.is_on_a_former_primary(session).await {
+                return Failure::session_ended();
+            }
+            primary_checked_at = client.clock.now();
+        }
         if pauses_until <= client.clock.now() {
             match check(client, session, &mut checked_at).await {
                 Ok(true) => *outage = Outage::none(),

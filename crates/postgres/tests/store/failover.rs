@@ -278,3 +278,22 @@ async fn a_missing_standby_does_not_make_a_client_use_up_the_connections() {
     let waiting = primary.value("postgres", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
     assert!((1..=9).contains(&waiting.parse().unwrap()), "{waiting}");
 }
+
+/// A session's renewals only read, so the former primary refuses none of them.
+#[tokio::test(flavor = "multi_thread")]
+async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_writes() {
+    let old = migrated(&[]).await;
+    let new = old.standby("s1");
+    let store = open(&format!("{}?mode=session", both(&old, &new))).await.unwrap();
+    let (holder, mut lost) = (claim("x", TTL), super::losses(&store));
+    granted(&store, &holder).await;
+    old.sql("postgres", "ALTER SYSTEM SET default_transaction_read_only = on");
+    old.sql("postgres", "SELECT pg_reload_conf()");
+    assert!(tokio::time::timeout(ms(2_500), lost.recv()).await.is_err(), "nobody else can get the lock so far");
+
+    new.promote();
+    let told = within(SOON * 2, "the holder is told", lost.recv()).await;
+    assert_eq!(told, Some((*holder.owner(), LossReason::SessionExpired)));
+    let claims = async || matches!(store.claim(&claim("y", TTL), Patience::Once).await, Ok(Claimed::Granted(_)));
+    eventually(SOON * 2, "the client takes locks on the new primary", claims).await;
+}

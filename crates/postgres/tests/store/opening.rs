@@ -209,6 +209,8 @@ async fn c4_what_the_server_said_is_passed_on() {
         ("25P04", "terminating connection due to transaction timeout", "", Applied::Unknown),
         ("54000", "too many notifications in the NOTIFY queue", "", Applied::No),
         ("53200", "out of shared memory", "You might need to increase max_locks_per_transaction.", Applied::No),
+        ("58030", "could not fsync file", "", Applied::Unknown),
+        ("XX000", "no valid backend", "", Applied::Unknown),
         ("53400", "no more", "Raise it.", Applied::No),
     ] {
         let take = "CREATE OR REPLACE FUNCTION fencepost.take(a_namespace text, a_name text, a_owner bytea, a_ttl bigint, \

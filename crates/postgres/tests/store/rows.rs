@@ -409,3 +409,32 @@ async fn a_look_at_one_lock_reads_no_other_names() {
                 + pg_stat_get_xact_tuples_returned('fencepost.locks_pkey'::regclass) FROM fencepost.inspect('fencepost', 'x')";
     assert_eq!(server.value("postgres", read), "2");
 }
+
+/// A renewal does not wait for the lock's row, and a commit keeps the row locked until the disk has it.
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
+    let server = migrated(&["fsync=on", "commit_delay=50000", "commit_siblings=0"]).await;
+    let store = client(&server).await;
+    let holder = take(&store, "x", TTL).await;
+    let others = join_all((0..4).map(|_| client(&server))).await;
+    let come_and_go = others.iter().map(async |other| {
+        loop {
+            let waiter = claim("x", TTL);
+            queued(other, &waiter).await;
+            tokio::time::sleep(ms(100)).await;
+            release(other, &waiter).await;
+        }
+    });
+    let tries = async {
+        let mut successes = 0;
+        for _ in 0..16 {
+            tokio::time::sleep(ms(130)).await;
+            successes += u32::from(matches!(renewed(&store, &holder).await, Ok(Renewal::Renewed { .. })));
+        }
+        successes
+    };
+    tokio::select! {
+        successes = tries => assert!(successes >= 8, "{successes} of 16"),
+        _ = join_all(come_and_go) => {}
+    }
+}

@@ -91,7 +91,7 @@ impl Servers {
             let (host, port) = &self.0.addresses[place % count];
             let address = settings::address(host, *port);
             let limit = limit.min(self.0.connect_timeout);
-            let attempt = self.connect_to(host, *port, &address, wanted, clock);
+            let attempt = self.connect_to(place % count, &address, wanted, clock);
             match tokio::time::timeout(limit, attempt).await {
                 Ok(Ok(greeted)) => {
                     self.0.next.store(place % count, Relaxed);
@@ -111,34 +111,43 @@ impl Servers {
             .advise("start servers until a majority runs, or correct the hosts and ports in the URL"))
     }
 
+    /// Makes the server of a connection that has failed the last one to try. If it is frozen, a try takes as long as a short session has left.
+    pub(crate) fn pass_over(&self, failed: &Connection) {
+        let next = (failed.server + 1) % self.0.addresses.len();
+        let _ = self.0.next.compare_exchange(failed.server, next, Relaxed, Relaxed); // or another session has done so
+    }
+
     async fn connect_to(
         &self,
-        host: &str,
-        port: u16,
+        server: usize,
         address: &str,
         wanted: WantedSession<'_>,
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
-        let stream = TcpStream::connect((host, port)).await.map_err(|error| match error.kind() {
+        let (host, port) = &self.0.addresses[server];
+        let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionRefused => Rejection::Unavailable("refuses connections".to_owned()),
             _ => Rejection::Unavailable(format!("cannot be reached: {error}")),
         })?;
         let _ = stream.set_nodelay(true);
-        let mut connection = Connection::over(match &self.0.tls {
-            None => Box::new(stream),
-            Some(tls) => {
-                let name = ServerName::try_from(host.to_owned())
-                    .map_err(|_| Rejection::Unavailable("has no valid host name".into()))?;
-                let secured = TlsConnector::from(tls.newest()).connect(name, stream).await;
-                Box::new(secured.map_err(|error| match error.kind() {
-                    // A server that is starting or shutting down closes the connection.
-                    io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-                        closed(error)
-                    }
-                    _ => Rejection::Misconfigured(Failure::tls(address, &error)),
-                })?)
-            }
-        });
+        let mut connection = Connection::over(
+            server,
+            match &self.0.tls {
+                None => Box::new(stream),
+                Some(tls) => {
+                    let name = ServerName::try_from(host.to_owned())
+                        .map_err(|_| Rejection::Unavailable("has no valid host name".into()))?;
+                    let secured = TlsConnector::from(tls.newest()).connect(name, stream).await;
+                    Box::new(secured.map_err(|error| match error.kind() {
+                        // A server that is starting or shutting down closes the connection.
+                        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+                            closed(error)
+                        }
+                        _ => Rejection::Misconfigured(Failure::tls(address, &error)),
+                    })?)
+                }
+            },
+        );
         let sent = Sent::now(clock);
         let mut opening = hello(wanted.timeout_ms, wanted.last_seen, wanted.session, wanted.password);
         if let Some(who) = &self.0.login {
@@ -180,6 +189,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub(crate) struct Connection {
     pub(crate) frames: Frames,
     pub(crate) writer: WriteHalf<Box<dyn Stream>>,
+    /// Its server's place among the addresses.
+    server: usize,
 }
 
 /// The frames that arrive.
@@ -195,9 +206,9 @@ pub(crate) struct Frames {
 pub(crate) struct Garbled;
 
 impl Connection {
-    fn over(stream: Box<dyn Stream>) -> Self {
+    fn over(server: usize, stream: Box<dyn Stream>) -> Self {
         let (reader, writer) = tokio::io::split(stream);
-        Self { frames: Frames { reader, received: Vec::with_capacity(4096), used: 0 }, writer }
+        Self { frames: Frames { reader, received: Vec::with_capacity(4096), used: 0 }, writer, server }
     }
 }
 

@@ -34,7 +34,7 @@ async fn rights(client: &Client, session: &Session) -> Result<Finding, Failure> 
     Ok(match session.ask::<Done>(Request::transaction(&[node, fails])).await {
         Ok(Done::None(Code::NO_AUTH)) => {
             denied(format!("the ACL of {place} does not allow this client to create nodes"))
-                .change(format!("setAcl {place} auth::cr, as the user of the URL"))
+                .change(format!("setAcl {place} auth::cra, as the user of the URL"))
         }
         Ok(Done::None(Code::EPHEMERAL_ON_LOCAL_SESSION)) => local_sessions(),
         Err(failure) if failure.is(Code::EPHEMERAL_ON_LOCAL_SESSION) => local_sessions(),

@@ -136,7 +136,8 @@ impl Task {
             match ended {
                 Ended::Session(end) => break end,
                 Ended::Connection(why) => {
-                    tracing::debug!(session = self.id, why, "the client gives up a connection to ZooKeeper")
+                    tracing::debug!(session = self.id, why, "the client gives up a connection to ZooKeeper");
+                    self.servers.pass_over(&connection);
                 }
             }
             match self.reconnect().await {

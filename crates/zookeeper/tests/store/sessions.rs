@@ -31,12 +31,34 @@ impl Clock for SlowClock {
 }
 
 #[tokio::test]
+async fn l2_after_a_silent_server_the_client_tries_another_one_first() {
+    let place = Place::new();
+    let networks = [place.network().await.0, place.network().await.0];
+    let url = format!(
+        "zookeeper://{},{}{}?timeout=3s&connect_timeout=3s",
+        networks[0].address, networks[1].address, place.chroot
+    );
+    let store = open(&url).await.unwrap();
+    take(&store, "x", LONG).await;
+    let before = networks.each_ref().map(Network::arrived);
+    take(&store, "y", LONG).await;
+    let used = usize::from(networks[1].arrived() > before[1]);
+    let (silent, other) = (&networks[used], &networks[1 - used]);
+    silent.set(Condition::Silence);
+    let arrived = other.arrived();
+    let asking = store.clone();
+    tokio::spawn(async move { asking.claim(&claim("z", LONG), Patience::Once).await });
+    // The silence shows after 3 s. Another try at the same server would take 3 s more.
+    eventually(ms(5_900), "the client goes to the other server", async || other.arrived() > arrived).await;
+}
+
+#[tokio::test]
 async fn l1_one_session_lost_is_every_lock_on_it_lost() {
     let place = Place::new();
-    // A third of it is the limit for an answer, and many claims are asked at once.
+    // A third of it is a limit for an answer, beside `timeout`, and many claims are asked at once.
     let ttl = ms(6000);
     let (network, url) = place.network().await;
-    let store = open_on(&url, Arc::new(SlowClock(BootClock.now()))).await.unwrap();
+    let store = open_on(&format!("{url}?timeout=20s"), Arc::new(SlowClock(BootClock.now()))).await.unwrap();
     let mut told = losses(&store);
     let claims: Vec<_> = (0..1000).map(|number| claim(&format!("{number}"), ttl)).collect();
     let elsewhere = claim("elsewhere", LONG);

@@ -243,6 +243,10 @@ impl Failure {
         }
         let text = whole(status);
         let holds = |signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
+        // A proxy's own page, while etcd is away.
+        if holds(&["status: 429", "status: 502", "status: 503", "status: 504"]) {
+            return self;
+        }
         if holds(&[
             "frame with invalid size",
             "protocol error",
@@ -339,6 +343,13 @@ mod tests {
                 assert!(error.to_string().contains(said.trim_start_matches("etcdserver: ")), "{error}");
             }
         }
+        let page = Status::internal(
+            "protocol error: received message with invalid compression flag: 60 (valid flags are 0 and 1) while receiving \
+             response with status: 503 Service Unavailable",
+        );
+        let error =
+            Failure::answered(&page, "h:1").before_any_answer(&page, "h:1", false).error(Operation::Release, None);
+        assert_eq!((error.applied(), error.retry()), (Applied::Unknown, Retry::Later), "{error}");
         // Nobody knows what became of a request whose connection breaks, whatever it breaks by.
         let broke = Failure::answered(&Status::unknown("h2 protocol error: PROTOCOL_ERROR"), "h:1");
         let error = broke.error(Operation::Release, None);

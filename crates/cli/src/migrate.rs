@@ -56,9 +56,8 @@ pub(crate) fn migrate(global: &Global, verb: &Migrate) -> Ending {
 /// Lets a table refuse stale fences, or prints what does.
 pub(crate) fn fence_table(global: &Global, verb: &FenceTable) -> Ending {
     crate::answer(global, async {
-        #[cfg(feature = "mysql")]
         if let Some(url) = global.stated_store().map(StoreUrl::parse).transpose()?
-            && fencepost_mysql::SCHEME.names.contains(&url.scheme())
+            && matches!(url.scheme(), "mysql" | "mariadb")
         {
             return fence_mysql_table(url, verb).await;
         }
@@ -79,6 +78,11 @@ async fn fence_mysql_table(url: StoreUrl, verb: &FenceTable) -> Result<Ending, E
     }
     fencepost_mysql::fenced::fence_table(&fencepost_mysql::MysqlConfig::from_url(url)?, &table).await?;
     Ok(fenced(verb))
+}
+
+#[cfg(not(feature = "mysql"))]
+async fn fence_mysql_table(_: StoreUrl, _: &FenceTable) -> Result<Ending, Ending> {
+    Err(Ending::usage("this build cannot fence a table of MySQL; build it with `--features mysql`"))
 }
 
 fn fenced(verb: &FenceTable) -> Ending {

@@ -56,6 +56,17 @@ fn a_failed_command_counts_unless_it_is_to_be_tried_again() {
 }
 
 #[test]
+fn a_command_that_is_ended_is_tried_again_whatever_its_exit_code() {
+    let world = World::new();
+    let again = ["--once-per", "1h", "--retry-failed"];
+    let mut running = world.run(&again, "a", "trap 'exit 0' TERM; echo ready; while :; do sleep 0.05; done");
+    assert_eq!(running.line(), "ready");
+    running.signal(Signal::TERM);
+    running.ended();
+    assert_eq!(world.run(&again, "a", "true").ended().code, 0);
+}
+
+#[test]
 fn a_command_that_could_not_be_started_does_not_count() {
     let world = World::new();
     assert_eq!(world.finish(&["run", "--once-per", "1h", "a", "--", "/no/such/program"]).code, 127);

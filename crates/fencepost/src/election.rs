@@ -215,8 +215,8 @@ impl<P: Purpose> Leadership<P> {
         self.term
     }
 
-    /// Runs `work` while this process leads. If the leadership is lost, `work` is dropped before another process can
-    /// lead (L2).
+    /// Runs `work` while this process leads. When it learns that the leadership is lost, `work` is dropped at its next `await` (L2).
+    /// After a pause, a `break` or a failover, another process can lead before that: send the [`term`](Self::term) with every write.
     ///
     /// # Errors
     /// [`Lost`](crate::ErrorKind::Lost) if the leadership was lost first.

@@ -370,6 +370,9 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// holds the lock, so data in that store need no fence. `None` if the store has no such condition or another type
     /// of it, and after the lease has ended or a release has begun.
     ///
+    /// The condition also holds for a reader, and so after a downgrade. Wait for the answer to each transaction before you downgrade.
+    /// If its outcome is unknown, release the lock instead.
+    ///
     /// For etcd the type is `fencepost_etcd::EtcdGuard`, for ZooKeeper `fencepost_zookeeper::ZooKeeperGuard`.
     pub fn guard<G: Any>(&self) -> Option<G> {
         self.check().ok()?;

@@ -35,8 +35,8 @@
 //! # Design
 //!
 //! **`Once` is a lock and a cell.** The lock shows who does the work, queues the others, is renewed, passes on after a
-//! crash, and can be listed and broken like any other lock; the cell keeps the result. The work stops before its lock
-//! can pass on. The result is written only if there is none yet, with or without the lock: if two clients did the work,
+//! crash, and can be listed and broken like any other lock; the cell keeps the result. The work is dropped when its lease
+//! is lost. The result is written only if there is none yet, with or without the lock: if two clients did the work,
 //! one of them learns it. Rejected: one record for both. It would save the first client two round trips, but would need
 //! a second kind of lease with its own queue and watchdog.
 //!

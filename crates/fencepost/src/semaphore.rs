@@ -16,6 +16,7 @@
 //! ```
 //!
 //! A slot is a number from 0 to N - 1 that no other holder has at the same time. Use it to choose a port, a device or a directory.
+//! A holder that was paused past its lease can still use its slot while the next one has it. Where that does harm, check the slot's fence.
 //!
 //! # Design
 //!

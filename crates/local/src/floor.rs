@@ -48,6 +48,10 @@ use crate::{
     record::{BootId, array_at, u64_at},
 };
 
+/// Not from a backup: nobody can tell whether a lock that was removed since had higher fences.
+const REPAIR: &str =
+    "stop all clients and delete the directory; then use `fence=clock`, or check that no resource remembers a fence";
+
 /// Fences in one range. A failure of the machine skips at most this many.
 pub(crate) const RANGE: u64 = 1 << 16;
 /// Ranges that one fsync of a new ceiling is enough for.
@@ -170,10 +174,8 @@ impl Floor {
     }
 
     fn missing(&self) -> Failure {
-        let repair = "restore it from a backup; or stop all clients, check that no resource remembers a fence, and \
-                      delete the directory";
         let found = "is missing, although the directory has been used".to_owned();
-        Failure::Corrupt { path: self.path.clone(), found, repair: repair.to_owned() }
+        Failure::Corrupt { path: self.path.clone(), found, repair: REPAIR.to_owned() }
     }
 }
 
@@ -294,9 +296,7 @@ impl LockedFloor<'_> {
     }
 
     fn corrupt(&self, found: &str) -> Failure {
-        let repair = "restore it from a backup newer than every lock file; or stop all clients, check that no resource \
-                      remembers a fence, and delete the directory";
-        Failure::Corrupt { path: self.floor.path.clone(), found: found.to_owned(), repair: repair.to_owned() }
+        Failure::Corrupt { path: self.floor.path.clone(), found: found.to_owned(), repair: REPAIR.to_owned() }
     }
 }
 

@@ -212,7 +212,8 @@ async fn charge(body: &str) -> Result<String, Error> {
             language: "sql",
             text: "\
 -- In the transaction of the work itself: both are committed or neither is.
-INSERT INTO seen (key, result) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING;",
+-- No row: the work was done before. Roll back, and answer with the result that the table has.
+INSERT INTO seen (key, result) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING RETURNING key;",
         },
     ],
     still: &[

@@ -1,11 +1,6 @@
 //! Files that are read again when they have changed, so that nobody has to restart a program for a new certificate or token.
 
-use std::{
-    fmt, fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fmt, fs, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc};
 
 use crate::mutex::Mutex;
 
@@ -13,7 +8,8 @@ use crate::mutex::Mutex;
 pub struct Files<T> {
     paths: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
-    last: Mutex<(Vec<Option<Stamp>>, Arc<T>)>,
+    last: Mutex<(Stamps, Arc<T>)>,
+    warned: Mutex<Option<Stamps>>,
 }
 
 impl<T> Files<T> {
@@ -26,7 +22,12 @@ impl<T> Files<T> {
         read: impl Fn() -> Result<T, E> + Send + Sync + 'static,
     ) -> Result<Self, E> {
         let last = Mutex::new((stamps(&paths), Arc::new(read()?)));
-        Ok(Self { paths, read: Box::new(move || read().map_err(|error| error.to_string())), last })
+        Ok(Self {
+            paths,
+            read: Box::new(move || read().map_err(|error| error.to_string())),
+            last,
+            warned: Mutex::default(),
+        })
     }
 
     /// What they said when they were last read.
@@ -34,34 +35,29 @@ impl<T> Files<T> {
         self.last.lock().1.clone()
     }
 
-    /// Reads them again if one has changed. If they cannot be used, this logs a warning and returns what they said before.
+    /// Reads them again if one has changed. If they cannot be used, this returns what they said before, and warns once.
     pub fn newest(&self) -> Arc<T> {
-        let mut last = self.last.lock();
+        // Not under the lock: a file system that hangs must not stop those who call `last`.
         let now = stamps(&self.paths);
-        if last.0 != now {
+        if self.last.lock().0 != now {
             match (self.read)() {
-                Ok(value) => *last = (now, Arc::new(value)),
+                Ok(value) => *self.last.lock() = (now, Arc::new(value)),
                 Err(error) => {
-                    tracing::warn!(target: "fencepost", "{error}; Fencepost goes on with what it read before");
-                    last.0 = now;
+                    if self.warned.lock().replace(now.clone()) != Some(now) {
+                        tracing::warn!(target: "fencepost", "{error}; Fencepost goes on with what it read before");
+                    }
                 }
             }
         }
-        last.1.clone()
+        self.last()
     }
 }
 
-/// The files that the URL options `ca`, `cert` and `key` name.
-pub fn of_tls(ca: Option<&Path>, client: Option<&(PathBuf, PathBuf)>) -> Vec<PathBuf> {
-    let client = client.into_iter().flat_map(|(cert, key)| [cert.clone(), key.clone()]);
-    ca.map(Path::to_owned).into_iter().chain(client).collect()
-}
-
-/// A file's number, its size and the time of its last change. Unlike the time of its last write, no copy keeps that time, and new
+/// Each file's number, size and time of last change. Unlike the time of its last write, no copy keeps that time, and new
 /// permissions change it.
-type Stamp = (u64, u64, i64, i64);
+type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
-fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
+fn stamps(paths: &[PathBuf]) -> Stamps {
     let stamp = |file: fs::Metadata| (file.ino(), file.size(), file.ctime(), file.ctime_nsec());
     paths.iter().map(|path| fs::metadata(path).map(stamp).ok()).collect()
 }
@@ -95,5 +91,14 @@ mod tests {
         assert_eq!(*files.newest(), "two");
         fs::write(&path, "three").unwrap();
         assert_eq!(*files.newest(), "three");
+    }
+
+    #[test]
+    fn a_read_that_has_failed_is_tried_again() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let answers = Mutex::new([Ok("old"), Err("too many open files"), Ok("new")].into_iter());
+        let files = Files::read(vec![file.path().to_owned()], move || answers.lock().next().unwrap()).unwrap();
+        fs::write(&file, "new").unwrap();
+        assert_eq!([*files.newest(), *files.newest()], ["old", "new"]);
     }
 }

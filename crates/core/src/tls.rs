@@ -10,8 +10,31 @@ use rustls::{
 
 use crate::{
     error::Error,
+    files::Files,
     url::settings::{invalid, read},
 };
+
+/// Calls `make` now, and again after a file has changed. It checks the files first: a driver may accept half of a renewal, or quote
+/// a damaged key in its error.
+///
+/// # Errors
+/// As for [`trusted`] and [`client`], and those of `make`.
+pub fn follow<T>(
+    ca: Option<PathBuf>,
+    identity: Option<(PathBuf, PathBuf)>,
+    make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
+) -> Result<Files<T>, Error> {
+    let paths = ca.iter().chain(identity.iter().flat_map(|(cert, key)| [cert, key])).cloned().collect();
+    Files::read(paths, move || {
+        if let Some(ca) = &ca {
+            certificates("ca", ca)?;
+        }
+        if identity.is_some() {
+            client(RootCertStore::empty(), identity.as_ref())?;
+        }
+        make()
+    })
+}
 
 /// A client that trusts `authorities`, and shows the certificate with its key if the server asks for one.
 ///

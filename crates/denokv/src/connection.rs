@@ -300,10 +300,7 @@ impl Database {
         *request.method_mut() = Method::POST;
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let (sent, token) = (self.clock.now(), request.headers().get(AUTHORIZATION).cloned());
-        let answer = self.http.last().request(request).await.map_err(|error| {
-            self.http.newest(); // the next try trusts the authorities that the file has now
-            unreachable(&error, &address)
-        })?;
+        let answer = self.http.newest().request(request).await.map_err(|error| unreachable(&error, &address))?;
         let date = answer.headers().get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
         let unix = date.and_then(|date| date.duration_since(SystemTime::UNIX_EPOCH).ok());
         match answer.status() {

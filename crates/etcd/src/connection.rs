@@ -17,10 +17,11 @@ use std::{
 use fencepost_core::{
     clock::Clock,
     error::{Applied, Error},
-    files::{self, Files},
+    files::Files,
     mutex::Mutex,
     single_flight::SingleFlight,
     store::BoxFuture,
+    tls,
     url::settings,
 };
 use futures_util::future::join_all;
@@ -110,7 +111,7 @@ impl Connection {
             return Err(settings::invalid("the settings name no member of etcd"));
         }
         let config = EtcdConfig { timeout: config.timeout.min(settings::LONGEST_LIMIT), ..config.clone() };
-        let paths = config.tls.as_ref().map(|tls| files::of_tls(tls.ca.as_deref(), tls.client.as_ref()));
+        let files = config.tls.clone().unwrap_or_default();
         // Clients with the same list of members spread over them.
         let member = fastrand::usize(..config.members.len());
         Ok(Self {
@@ -119,7 +120,7 @@ impl Connection {
             tls: config.tls.is_some(),
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
-            endpoints: Files::read(paths.unwrap_or_default(), move || endpoints(&config))?,
+            endpoints: tls::follow(files.ca, files.client, move || endpoints(&config))?,
             connecting: SingleFlight::reconnecting(clock.clone()),
             clock,
             current: Mutex::new(Current { member, ..Current::default() }),

@@ -36,7 +36,7 @@ async fn find(client: &Client, key: &LockName) -> Result<Option<Cell>, Failure> 
         at(&client.namespace, key),
         is_there()
     );
-    client.connection.look(text).await?.rows.first().map(cell).transpose()
+    client.connection.read(text).await?.rows.first().map(cell).transpose()
 }
 
 fn is_there() -> String {
@@ -108,7 +108,7 @@ pub(crate) async fn differs(client: &Client, key: &LockName, seen: Option<Versio
     let mut backoff = Backoff::new(LOOKS.0, LOOKS.1);
     let text = format!("SELECT version FROM fencepost_cells WHERE {} AND {}", at(&client.namespace, key), is_there());
     loop {
-        let rows = client.connection.look(text.clone()).await.map_err(of(key))?.rows;
+        let rows = client.connection.read(text.clone()).await.map_err(of(key))?.rows;
         let found = rows.first().map(|row| column(row, 0)).transpose().map_err(of(key))?;
         if found.map(Version) != seen {
             return Ok(());

@@ -11,10 +11,11 @@ use std::{
 use fencepost_core::{
     clock::{Clock, Moment},
     error::{Applied, Error, ErrorKind},
-    files::{self, Files},
+    files::Files,
     mutex::Mutex,
     single_flight::SingleFlight,
     store::BoxFuture,
+    tls,
 };
 use mysql_async::Opts;
 
@@ -45,7 +46,7 @@ pub(crate) struct Connection {
     connecting: SingleFlight<Failure>,
     /// The client could write at least once.
     took_writes: AtomicBool,
-    /// When [`look`](Self::look) last asked whether the server takes writes.
+    /// When [`read`](Self::read) last asked whether the server takes writes.
     checked: Mutex<Moment>,
 }
 
@@ -57,14 +58,14 @@ struct Current {
 
 impl Connection {
     pub(crate) fn new(config: &MysqlConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
-        let paths = config.tls.as_ref().map(|tls| files::of_tls(tls.ca.as_deref(), tls.client.as_ref()));
+        let files = config.tls.clone().unwrap_or_default();
         let settings = config.clone();
         let servers = move || {
             let addresses = settings.addresses().into_iter().enumerate();
             addresses.map(|(place, address)| Ok((address, settings.options(place)?))).collect::<Result<_, Error>>()
         };
         Ok(Self {
-            servers: Files::read(paths.unwrap_or_default(), servers)?,
+            servers: tls::follow(files.ca, files.client, servers)?,
             mode: config.mode,
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
@@ -90,7 +91,7 @@ impl Connection {
 
     /// The same for a query that no change follows. A client that only reads would stay on a former primary, which refuses none of
     /// its statements. So it asks now and then whether the server still takes writes.
-    pub(crate) async fn look(&self, text: String) -> Result<Answer, Failure> {
+    pub(crate) async fn read(&self, text: String) -> Result<Answer, Failure> {
         let now = self.clock.now();
         if now.since(*self.checked.lock()) >= CHECK_EVERY {
             *self.checked.lock() = now;

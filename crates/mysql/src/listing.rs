@@ -12,7 +12,7 @@ use crate::{client::Client, failure::Failure, statements};
 pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
     let failed = |failure: Failure| failure.error(Operation::Inspect, only);
     let sent = Sent::now(&*client.clock);
-    let answer = client.connection.look(statements::list_used(&client.namespace, only)).await.map_err(failed)?;
+    let answer = client.connection.read(statements::list_used(&client.namespace, only)).await.map_err(failed)?;
     let mut locks = Vec::with_capacity(answer.rows.len());
     for row in &answer.rows {
         let name = statements::name(row).ok_or_else(Failure::unexpected_answer).map_err(failed)?;

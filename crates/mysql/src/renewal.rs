@@ -22,8 +22,14 @@ const BATCH: usize = 250;
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
     let mut answers = Vec::with_capacity(claims.len());
     for alike in claims.chunk_by(|a, b| a.ttl == b.ttl && is_alone(a) == is_alone(b)) {
-        for batch in alike.chunks(BATCH) {
-            answers.extend(renew_alike(client, batch).await);
+        if is_alone(&alike[0]) {
+            for batch in alike.chunks(BATCH) {
+                answers.extend(renew_exclusive(client, batch).await);
+            }
+        } else {
+            for claim in alike {
+                answers.push(records::renew(client, claim).await);
+            }
         }
     }
     // A batch does not look at signs, and the server may not know yet that this client has given up a connection.
@@ -41,25 +47,18 @@ fn is_alone(claim: &Claim) -> bool {
 
 /// One lease that was lost, or whose row somebody has locked, must not disturb the others (R1). To find a lost one, the client halves
 /// the batch: two statements for each lease could take longer than the watchdog waits for all.
-async fn renew_alike(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    if is_alone(&claims[0]) {
-        match renew_batch(client, claims).await {
-            Ok(Some(renewal)) => return claims.iter().map(|_| Ok(renewal)).collect(),
-            Ok(None) if claims.len() > 1 => {
-                let (first, second) = claims.split_at(claims.len() / 2);
-                let mut answers = Box::pin(renew_alike(client, first)).await;
-                answers.extend(Box::pin(renew_alike(client, second)).await);
-                return answers;
-            }
-            Ok(None) => {}
-            // Each half with the locked row would wait for it again.
-            Err(failure) if failure.cause == Cause::Locked && claims.len() > 1 => {}
-            Err(failure) => return claims.iter().map(|claim| Err(of(claim)(failure.clone()))).collect(),
-        }
-    }
+async fn renew_exclusive(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    let part = match renew_batch(client, claims).await {
+        Ok(Some(renewal)) => return claims.iter().map(|_| Ok(renewal)).collect(),
+        Ok(None) if claims.len() == 1 => return vec![records::renew(client, &claims[0]).await],
+        Ok(None) => claims.len().div_ceil(2),
+        // Each half with the locked row would wait for it again.
+        Err(failure) if failure.cause == Cause::Locked && claims.len() > 1 => 1,
+        Err(failure) => return claims.iter().map(|claim| Err(of(claim)(failure.clone()))).collect(),
+    };
     let mut answers = Vec::with_capacity(claims.len());
-    for claim in claims {
-        answers.push(records::renew(client, claim).await);
+    for some in claims.chunks(part) {
+        answers.extend(Box::pin(renew_exclusive(client, some)).await);
     }
     answers
 }

@@ -191,6 +191,10 @@ fn explained(answer: &DbError) -> Failure {
         _ if answer.parsed_severity() == Some(Severity::Panic) => {
             Failure::lost(format!("PostgreSQL has crashed: {}", said()))
         }
+        // Some services refuse a login with the code of an internal error.
+        "XX000" if ["authentication failed", "user not found"].iter().any(|part| said().contains(part)) => {
+            Failure::denied(format!("PostgreSQL refused the user or the password: {}", said()))
+        }
         // A disk that fails, or a pooler or a storage service that has lost its server.
         "40003" | "58000" | "58030" | "XX000" => Failure::lost(format!("PostgreSQL failed: {}", said())),
         // Each verb is one transaction: what the server refuses is rolled back.

@@ -2,12 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use fencepost_core::{
-    error::Error,
-    files::{self, Files},
-    tls,
-    url::settings::invalid,
-};
+use fencepost_core::{error::Error, files::Files, tls, url::settings::invalid};
 use rustls::{
     CertificateError, DigitallySignedStruct, SignatureScheme,
     client::{
@@ -47,7 +42,7 @@ impl Tls {
 
     /// The same for the files as they are at each new connection.
     pub(crate) fn followed(self) -> Result<Files<MakeRustlsConnect>, Error> {
-        Files::read(files::of_tls(self.ca.as_deref(), self.client.as_ref()), move || self.make_connect())
+        tls::follow(self.ca.clone(), self.client.clone(), move || self.make_connect())
     }
 }
 

@@ -7,8 +7,7 @@ use fencepost::{
     Locks, Undecided,
     clock::{self, Moment},
 };
-use fencepost_core::files::Files;
-use fencepost_core::{store::BoxFuture, task};
+use fencepost_core::{files::Files, store::BoxFuture, task};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ServerConfig;

@@ -12,7 +12,7 @@ use std::{
 use fencepost_core::{
     clock::{Clock, Sent},
     error::Error,
-    files::{self, Files},
+    files::Files,
     tls,
     url::settings,
 };
@@ -244,6 +244,5 @@ impl Frames {
 }
 
 fn tls_settings(Tls { ca, client }: Tls) -> Result<Files<ClientConfig>, Error> {
-    let paths = files::of_tls(ca.as_deref(), client.as_ref());
-    Files::read(paths, move || tls::client(tls::authorities(ca.as_deref())?, client.as_ref()))
+    tls::follow(ca.clone(), client.clone(), move || tls::client(tls::authorities(ca.as_deref())?, client.as_ref()))
 }

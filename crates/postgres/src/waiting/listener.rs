@@ -186,14 +186,14 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
     let mut passing_on = JoinSet::new();
     let (mut checked_at, mut pauses_until) = (None, client.clock.now());
     let began = client.clock.now();
-    let mut primary_checked_at = began;
+    let mut check_primary_at = began.after(CHECK_EVERY);
     client.claims.announce_all_again();
     loop {
-        if primary_checked_at.after(CHECK_EVERY) <= client.clock.now() {
+        if check_primary_at <= client.clock.now() {
             if client.connection.is_on_a_former_primary(session).await {
                 return Failure::session_ended();
             }
-            primary_checked_at = client.clock.now();
+            check_primary_at = client.clock.now().after(CHECK_EVERY);
         }
         if pauses_until <= client.clock.now() {
             match check(client, session, &mut checked_at).await {
@@ -212,7 +212,7 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
         tokio::select! {
             () = client.claims.changed.notified() => {}
             () = client.clock.sleep_until(client.claims.next_end()) => {}
-            () = client.clock.sleep_until(check_at) => {}
+            () = client.clock.sleep_until(check_at.min(check_primary_at)) => {}
         }
     }
 }

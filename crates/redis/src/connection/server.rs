@@ -5,8 +5,9 @@ use std::time::Duration;
 use fencepost_core::{
     clock::{self, Clock},
     error::Error,
-    files::{self, Files},
+    files::Files,
     store::BoxFuture,
+    tls,
 };
 use redis::{
     AsyncConnectionConfig, Client, ProtocolVersion, RedisError, Value,
@@ -36,9 +37,9 @@ impl Server {
 
     /// With RESP3, messages arrive between the answers to commands.
     pub(crate) fn speaking(protocol: ProtocolVersion, config: &RedisConfig) -> Result<Self, Error> {
-        let paths = config.tls.as_ref().map(|tls| files::of_tls(tls.ca.as_deref(), tls.client.as_ref()));
+        let files = config.tls.clone().unwrap_or_default();
         let settings = config.clone();
-        let client = Files::read(paths.unwrap_or_default(), move || settings.client(protocol))?;
+        let client = tls::follow(files.ca, files.client, move || settings.client(protocol))?;
         Ok(Self { client, config: config.clone(), address: config.address() })
     }
 

@@ -83,6 +83,12 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     refused(open(&format!("{url}?ca={}", files.at("ca.pem"))), "no certificate").await;
     let missing = open(&format!("{url}?ca=/nowhere")).await.unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::InvalidInput);
+
+    // As `echo $KEY` writes it.
+    let key = std::fs::read_to_string(files.at("client.key")).unwrap();
+    std::fs::write(files.at("client.key"), key.replace('\n', " ") + "\n").unwrap();
+    let damaged = open(&full).await.unwrap_err().to_string();
+    assert!(damaged.ends_with("contains no PEM key"), "{damaged}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,8 +98,14 @@ async fn a_new_connection_has_the_new_certificates() {
     let url = format!("rediss://127.0.0.1:{port}?{}", files.options());
     let (a, b) = (open(&url).await.unwrap(), open(&url).await.unwrap());
     serves(a.clone(), b.clone(), &["x"]).await;
+    // Half of a renewal: the key does not fit the certificate.
+    let next = Certificates::make();
+    std::fs::copy(next.at("client.key"), files.at("client.key")).unwrap();
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    answers_again(&a).await;
+
     server.kill();
-    files.0.replace_by(&Certificates::make().0);
+    files.0.replace_by(&next.0);
     server.launch();
     for store in [&a, &b] {
         answers_again(store).await;

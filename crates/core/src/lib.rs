@@ -14,7 +14,7 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`files`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`per_lock`], [`presence`], [`schedule`], [`single_flight`], [`task`] |
+//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`failure`], [`files`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`per_lock`], [`presence`], [`schedule`], [`single_flight`], [`task`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
@@ -28,6 +28,7 @@ pub mod claim;
 pub mod clock;
 pub mod diagnosis;
 pub mod error;
+pub mod failure;
 pub mod fence;
 pub mod files;
 pub mod fork;

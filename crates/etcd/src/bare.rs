@@ -15,7 +15,7 @@ use crate::{
         exactly, none_below, put, txn_if,
     },
     connection::Connection,
-    failure::Failure,
+    failure::{self, Failure},
 };
 
 /// A connection as the store has it, and a lease for the keys that it writes.
@@ -75,7 +75,7 @@ impl BareEtcd {
         });
         let mut events = watch.await.map_err(failed)?.message;
         Ok(async move || {
-            events.next().await.ok().flatten().ok_or_else(|| failed(Failure::puzzling()))?;
+            events.next().await.ok().flatten().ok_or_else(|| failed(failure::puzzling()))?;
             let read = self.connection.range(exactly(key).keys_only());
             tokio::try_join!(read, self.connection.keep_alive(self.lease)).map(drop).map_err(failed)
         })

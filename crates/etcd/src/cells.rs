@@ -22,7 +22,7 @@ use crate::{
     },
     client::Client,
     connection::{Connection, MemberChannel},
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     sessions::whole_seconds,
 };
 
@@ -114,7 +114,7 @@ impl Client {
                 () = clock::sleep(&*self.clock, LOOK_AGAIN) => continue,
             };
             let Err(status) = changed else { return Ok(()) };
-            let failure = Failure::answered(&status, &address);
+            let failure = failure::answered(&status, &address);
             if failure.cause == Cause::Other {
                 return Err(failure);
             }
@@ -143,7 +143,7 @@ fn error(failure: &Failure, key: &LockName) -> Error {
 
 async fn parsed(connection: &Connection, found: &KeyValue) -> Result<Cell, Failure> {
     let header = found.value.get(..HEADER).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    let by = header.ok_or_else(|| Failure::foreign(&found.key))?;
+    let by = header.ok_or_else(|| failure::foreign(&found.key))?;
     let expires_in = match found.lease {
         0 => None,
         // Below zero for a lease that has just ended.

@@ -26,7 +26,7 @@ use crate::{
     client::Client,
     config::Recipe,
     exclusive,
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     permits,
     place::{ClaimState, HeldKey, Place, WaitsFor},
     release::leave_queue,
@@ -57,7 +57,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
         // Somebody has deleted the key meanwhile. A claim that may wait gets an error that leads to a new try, not the
         // answer "busy". Several locks have no place in a queue to lose.
         ClaimState::Gone if patience == Patience::Queue && claim.holding.wants().len() == 1 => {
-            Err(Failure::place_lost())
+            Err(failure::place_lost())
         }
         ClaimState::Gone => Ok(Claimed::Busy(busy)),
     }
@@ -111,7 +111,7 @@ fn grant(client: &Client, claim: &Claim, held: &HeldKey, session: &Session) -> R
     let (now, created) = (client.clock.now(), held.own.create_revision);
     // Nobody keeps a key of an earlier session alive.
     if held.own.lease != session.id || !client.claims.hold(claim.owner(), now, until, created, held.seen) {
-        return Err(Failure::session_lost());
+        return Err(failure::session_lost());
     }
     client.listener.watch_holder(*claim.owner(), now);
     Ok(Grant { slots: held.slots.clone(), ..Grant::new(counted_from, Some(ttl), held.fence()) })

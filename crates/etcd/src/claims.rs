@@ -17,7 +17,7 @@ use fencepost_core::{
 
 use crate::{
     claims::entry::{Entry, LockKey, Stage},
-    failure::Failure,
+    failure::{self, Failure},
     key_pool::KeyPool,
     keys::{Keys, Kind},
     place::{ClaimKey, Place},
@@ -161,7 +161,7 @@ impl Claims {
         match entry.stage {
             Stage::Waiting { .. } => entry.stage = stage,
             Stage::Held { .. } => {}
-            Stage::Leaving { .. } => return Err(Failure::leaving()),
+            Stage::Leaving { .. } => return Err(failure::leaving()),
         }
         let unclear_before = std::mem::replace(&mut entry.unclear, true);
         if entry.session.id != session.id {

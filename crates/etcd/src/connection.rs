@@ -36,7 +36,7 @@ use tonic::{
 use crate::{
     api::{self, AuthenticateRequest, AuthenticateResponse},
     config::{EtcdConfig, Tls},
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
 };
 
 /// The time between two pings. Members close a connection that pings more often than every five seconds
@@ -151,9 +151,9 @@ impl Connection {
                     proven.store(true, Relaxed);
                     return Ok(Answer { message: answer.into_inner(), unclear });
                 }
-                Ok(Err(status)) if proven.load(Relaxed) => Failure::answered(&status, &address),
-                Ok(Err(status)) => Failure::answered(&status, &address).before_any_answer(&status, &address, self.tls),
-                Err(_) => Failure::no_answer(&address, Applied::Unknown),
+                Ok(Err(status)) if proven.load(Relaxed) => failure::answered(&status, &address),
+                Ok(Err(status)) => failure::answered_first(&status, &address, self.tls),
+                Err(_) => failure::no_answer(&address, Applied::Unknown),
             };
             unclear |= failure.pending;
             tries -= 1;
@@ -235,7 +235,7 @@ impl Connection {
                     Err(failure) => worst = Some(worst.unwrap_or(failure)),
                 }
             }
-            Err(worst.unwrap_or_else(Failure::puzzling))
+            Err(worst.unwrap_or_else(failure::puzzling))
         })
     }
 
@@ -263,20 +263,20 @@ impl Connection {
         // The time limit of `Endpoint` covers neither the TLS handshake nor the search for the host's address.
         let channel = match tokio::time::timeout(self.connect_timeout, endpoints[member].connect()).await {
             Ok(Ok(channel)) => channel,
-            Ok(Err(error)) => return Err(Failure::connecting(&error, address, self.tls)),
-            Err(_) => return Err(Failure::no_answer(address, Applied::No)),
+            Ok(Err(error)) => return Err(failure::connecting(&error, address, self.tls)),
+            Err(_) => return Err(failure::no_answer(address, Applied::No)),
         };
         let Some((name, password)) = &self.login else { return Ok((channel, None)) };
         let login = AuthenticateRequest { name: name.clone(), password: password.clone() }.encode_to_vec();
         let authenticate = api::call(channel.clone(), "/etcdserverpb.Auth/Authenticate", Request::new(login.into()));
         let answer = match tokio::time::timeout(self.timeout, authenticate).await {
-            Ok(Ok(answer)) => AuthenticateResponse::decode(answer.into_inner()).map_err(|_| Failure::puzzling())?,
+            Ok(Ok(answer)) => AuthenticateResponse::decode(answer.into_inner()).map_err(|_| failure::puzzling())?,
             Ok(Err(status)) => {
-                return Err(Failure::answered(&status, address).before_any_answer(&status, address, self.tls));
+                return Err(failure::answered_first(&status, address, self.tls));
             }
-            Err(_) => return Err(Failure::no_answer(address, Applied::No)),
+            Err(_) => return Err(failure::no_answer(address, Applied::No)),
         };
-        let token = MetadataValue::try_from(answer.token).map_err(|_| Failure::puzzling())?;
+        let token = MetadataValue::try_from(answer.token).map_err(|_| failure::puzzling())?;
         Ok((channel, Some(token)))
     }
 

@@ -16,7 +16,7 @@ use fencepost_core::{
 use crate::{
     api::{created_by, move_to, put, revision, txn_if},
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     queue::why_lost,
     record::Record,
     sessions::whole_seconds,
@@ -29,7 +29,7 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
     };
     let counted_from = Sent::now(&*client.clock);
     let lease = client.connection.grant_lease(whole_seconds(claim.ttl)).await?;
-    let ttl = u64::try_from(lease.ttl).ok().filter(|ttl| *ttl > 0).ok_or_else(Failure::puzzling)?;
+    let ttl = u64::try_from(lease.ttl).ok().filter(|ttl| *ttl > 0).ok_or_else(failure::puzzling)?;
     // The listener does not write the time of this grant any more.
     let record = held.since.map(|since| Record::new(claim, &*client.clock).held_since(since, &*client.clock).to_json());
     let mut steps: Vec<_> = match &record {

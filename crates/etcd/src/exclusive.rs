@@ -18,7 +18,7 @@ use crate::{
     api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put},
     attempt::{Answered, Outcome, busy, contention, misfit, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     long_queue,
     place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
     queue::{first, keys_by_age},
@@ -56,7 +56,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
         return Ok(answered.outcome(Box::pin(look(client, claim, None)).await?, Contention::default()));
     }
     // The condition failed as of the same revision, so there is a key.
-    let oldest = oldest.ok_or_else(Failure::puzzling)?;
+    let oldest = oldest.ok_or_else(failure::puzzling)?;
     if !client.keys.is_claim(&prefix, &oldest.key) {
         // Perhaps all keys are foreign. The queue decides.
         return Box::pin(take_place(client, claim)).await;
@@ -83,7 +83,7 @@ async fn take_place(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Fail
     match take_place_if(client, claim, &client.keys.no_permits(claim.name())).await? {
         Some(outcome) => Ok(outcome),
         // The keys among the permits are foreign, or claims behind those of a lock.
-        None => take_place_if(client, claim, &[]).await?.ok_or_else(Failure::puzzling),
+        None => take_place_if(client, claim, &[]).await?.ok_or_else(failure::puzzling),
     }
 }
 
@@ -111,7 +111,7 @@ async fn take_place_if(
         return refuse_behind_permits(client, claim, answered, look(client, claim, None)).await;
     }
     let mut reads = std::mem::take(&mut answered.response).ranges();
-    let (Some(youngest), Some(oldest)) = (reads.next(), reads.next()) else { return Err(Failure::puzzling()) };
+    let (Some(youngest), Some(oldest)) = (reads.next(), reads.next()) else { return Err(failure::puzzling()) };
     let ahead = u64::try_from(youngest.count - 2).ok();
     let oldest = match oldest.kvs.into_iter().next() {
         Some(kv) if !client.keys.is_claim(&prefix, &kv.key) => first(client, claim.name()).await?,

@@ -3,33 +3,17 @@
 use std::error::Error as _;
 
 use fencepost_core::{
-    error::{Applied, Error, ErrorKind, Operation, chain, one_line},
-    name::LockName,
-    refusal::Refusal,
+    error::{Applied, ErrorKind, chain, one_line},
     url::settings::certificate_advice,
 };
 use tonic::{Code, Status};
 
 use crate::STORE;
 
-/// A failure. [`error`](Failure::error) makes an error of it for each lock that it concerns.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) kind: ErrorKind,
-    pub(crate) applied: Applied,
-    /// Whether etcd may still apply the request. (A full etcd can have applied what it refuses, but applies it no
-    /// later.)
-    pub(crate) pending: bool,
-    pub(crate) cause: Cause,
-    message: String,
-    /// The text of etcd's answer.
-    said: Option<String>,
-    advice: Option<&'static str>,
-    refusal: Option<Refusal>,
-}
+pub(crate) type Failure = fencepost_core::failure::Failure<Cause>;
 
 /// What failed, as far as the client itself can do something about it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// The member. Another one may answer.
     Member,
@@ -40,273 +24,196 @@ pub(crate) enum Cause {
     /// The database, which is full. Deletions still work.
     Full,
     /// Something else: another try fails as well.
+    #[default]
     Other,
 }
 
-impl Failure {
-    pub(crate) fn new(kind: ErrorKind, applied: Applied, message: impl Into<String>) -> Self {
-        let pending = applied == Applied::Unknown;
-        let message = message.into();
-        Self { kind, applied, pending, cause: Cause::Other, message, said: None, advice: None, refusal: None }
-    }
+impl fencepost_core::failure::Cause for Cause {
+    const STORE: &'static str = STORE;
+}
 
-    /// What happened, without advice.
-    pub(crate) fn message(&self) -> &str {
-        &self.message
-    }
+/// The value of a claim's key is not from Fencepost.
+pub(crate) fn foreign(key: &[u8]) -> Failure {
+    let said = format!("the key {} in etcd contains a value that is not a lock", String::from_utf8_lossy(key));
+    Failure::new(ErrorKind::ForeignValue, Applied::No, said)
+        .advise("look at the key with `etcdctl get`, then delete it or use another namespace")
+}
 
-    pub(crate) fn advise(mut self, advice: &'static str) -> Self {
-        self.advice = Some(advice);
-        self
-    }
+/// An answer that etcd never gives.
+pub(crate) fn puzzling() -> Failure {
+    Failure::not_understood().advise("check that the URL leads to a real etcd, not to a proxy that changes answers")
+}
 
-    fn cause(mut self, cause: Cause) -> Self {
-        self.cause = cause;
-        self
-    }
+pub(crate) fn leaving() -> Failure {
+    Failure::unanswered("this client is still releasing its earlier request for this lock")
+}
 
-    /// The store was closed, so the client sent nothing.
-    pub(crate) fn closed() -> Self {
-        Self::new(ErrorKind::Closed, Applied::No, "this program has closed its connection to etcd")
-    }
+/// The claim's key is no longer in the queue. A repeated claim takes another place.
+pub(crate) fn place_lost() -> Failure {
+    Failure::unanswered("this client has lost its place in the queue")
+}
 
-    /// The claim does not fit the present use of the name.
-    pub(crate) fn refused(refusal: Refusal) -> Self {
-        let said = "the name is in use as another kind of lock";
-        Self { refusal: Some(refusal), ..Self::new(ErrorKind::Mismatch, Applied::No, said) }
-    }
+pub(crate) fn session_lost() -> Failure {
+    Failure::unanswered("the client's session (an etcd lease) has ended").because(Cause::SessionGone)
+}
 
-    /// The value of a claim's key is not from Fencepost.
-    pub(crate) fn foreign(key: &[u8]) -> Self {
-        let said = format!("the key {} in etcd contains a value that is not a lock", String::from_utf8_lossy(key));
-        Self::new(ErrorKind::ForeignValue, Applied::No, said)
-            .advise("look at the key with `etcdctl get`, then delete it or use another namespace")
-    }
-
-    /// An answer that etcd never gives.
-    pub(crate) fn puzzling() -> Self {
-        Self::new(
-            ErrorKind::Misconfigured,
-            Applied::Unknown,
-            "etcd gave an answer that this client does not understand",
-        )
-        .advise("check that the URL leads to a real etcd, not to a proxy that changes answers")
-    }
-
-    pub(crate) fn leaving() -> Self {
-        Self::new(
-            ErrorKind::Unavailable,
-            Applied::Unknown,
-            "this client is still releasing its earlier request for this lock",
-        )
-    }
-
-    /// The claim's key is no longer in the queue. A repeated claim takes another place.
-    pub(crate) fn place_lost() -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::Unknown, "this client has lost its place in the queue")
-    }
-
-    /// The change of a cell may have been applied, but another client has written the cell since.
-    pub(crate) fn overwritten() -> Self {
-        let said = "etcd did not answer a change, and another client has changed the value since";
-        Self::new(ErrorKind::Unavailable, Applied::Unknown, said)
-    }
-
-    pub(crate) fn session_lost() -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::Unknown, "the client's session (an etcd lease) has ended")
-            .cause(Cause::SessionGone)
-    }
-
-    /// The client could not connect, so it sent no request.
-    pub(crate) fn connecting(error: &tonic::transport::Error, address: &str, tls: bool) -> Self {
-        let text = chain(error);
-        let failure = if text.contains("Connection refused") {
-            unreachable(format!("nothing listens at {address}"))
-                .advise("start the server, or correct the host and port in the URL")
-        } else if let Some(advice) = certificate_advice(&text) {
-            no_tls(address, &text).advise(advice)
-        } else if tls
-            && ["certificate", "alert", "InvalidMessage", "corrupt", "HandshakeNot"].iter().any(|w| text.contains(w))
-        {
-            no_tls(address, &text).advise(
-                "name the authority that signed the members' certificates with `ca` and the client's own certificate \
+/// The client could not connect, so it sent no request.
+pub(crate) fn connecting(error: &tonic::transport::Error, address: &str, tls: bool) -> Failure {
+    let text = chain(error);
+    let failure = if text.contains("Connection refused") {
+        Failure::nothing_listens(address)
+    } else if let Some(advice) = certificate_advice(&text) {
+        no_tls(address, &text).advise(advice)
+    } else if tls
+        && ["certificate", "alert", "InvalidMessage", "corrupt", "HandshakeNot"].iter().any(|w| text.contains(w))
+    {
+        no_tls(address, &text).advise(
+            "name the authority that signed the members' certificates with `ca` and the client's own certificate \
                  with `cert` and `key`; for etcd without TLS write `etcd:`",
-            )
-        } else if text.contains("timed out") || text.contains("deadline") {
-            unreachable(format!("{address} did not answer in time"))
-        } else if tls && (text.contains("handshake") || text.contains("Connection reset")) {
-            unreachable(format!("no TLS connection to {address}: {text}"))
-                .advise("wait if the server is starting; for etcd without TLS write `etcd:`")
-        } else {
-            unreachable(format!("no connection to {address}: {text}"))
-        };
-        failure.cause(Cause::Member)
-    }
+        )
+    } else if text.contains("timed out") || text.contains("deadline") {
+        Failure::unavailable(format!("{address} did not answer in time"))
+    } else if tls && (text.contains("handshake") || text.contains("Connection reset")) {
+        Failure::unavailable(format!("no TLS connection to {address}: {text}"))
+            .advise("wait if the server is starting; for etcd without TLS write `etcd:`")
+    } else {
+        Failure::unavailable(format!("no connection to {address}: {text}"))
+    };
+    failure.because(Cause::Member)
+}
 
-    pub(crate) fn no_answer(address: &str, applied: Applied) -> Self {
-        let said = format!("etcd at {address} did not answer in time");
-        Self::new(ErrorKind::Unavailable, applied, said).cause(Cause::Member)
-    }
+pub(crate) fn no_answer(address: &str, applied: Applied) -> Failure {
+    let said = format!("etcd at {address} did not answer in time");
+    Failure::new(ErrorKind::Unavailable, applied, said).because(Cause::Member)
+}
 
-    /// The member answered a request with an error, or the connection broke.
-    pub(crate) fn answered(status: &Status, address: &str) -> Self {
-        let text = status.message();
-        // etcd's errors have fixed texts, which are a part of its interface. The codes are too coarse.
-        if let Some(said) = text.strip_prefix("etcdserver: ") {
-            return Self { said: Some(one_line(said)), ..Self::named(said, status.code(), address) };
-        }
-        if status.code() == Code::Unimplemented {
-            return Self::another_program(address);
-        }
-        if status.code() == Code::Unknown && status.source().is_none() && !text.is_empty() {
-            // Some errors come without the prefix, such as "not a primary lessor" from a leader that is cut off.
-            return Self { said: Some(one_line(text)), ..Self::passing(format!("etcd at {address} failed")) };
-        }
-        if whole(status).contains("keep-alive timed out") {
-            return Self::no_answer(address, Applied::Unknown);
-        }
-        Self::passing(format!("the connection to etcd at {address} broke"))
+/// The member answered a request with an error, or the connection broke.
+pub(crate) fn answered(status: &Status, address: &str) -> Failure {
+    let text = status.message();
+    // etcd's errors have fixed texts, which are a part of its interface. The codes are too coarse.
+    if let Some(said) = text.strip_prefix("etcdserver: ") {
+        return named(said, status.code(), address).quoting(one_line(said));
     }
+    if status.code() == Code::Unimplemented {
+        return another_program(address);
+    }
+    if status.code() == Code::Unknown && status.source().is_none() && !text.is_empty() {
+        // Some errors come without the prefix, such as "not a primary lessor" from a leader that is cut off.
+        return passing(format!("etcd at {address} failed")).quoting(one_line(text));
+    }
+    if whole(status).contains("keep-alive timed out") {
+        return no_answer(address, Applied::Unknown);
+    }
+    passing(format!("the connection to etcd at {address} broke"))
+}
 
-    fn named(said: &str, code: Code, address: &str) -> Self {
-        let no = |kind, said: &str| Self::new(kind, Applied::No, said);
-        match said {
-            "requested lease not found" => Self { pending: false, ..Self::session_lost() },
-            "permission denied" => {
-                no(ErrorKind::PermissionDenied, "etcd does not allow this user to use the keys of the namespace")
-                    .advise("run `etcdctl role grant-permission ROLE --prefix=true readwrite NAMESPACE/`")
-            }
-            "authentication failed, invalid user ID or password" => {
-                no(ErrorKind::PermissionDenied, "etcd refused the user or the password")
-                    .advise("correct them in the URL or in the password file")
-            }
-            "user name is empty" => no(ErrorKind::PermissionDenied, "etcd requires a user and a password")
-                .advise("write etcd://USER:PASSWORD@HOST, or use the URL options `user` and `password_file`"),
-            "authentication is not enabled" => {
-                no(ErrorKind::Misconfigured, "the URL gives a user, but this etcd has authentication turned off")
-                    .advise("remove the user from the URL, or run `etcdctl auth enable`")
-            }
-            "invalid auth token" | "revision of auth store is old" => {
-                no(ErrorKind::PermissionDenied, "etcd no longer accepts the client's login").cause(Cause::Login)
-            }
-            "no leader" => unreachable(format!("the etcd cluster has no leader, according to its member {address}"))
+fn named(said: &str, code: Code, address: &str) -> Failure {
+    let no = |kind, said: &str| Failure::new(kind, Applied::No, said);
+    match said {
+        "requested lease not found" => session_lost().no_longer_pending(),
+        "permission denied" => {
+            no(ErrorKind::PermissionDenied, "etcd does not allow this user to use the keys of the namespace")
+                .advise("run `etcdctl role grant-permission ROLE --prefix=true readwrite NAMESPACE/`")
+        }
+        "authentication failed, invalid user ID or password" => {
+            no(ErrorKind::PermissionDenied, "etcd refused the user or the password")
+                .advise("correct them in the URL or in the password file")
+        }
+        "user name is empty" => no(ErrorKind::PermissionDenied, "etcd requires a user and a password")
+            .advise("write etcd://USER:PASSWORD@HOST, or use the URL options `user` and `password_file`"),
+        "authentication is not enabled" => {
+            no(ErrorKind::Misconfigured, "the URL gives a user, but this etcd has authentication turned off")
+                .advise("remove the user from the URL, or run `etcdctl auth enable`")
+        }
+        "invalid auth token" | "revision of auth store is old" => {
+            no(ErrorKind::PermissionDenied, "etcd no longer accepts the client's login").because(Cause::Login)
+        }
+        "no leader" => {
+            Failure::unavailable(format!("the etcd cluster has no leader, according to its member {address}"))
                 .advise("start members or repair the network until a majority of the members can reach each other")
-                .cause(Cause::Member),
-            // etcd also answers so to requests that were under way when it reached the quota, and applies those.
-            "mvcc: database space exceeded" => {
-                let full = "the etcd database is full and refuses writes";
-                let failure = Self::new(ErrorKind::Unavailable, Applied::Unknown, full).cause(Cause::Full);
-                Self { pending: false, ..failure }
-                    .advise("compact and defragment the database, then run `etcdctl alarm disarm`")
+                .because(Cause::Member)
+        }
+        // etcd also answers so to requests that were under way when it reached the quota, and applies those.
+        "mvcc: database space exceeded" => {
+            let full = "the etcd database is full and refuses writes";
+            Failure::unanswered(full)
+                .because(Cause::Full)
+                .no_longer_pending()
+                .advise("compact and defragment the database, then run `etcdctl alarm disarm`")
+        }
+        // The code is `Unavailable` up to etcd 3.5, and `FailedPrecondition` since.
+        "rpc not supported for learner" => {
+            Failure::unavailable(format!("the etcd member {address} is a learner, which serves no clients"))
+                .advise("name a voting member in the URL as well, or promote this one with `etcdctl member promote`")
+                .because(Cause::Member)
+        }
+        "not capable" => Failure::unavailable(format!("etcd at {address} is starting")).because(Cause::Member),
+        "corrupt cluster" => no(ErrorKind::Corrupt, "etcd reports that its own data is corrupt")
+            .advise("find the damaged member with `etcdctl alarm list`, and replace it"),
+        "mvcc: required revision has been compacted" => {
+            no(ErrorKind::Unavailable, "etcd has already compacted the revision that the client needs")
+        }
+        _ => match code {
+            // etcd checks the request before it applies anything.
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::NotFound => {
+                no(ErrorKind::Misconfigured, &format!("etcd at {address} refused the request"))
             }
-            // The code is `Unavailable` up to etcd 3.5, and `FailedPrecondition` since.
-            "rpc not supported for learner" => {
-                unreachable(format!("the etcd member {address} is a learner, which serves no clients"))
-                    .advise(
-                        "name a voting member in the URL as well, or promote this one with `etcdctl member promote`",
-                    )
-                    .cause(Cause::Member)
-            }
-            "not capable" => unreachable(format!("etcd at {address} is starting")).cause(Cause::Member),
-            "corrupt cluster" => no(ErrorKind::Corrupt, "etcd reports that its own data is corrupt")
-                .advise("find the damaged member with `etcdctl alarm list`, and replace it"),
-            "mvcc: required revision has been compacted" => {
-                no(ErrorKind::Unavailable, "etcd has already compacted the revision that the client needs")
-            }
-            _ => match code {
-                // etcd checks the request before it applies anything.
-                Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::NotFound => {
-                    no(ErrorKind::Misconfigured, &format!("etcd at {address} refused the request"))
-                }
-                // "request timed out", "leader changed", "too many requests", "server stopped" and the like.
-                _ => Self::passing(format!("etcd at {address} failed")),
-            },
-        }
+            // "request timed out", "leader changed", "too many requests", "server stopped" and the like.
+            _ => passing(format!("etcd at {address} failed")),
+        },
     }
+}
 
-    /// The outcome of the request is unknown, and another member may answer it.
-    fn passing(message: String) -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::Unknown, message).cause(Cause::Member)
+/// The outcome of the request is unknown, and another member may answer it.
+fn passing(message: String) -> Failure {
+    Failure::unanswered(message).because(Cause::Member)
+}
+
+fn another_program(address: &str) -> Failure {
+    let said = format!("the server at {address} is not etcd, or requires TLS");
+    Failure::misconfigured(said)
+        .advise("check host and port (clients use 2379 by default), and write `etcds:` for a server with TLS")
+        .because(Cause::Member)
+}
+
+/// The first request on a connection failed. The server may not be etcd, or may want TLS or a certificate.
+pub(crate) fn answered_first(status: &Status, address: &str, tls: bool) -> Failure {
+    let failure = answered(status, address);
+    if failure.advice().is_some() || failure.quote().is_some() || failure.kind != ErrorKind::Unavailable {
+        return failure;
     }
-
-    fn another_program(address: &str) -> Self {
-        let said = format!("the server at {address} is not etcd, or requires TLS");
-        Self::new(ErrorKind::Misconfigured, Applied::No, said)
-            .advise("check host and port (clients use 2379 by default), and write `etcds:` for a server with TLS")
-            .cause(Cause::Member)
+    let text = whole(status);
+    let holds = |signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
+    // A proxy's own page, while etcd is away.
+    if holds(&["status: 429", "status: 502", "status: 503", "status: 504"]) {
+        return failure;
     }
-
-    /// The first request on a connection failed. The server may not be etcd, or may want TLS or a certificate.
-    pub(crate) fn before_any_answer(self, status: &Status, address: &str, tls: bool) -> Self {
-        if self.advice.is_some() || self.said.is_some() || self.kind != ErrorKind::Unavailable {
-            return self;
-        }
-        let text = whole(status);
-        let holds = |signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
-        // A proxy's own page, while etcd is away.
-        if holds(&["status: 429", "status: 502", "status: 503", "status: 504"]) {
-            return self;
-        }
-        if holds(&[
-            "frame with invalid size",
-            "protocol error",
-            "PROTOCOL_ERROR",
-            "FRAME_SIZE_ERROR",
-            "invalid compression flag",
-        ]) {
-            return Self::another_program(address);
-        }
-        if holds(&["certificate", "received fatal alert"]) {
-            let advice = "name the authority that signed the members' certificates with `ca`, and the client's own \
+    if holds(&[
+        "frame with invalid size",
+        "protocol error",
+        "PROTOCOL_ERROR",
+        "FRAME_SIZE_ERROR",
+        "invalid compression flag",
+    ]) {
+        return another_program(address);
+    }
+    if holds(&["certificate", "received fatal alert"]) {
+        let advice = "name the authority that signed the members' certificates with `ca`, and the client's own \
                           certificate with `cert` and `key`";
-            return no_tls(address, &text).advise(advice).cause(Cause::Member);
-        }
-        let said = format!("{address} closed the connection without an answer");
-        let failure = Self::new(ErrorKind::Unavailable, self.applied, said).cause(self.cause);
-        failure.advise(if tls {
-            "wait if the server is starting; if it requires a client certificate, add `cert` and `key`"
-        } else {
-            "wait if the server is starting; otherwise check the port (2379 by default), and write `etcds:` for a \
+        return no_tls(address, &text).advise(advice).because(Cause::Member);
+    }
+    let said = format!("{address} closed the connection without an answer");
+    let failure = Failure::new(ErrorKind::Unavailable, failure.applied, said).because(failure.cause);
+    failure.advise(if tls {
+        "wait if the server is starting; if it requires a client certificate, add `cert` and `key`"
+    } else {
+        "wait if the server is starting; otherwise check the port (2379 by default), and write `etcds:` for a \
              server with TLS"
-        })
-    }
-
-    /// States that an earlier try of the same request may have taken effect.
-    pub(crate) fn after_unclear(mut self, unclear: bool) -> Self {
-        if unclear {
-            (self.applied, self.pending) = (Applied::Unknown, true);
-        }
-        self
-    }
-
-    /// States that etcd has not applied the operation, and will not.
-    pub(crate) fn not_applied(self) -> Self {
-        Self { applied: Applied::No, pending: false, ..self }
-    }
-
-    /// The error for one operation on one lock.
-    pub(crate) fn error(&self, operation: Operation, name: Option<&LockName>) -> Error {
-        if let (Some(refusal), Some(name)) = (self.refusal, name) {
-            return refusal.error(operation, name).in_store(STORE);
-        }
-        let mut error =
-            Error::new(self.kind, operation, &self.message).with_applied(self.applied).in_store(STORE).about(name);
-        if let Some(said) = &self.said {
-            error = error.caused_by(said.as_str());
-        }
-        if let Some(advice) = self.advice {
-            error = error.advise(advice);
-        }
-        error
-    }
+    })
 }
 
 fn no_tls(address: &str, text: &str) -> Failure {
-    Failure::new(ErrorKind::Misconfigured, Applied::No, format!("no TLS connection to {address}: {text}"))
-}
-
-fn unreachable(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorKind::Unavailable, Applied::No, message)
+    Failure::misconfigured(format!("no TLS connection to {address}: {text}"))
 }
 
 /// What a status says, and all that caused it, on one line.
@@ -316,7 +223,7 @@ fn whole(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
-    use fencepost_core::error::Retry;
+    use fencepost_core::error::{Operation, Retry};
 
     use super::*;
 
@@ -334,10 +241,7 @@ mod tests {
         ] {
             let status = Status::new(code, &said);
             // The first request on a connection fares no worse.
-            for failure in [
-                Failure::answered(&status, "h:1"),
-                Failure::answered(&status, "h:1").before_any_answer(&status, "h:1", false),
-            ] {
+            for failure in [answered(&status, "h:1"), answered_first(&status, "h:1", false)] {
                 let error = failure.error(Operation::Release, None);
                 assert_eq!((error.applied(), error.retry()), (applied, retry), "{error}");
                 assert!(error.to_string().contains(said.trim_start_matches("etcdserver: ")), "{error}");
@@ -347,11 +251,10 @@ mod tests {
             "protocol error: received message with invalid compression flag: 60 (valid flags are 0 and 1) while receiving \
              response with status: 503 Service Unavailable",
         );
-        let error =
-            Failure::answered(&page, "h:1").before_any_answer(&page, "h:1", false).error(Operation::Release, None);
+        let error = answered_first(&page, "h:1", false).error(Operation::Release, None);
         assert_eq!((error.applied(), error.retry()), (Applied::Unknown, Retry::Later), "{error}");
         // Nobody knows what became of a request whose connection breaks, whatever it breaks by.
-        let broke = Failure::answered(&Status::unknown("h2 protocol error: PROTOCOL_ERROR"), "h:1");
+        let broke = answered(&Status::unknown("h2 protocol error: PROTOCOL_ERROR"), "h:1");
         let error = broke.error(Operation::Release, None);
         assert_eq!((error.applied(), error.retry()), (Applied::Unknown, Retry::Later), "{error}");
     }

@@ -33,7 +33,7 @@ use crate::{
     },
     attempt::{Answered, Outcome, busy, contention, refuse, refuse_placed, send},
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     keys::Kind,
     place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
     queue::first,
@@ -153,7 +153,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
     match take_place_if(client, claim, &no_lock, &record).await? {
         Some(outcome) => Ok(outcome),
         // The keys that look like claims of a lock are foreign.
-        None => take_place_if(client, claim, &[], &record).await?.ok_or_else(Failure::puzzling),
+        None => take_place_if(client, claim, &[], &record).await?.ok_or_else(failure::puzzling),
     }
 }
 
@@ -178,7 +178,7 @@ async fn take_place_if(
     let Seen { own, claims, refusal, oldest } = Seen::read(client, name, of, &mut answered).await?;
     let own = match (own, refusal) {
         (Some(own), _) => own,
-        (None, _) if placed => return Err(Failure::puzzling()),
+        (None, _) if placed => return Err(failure::puzzling()),
         (None, Some(refusal)) => return refuse(client, claim, answered.unclear, refusal).await,
         (None, None) => return Ok(None),
     };
@@ -333,7 +333,7 @@ async fn state_among(
             let ahead = ClaimKey::new(before.kv.clone());
             Ok(Some(ClaimState::Waits(Place::new(created, ahead, seen, waits_for))))
         }
-        (None, None) => Err(Failure::puzzling()), // all permits are free, and the claim wants no more than there are
+        (None, None) => Err(failure::puzzling()), // all permits are free, and the claim wants no more than there are
     }
 }
 

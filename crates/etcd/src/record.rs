@@ -9,7 +9,11 @@ use fencepost_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{api::KeyValue, config::Recipe, failure::Failure};
+use crate::{
+    api::KeyValue,
+    config::Recipe,
+    failure::{self, Failure},
+};
 
 /// The version of this format. The client refuses newer ones.
 const VERSION: u32 = 1;
@@ -103,7 +107,7 @@ impl Record {
                     since_unix_ms: None,
                 })
             }
-            _ => Err(Failure::foreign(&kv.key)),
+            _ => Err(failure::foreign(&kv.key)),
         }
     }
 

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use crate::{
     api::{KeyValue, created_by, exactly, put_again, revision, txn_if},
     client::{Client, RENEWED_TOGETHER},
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     queue::{Queue, why_lost},
     record::Record,
     session::Session,
@@ -76,7 +76,7 @@ async fn answer(
         }
         Some(Err(failure)) if failure.cause == Cause::SessionGone => Ok(Renewal::Lost(LossReason::SessionExpired)),
         Some(Err(failure)) => Err(failure.clone()),
-        None => Err(Failure::puzzling()),
+        None => Err(failure::puzzling()),
     }
 }
 
@@ -106,7 +106,7 @@ async fn read_keys(client: &Client, claims: &[Arc<Claim>]) -> Result<Vec<Option<
         };
         let mut there = Vec::with_capacity(keys.len());
         for _ in &keys {
-            let key = read.next().ok_or_else(Failure::puzzling)?;
+            let key = read.next().ok_or_else(failure::puzzling)?;
             there.extend(key.filter(|key| key.create_revision == created));
         }
         let complete = there.len() == keys.len();

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::{
     claims::Claims,
     connection::Connection,
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     keys::Keys,
     session::Session,
 };
@@ -93,19 +93,19 @@ impl Sessions {
     /// Makes sure that etcd has answered a keep-alive that was sent after `since`. Callers at the same time share one.
     pub(crate) async fn keep_alive(&self, session: &Session, since: Moment) -> Result<(), Failure> {
         let current = || match session.is_lost() {
-            true => Err(Failure::session_lost()),
+            true => Err(failure::session_lost()),
             false => Ok((session.granted().0.moment() >= since).then_some(())),
         };
         let attempt = async {
             let Some((sent, ttl)) = self.connection.keep_alive(session.id).await? else {
                 self.lose(session);
-                return Err(Failure::session_lost());
+                return Err(failure::session_lost());
             };
             // It has outlived its TTL, so it may come from a snapshot, with claims that this client has released since.
             if session.may_be_over(sent.moment()) {
                 self.lose(session);
                 self.revoke(session).await;
-                return Err(Failure::session_lost());
+                return Err(failure::session_lost());
             }
             session.renewed(sent, ttl);
             Ok(())
@@ -153,7 +153,7 @@ impl Sessions {
     async fn open(self: &Arc<Self>, slot: &Arc<Slot>, ttl: Ttl) -> Result<Arc<Session>, Failure> {
         let sent = Sent::now(&*self.clock);
         let lease = self.connection.grant_lease(whole_seconds(ttl)).await?;
-        let ttl = u64::try_from(lease.ttl).ok().filter(|ttl| *ttl > 0).ok_or_else(Failure::puzzling)?;
+        let ttl = u64::try_from(lease.ttl).ok().filter(|ttl| *ttl > 0).ok_or_else(failure::puzzling)?;
         let (barrier, ttl) = (self.keys.barrier(lease.id), Duration::from_secs(ttl));
         let session = Arc::new(Session::new(lease.id, barrier, sent, ttl, self.clock.clone()));
         slot.install(Some(session.clone()));

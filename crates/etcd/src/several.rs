@@ -14,7 +14,7 @@ use crate::{
     api::{KeyValue, MAX_TXN_OPS, TxnRequest, below, none_below, put},
     attempt::{Outcome, busy, misfit, not_placed, refuse, send},
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     place::{ClaimState, HeldKey},
     record::Record,
     release::leave_queue,
@@ -53,21 +53,21 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim) -> Result<Outcome,
         0 => {}
         all if all == wants.len() => {
             // An earlier try of the same claim was applied.
-            let own = oldest.into_iter().next().ok_or_else(Failure::puzzling)?;
+            let own = oldest.into_iter().next().ok_or_else(failure::puzzling)?;
             let held = HeldKey::new(own, answered.seen);
             return Ok(answered.outcome(ClaimState::Holds(held), Contention::default()));
         }
         _ => {
             // It was applied, and somebody has deleted one of our keys since.
             leave_queue(client, claim).await?;
-            return Err(Failure::place_lost());
+            return Err(failure::place_lost());
         }
     }
     let in_the_way = wants
         .iter()
         .zip(&prefixes)
         .find_map(|(want, prefix)| Some((want, prefix, oldest.iter().find(|kv| kv.key.starts_with(prefix))?)));
-    let (want, prefix, oldest) = in_the_way.ok_or_else(Failure::puzzling)?;
+    let (want, prefix, oldest) = in_the_way.ok_or_else(failure::puzzling)?;
     if !client.keys.is_claim(prefix, &oldest.key) {
         not_placed(client, claim, answered.unclear).await?;
         return Err(not_in_one_step("locks with foreign keys below them"));

@@ -24,7 +24,7 @@ use crate::{
     api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, none_in, put},
     attempt::{Outcome, busy, contention, misfit, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
     record::Record,
 };
@@ -65,7 +65,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
             }
         }
         // The condition failed as of the same revision, so there is a key.
-        (None, _, None) => Err(Failure::puzzling()),
+        (None, _, None) => Err(failure::puzzling()),
     }
 }
 
@@ -73,7 +73,7 @@ async fn take_place(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Fail
     match take_place_if(client, claim, &client.keys.no_permits(claim.name())).await? {
         Some(outcome) => Ok(outcome),
         // The keys among the permits are foreign, or claims behind those of a lock.
-        None => take_place_if(client, claim, &[]).await?.ok_or_else(Failure::puzzling),
+        None => take_place_if(client, claim, &[]).await?.ok_or_else(failure::puzzling),
     }
 }
 
@@ -102,7 +102,7 @@ async fn take_place_if(
         return refuse_behind_permits(client, claim, answered, look(client, claim, None)).await;
     }
     let mut reads = std::mem::take(&mut answered.response).firsts();
-    let own = reads.next().flatten().ok_or_else(Failure::puzzling)?;
+    let own = reads.next().flatten().ok_or_else(failure::puzzling)?;
     let (writer, oldest, permits) = (reads.next().flatten(), reads.next().flatten(), reads.next().flatten().is_some());
     // Every writer is before a key that was just created.
     let state = if own.create_revision == answered.seen && !permits {

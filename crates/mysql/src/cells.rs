@@ -19,7 +19,7 @@ use mysql_async::Row;
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     statements::{NOW, at, bytes, column, or_null},
 };
 
@@ -123,7 +123,7 @@ fn of(key: &LockName) -> impl Fn(Failure) -> Error {
 
 fn cell(row: &Row) -> Result<Cell, Failure> {
     let by: Vec<u8> = column(row, 2)?;
-    let by = <[u8; OWNER_BYTES]>::try_from(by).map_err(|_| Failure::foreign())?;
+    let by = <[u8; OWNER_BYTES]>::try_from(by).map_err(|_| failure::foreign())?;
     let left: Option<u64> = column(row, 3)?;
     Ok(Cell {
         value: column::<Vec<u8>>(row, 0)?.into(),

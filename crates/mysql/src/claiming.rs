@@ -13,7 +13,7 @@ use fencepost_core::{
 use crate::{
     client::Client,
     config,
-    failure::{Failure, unless_conflict},
+    failure::{self, Failure, unless_conflict},
     sign::Sign,
     statements, waiting,
 };
@@ -58,7 +58,7 @@ async fn in_mode(client: &Arc<Client>, claim: &Claim, patience: Patience, step: 
     };
     match once().await? {
         Some(claimed) => Ok(claimed),
-        None => once().await.map_err(Error::outcome_unknown)?.ok_or_else(Failure::broken).map_err(of(claim)),
+        None => once().await.map_err(Error::outcome_unknown)?.ok_or_else(failure::broken).map_err(of(claim)),
     }
 }
 
@@ -103,7 +103,7 @@ async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> R
     let counted_from = Sent::now(&*client.clock);
     let answer = unless_conflict(client.connection.call(statement).await).map_err(of(claim))?;
     let Some(answer) = answer.filter(|answer| answer.changed > 0) else { return Ok(None) };
-    let fence = Fence::new(answer.number).ok_or_else(Failure::unexpected_answer).map_err(of(claim))?;
+    let fence = Fence::new(answer.number).ok_or_else(failure::unexpected_answer).map_err(of(claim))?;
     if let Step::Confirm = step {
         client.waiters.remove(claim.owner(), claim.name());
         client.waiters.set_wanted(claim.owner());

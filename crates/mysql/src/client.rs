@@ -21,7 +21,7 @@ use fencepost_core::{
 use crate::{
     config::MysqlConfig,
     connection::Connection,
-    failure::{FENCE_ADVICE, Failure, STORE, unless_conflict},
+    failure::{self, FENCE_ADVICE, Failure, STORE, unless_conflict},
     sign::Sign,
     statements::{self, Version},
     waiters::Waiters,
@@ -83,7 +83,7 @@ impl Client {
         let mut ended = HashSet::new();
         for some in others.chunks(CHUNK) {
             let rows = self.connection.call(statements::read_signs(some)).await?.rows;
-            let row = rows.first().ok_or_else(Failure::unexpected_answer)?;
+            let row = rows.first().ok_or_else(failure::unexpected_answer)?;
             if !statements::takes_writes(row)? {
                 break; // a proxy may send reads to a replica, where every sign is free
             }
@@ -124,7 +124,7 @@ impl Records for Client {
         let read = async {
             let sent = Sent::now(&*self.clock);
             let rows = self.connection.call(statements::read(&self.namespace, name)).await?.rows;
-            let mut seen = statements::seen(rows.first().ok_or_else(Failure::unexpected_answer)?, sent)?;
+            let mut seen = statements::seen(rows.first().ok_or_else(failure::unexpected_answer)?, sent)?;
             // The time is that of the statement's start, and the row can be newer. Its lease must not seem too long (T1).
             seen.now = seen.now.or_later_by(self.clock.now().since(sent.moment()));
             self.expire_ended(vec![&mut seen.record]).await.map(|()| seen)

@@ -21,7 +21,7 @@ use mysql_async::Opts;
 
 use crate::{
     config::{Mode, MysqlConfig},
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     session::{Answer, Repeat, Session},
     sign::Sign,
     statements::{TABLES, takes_writes},
@@ -96,7 +96,7 @@ impl Connection {
         if now.since(*self.checked.lock()) >= CHECK_EVERY {
             *self.checked.lock() = now;
             let (session, answer) = (self.session().await?, self.call("SELECT @@global.read_only".to_owned()).await?);
-            if !takes_writes(answer.rows.first().ok_or_else(Failure::unexpected_answer)?)? {
+            if !takes_writes(answer.rows.first().ok_or_else(failure::unexpected_answer)?)? {
                 self.forget(&session);
             }
         }
@@ -137,8 +137,12 @@ impl Connection {
         })
     }
 
-    fn in_context(&self, failure: Failure) -> Failure {
-        if self.took_writes.load(Relaxed) { failure.after_writes() } else { failure }
+    /// For a client that could write before, a server that is read-only now is only unavailable for a while.
+    fn in_context(&self, mut failure: Failure) -> Failure {
+        if failure.cause == Cause::ReadOnly && self.took_writes.load(Relaxed) {
+            failure.kind = ErrorKind::Unavailable;
+        }
+        failure
     }
 
     fn forget(&self, session: &Arc<Session>) {
@@ -221,7 +225,7 @@ impl Connection {
                 worst = Some(failure);
             }
         }
-        Err(worst.unwrap_or_else(Failure::unexpected_answer))
+        Err(worst.unwrap_or_else(failure::unexpected_answer))
     }
 
     async fn connect(&self, address: &str, options: &Opts) -> Result<Session, Failure> {

@@ -10,7 +10,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     statements::{NOW, column},
 };
 
@@ -58,7 +58,7 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
 
 async fn value(client: &Client, text: &str) -> Result<u64, Failure> {
     let rows = client.connection.call(text.to_owned()).await?.rows;
-    column(rows.first().ok_or_else(Failure::unexpected_answer)?, 0)
+    column(rows.first().ok_or_else(failure::unexpected_answer)?, 0)
 }
 
 async fn rights(client: &Client) -> Result<Finding, Failure> {

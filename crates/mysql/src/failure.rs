@@ -1,12 +1,7 @@
 //! Errors of the server and the connection, in words on which a user can act. They contain the server's own text only if it
 //! names objects and users, never if it could quote one of our values.
 
-use std::borrow::Cow;
-
-use fencepost_core::{
-    error::{Applied, Error, ErrorKind, Operation, chain, one_line},
-    name::LockName,
-};
+use fencepost_core::error::{Applied, ErrorKind, chain, one_line};
 use mysql_async::{DriverError, ServerError};
 
 /// The store's name in messages.
@@ -15,20 +10,13 @@ pub(crate) const STORE: &str = "MySQL";
 pub(crate) const FENCE_ADVICE: &str =
     "set the column `fence` of the lock's row to a number just above every fence that a resource has seen";
 
-/// A failure, which becomes one error for each lock that it concerns.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) kind: ErrorKind,
-    pub(crate) applied: Applied,
-    pub(crate) cause: Cause,
-    message: String,
-    advice: Option<Cow<'static, str>>,
-}
+pub(crate) type Failure = fencepost_core::failure::Failure<Cause>;
 
 /// What the client can do about a failure by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// Nothing.
+    #[default]
     Other,
     /// The connection broke: connect again.
     Broken,
@@ -44,136 +32,83 @@ pub(crate) enum Cause {
     ReadOnly,
 }
 
-impl Failure {
-    pub(crate) fn new(kind: ErrorKind, applied: Applied, message: impl Into<String>) -> Self {
-        Self { kind, applied, cause: Cause::Other, message: message.into(), advice: None }
-    }
+impl fencepost_core::failure::Cause for Cause {
+    const STORE: &'static str = STORE;
+}
 
-    fn because(self, cause: Cause) -> Self {
-        Self { cause, ..self }
-    }
+/// The connection broke, so the server may have applied the statement.
+pub(crate) fn broken() -> Failure {
+    Failure::unanswered("the connection to MySQL broke").because(Cause::Broken)
+}
 
-    pub(crate) fn advise(self, advice: impl Into<Cow<'static, str>>) -> Self {
-        Self { advice: Some(advice.into()), ..self }
-    }
+/// The same before the statement was sent.
+pub(crate) fn broken_before() -> Failure {
+    broken().not_applied()
+}
 
-    /// The server is out of reach or refuses for now. Nothing was applied.
-    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::No, message)
-    }
+pub(crate) fn no_answer() -> Failure {
+    Failure::unanswered("MySQL did not answer in time").because(Cause::Broken)
+}
 
-    /// An administrator must change something. Nothing was applied.
-    pub(crate) fn misconfigured(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Misconfigured, Applied::No, message)
-    }
+pub(crate) fn read_only(address: &str) -> Failure {
+    let said = format!("{address} is read-only (`read_only = ON`), as a replica is");
+    let advice = "name the primary in the URL, or all servers: mysql://HOST1,HOST2/DATABASE";
+    Failure::misconfigured(said).advise(advice).because(Cause::ReadOnly)
+}
 
-    /// The connection broke, so the server may have applied the statement.
-    pub(crate) fn broken() -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::Unknown, "the connection to MySQL broke").because(Cause::Broken)
-    }
-
-    /// The same before the statement was sent.
-    pub(crate) fn broken_before() -> Self {
-        Self { applied: Applied::No, ..Self::broken() }
-    }
-
-    pub(crate) fn no_answer() -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::Unknown, "MySQL did not answer in time").because(Cause::Broken)
-    }
-
-    pub(crate) fn closed() -> Self {
-        Self::new(ErrorKind::Closed, Applied::No, "this program has closed its connection to MySQL")
-    }
-
-    pub(crate) fn read_only(address: &str) -> Self {
-        let said = format!("{address} is read-only (`read_only = ON`), as a replica is");
-        let advice = "name the primary in the URL, or all servers: mysql://HOST1,HOST2/DATABASE";
-        Self::misconfigured(said).advise(advice).because(Cause::ReadOnly)
-    }
-
-    /// A server that took writes before and does not now is only unavailable for a while.
-    pub(crate) fn after_writes(self) -> Self {
-        Self { kind: if self.cause == Cause::ReadOnly { ErrorKind::Unavailable } else { self.kind }, ..self }
-    }
-
-    /// An earlier try may have been applied all the same.
-    pub(crate) fn after(self, first: &Failure) -> Self {
-        Self { applied: if first.applied == Applied::No { self.applied } else { Applied::Unknown }, ..self }
-    }
-
-    pub(crate) fn unexpected_answer() -> Self {
-        Self::new(
-            ErrorKind::Misconfigured,
-            Applied::Unknown,
-            "MySQL gave an answer that this client does not understand",
-        )
+pub(crate) fn unexpected_answer() -> Failure {
+    Failure::not_understood()
         .advise("check whether a proxy changes the statements, or somebody changed Fencepost's tables")
-    }
+}
 
-    /// The row of a lock is not as this store writes it.
-    pub(crate) fn foreign() -> Self {
-        Self::new(
-            ErrorKind::ForeignValue,
-            Applied::No,
-            "the lock's row in `fencepost_locks` contains something foreign",
-        )
+/// The row of a lock is not as this store writes it.
+pub(crate) fn foreign() -> Failure {
+    Failure::new(ErrorKind::ForeignValue, Applied::No, "the lock's row in `fencepost_locks` contains something foreign")
         .advise("find out who writes there, then delete the row; the fence rises all the same")
-    }
+}
 
-    pub(crate) fn no_fence() -> Self {
-        let said = "the last fence of the lock is so high that none can follow it";
-        Self::new(ErrorKind::Corrupt, Applied::No, said).advise(FENCE_ADVICE)
-    }
+pub(crate) fn no_fence() -> Failure {
+    let said = "the last fence of the lock is so high that none can follow it";
+    Failure::new(ErrorKind::Corrupt, Applied::No, said).advise(FENCE_ADVICE)
+}
 
-    /// The client could not connect, or the first checks failed.
-    pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Self {
-        use mysql_async::{Error, IoError};
-        match error {
-            Error::Server(answer) => Self { applied: Applied::No, ..answered(answer) },
-            Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-                Self::misconfigured(format!("{address} does not support TLS"))
-                    .advise("set up a certificate in the server, or write `?sslmode=disable`")
+/// The client could not connect, or the first checks failed.
+pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Failure {
+    use mysql_async::{Error, IoError};
+    match error {
+        Error::Server(answer) => by_number(answer).not_applied(),
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+            Failure::misconfigured(format!("{address} does not support TLS"))
+                .advise("set up a certificate in the server, or write `?sslmode=disable`")
+        }
+        Error::Driver(DriverError::UnknownAuthPlugin { name }) => {
+            Failure::misconfigured(format!("{address} wants a login by {name:?}, which this client does not know"))
+                .advise("give the user a password by caching_sha2_password or mysql_native_password")
+        }
+        Error::Io(IoError::Io(cause)) if cause.kind() == std::io::ErrorKind::ConnectionRefused => {
+            Failure::nothing_listens(address)
+        }
+        other => {
+            let text = chain(other);
+            // TLS reports some of its failures as failures to read.
+            let is_tls = matches!(other, Error::Io(IoError::Tls(_)))
+                || ["invalid peer certificate", "received fatal alert"].iter().any(|part| text.contains(part));
+            if is_tls {
+                return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(
+                    "name the server's authority with `ca`, and the client's own certificate with `cert` and `key`",
+                );
             }
-            Error::Driver(DriverError::UnknownAuthPlugin { name }) => {
-                Self::misconfigured(format!("{address} wants a login by {name:?}, which this client does not know"))
-                    .advise("give the user a password by caching_sha2_password or mysql_native_password")
-            }
-            Error::Io(IoError::Io(cause)) if cause.kind() == std::io::ErrorKind::ConnectionRefused => {
-                Self::unavailable(format!("nothing listens at {address}"))
-                    .advise("start the server, or correct the host and port in the URL")
-            }
-            other => {
-                let text = chain(other);
-                // TLS reports some of its failures as failures to read.
-                let is_tls = matches!(other, Error::Io(IoError::Tls(_)))
-                    || ["invalid peer certificate", "received fatal alert"].iter().any(|part| text.contains(part));
-                if is_tls {
-                    return Self::misconfigured(format!("no TLS connection to {address}: {text}")).advise(
-                        "name the server's authority with `ca`, and the client's own certificate with `cert` and `key`",
-                    );
-                }
-                Self::unavailable(format!("no connection to {address}: {text}"))
-            }
+            Failure::unavailable(format!("no connection to {address}: {text}"))
         }
     }
+}
 
-    /// A statement failed.
-    pub(crate) fn answered(error: &mysql_async::Error) -> Self {
-        match error {
-            mysql_async::Error::Server(answer) => answered(answer),
-            mysql_async::Error::Driver(DriverError::PacketTooLarge) => too_large(),
-            _ => Self::broken(),
-        }
-    }
-
-    /// As an error of one operation on one lock.
-    pub(crate) fn error(&self, operation: Operation, name: Option<&LockName>) -> Error {
-        let error =
-            Error::new(self.kind, operation, &self.message).with_applied(self.applied).in_store(STORE).about(name);
-        match &self.advice {
-            Some(advice) => error.advise(&**advice),
-            None => error,
-        }
+/// A statement failed.
+pub(crate) fn answered(error: &mysql_async::Error) -> Failure {
+    match error {
+        mysql_async::Error::Server(answer) => by_number(answer),
+        mysql_async::Error::Driver(DriverError::PacketTooLarge) => too_large(),
+        _ => broken(),
     }
 }
 
@@ -191,15 +126,14 @@ fn too_large() -> Failure {
 }
 
 /// What the server answered, by its error numbers. Each statement is a transaction: what fails is rolled back.
-fn answered(answer: &ServerError) -> Failure {
+fn by_number(answer: &ServerError) -> Failure {
     let said = || one_line(&answer.message);
-    let denied = |message: String| Failure::new(ErrorKind::PermissionDenied, Applied::No, message);
     match answer.code {
-        1045 | 1698 => denied(format!("MySQL refused the user or the password: {}", said()))
+        1045 | 1698 => Failure::denied(format!("MySQL refused the user or the password: {}", said()))
             .advise("correct them in the URL or the password file, or write `?sslmode=verify-full` if the server requires TLS"),
-        1044 | 1142 | 1143 | 1227 | 1370 => denied(format!("MySQL does not allow this user to do that: {}", said()))
+        1044 | 1142 | 1143 | 1227 | 1370 => Failure::denied(format!("MySQL does not allow this user to do that: {}", said()))
             .advise("give the user the rights that docs/stores/mysql.md lists"),
-        1129 | 1130 => denied(format!("MySQL refuses connections from this host: {}", said())),
+        1129 | 1130 => Failure::denied(format!("MySQL refuses connections from this host: {}", said())),
         1049 => Failure::misconfigured(format!("MySQL: {}", said()))
             .advise("create the database, or correct its name in the URL"),
         1046 => Failure::misconfigured("the URL names no database").advise("write mysql://USER@HOST/DATABASE"),
@@ -207,7 +141,7 @@ fn answered(answer: &ServerError) -> Failure {
             .advise("create it with the SQL in docs/stores/mysql.md, or let a user with the right CREATE use a lock once")
             .because(Cause::NoTable),
         1060 | 1359 => Failure::misconfigured(said()).because(Cause::Exists),
-        1419 => denied("MySQL allows this user no triggers, because the server writes a binary log".to_owned())
+        1419 => Failure::denied("MySQL allows this user no triggers, because the server writes a binary log".to_owned())
             .advise("set `log_bin_trust_function_creators = 1`, or let an administrator run this"),
         1054 => Failure::misconfigured(format!("Fencepost's tables have other columns: {}", said()))
             .advise("use the version of Fencepost that created them"),
@@ -218,8 +152,8 @@ fn answered(answer: &ServerError) -> Failure {
         1205 => Failure::unavailable("another transaction has locked the lock's row or table").because(Cause::Locked).advise(
             "end the oldest transaction: SELECT trx_mysql_thread_id, trx_started FROM information_schema.innodb_trx ORDER BY 2",
         ),
-        1290 | 1792 | 1836 => Failure::read_only("MySQL"),
-        1264 | 1690 => Failure::no_fence(),
+        1290 | 1792 | 1836 => read_only("MySQL"),
+        1264 | 1690 => no_fence(),
         1153 | 1301 => too_large(),
         3159 => Failure::misconfigured("the server requires TLS").advise("write `?sslmode=verify-full`"),
         1040 | 1203 | 1226 => Failure::unavailable(format!("MySQL has no free connection: {}", said()))
@@ -231,9 +165,9 @@ fn answered(answer: &ServerError) -> Failure {
         3032 => Failure::unavailable("MySQL is in offline mode"),
         1317 | 1969 | 3024 => Failure::unavailable("MySQL cancelled the statement, because of a time limit or an administrator"),
         // The server stops, or an administrator ended the connection.
-        1053 | 1077 | 1079 | 1080 | 1152 | 1184 | 1927 | 3168 | 4031 => Failure::broken(),
+        1053 | 1077 | 1079 | 1080 | 1152 | 1184 | 1927 | 3168 | 4031 => broken(),
         // The commit has failed half-way, or a proxy has lost its connection to the server.
-        1158..=1161 | 1180 | 2002 | 2003 | 2006 | 2013 | 3100 => Failure::broken(),
+        1158..=1161 | 1180 | 2002 | 2003 | 2006 | 2013 | 3100 => broken(),
         code => Failure::misconfigured(format!("MySQL refused the statement with the error {code} ({})", answer.state)),
     }
 }
@@ -244,14 +178,14 @@ mod tests {
 
     #[test]
     fn c2_a_proxy_that_has_lost_the_server_does_not_know_the_outcome() {
-        let failure = answered(&ServerError { code: 2013, message: String::new(), state: "HY000".to_owned() });
+        let failure = by_number(&ServerError { code: 2013, message: String::new(), state: "HY000".to_owned() });
         assert_eq!((failure.kind, failure.applied), (ErrorKind::Unavailable, Applied::Unknown));
     }
 
     #[test]
     fn c2_what_passes_with_a_failover_or_the_load_is_worth_another_try() {
         for code in [1041, 1135, 1160, 2003, 3100, 3101, 9001] {
-            let failure = answered(&ServerError { code, message: String::new(), state: "HY000".to_owned() });
+            let failure = by_number(&ServerError { code, message: String::new(), state: "HY000".to_owned() });
             assert_eq!(failure.kind, ErrorKind::Unavailable, "{code}");
         }
     }

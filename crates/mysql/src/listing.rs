@@ -7,7 +7,11 @@ use fencepost_core::{
     name::LockName,
 };
 
-use crate::{client::Client, failure::Failure, statements};
+use crate::{
+    client::Client,
+    failure::{self, Failure},
+    statements,
+};
 
 pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
     let failed = |failure: Failure| failure.error(Operation::Inspect, only);
@@ -15,7 +19,7 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let answer = client.connection.read(statements::list_used(&client.namespace, only)).await.map_err(failed)?;
     let mut locks = Vec::with_capacity(answer.rows.len());
     for row in &answer.rows {
-        let name = statements::name(row).ok_or_else(Failure::unexpected_answer).map_err(failed)?;
+        let name = statements::name(row).ok_or_else(failure::unexpected_answer).map_err(failed)?;
         // Neither a record that cannot be read nor one whose time is over is a lock that somebody has.
         if let Ok(seen) = statements::seen(row, sent) {
             locks.push((name, seen));

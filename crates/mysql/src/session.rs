@@ -14,7 +14,7 @@ use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     sign::Sign,
     statements::{column, takes_writes},
 };
@@ -70,13 +70,13 @@ impl Session {
         timeout: Duration,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Failure> {
-        let failed = |error: mysql_async::Error| Failure::connecting(&error, address);
+        let failed = |error: mysql_async::Error| failure::connecting(&error, address);
         let mut connection = Conn::new(options).await.map_err(failed)?;
         connection.query_drop(SETTINGS).await.map_err(failed)?;
         // A user with all rights could write to a replica, and nobody else would see the lock.
         let row: Option<Row> = connection.query_first("SELECT @@global.read_only").await.map_err(failed)?;
-        if !takes_writes(&row.ok_or_else(Failure::unexpected_answer)?)? {
-            return Err(Failure::read_only(address));
+        if !takes_writes(&row.ok_or_else(failure::unexpected_answer)?)? {
+            return Err(failure::read_only(address));
         }
         let (to, requests) = mpsc::channel(QUEUE);
         let answers = Arc::<AtomicU64>::default();
@@ -104,7 +104,7 @@ impl Session {
     pub(crate) async fn holds(&self, sign: Sign) -> Result<bool, Failure> {
         let text = format!("SELECT @@global.read_only, IS_USED_LOCK({sign}) <=> CONNECTION_ID()");
         let rows = self.send(text, Repeat::Freely).await?.rows;
-        let row = rows.first().ok_or_else(Failure::unexpected_answer)?;
+        let row = rows.first().ok_or_else(failure::unexpected_answer)?;
         Ok(takes_writes(row)? && column(row, 1)?)
     }
 
@@ -112,9 +112,9 @@ impl Session {
     pub(crate) async fn send(&self, text: String, repeat: Repeat) -> Result<Answer, Failure> {
         let (answer, answered) = oneshot::channel();
         if self.requests.send(Request { text, repeat, answer }).await.is_err() {
-            return Err(Failure::broken_before());
+            return Err(failure::broken_before());
         }
-        answered.await.unwrap_or_else(|_| Err(Failure::broken()))
+        answered.await.unwrap_or_else(|_| Err(failure::broken()))
     }
 
     /// The same, unless the server answers nothing for so long. The wait behind other statements does not count: under load, each
@@ -125,7 +125,7 @@ impl Session {
             let before = self.answers.load(Relaxed);
             match tokio::time::timeout(limit, &mut sending).await {
                 Ok(answer) => return answer,
-                Err(_) if self.answers.load(Relaxed) == before => return Err(Failure::no_answer()),
+                Err(_) if self.answers.load(Relaxed) == before => return Err(failure::no_answer()),
                 Err(_) => {}
             }
         }
@@ -151,9 +151,9 @@ async fn drive(
         let idle = clock.now().since(used) > IDLE;
         let exchange = async {
             if repeat == Repeat::Never && idle && connection.ping().await.is_err() {
-                return Err(Failure::broken_before());
+                return Err(failure::broken_before());
             }
-            let rows = connection.query(text).await.map_err(|error| Failure::answered(&error))?;
+            let rows = connection.query(text).await.map_err(|error| failure::answered(&error))?;
             Ok(Answer {
                 rows,
                 changed: connection.affected_rows(),
@@ -161,7 +161,7 @@ async fn drive(
             })
         };
         // Without an answer in time, the connection is of no use: a firewall that forgot it drops packets silently.
-        let outcome = tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err(Failure::no_answer()));
+        let outcome = tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err(failure::no_answer()));
         let is_broken = matches!(&outcome, Err(failure) if failure.cause == Cause::Broken);
         if is_broken {
             requests.close(); // before the caller knows, so that it finds the connection closed

@@ -30,7 +30,10 @@ use fencepost_core::{
 use mysql_async::{FromValueError, Row, prelude::FromValue};
 use serde::{Deserialize, Serialize};
 
-use crate::{failure::Failure, sign::Sign};
+use crate::{
+    failure::{self, Failure},
+    sign::Sign,
+};
 
 /// Creates the tables.
 pub(crate) const TABLES: &str = include_str!("sql/tables.sql");
@@ -307,7 +310,7 @@ pub(crate) fn seen(row: &Row, sent: Sent) -> Result<Seen<Version>, Failure> {
         let version = Some(Version { number, served: column(row, 2).ok()? });
         Some(Seen { sent, now, version, record })
     };
-    read().ok_or_else(Failure::foreign)
+    read().ok_or_else(failure::foreign)
 }
 
 /// Reads `@@global.read_only` in the first column.
@@ -322,5 +325,5 @@ pub(crate) fn name(row: &Row) -> Option<LockName> {
 
 pub(crate) fn column<T: FromValue>(row: &Row, place: usize) -> Result<T, Failure> {
     let value: Option<Result<T, FromValueError>> = row.get_opt(place);
-    value.and_then(Result::ok).ok_or_else(Failure::unexpected_answer)
+    value.and_then(Result::ok).ok_or_else(failure::unexpected_answer)
 }

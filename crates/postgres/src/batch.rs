@@ -10,7 +10,12 @@ use fencepost_core::{
     owner::Owner,
 };
 
-use crate::{connection::Connection, failure::Failure, session::Parameter, statements::Statement};
+use crate::{
+    connection::Connection,
+    failure::{self, Failure},
+    session::Parameter,
+    statements::Statement,
+};
 
 /// Sends the batches of one client.
 pub(crate) struct BatchSender {
@@ -62,8 +67,8 @@ impl SendBatch for BatchSender {
         };
         for row in rows {
             let place = row.try_get(0).ok().and_then(|place: i64| usize::try_from(place - 1).ok());
-            let fence = place.and_then(|place| fences.get_mut(place)).ok_or_else(Failure::unexpected_answer)?;
-            *fence = Batched::Done(row.try_get(1).map_err(|_| Failure::unexpected_answer())?);
+            let fence = place.and_then(|place| fences.get_mut(place)).ok_or_else(failure::unexpected_answer)?;
+            *fence = Batched::Done(row.try_get(1).map_err(|_| failure::unexpected_answer())?);
         }
         Ok(fences)
     }

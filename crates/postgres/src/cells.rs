@@ -17,7 +17,7 @@ use tokio_postgres::Row;
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     record,
     session::Parameter,
     statements::Statement,
@@ -29,7 +29,7 @@ pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>
     let with: [Parameter<'_>; 2] = [&client.namespace.as_str(), &key.as_str()];
     let answer = client.connection.call(Statement::ReadCell, &with).await;
     let rows = answer.map_err(of(key))?;
-    rows.first().map(cell).map(|cell| cell.ok_or_else(Failure::unexpected_answer).map_err(of(key))).transpose()
+    rows.first().map(cell).map(|cell| cell.ok_or_else(failure::unexpected_answer).map_err(of(key))).transpose()
 }
 
 /// Removes an absent cell: that inserts a row and updates it, so it needs the rights of both.
@@ -61,7 +61,7 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
             (false, Some(_)) => Changed::Conflict(Some(cell(row)?)),
         })
     };
-    changed().ok_or_else(Failure::unexpected_answer).map_err(of(&change.key))
+    changed().ok_or_else(failure::unexpected_answer).map_err(of(&change.key))
 }
 
 pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<Version>) -> Result<(), Error> {

@@ -23,7 +23,7 @@ use tokio_postgres::Row;
 use crate::{
     batch::Take,
     client::Client,
-    failure::{Failure, refused},
+    failure::{self, Failure, refused},
     record::{self, Answer, InTheWay, names_in_order, permits},
     session::{Parameter, Session},
     statements::Statement,
@@ -65,7 +65,7 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
             Claimed::Granted(grant) => return Ok(grant),
             Claimed::Queued(_) => {}
             Claimed::Busy(_) => {
-                return Err(Failure::unexpected_answer().error(Operation::Wait, Some(queued.name())));
+                return Err(failure::unexpected_answer().error(Operation::Wait, Some(queued.name())));
             }
         }
     }
@@ -118,7 +118,7 @@ async fn send(
         _ => Box::pin(request_several(client, session, claim)).await,
     };
     let rows = rows.map_err(|error| error.after_unclear(unclear))?;
-    Answer::read(&rows).ok_or_else(Failure::unexpected_answer).map_err(of(claim))
+    Answer::read(&rows).ok_or_else(failure::unexpected_answer).map_err(of(claim))
 }
 
 async fn request_one(
@@ -184,7 +184,7 @@ async fn request_several(client: &Client, session: Option<&Arc<Session>>, claim:
 /// Records a grant, unless it makes no sense or its session has ended in the meantime.
 fn hold(client: &Arc<Client>, session: Option<&Arc<Session>>, claim: &Claim, grant: &Grant) -> Result<(), Failure> {
     if grant.fence.is_none() && claim.holding.wants()[0].mode != Mode::Shared {
-        return Err(Failure::unexpected_answer()); // only a reader has none, if nobody has written under the lock yet
+        return Err(failure::unexpected_answer()); // only a reader has none, if nobody has written under the lock yet
     }
     client.claims.remove_waiter(claim.owner());
     client.claims.add_grant(&claim.holding);
@@ -192,7 +192,7 @@ fn hold(client: &Arc<Client>, session: Option<&Arc<Session>>, claim: &Claim, gra
     let is_current = |session| client.session().is_some_and(|current| Arc::ptr_eq(&current, session));
     if session.is_some_and(|session| !is_current(session)) {
         client.claims.remove(&claim.holding);
-        return Err(Failure::session_ended());
+        return Err(failure::session_ended());
     }
     Ok(())
 }
@@ -200,7 +200,7 @@ fn hold(client: &Arc<Client>, session: Option<&Arc<Session>>, claim: &Claim, gra
 /// The session that grants of `mode=session` live by. Waits for a new one after the last one ended.
 async fn session(client: &Arc<Client>) -> Result<Arc<Session>, Failure> {
     client.connection.may_write().await?;
-    waiting::messages(client).await?.session().cloned().ok_or_else(Failure::session_ended)
+    waiting::messages(client).await?.session().cloned().ok_or_else(failure::session_ended)
 }
 
 fn of(claim: &Claim) -> impl Fn(Failure) -> Error {
@@ -218,5 +218,5 @@ fn nth_lock(claim: &Claim, nth: Option<usize>) -> Result<Option<&LockName>, Erro
     let meant = nth.checked_sub(1).and_then(|place| names.get(place));
     let wants = claim.holding.wants().iter();
     let named = meant.and_then(|meant| wants.map(|want| &want.name).find(|name| name.as_str() == *meant));
-    named.map(Some).ok_or_else(Failure::unexpected_answer).map_err(of(claim))
+    named.map(Some).ok_or_else(failure::unexpected_answer).map_err(of(claim))
 }

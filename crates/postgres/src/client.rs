@@ -28,7 +28,7 @@ use crate::{
     claims::Claims,
     config::{Mode, PostgresConfig},
     connection::Connection,
-    failure::Failure,
+    failure::{self, Failure},
     plain_updates::PlainUpdates,
     session::{Parameter, Session},
     statements::Statement,
@@ -145,7 +145,7 @@ impl Client {
         match (self.in_session, self.session()) {
             (false, _) => self.connection.call(statement, with).await,
             (true, Some(session)) => self.connection.send(&session, statement, with).await,
-            (true, None) => Err(Failure::session_ended()),
+            (true, None) => Err(failure::session_ended()),
         }
     }
 

@@ -22,7 +22,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::{
     abandoned::AbandonedSessions,
     config::PostgresConfig,
-    failure::Failure,
+    failure::{self, Cause, Failure},
     record::one_value,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
@@ -116,7 +116,7 @@ impl Connection {
         match self.session().await {
             Ok(session) if session.read_only => {
                 self.forget(&session);
-                Err(Failure::read_only())
+                Err(failure::read_only())
             }
             _ => Ok(()),
         }
@@ -196,14 +196,18 @@ impl Connection {
         TIMEOUTS_IN_A_ROW << self.abandoned.count().saturating_sub(4).min(24)
     }
 
-    fn in_context(&self, failure: Failure) -> Failure {
-        if self.took_writes.load(Relaxed) { failure.after_writes() } else { failure }
+    /// For a client that could write before, a server that is read-only now is only unavailable for a while.
+    fn in_context(&self, mut failure: Failure) -> Failure {
+        if failure.cause == Cause::ReadOnly && self.took_writes.load(Relaxed) {
+            failure.kind = ErrorKind::Unavailable;
+        }
+        failure
     }
 
     /// Waits for anything else that was sent, with the same time limit.
     pub(crate) async fn in_time<T>(&self, sent: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let answer = tokio::time::timeout(self.config.timeout, sent).await;
-        answer.unwrap_or_else(|_| Err(Failure::no_answer("PostgreSQL")))
+        answer.unwrap_or_else(|_| Err(failure::no_answer("PostgreSQL")))
     }
 
     /// Opens another session, which receives messages.
@@ -260,7 +264,7 @@ impl Connection {
         let mut session = self.dial(Some(PATH), messages).await?;
         let rows = self.in_time(session.query(Statement::Version, &[])).await?;
         let versions = rows.first().and_then(|row| Some((row.try_get(0).ok()?, row.try_get(1).ok()?)));
-        versions.ok_or_else(Failure::unexpected_answer).and_then(|(version, oldest)| is_ours(version, oldest))?;
+        versions.ok_or_else(failure::unexpected_answer).and_then(|(version, oldest)| is_ours(version, oldest))?;
         session.has_batches = rows.first().is_some_and(|row| row.try_get(2).unwrap_or(false));
         if self.by_clock.load(Relaxed) {
             self.follow_clock(&session).await?;
@@ -283,7 +287,7 @@ impl Connection {
             let dialled = Session::connect(&self.config, host, tls.as_deref(), path, messages.clone());
             match tokio::time::timeout(share, dialled)
                 .await
-                .unwrap_or_else(|_| Err(Failure::no_answer(&host.to_string())))
+                .unwrap_or_else(|_| Err(failure::no_answer(&host.to_string())))
             {
                 Ok(session) if session.read_only => read_only = Some(session),
                 Ok(session) => {
@@ -301,7 +305,7 @@ impl Connection {
         }
         match read_only.filter(|_| worst.as_ref().is_none_or(|failure| weight(failure) == 0)) {
             Some(session) => Ok(session),
-            None => Err(worst.unwrap_or_else(Failure::unexpected_answer)),
+            None => Err(worst.unwrap_or_else(failure::unexpected_answer)),
         }
     }
 

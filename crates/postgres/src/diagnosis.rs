@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     record::one_value,
     statements::{self, VERSION},
     waiting::pooler,
@@ -39,7 +39,7 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     let rows = answer.await.map_err(failed)?;
     let after = wall_unix_ms(&*client.clock);
     let text: &str = one_value(&rows).map_err(failed)?;
-    let server: Server = serde_json::from_str(text).map_err(|_| failed(Failure::unexpected_answer()))?;
+    let server: Server = serde_json::from_str(text).map_err(|_| failed(failure::unexpected_answer()))?;
 
     let mut findings = vec![server.disk(), server.standbys()];
     findings.push(diagnosis::clocks(server.now_ms, before..=after).shown_by("server-clock-jumps"));
@@ -52,7 +52,7 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
 }
 
 fn read_only() -> Finding {
-    let failure = Failure::read_only();
+    let failure = failure::read_only();
     let found = Finding::ok("rights", failure.message())
         .matters(Severity::Unusable, "clients can look at locks, and take none");
     failure.advice().into_iter().fold(found, Finding::change)

@@ -10,14 +10,14 @@
 
 use std::fmt;
 
-use fencepost_core::fence::{Fence, clock::doubt};
-use tokio_postgres::{GenericClient, Row, error::SqlState};
-
-use crate::{config::PostgresConfig, connection::Connection, session::Parameter};
 use fencepost_core::{
     clock::BootClock,
     error::{Error, ErrorKind, Operation},
+    fence::{Fence, clock::doubt},
 };
+use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
+
+use crate::{config::PostgresConfig, connection::Connection, failure::Failure, session::Parameter};
 
 /// The SQLSTATE by which the trigger refuses a stale fence.
 pub const STALE_FENCE: &str = "FP002";
@@ -139,17 +139,26 @@ impl FencedTable {
 /// Safe: the server does all of it or nothing.
 pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result<(), Error> {
     let connection = Connection::new(config, BootClock::shared())?;
-    let made = async { connection.unversioned().await?.script(&format!("BEGIN;\n{}\nCOMMIT;", table.script())).await };
-    made.await.map_err(|failure| {
-        let failure = match failure.kind {
+    let made = async {
+        let session = connection.unversioned().await?;
+        let names = [(&table.qualified(&table.table) as Parameter<'_>, Type::TEXT), (&table.column, Type::TEXT)];
+        if !session.query_text(ROUNDS, &names).await?.is_empty() {
+            let said = format!("the table is not fenced: its column {} would round fences", quoted(&table.column));
+            return Err(Failure::misconfigured(said).advise("make it a bigint, or name another column"));
+        }
+        session.script(&format!("BEGIN;\n{}\nCOMMIT;", table.script())).await.map_err(|failure| match failure.kind {
             ErrorKind::Misconfigured => {
                 failure.advise("check the name of your table, and its schema if it is not `public`")
             }
             _ => failure,
-        };
-        failure.error(Operation::Update, None)
-    })
+        })
+    };
+    made.await.map_err(|failure| failure.error(Operation::Update, None))
 }
+
+/// Has a row if the table has the column already, as a floating-point number.
+const ROUNDS: &str = "SELECT FROM pg_catalog.pg_attribute WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
+                      AND atttypid IN ('pg_catalog.float4'::pg_catalog.regtype, 'pg_catalog.float8'::pg_catalog.regtype)";
 
 impl Refused {
     /// Reads the error of your own statement on a fenced table.

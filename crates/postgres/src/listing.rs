@@ -11,7 +11,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
-    failure::{Failure, refused},
+    failure::{self, Failure, refused},
     record::{ListedClaim, forced, permits},
     session::Parameter,
     statements::Statement,
@@ -23,7 +23,7 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let answer = connection.call(Statement::Inspect, &[&client.namespace.as_str(), &name]).await;
     let mut states: Vec<LockState> = Vec::new();
     for row in &answer.map_err(failed)? {
-        let claim = ListedClaim::read(row).ok_or_else(Failure::unexpected_answer).map_err(failed)?;
+        let claim = ListedClaim::read(row).ok_or_else(failure::unexpected_answer).map_err(failed)?;
         if states.last().is_none_or(|state| state.name != claim.name) {
             states.push(LockState { name: claim.name.clone(), holders: Vec::new(), waiters: Vec::new() });
         }
@@ -40,7 +40,7 @@ pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fen
     // Not repeated: by then a waiter may hold the lock, and would lose it too.
     let with: [Parameter<'_>; 3] = [&client.namespace.as_str(), &name.as_str(), &fence];
     let answer = connection.call_once(Statement::Force, &with).await;
-    let forced = answer.and_then(|rows| rows.first().and_then(forced).ok_or_else(Failure::unexpected_answer));
+    let forced = answer.and_then(|rows| rows.first().and_then(forced).ok_or_else(failure::unexpected_answer));
     forced.map_err(|failure| failure.error(Operation::Force, Some(name)))
 }
 
@@ -60,12 +60,12 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
     let answer = connection.call_once(Statement::Resize, &with).await;
     let failed = |failure: Failure| failure.error(Operation::Resize, Some(name));
     let rows = answer.map_err(failed)?;
-    let row = rows.first().ok_or_else(Failure::unexpected_answer).map_err(failed)?;
+    let row = rows.first().ok_or_else(failure::unexpected_answer).map_err(failed)?;
     let former: Option<i32> = row.try_get(1).unwrap_or_default();
     match (row.try_get(0).ok(), former.and_then(|former| u32::try_from(former).ok())) {
         (Some("free"), _) => Ok(None),
         (Some("lock"), _) => Err(refused(Operation::Resize, Refusal::LockInUse, name)),
         (Some("resized"), Some(former)) => Ok(Some(former)),
-        _ => Err(failed(Failure::unexpected_answer())),
+        _ => Err(failed(failure::unexpected_answer())),
     }
 }

@@ -13,7 +13,7 @@ use fencepost_core::{
 use serde::Deserialize;
 use tokio_postgres::{Row, types::FromSql};
 
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 
 /// The names of the locks in the order in which every transaction locks their rows. There is at least one.
 pub(crate) fn names_in_order(holding: &Holding) -> Vec<&str> {
@@ -51,7 +51,7 @@ pub(crate) fn permits(operation: Operation, number: u32, name: &LockName) -> Res
 
 /// The one value of an answer.
 pub(crate) fn one_value<'a, T: FromSql<'a>>(rows: &'a [Row]) -> Result<T, Failure> {
-    rows.first().and_then(|row| row.try_get(0).ok()).ok_or_else(Failure::unexpected_answer)
+    rows.first().and_then(|row| row.try_get(0).ok()).ok_or_else(failure::unexpected_answer)
 }
 
 pub(crate) fn fence(number: i64) -> Option<Fence> {

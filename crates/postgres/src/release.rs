@@ -15,7 +15,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     record::{names_in_order, one_value},
     session::Parameter,
     statements::Statement,
@@ -62,6 +62,6 @@ async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) 
         "released" => Ok(Release::Released),
         "expired" => Ok(Release::AlreadyExpired),
         "other" => Ok(Release::HeldByOther.after_unclear(repeated)),
-        _ => Err(Failure::unexpected_answer()),
+        _ => Err(failure::unexpected_answer()),
     }
 }

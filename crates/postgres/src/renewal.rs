@@ -15,7 +15,7 @@ use fencepost_core::{
 
 use crate::{
     client::{Client, RENEWED_TOGETHER},
-    failure::Failure,
+    failure::{self, Failure},
     record::{self, one_value},
     session::Parameter,
     statements::Statement,
@@ -44,7 +44,7 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renew
     let answer = client.call_for_grants(Statement::Renew, &with).await;
     let answers = answer.and_then(|rows| {
         let answers: Vec<String> = one_value(&rows)?;
-        if answers.len() == names.len() { Ok(answers) } else { Err(Failure::unexpected_answer()) }
+        if answers.len() == names.len() { Ok(answers) } else { Err(failure::unexpected_answer()) }
     });
     let mut rest = match &answers {
         Ok(answers) => &answers[..],
@@ -87,7 +87,7 @@ fn renewal(claim: &Claim, each: &[String], counted_from: Sent, ttl: Duration) ->
             let said = "another transaction has locked the lock's row";
             Err(of(claim)(Failure::new(ErrorKind::Unavailable, applied, said)))
         }
-        _ => Err(of(claim)(Failure::unexpected_answer())),
+        _ => Err(of(claim)(failure::unexpected_answer())),
     }
 }
 

@@ -36,7 +36,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
     config::{Host, PostgresConfig},
-    failure::Failure,
+    failure::{self, Failure},
     statements::{self, STATEMENTS, Statement},
 };
 
@@ -108,7 +108,7 @@ impl Session {
                 Err(error) if refuses_settings(&error) => dial(settings(config, host, None)).await,
                 outcome => outcome,
             };
-            let client = client.map_err(|error| Failure::connecting(&error, &host.to_string()))?;
+            let client = client.map_err(|error| failure::connecting(&error, &host.to_string()))?;
             let (pooled, read_only, has_batches, prepared, timeouts, listens_for_cells) = Default::default();
             let schema = config.schema.clone();
             let mut session = Self {
@@ -133,15 +133,15 @@ impl Session {
         const WHO: &str = "SELECT pg_catalog.version(), pg_catalog.current_setting('server_version_num'), \
             pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only'), \
             pg_catalog.current_setting('fencepost.connection', true), pg_catalog.current_setting('synchronous_commit')";
-        let failed = |error: tokio_postgres::Error| Failure::connecting(&error, address);
+        let failed = |error: tokio_postgres::Error| failure::connecting(&error, address);
         let row = self.client.query_typed_one(WHO, &[]).await.map_err(failed)?;
-        let column = |place: usize| row.try_get::<_, Option<String>>(place).map_err(|_| Failure::unexpected_answer());
+        let column = |place: usize| row.try_get::<_, Option<String>>(place).map_err(|_| failure::unexpected_answer());
         let version = column(0)?.unwrap_or_default();
         let number: u32 = column(1)?.and_then(|number| number.parse().ok()).unwrap_or_default();
         is_postgres(&version, number, address)?;
-        let recovers = row.try_get::<_, bool>(2).map_err(|_| Failure::unexpected_answer())?;
+        let recovers = row.try_get::<_, bool>(2).map_err(|_| failure::unexpected_answer())?;
         if recovers {
-            return Err(Failure::standby(address));
+            return Err(failure::standby(address));
         }
         self.read_only = column(3)?.as_deref() == Some("on");
         self.pooled = column(4)?.as_deref() != Some(mark);
@@ -184,14 +184,14 @@ impl Session {
                 Err(error) if was_rolled_back(&error) && tries < most => tries += 1,
                 // No standby: the client does not connect to one.
                 Err(error) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
-                    return Err(Failure::read_only());
+                    return Err(failure::read_only());
                 }
-                outcome => break outcome.map_err(|error| Failure::answered(&error))?,
+                outcome => break outcome.map_err(|error| failure::answered(&error))?,
             }
             tokio::time::sleep(backoff.pause()).await;
         };
         // The warning does not name the commit, so it counts for every statement that was under way.
-        if self.unconfirmed.load(Relaxed) == unconfirmed { Ok(rows) } else { Err(Failure::unconfirmed()) }
+        if self.unconfirmed.load(Relaxed) == unconfirmed { Ok(rows) } else { Err(failure::unconfirmed()) }
     }
 
     /// Sends the text at first, and from the second use on prepares it. Behind a pooler it is never prepared, since the
@@ -229,12 +229,12 @@ impl Session {
 
     /// Sends several statements without parameters, as one transaction.
     pub(crate) async fn script(&self, text: &str) -> Result<(), Failure> {
-        self.client.batch_execute(text).await.map_err(|error| Failure::answered(&error))
+        self.client.batch_execute(text).await.map_err(|error| failure::answered(&error))
     }
 
     /// Sends one statement that is never prepared.
     pub(crate) async fn query_text(&self, text: &str, with: &[(Parameter<'_>, Type)]) -> Result<Vec<Row>, Failure> {
-        self.client.query_typed(text, with).await.map_err(|error| Failure::answered(&error))
+        self.client.query_typed(text, with).await.map_err(|error| failure::answered(&error))
     }
 
     /// From now on the session for messages also receives those about cells.

@@ -20,7 +20,7 @@ use crate::{
     client::{Client, Messages},
     config::PostgresConfig,
     diagnosis,
-    failure::{Failure, STORE},
+    failure::{self, Failure, STORE},
     listing,
     record::one_value,
     release, renewal,
@@ -129,7 +129,7 @@ impl PostgresStore {
                             a lock";
                 return Err(Failure::misconfigured(said).advise("connect directly to PostgreSQL, or use `mode=lease`"));
             }
-            messages => messages.session().cloned().ok_or_else(Failure::session_ended)?,
+            messages => messages.session().cloned().ok_or_else(failure::session_ended)?,
         };
         let connection = &self.client.connection;
         let (live, number) = (Statement::TakeSessionLock, self.client.number().unwrap_or_default());

@@ -73,7 +73,10 @@ use fencepost_core::{
 use sha2::{Digest, Sha256};
 use tokio_postgres::{Row, Transaction, error::SqlState};
 
-use crate::{failure::Failure, session::Parameter};
+use crate::{
+    failure::{self, Failure},
+    session::Parameter,
+};
 
 /// Tries to take the advisory lock `$1` until the transaction ends. [`XactAnswer::read`] reads its one column:
 ///
@@ -113,10 +116,10 @@ impl XactAnswer {
         let failure = match answer {
             "taken" => return Ok(Self::Taken),
             "busy" => return Ok(Self::Busy),
-            "standby" => Failure::standby("this server"),
+            "standby" => failure::standby("this server"),
             "ours" => Failure::new(ErrorKind::InvalidInput, Applied::No, "this session already holds the lock")
                 .advise("acquire the lock only once; it lasts until the transaction ends"),
-            _ => Failure::unexpected_answer(),
+            _ => failure::unexpected_answer(),
         };
         Err(failure.error(Operation::Claim, None))
     }
@@ -242,7 +245,7 @@ pub async fn row<'a, 'c>(
 }
 
 fn failed(error: &tokio_postgres::Error, name: Option<&LockName>) -> Error {
-    Failure::answered(error).error(Operation::Claim, name)
+    failure::answered(error).error(Operation::Claim, name)
 }
 
 /// The pauses between the tries, until the waiting time is over.

@@ -16,7 +16,7 @@ use crate::{
         Connection,
         request::{Delivery, Request, SendError, text},
     },
-    failure::Failure,
+    failure::{self, Failure},
     scripts,
     servers::Servers,
 };
@@ -62,10 +62,10 @@ impl SendBatch for BatchSender {
         match self.connection.send_once(request, Delivery::Once, false).await {
             Ok(reply) => match text(&reply.value) {
                 Some(letters) if letters.len() == keys.len() => Ok(letters.chars().map(answer).collect()),
-                _ => Err(Failure::unexpected_answer()),
+                _ => Err(failure::unexpected_answer()),
             },
             Err(SendError::Failed(error)) if !error.is_timeout() => {
-                let failure = Failure::answered(&error);
+                let failure = failure::answered(&error);
                 self.refused.fetch_or(failure.kind != ErrorKind::Unavailable, Relaxed);
                 Ok(vec![Batched::Alone { unclear: failure.applied != Applied::No }; keys.len()])
             }

@@ -14,7 +14,7 @@ use crate::{
     claims::{Messages, POLL_EVERY},
     client::Client,
     connection::request::Delivery,
-    failure::Failure,
+    failure::{self, Failure},
     scripts, waiting,
 };
 
@@ -30,12 +30,12 @@ pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>
     reads.cmd("GET").arg(cell).cmd("PTTL").arg(cell);
     match &client.servers.read(cell, &mut reads).await?[..] {
         [Value::ServerError(error), _] | [_, Value::ServerError(error)] => {
-            Err(Failure::answered(&error.clone().into()))
+            Err(failure::answered(&error.clone().into()))
         }
         // The cell expired between the two reads.
         [_, Value::Int(-2)] => Ok(None),
         [cell, left] => parsed(cell, left),
-        _ => Err(Failure::unexpected_answer()),
+        _ => Err(failure::unexpected_answer()),
     }
 }
 
@@ -54,16 +54,16 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
     // and the caller would change the cell twice.
     let keys = client.keys.cell(&change.key);
     let reply = client.servers.call(&scripts::CHANGE_CELL, &keys, &arguments, Delivery::Once).await?;
-    let Value::Array(parts) = &reply.value else { return Err(Failure::unexpected_answer()) };
+    let Value::Array(parts) = &reply.value else { return Err(failure::unexpected_answer()) };
     match &parts[..] {
         [Value::BulkString(done), Value::BulkString(version)] if done == b"done" => {
             // A repeated removal finds no cell, and so no version.
-            Ok(Changed::Done(number(version).ok_or_else(Failure::unexpected_answer)?))
+            Ok(Changed::Done(number(version).ok_or_else(failure::unexpected_answer)?))
         }
         [Value::BulkString(conflict), cell, left] if conflict == b"conflict" => {
             Ok(Changed::Conflict(parsed(cell, left)?))
         }
-        _ => Err(Failure::unexpected_answer()),
+        _ => Err(failure::unexpected_answer()),
     }
 }
 
@@ -98,13 +98,13 @@ async fn watch(client: &Client, key: &LockName, channel: &str) -> Result<Option<
     let reply = client.servers.call(&scripts::WATCH_CELL, &keys, &[channel], Delivery::Repeatable).await?;
     match &reply.value {
         Value::Array(parts) if parts.len() == 2 => parsed(&parts[0], &parts[1]),
-        _ => Err(Failure::unexpected_answer()),
+        _ => Err(failure::unexpected_answer()),
     }
 }
 
 fn parsed(cell: &Value, left: &Value) -> Result<Option<Cell>, Failure> {
     let (Value::BulkString(text), Value::Int(left)) = (cell, left) else {
-        return if *cell == Value::Nil { Ok(None) } else { Err(Failure::unexpected_answer()) };
+        return if *cell == Value::Nil { Ok(None) } else { Err(failure::unexpected_answer()) };
     };
     let part = |range| text.get(range).filter(|_| text.starts_with(b"1c"));
     let by = part(2..42).and_then(|by| std::str::from_utf8(by).ok()?.parse::<Owner>().ok());
@@ -116,7 +116,7 @@ fn parsed(cell: &Value, left: &Value) -> Result<Option<Cell>, Failure> {
             by,
             expires_in: u64::try_from(*left).ok().map(Duration::from_millis),
         })),
-        _ => Err(Failure::foreign()),
+        _ => Err(failure::foreign()),
     }
 }
 

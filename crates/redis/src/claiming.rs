@@ -40,7 +40,7 @@ use crate::{
     claims::{Messages, Notice},
     client::Client,
     connection::request::{Delivery, Reply, Request, after_unclear, text},
-    failure::{Failure, STORE},
+    failure::{self, Cause, Failure, STORE},
     record,
     release::release,
     renewal::renew,
@@ -77,7 +77,7 @@ async fn claim_exclusive(
             return Ok(Claimed::Granted(granted(client, claim, counted_from)));
         }
         // A full server refuses the command without a look at the lock. The script looks first.
-        Err(failure) if !failure.full => return Err(failure.error(Operation::Claim, Some(name))),
+        Err(failure) if failure.cause != Cause::Full => return Err(failure.error(Operation::Claim, Some(name))),
         Err(failure) => failure.applied != Applied::No,
         Ok(reply) => reply.repeated,
     };
@@ -186,7 +186,7 @@ async fn call_claim(client: &Arc<Client>, claim: &Claim, patience: &str, wakeup:
 /// Reads what the claim scripts answer.
 async fn claimed(client: &Arc<Client>, claim: &Claim, reply: Reply, counted_from: Sent) -> Result<Claimed, Error> {
     let failed = |failure: Failure| failure.error(Operation::Claim, Some(claim.name()));
-    let unexpected = || failed(Failure::unexpected_answer());
+    let unexpected = || failed(failure::unexpected_answer());
     let Value::Array(parts) = &reply.value else { return Err(unexpected()) };
     // For several locks, the last part says which of them the answer is about, counted from 1.
     let which = |n: &[Value]| match n {
@@ -200,7 +200,7 @@ async fn claimed(client: &Arc<Client>, claim: &Claim, reply: Reply, counted_from
         [word, slots, fence @ ..] if text(word) == Some("granted") => {
             release_if_unreplicated(client, claim, reply.unreplicated).await?;
             let fence = fence.first().map(|fence| record::fence(text(fence)?));
-            let fence = fence.map(|fence| fence.ok_or_else(|| failed(Failure::clock_shows_no_fence()))).transpose()?;
+            let fence = fence.map(|fence| fence.ok_or_else(|| failed(failure::clock_shows_no_fence()))).transpose()?;
             let slots = record::slots(text(slots).unwrap_or_default()).collect();
             Ok(Claimed::Granted(Grant { slots, fence, ..granted(client, claim, counted_from) }))
         }
@@ -211,7 +211,7 @@ async fn claimed(client: &Arc<Client>, claim: &Claim, reply: Reply, counted_from
         }
         [word, value, left, Value::Int(waiters), n @ ..] => {
             let want = which(n)?;
-            let mut holder = record::holder(value, left).ok_or_else(|| failed(Failure::foreign()))?;
+            let mut holder = record::holder(value, left).ok_or_else(|| failed(failure::foreign()))?;
             if let (Mode::Permits { count, .. }, Mode::Permits { of, .. }) = (holder.mode, want.mode) {
                 holder.mode = Mode::Permits { count, of };
             }
@@ -231,7 +231,7 @@ async fn claimed(client: &Arc<Client>, claim: &Claim, reply: Reply, counted_from
 async fn release_if_unreplicated(client: &Client, claim: &Claim, unreplicated: Option<Failure>) -> Result<(), Error> {
     let Some(failure) = unreplicated else { return Ok(()) };
     let failure = match Box::pin(release(client, &claim.holding)).await {
-        Ok(_) => failure.undone("the client released the lock"),
+        Ok(_) => failure.not_applied().then("the client released the lock"),
         Err(error) => failure.then(&format!("releasing the lock failed as well: {error}")),
     };
     Err(failure.error(Operation::Claim, Some(claim.name())).spending_owner())
@@ -266,7 +266,7 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
             }
             Claimed::Queued(_) => {}
             Claimed::Busy(_) => {
-                return Err(Failure::unexpected_answer().error(Operation::Wait, Some(claim.name())));
+                return Err(failure::unexpected_answer().error(Operation::Wait, Some(claim.name())));
             }
         }
     }

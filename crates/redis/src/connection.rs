@@ -32,7 +32,10 @@ use self::{
     route::Route,
     server::{Server, is_unexplained},
 };
-use crate::{config::RedisConfig, failure::Failure};
+use crate::{
+    config::RedisConfig,
+    failure::{self, Failure},
+};
 
 /// After so many timeouts in a row, the client drops the connection: a firewall that forgot it drops packets silently.
 const TIMEOUTS_IN_A_ROW: u32 = 2;
@@ -188,7 +191,7 @@ impl Connection {
             self.judge(answer, generation).map(|all| Value::Array(all).into()).map_err(SendError::Failed)
         };
         let reply = self.repeatedly(attempt).await.map_err(Failure::not_applied)?;
-        reply.value.into_sequence().map_err(|_| Failure::unexpected_answer())
+        reply.value.into_sequence().map_err(|_| failure::unexpected_answer())
     }
 
     /// Opens a connection for messages, to the server that commands go to.
@@ -370,8 +373,8 @@ impl Connection {
         match error {
             SendError::Unsent(failure) => failure,
             SendError::Failed(error) => match self.route.leads_elsewhere(&error) {
-                Some(failure) if failure.kind == ErrorKind::Misconfigured && self.had_a_master() => Failure::deposed(),
-                failure => failure.unwrap_or_else(|| Failure::answered(&error)),
+                Some(failure) if failure.kind == ErrorKind::Misconfigured && self.had_a_master() => failure::deposed(),
+                failure => failure.unwrap_or_else(|| failure::answered(&error)),
             },
         }
     }

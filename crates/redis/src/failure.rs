@@ -2,8 +2,7 @@
 //! server's own text only for errors that do not quote the command.
 
 use fencepost_core::{
-    error::{Applied, Error, ErrorKind, Operation, one_line},
-    name::LockName,
+    error::{Applied, ErrorKind, one_line},
     url::settings::certificate_advice,
 };
 use redis::RedisError;
@@ -11,268 +10,188 @@ use redis::RedisError;
 /// The name of the store in errors.
 pub(crate) const STORE: &str = "Redis";
 
-/// A failure, which the client reports for each lock that it concerns.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) kind: ErrorKind,
-    pub(crate) applied: Applied,
-    message: String,
-    pub(crate) advice: Option<&'static str>,
+pub(crate) type Failure = fencepost_core::failure::Failure<Cause>;
+
+/// What the client can do about a failure by itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// Nothing.
+    #[default]
+    Other,
     /// The server has no memory left for this command. A script may do the same without more memory.
-    pub(crate) full: bool,
+    Full,
 }
 
-impl Failure {
-    pub(crate) fn new(kind: ErrorKind, applied: Applied, message: impl Into<String>) -> Self {
-        Self { kind, applied, message: message.into(), advice: None, full: false }
-    }
+impl fencepost_core::failure::Cause for Cause {
+    const STORE: &'static str = STORE;
+}
 
-    /// The server is out of reach or refuses for now. Nothing was applied.
-    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Unavailable, Applied::No, message)
-    }
+/// No answer within a limit of the client.
+pub(crate) fn timeout(limit: std::time::Duration) -> Failure {
+    Failure::unanswered(format!("Redis did not answer within {limit:?}"))
+}
 
-    /// An administrator must change something. Nothing was applied.
-    pub(crate) fn misconfigured(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Misconfigured, Applied::No, message)
-    }
+/// The key has a value that Fencepost did not write.
+pub(crate) fn foreign() -> Failure {
+    Failure::new(ErrorKind::ForeignValue, Applied::No, "the lock's key in Redis contains a value that is not a lock")
+        .advise("look at the key with `redis-cli`, then delete it or use another namespace")
+}
 
-    pub(crate) fn advise(mut self, advice: &'static str) -> Self {
-        self.advice = Some(advice);
-        self
-    }
+/// A fence has 63 bits, and a wrong clock can show a time that does not fit.
+pub(crate) fn clock_shows_no_fence() -> Failure {
+    Failure::new(ErrorKind::Misconfigured, Applied::Unknown, "the clock of the Redis server shows a year after 2112")
+        .advise("set the server's clock, and delete the key of this lock that ends with `:fence`")
+}
 
-    /// With the advice of the failure that has caused it.
-    pub(crate) fn advise_as(self, cause: &Self) -> Self {
-        Self { advice: cause.advice, ..self }
-    }
+/// The server has only some of the keys, and the URL is for a single server.
+pub(crate) fn node_of_a_cluster() -> Failure {
+    Failure::misconfigured("this server is a node of a Redis Cluster").advise("write redis+cluster://NODE,NODE")
+}
 
-    /// Adds what happened next.
-    pub(crate) fn then(mut self, next: &str) -> Self {
-        self.message = format!("{}, and {next}", self.message);
-        self
-    }
+/// The server refuses writes.
+pub(crate) fn replica() -> Failure {
+    Failure::misconfigured("this Redis is a read-only replica")
+        .advise("name the master in the URL, or its sentinels: redis+sentinel://SENTINEL,…/SERVICE")
+}
 
-    /// An earlier copy of the request may have been applied.
-    pub(crate) fn outcome_unknown(mut self) -> Self {
-        self.applied = Applied::Unknown;
-        self
-    }
+/// The server accepted writes before. The host name in the URL may lead to the new master soon.
+pub(crate) fn deposed() -> Failure {
+    Failure::unavailable("this Redis was the master and is now a read-only replica")
+        .advise("if the host name in the URL does not follow the failover, name the new master")
+}
 
-    /// It was a read, or the server refused it.
-    pub(crate) fn not_applied(mut self) -> Self {
-        self.applied = Applied::No;
-        self
-    }
+/// An answer that this version does not understand.
+pub(crate) fn unexpected_answer() -> Failure {
+    Failure::not_understood().advise("check that the URL leads to a real Redis, not to a proxy that changes answers")
+}
 
-    /// The client undid the change.
-    pub(crate) fn undone(self, by: &str) -> Self {
-        self.not_applied().then(by)
+/// The client could not connect, so it sent nothing.
+pub(crate) fn connecting(error: &RedisError, address: &str, database: u32) -> Failure {
+    if error.is_connection_refusal() {
+        return Failure::nothing_listens(address);
     }
-
-    /// What happened, without advice.
-    pub(crate) fn message(&self) -> &str {
-        &self.message
+    if error.is_timeout() {
+        return Failure::unavailable(format!("{address} did not answer in time"));
     }
-
-    /// No answer within a limit of the client.
-    pub(crate) fn timeout(limit: std::time::Duration) -> Self {
-        lost(&format!("Redis did not answer within {limit:?}"))
+    if let Some(failure) = refused_by_tls(error) {
+        return failure;
     }
-
-    /// The same, with the address of the server.
-    pub(crate) fn at(&self, address: &str) -> Self {
-        let named = self.message.contains(address);
-        let message = if named { self.message.clone() } else { format!("{address}: {}", self.message) };
-        Self { message, ..self.clone() }
+    let text = error.to_string();
+    match error.kind() {
+        redis::ErrorKind::Io => Failure::unavailable(format!("no connection to {address}: {}", one_line(&text))),
+        redis::ErrorKind::Parse => not_redis(address, ""),
+        // Its text may quote the login.
+        redis::ErrorKind::AuthenticationFailed => wrong_login(address),
+        _ if text.contains("refused to switch database") => no_database(database, &text),
+        _ => answered(error).not_applied(),
     }
+}
 
-    /// The store was closed, so the client sent nothing.
-    pub(crate) fn closed() -> Self {
-        Self::new(ErrorKind::Closed, Applied::No, "this program has closed its connection to Redis")
-    }
+/// Another kind of server listens there. `said` is its first line, if any.
+pub(crate) fn not_redis(address: &str, said: &str) -> Failure {
+    let said = one_line(said.trim()).chars().take(60).collect::<String>();
+    let quoted = if said.is_empty() { String::new() } else { format!(": it says `{said}`") };
+    let message = format!("the server at {address} does not speak the protocol of Redis{quoted}");
+    Failure::misconfigured(message).advise("check host and port")
+}
 
-    /// The key has a value that Fencepost did not write.
-    pub(crate) fn foreign() -> Self {
-        Self::new(ErrorKind::ForeignValue, Applied::No, "the lock's key in Redis contains a value that is not a lock")
-            .advise("look at the key with `redis-cli`, then delete it or use another namespace")
-    }
-
-    /// A fence has 63 bits, and a wrong clock can show a time that does not fit.
-    pub(crate) fn clock_shows_no_fence() -> Self {
-        Self::new(ErrorKind::Misconfigured, Applied::Unknown, "the clock of the Redis server shows a year after 2112")
-            .advise("set the server's clock, and delete the key of this lock that ends with `:fence`")
-    }
-
-    /// The server has only some of the keys, and the URL is for a single server.
-    pub(crate) fn node_of_a_cluster() -> Self {
-        Self::misconfigured("this server is a node of a Redis Cluster").advise("write redis+cluster://NODE,NODE")
-    }
-
-    /// The server refuses writes.
-    pub(crate) fn replica() -> Self {
-        Self::misconfigured("this Redis is a read-only replica")
-            .advise("name the master in the URL, or its sentinels: redis+sentinel://SENTINEL,…/SERVICE")
-    }
-
-    /// The server accepted writes before. The host name in the URL may lead to the new master soon.
-    pub(crate) fn deposed() -> Self {
-        Self::unavailable("this Redis was the master and is now a read-only replica")
-            .advise("if the host name in the URL does not follow the failover, name the new master")
-    }
-
-    /// An answer that this version does not understand.
-    pub(crate) fn unexpected_answer() -> Self {
-        Self::new(
-            ErrorKind::Misconfigured,
-            Applied::Unknown,
-            "Redis gave an answer that this client does not understand",
-        )
-        .advise("check that the URL leads to a real Redis, not to a proxy that changes answers")
-    }
-
-    /// The client could not connect, so it sent nothing.
-    pub(crate) fn connecting(error: &RedisError, address: &str, database: u32) -> Self {
-        if error.is_connection_refusal() {
-            return Self::unavailable(format!("nothing listens at {address}"))
-                .advise("start the server, or correct the host and port in the URL");
-        }
-        if error.is_timeout() {
-            return Self::unavailable(format!("{address} did not answer in time"));
-        }
-        if let Some(failure) = refused_by_tls(error) {
-            return failure;
-        }
-        let text = error.to_string();
-        match error.kind() {
-            redis::ErrorKind::Io => Self::unavailable(format!("no connection to {address}: {}", one_line(&text))),
-            redis::ErrorKind::Parse => Self::not_redis(address, ""),
-            // Its text may quote the login.
-            redis::ErrorKind::AuthenticationFailed => wrong_login(address),
-            _ if text.contains("refused to switch database") => no_database(database, &text),
-            _ => Self::answered(error).not_applied(),
-        }
-    }
-
-    /// Another kind of server listens there. `said` is its first line, if any.
-    pub(crate) fn not_redis(address: &str, said: &str) -> Self {
-        let said = one_line(said.trim()).chars().take(60).collect::<String>();
-        let quoted = if said.is_empty() { String::new() } else { format!(": it says `{said}`") };
-        let message = format!("the server at {address} does not speak the protocol of Redis{quoted}");
-        Self::misconfigured(message).advise("check host and port")
-    }
-
-    /// The URL asks for TLS, and the server has none.
-    pub(crate) fn without_tls(address: &str) -> Self {
-        let message = format!("the Redis at {address} does not speak TLS, and the URL asks for it");
-        Self::misconfigured(message).advise(
+/// The URL asks for TLS, and the server has none.
+pub(crate) fn without_tls(address: &str) -> Failure {
+    let message = format!("the Redis at {address} does not speak TLS, and the URL asks for it");
+    Failure::misconfigured(message).advise(
             "write `redis` instead of `rediss` in the URL's scheme (`redlock` instead of `redlocks`), or name the port with TLS \
              (`tls-port`)",
         )
-    }
+}
 
-    /// The server wants TLS, and the URL does not ask for it.
-    pub(crate) fn with_tls(address: &str) -> Self {
-        let message = format!("the server at {address} speaks TLS, and the URL does not ask for it");
-        Self::misconfigured(message)
-            .advise("write `rediss` instead of `redis` in the URL's scheme (`redlocks` instead of `redlock`)")
-    }
+/// The server wants TLS, and the URL does not ask for it.
+pub(crate) fn with_tls(address: &str) -> Failure {
+    let message = format!("the server at {address} speaks TLS, and the URL does not ask for it");
+    Failure::misconfigured(message)
+        .advise("write `rediss` instead of `redis` in the URL's scheme (`redlocks` instead of `redlock`)")
+}
 
-    /// The server closes each connection without an answer. A proxy does so while its server is away.
-    pub(crate) fn hung_up(address: &str) -> Self {
-        Self::unavailable(format!(
-            "the server at {address} closes the connection without an answer: it may not be Redis"
-        ))
-        .advise("check host and port; a proxy closes it as well while its server is away")
-    }
+/// The server closes each connection without an answer. A proxy does so while its server is away.
+pub(crate) fn hung_up(address: &str) -> Failure {
+    Failure::unavailable(format!(
+        "the server at {address} closes the connection without an answer: it may not be Redis"
+    ))
+    .advise("check host and port; a proxy closes it as well while its server is away")
+}
 
-    /// `AUTH` failed with this.
-    pub(crate) fn login(error: &RedisError, address: &str) -> Self {
-        let text = error.detail().unwrap_or_default();
-        // The first since Redis 6, the other one before.
-        let needless = text.contains("without any password configured") || text.contains("no password is set");
-        match Refused::by(error).code {
-            "ERR" if needless => denied(format!("the URL gives a password, but {address} has none set"))
-                .advise("remove the password from the URL, or set one on the server (`requirepass`)"),
-            // The text of other errors may quote the login.
-            "ERR" if !text.contains(TOO_MANY_CLIENTS) => wrong_login(address),
-            _ => Self::answered(error).at(address),
+/// `AUTH` failed with this.
+pub(crate) fn login(error: &RedisError, address: &str) -> Failure {
+    let text = error.detail().unwrap_or_default();
+    // The first since Redis 6, the other one before.
+    let needless = text.contains("without any password configured") || text.contains("no password is set");
+    match Refused::by(error).code {
+        "ERR" if needless => Failure::denied(format!("the URL gives a password, but {address} has none set"))
+            .advise("remove the password from the URL, or set one on the server (`requirepass`)"),
+        // The text of other errors may quote the login.
+        "ERR" if !text.contains(TOO_MANY_CLIENTS) => wrong_login(address),
+        _ => answered(error).at(address),
+    }
+}
+
+/// A command failed.
+pub(crate) fn answered(error: &RedisError) -> Failure {
+    if error.is_timeout() {
+        return Failure::unanswered("Redis did not answer in time");
+    }
+    match error.kind() {
+        redis::ErrorKind::Io => return Failure::unanswered("the connection to Redis broke"),
+        redis::ErrorKind::Parse => return Failure::unanswered("the connection to Redis carried invalid data"),
+        redis::ErrorKind::AuthenticationFailed => return wrong_login("Redis"),
+        _ => {}
+    }
+    let Refused { code, text } = Refused::by(error);
+    refused(code, text)
+}
+
+/// What a server's refusal means.
+pub(crate) fn refused(code: &str, text: &str) -> Failure {
+    match code {
+        "NOAUTH" => Failure::denied("Redis requires a password")
+            .advise("write it into the URL, or name its file with `?password_file=/path`"),
+        "WRONGPASS" => wrong_login("Redis"),
+        "NOPERM" => no_permission(text),
+        "DENIED" => Failure::denied("Redis is in protected mode and accepts clients only from its own host")
+            .advise("set a password on the server (`requirepass`), or `protected-mode no` in a network that you trust"),
+        "FOREIGNVALUE" | "WRONGTYPE" => foreign(),
+        // `text` is the key, whose name is percent-encoded.
+        "FOREIGNFENCE" => {
+            let said = format!("the key `{text}` in Redis should contain the lock's last fence, and is damaged");
+            Failure::new(ErrorKind::ForeignValue, Applied::No, said)
+                .advise("delete this key; the next fence comes from the server's clock")
         }
-    }
-
-    /// A command failed.
-    pub(crate) fn answered(error: &RedisError) -> Self {
-        if error.is_timeout() {
-            return lost("Redis did not answer in time");
+        "READONLY" => replica(),
+        "OOM" => Failure::unavailable("Redis has reached `maxmemory` and cannot store another lock")
+            .advise("raise `maxmemory`, or delete keys that nobody needs")
+            .because(Cause::Full),
+        "MISCONF" | "NOREPLICAS" => {
+            let text = one_line(text.trim().trim_end_matches('.'));
+            Failure::unavailable(format!("Redis refuses writes at the moment: {code} {text}")).advise(match code {
+                "MISCONF" => "free space on its disk, or look for the cause in its log",
+                _ => "repair the replicas that `min-replicas-to-write` requires",
+            })
         }
-        match error.kind() {
-            redis::ErrorKind::Io => return lost("the connection to Redis broke"),
-            redis::ErrorKind::Parse => return lost("the connection to Redis carried invalid data"),
-            redis::ErrorKind::AuthenticationFailed => return wrong_login("Redis"),
-            _ => {}
+        "BUSY" => Failure::unavailable("Redis is busy with a long-running script")
+            .advise("wait for its end, or stop it with SCRIPT KILL"),
+        "LOADING" => Failure::unavailable("Redis is still loading its data"),
+        "MASTERDOWN" => Failure::unavailable("this Redis is a replica that has lost its connection to the master"),
+        "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => node_of_a_cluster(),
+        _ if text.contains(TOO_MANY_CLIENTS) => {
+            Failure::unavailable("Redis accepts no more connections, because `maxclients` is reached")
+                .advise("raise `maxclients`, or stop clients that nobody needs")
         }
-        let Refused { code, text } = Refused::by(error);
-        Self::refused(code, text)
-    }
-
-    /// What a server's refusal means.
-    pub(crate) fn refused(code: &str, text: &str) -> Self {
-        match code {
-            "NOAUTH" => denied("Redis requires a password")
-                .advise("write it into the URL, or name its file with `?password_file=/path`"),
-            "WRONGPASS" => wrong_login("Redis"),
-            "NOPERM" => no_permission(text),
-            "DENIED" => denied("Redis is in protected mode and accepts clients only from its own host").advise(
-                "set a password on the server (`requirepass`), or `protected-mode no` in a network that you trust",
-            ),
-            "FOREIGNVALUE" | "WRONGTYPE" => Self::foreign(),
-            // `text` is the key, whose name is percent-encoded.
-            "FOREIGNFENCE" => {
-                let said = format!("the key `{text}` in Redis should contain the lock's last fence, and is damaged");
-                Self::new(ErrorKind::ForeignValue, Applied::No, said)
-                    .advise("delete this key; the next fence comes from the server's clock")
-            }
-            "READONLY" => Self::replica(),
-            "OOM" => Self {
-                full: true,
-                ..Self::unavailable("Redis has reached `maxmemory` and cannot store another lock")
-                    .advise("raise `maxmemory`, or delete keys that nobody needs")
-            },
-            "MISCONF" | "NOREPLICAS" => {
-                let text = one_line(text.trim().trim_end_matches('.'));
-                Self::unavailable(format!("Redis refuses writes at the moment: {code} {text}")).advise(match code {
-                    "MISCONF" => "free space on its disk, or look for the cause in its log",
-                    _ => "repair the replicas that `min-replicas-to-write` requires",
-                })
-            }
-            "BUSY" => Self::unavailable("Redis is busy with a long-running script")
-                .advise("wait for its end, or stop it with SCRIPT KILL"),
-            "LOADING" => Self::unavailable("Redis is still loading its data"),
-            "MASTERDOWN" => Self::unavailable("this Redis is a replica that has lost its connection to the master"),
-            "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => Self::node_of_a_cluster(),
-            _ if text.contains(TOO_MANY_CLIENTS) => {
-                Self::unavailable("Redis accepts no more connections, because `maxclients` is reached")
-                    .advise("raise `maxclients`, or stop clients that nobody needs")
-            }
-            // An error inside a script.
-            _ if text.contains("The user executing the script can't") => no_permission(""),
-            _ if text.contains("not allowed after non deterministic commands") => {
-                Self::misconfigured("this Redis does not let a script write after it has read the time")
-                    .advise("set `lua-replicate-commands yes` on the server")
-            }
-            code => Self::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
-                .advise("docs/stores/redis.md lists the commands that the server must allow"),
+        // An error inside a script.
+        _ if text.contains("The user executing the script can't") => no_permission(""),
+        _ if text.contains("not allowed after non deterministic commands") => {
+            Failure::misconfigured("this Redis does not let a script write after it has read the time")
+                .advise("set `lua-replicate-commands yes` on the server")
         }
-    }
-
-    /// As an error of one operation on one lock.
-    pub(crate) fn error(&self, operation: Operation, name: Option<&LockName>) -> Error {
-        let error =
-            Error::new(self.kind, operation, &self.message).with_applied(self.applied).in_store(STORE).about(name);
-        match self.advice {
-            Some(advice) => error.advise(advice),
-            None => error,
-        }
+        code => Failure::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
+            .advise("docs/stores/redis.md lists the commands that the server must allow"),
     }
 }
 
@@ -327,14 +246,14 @@ fn no_database(number: u32, text: &str) -> Failure {
     // The `redis` crate reports each refusal of `SELECT` alike, without its code.
     let others = [("is busy", "BUSY"), ("Authentication required", "NOAUTH"), (TOO_MANY_CLIENTS, "ERR")];
     if let Some((_, code)) = others.into_iter().find(|(part, _)| text.contains(part)) {
-        return Failure::refused(code, text);
+        return refused(code, text);
     }
     if text.contains(NO_RIGHT_TO_DATABASE) {
-        return denied(format!("the URL names database {number}, but the ACL does not allow this database"))
+        return Failure::denied(format!("the URL names database {number}, but the ACL does not allow this database"))
             .advise("name one that the user's `db=` allows");
     }
     if text.contains("no permission") {
-        return denied(format!("the URL names database {number}, but the Redis ACL does not allow `select`"))
+        return Failure::denied(format!("the URL names database {number}, but the Redis ACL does not allow `select`"))
             .advise("allow `select` for this user, or use database 0");
     }
     let (said, advice) = if text.contains("cluster mode") {
@@ -351,24 +270,16 @@ fn no_database(number: u32, text: &str) -> Failure {
     Failure::misconfigured(said).advise(advice)
 }
 
-fn lost(message: &str) -> Failure {
-    Failure::new(ErrorKind::Unavailable, Applied::Unknown, message)
-}
-
 fn wrong_login(whose: &str) -> Failure {
-    denied(format!("{whose} refused the user or the password"))
+    Failure::denied(format!("{whose} refused the user or the password"))
         .advise("correct them in the URL or in the password file")
-}
-
-fn denied(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorKind::PermissionDenied, Applied::No, message)
 }
 
 /// `detail` is the server's text, which names the command or key, but no arguments.
 fn no_permission(detail: &str) -> Failure {
     let detail = one_line(detail);
     let colon = if detail.is_empty() { "" } else { ": " };
-    denied(format!("the Redis ACL does not allow this user to do that{colon}{detail}"))
+    Failure::denied(format!("the Redis ACL does not allow this user to do that{colon}{detail}"))
         .advise("give the user the rights listed in docs/stores/redis.md")
 }
 
@@ -388,7 +299,7 @@ mod tests {
     #[test]
     fn c2_a_full_node_of_a_cluster_is_worth_another_try() {
         let full = told("ERR max number of clients + cluster connections reached");
-        for failure in [Failure::answered(&full), Failure::login(&full, "h:1")] {
+        for failure in [answered(&full), login(&full, "h:1")] {
             assert_eq!(failure.kind, ErrorKind::Unavailable, "{failure:?}");
         }
     }
@@ -399,7 +310,7 @@ mod tests {
         let denied = told(
             "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for",
         );
-        let failure = Failure::login(&denied, "h:1");
+        let failure = login(&denied, "h:1");
         assert!(failure.message().contains("in protected mode"), "{failure:?}");
     }
 
@@ -409,10 +320,13 @@ mod tests {
     fn c2_an_error_inside_a_script_of_redis_5_and_6_is_told_by_its_own_code() {
         let within = |error: &str| {
             let call = "Error running script (call to f_d3c21d0c2b9ca22f82737626a27bcaf5d288f99f)";
-            Failure::answered(&told(&format!("ERR {call}: @user_script:97: {error}")))
+            answered(&told(&format!("ERR {call}: @user_script:97: {error}")))
         };
         let full = within("@user_script: 97: -OOM command not allowed when used memory > 'maxmemory'.  ");
-        assert!(full.full && (full.kind, full.applied) == (ErrorKind::Unavailable, Applied::No), "{full:?}");
+        assert!(
+            full.cause == Cause::Full && (full.kind, full.applied) == (ErrorKind::Unavailable, Applied::No),
+            "{full:?}"
+        );
         let kinds = [
             ("@user_script: 97: -MISCONF Redis is configured to save RDB snapshots, but …", ErrorKind::Unavailable),
             ("@user_script: 97: -NOREPLICAS Not enough good replicas to write.  ", ErrorKind::Unavailable),

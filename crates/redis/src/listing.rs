@@ -17,7 +17,7 @@ use crate::{
         Connection,
         request::{Delivery, Request, text},
     },
-    failure::Failure,
+    failure::{self, Failure},
     keys::Keys,
     record::{self, LockRecord, SharedHead, WaiterRecord},
     scripts,
@@ -56,7 +56,7 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
             let found = Found::take(&mut answers)?;
             match found.state(name, now_unix_ms) {
                 Some(state) => states.extend((!state.holders.is_empty() || !state.waiters.is_empty()).then_some(state)),
-                None if only.is_some() => return Err(Failure::foreign()),
+                None if only.is_some() => return Err(failure::foreign()),
                 None => tracing::warn!(lock = %name, "the lock's key in Redis contains a value that is not a lock"),
             }
         }
@@ -74,13 +74,13 @@ pub(crate) async fn force_once(client: &Client, name: &LockName, if_fence: Optio
     let if_fence = if_fence.map(record::fence_text).unwrap_or_default();
     // Never repeated: a waiter may hold the lock by then, and would lose it too.
     let answer = client.call(&scripts::FORCE, name, &[if_fence], Delivery::Once).await?.value;
-    let Value::Array(parts) = &answer else { return Err(Failure::unexpected_answer()) };
-    let holder = |value, left| record::holder(value, left).ok_or_else(Failure::unexpected_answer);
+    let Value::Array(parts) = &answer else { return Err(failure::unexpected_answer()) };
+    let holder = |value, left| record::holder(value, left).ok_or_else(failure::unexpected_answer);
     match &parts[..] {
         [free] if text(free) == Some("free") => Ok(Forced::NotHeld),
         [broken, value, left] if text(broken) == Some("broken") => Ok(Forced::Broken(Some(holder(value, left)?))),
         [other, value, left] if text(other) == Some("other") => Ok(Forced::OtherFence(holder(value, left)?.fence)),
-        _ => Err(Failure::unexpected_answer()),
+        _ => Err(failure::unexpected_answer()),
     }
 }
 
@@ -123,11 +123,11 @@ impl Found {
         // `None` if the value has another type.
         let mut next = || match answers.next() {
             Some(Value::ServerError(error)) => {
-                let failure = Failure::answered(&error.into());
+                let failure = failure::answered(&error.into());
                 if failure.kind == ErrorKind::ForeignValue { Ok(None) } else { Err(failure) }
             }
             Some(answer) => Ok(Some(answer)),
-            None => Err(Failure::unexpected_answer()),
+            None => Err(failure::unexpected_answer()),
         };
         let (lock, shared, left, queue, waiters) = (next()?, next()?, next()?, next()?, next()?);
         let foreign = (lock.is_none() && shared.is_none()) || queue.is_none() || waiters.is_none();
@@ -182,7 +182,7 @@ impl Found {
 
 fn server_time(answer: Option<Value>) -> Result<u64, Failure> {
     match answer {
-        Some(Value::ServerError(error)) => Err(Failure::answered(&error.into())),
+        Some(Value::ServerError(error)) => Err(failure::answered(&error.into())),
         Some(answer) => {
             let (seconds, micros) = read::<(u64, u64)>(answer)?;
             Ok(seconds * 1000 + micros / 1000)
@@ -192,5 +192,5 @@ fn server_time(answer: Option<Value>) -> Result<u64, Failure> {
 }
 
 fn read<T: FromRedisValue>(value: Value) -> Result<T, Failure> {
-    T::from_redis_value(value).map_err(|_| Failure::unexpected_answer())
+    T::from_redis_value(value).map_err(|_| failure::unexpected_answer())
 }

@@ -10,7 +10,7 @@ use redis::Value;
 use crate::{
     client::Client,
     connection::request::{Delivery, text},
-    failure::{Failure, STORE},
+    failure::{self, Failure, STORE},
     scripts,
 };
 
@@ -23,13 +23,13 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
     let failed = |failure: Failure| failure.error(Operation::Resize, Some(name));
     // Never repeated: the second copy would return the new limit as the old one.
     let reply = client.call(&scripts::RESIZE, name, &[of.to_string()], Delivery::Once).await.map_err(failed)?;
-    let Value::Array(parts) = &reply.value else { return Err(failed(Failure::unexpected_answer())) };
+    let Value::Array(parts) = &reply.value else { return Err(failed(failure::unexpected_answer())) };
     match &parts[..] {
         [unused] if text(unused) == Some("unused") => Ok(None),
         [unlike] if text(unlike) == Some("unlike") => refused(Refusal::LockInUse),
         [was, Value::Int(limit)] if text(was) == Some("was") => {
-            u32::try_from(*limit).map(Some).map_err(|_| failed(Failure::unexpected_answer()))
+            u32::try_from(*limit).map(Some).map_err(|_| failed(failure::unexpected_answer()))
         }
-        _ => Err(failed(Failure::unexpected_answer())),
+        _ => Err(failed(failure::unexpected_answer())),
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     batch::Change,
     client::Client,
     connection::request::{Delivery, Reply, Request, after_unclear},
-    failure::Failure,
+    failure::{self, Failure},
     record::UNQUEUED,
     scripts, waiting,
 };
@@ -81,6 +81,6 @@ pub(crate) fn read(answer: &Value) -> Result<Release, Failure> {
         Value::Int(1) => Ok(Release::Released),
         Value::Int(0) => Ok(Release::AlreadyExpired),
         Value::Int(-1) => Ok(Release::HeldByOther),
-        _ => Err(Failure::unexpected_answer()),
+        _ => Err(failure::unexpected_answer()),
     }
 }

@@ -11,7 +11,7 @@ use redis::{FromRedisValue, Value, cmd};
 use crate::{
     client::Client,
     connection::request::{Delivery, Reply, Request, text},
-    failure::Failure,
+    failure::{self, Cause, Failure},
     scripts,
 };
 
@@ -71,7 +71,7 @@ async fn without_script(client: &Client, claim: &Claim) -> Option<Result<Renewal
             Some(read(claim, claim.name(), word, counted_from, unreplicated.as_ref()))
         }
         // The script can renew on a full server.
-        Err(failure) if failure.full => None,
+        Err(failure) if failure.cause == Cause::Full => None,
         Err(failure) if failure.kind == ErrorKind::Unavailable => {
             Some(Err(failure.error(Operation::Renew, Some(claim.name()))))
         }
@@ -100,8 +100,8 @@ fn read_all(
     counted_from: Sent,
 ) -> Vec<Result<Renewal, Error>> {
     let answers = reply.and_then(|reply| {
-        let words = Vec::<String>::from_redis_value(reply.value).map_err(|_| Failure::unexpected_answer())?;
-        if words.len() == leases.len() { Ok((words, reply.unreplicated)) } else { Err(Failure::unexpected_answer()) }
+        let words = Vec::<String>::from_redis_value(reply.value).map_err(|_| failure::unexpected_answer())?;
+        if words.len() == leases.len() { Ok((words, reply.unreplicated)) } else { Err(failure::unexpected_answer()) }
     });
     match answers {
         Ok((words, unreplicated)) => {
@@ -140,7 +140,7 @@ fn read(
         // Readers or permits hold the lock now. A claim that held it alone lost it to them; another one was removed.
         "left out" if claim.holding.wants().iter().any(alone) => Ok(Renewal::Lost(LossReason::TakenOver)),
         "left out" => Ok(Renewal::Lost(LossReason::Deleted)),
-        "foreign" => Err(Failure::foreign().error(Operation::Renew, Some(name))),
-        _ => Err(Failure::unexpected_answer().error(Operation::Renew, Some(name))),
+        "foreign" => Err(failure::foreign().error(Operation::Renew, Some(name))),
+        _ => Err(failure::unexpected_answer().error(Operation::Renew, Some(name))),
     }
 }

@@ -39,7 +39,7 @@ use self::{
 use crate::{
     config::RedisConfig,
     connection::{Connection, route::Route, server::Server},
-    failure::{Failure, is_deposed},
+    failure::{self, Failure, is_deposed},
     info,
 };
 
@@ -114,7 +114,7 @@ impl Sentinels {
             (_, Some(info)) => info::field(info, "role").map(str::to_owned),
             // Such as BUSY. `ERR` means that the command was renamed.
             (Some(Value::ServerError(error)), None) if !matches!(error.code(), "NOPERM" | "ERR") => {
-                return Err(Failure::answered(&error.clone().into()).not_applied());
+                return Err(failure::answered(&error.clone().into()).not_applied());
             }
             _ => {
                 return Err(Failure::new(

@@ -20,7 +20,11 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use fencepost_core::owner::Owner;
 
 pub(crate) use self::listener::forbidden;
-use crate::{claims::Messages, client::Client, failure::Failure};
+use crate::{
+    claims::Messages,
+    client::Client,
+    failure::{Cause, Failure},
+};
 
 /// Starts to listen for messages, unless the client does so already.
 pub(crate) fn listen(client: &Arc<Client>) {
@@ -37,7 +41,7 @@ pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> 
     listen(client);
     let (mut messages, mut why_not) = (client.claims.messages.subscribe(), client.claims.why_disconnected.subscribe());
     let known = messages.wait_for(|messages| *messages != Messages::Disconnected);
-    let is_full = |failure: &Option<Failure>| failure.as_ref().is_some_and(|failure| failure.full);
+    let is_full = |failure: &Option<Failure>| failure.as_ref().is_some_and(|failure| failure.cause == Cause::Full);
     tokio::select! {
         biased;
         () = client.claims.until_closed() => return Err(Failure::closed()),

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     config::{Access, ZooKeeperConfig},
     connection::Servers,
-    failure::Failure,
+    failure::{self, Failure},
     session::Session,
     wire::{Children, Code, Created, Lifetime, Request, Stat},
 };
@@ -59,7 +59,7 @@ impl BareZooKeeper {
         let create = Request::create(&self.path(path), &[], self.access, Lifetime::Container);
         match self.session.ask::<Created>(create).await {
             Ok(_) => Ok(()),
-            Err(failure) if failure.is(Code::NODE_EXISTS) => Ok(()),
+            Err(failure) if failure.cause.is(Code::NODE_EXISTS) => Ok(()),
             Err(failure) => Err(claimed(failure)),
         }
     }
@@ -105,7 +105,7 @@ impl BareZooKeeper {
         let (watcher, deleted) = oneshot::channel();
         self.session.watch(ahead, watcher).await.map_err(claimed)?;
         Ok(async move {
-            deleted.await.map_err(|_| claimed(Failure::broken()))?;
+            deleted.await.map_err(|_| claimed(failure::broken()))?;
             self.session.ask::<Stat>(Request::exists(own)).await.map(drop).map_err(claimed)
         })
     }

@@ -37,7 +37,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     client::{Client, on_another_connection},
-    failure::{Failure, if_exists},
+    failure::{self, Failure, if_exists},
     session::Session,
     sessions::Sessions,
     wire::{Children, Code, Done, Lifetime, Node, Request, Stat, Step},
@@ -63,7 +63,7 @@ struct Found {
 
 impl Found {
     fn of(node: Node, path: &str) -> Result<Self, Failure> {
-        let foreign = || Failure::foreign(format!("the node {path} contains a value that is not from Fencepost"));
+        let foreign = || failure::foreign(format!("the node {path} contains a value that is not from Fencepost"));
         let (Header { by, ttl }, value) = Header::read(&node.data).ok_or_else(foreign)?;
         Ok(Self { stat: node.stat, by, ttl, value: value.to_vec() })
     }
@@ -129,9 +129,9 @@ impl Client {
         let parent = self.keys.cells();
         match session.ask(Request::transaction(&[Step::Write { path: &parent, data: &[], version: None }])).await? {
             Done::All(Some(written)) => Ok(written.modified_unix_ms),
-            Done::All(None) => Err(Failure::puzzling()),
+            Done::All(None) => Err(failure::puzzling()),
             Done::None(Code::NO_AUTH) => Ok(wall_unix_ms(&*self.clock).cast_signed()),
-            Done::None(code) => Err(Failure::answered(code)),
+            Done::None(code) => Err(failure::answered(code)),
         }
     }
 
@@ -190,10 +190,10 @@ impl Client {
                 }
                 // Another client was quicker.
                 Done::None(Code::NO_NODE | Code::NODE_EXISTS) => {}
-                Done::None(code) => return Err(Failure::answered(code)),
+                Done::None(code) => return Err(failure::answered(code)),
             }
         }
-        Err(Failure::answered(Code::NO_NODE))
+        Err(failure::answered(Code::NO_NODE))
     }
 
     /// Fails if this client may not change cells. The transaction creates one node twice, so it always fails.
@@ -202,8 +202,8 @@ impl Client {
         let (session, path) = (self.any_session().await?, self.keys.cell(key));
         match session.ask(Request::transaction(&[self.persistent(&path), self.persistent(&path)])).await? {
             Done::None(Code::NODE_EXISTS | Code::NO_NODE) => Ok(()),
-            Done::None(code) => Err(Failure::answered(code)),
-            Done::All(_) => Err(Failure::puzzling()),
+            Done::None(code) => Err(failure::answered(code)),
+            Done::All(_) => Err(failure::puzzling()),
         }
     }
 

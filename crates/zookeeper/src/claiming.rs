@@ -15,7 +15,7 @@ use crate::{
     claims::{Granted, OwnNode, path_bytes},
     client::{Client, on_another_connection},
     container::{self, Container},
-    failure::Failure,
+    failure::{self, Failure},
     long_queue, permits,
     queue::{self, Queue},
     release::delete_node,
@@ -114,7 +114,7 @@ async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>) -> Result<Pla
         let (created, children, container) = all.await?;
         drop(listing);
         let created = match created {
-            Err(failure) if failure.is(Code::NO_NODE) => {
+            Err(failure) if failure.cause.is(Code::NO_NODE) => {
                 client.create_containers(session, lock).await?;
                 continue;
             }
@@ -142,7 +142,7 @@ async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>) -> Result<Pla
         }
         shared::mark(attempt, &node, &unmarked.stat).await?;
     }
-    Err(Failure::answered(Code::NO_NODE))
+    Err(failure::answered(Code::NO_NODE))
 }
 
 /// Makes sure that the claim has one node. An earlier try without an answer may have created another. That one keeps
@@ -211,7 +211,7 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
             attempt.leave(&node.name).await?;
         }
         if !holder.stat.is_ephemeral() {
-            return Err(Failure::permanent(first));
+            return Err(failure::permanent(first));
         }
         let waiting = queue.waiting_before(position, limit) as u64;
         let holder = (position > 0).then(|| queue::holder(&queue.claims[0], &holder, None));
@@ -224,7 +224,7 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
 fn check_fit(mode: Mode, queue: &Queue, position: usize, limit: Option<u32>) -> Result<(), Failure> {
     let ahead = &queue.claims[..position];
     if let Some(unknown) = ahead.iter().find(|claim| claim.mode.is_none()) {
-        return Err(Failure::later_version(&format!("the node {}", unknown.name)));
+        return Err(failure::later_version(&format!("the node {}", unknown.name)));
     }
     Refusal::in_use(mode, limit).filter(|_| !ahead.is_empty()).map(Failure::refused).map_or(Ok(()), Err)
 }
@@ -255,7 +255,7 @@ async fn wait_for_turn(client: &Client, claim: &Claim) -> Result<Grant, Failure>
         match turn {
             Ok(Some(granted)) => return attempt.grant(granted),
             Ok(None) => {}
-            Err(failure) if failure.is(Code::NO_NODE) => return Err(lost()),
+            Err(failure) if failure.cause.is(Code::NO_NODE) => return Err(lost()),
             Err(failure) if failure.kind != ErrorKind::Unavailable => return Err(failure),
             Err(_) if own.session.is_over() || client.claims.get(claim.owner()).is_none() => return Err(lost()),
             // The session continues by itself, or ends.

@@ -16,7 +16,7 @@ use crate::{
     claims::Claims,
     config::{Access, Recipe, ZooKeeperConfig},
     connection::Servers,
-    failure::Failure,
+    failure::{self, Failure},
     keys::Keys,
     listener::Listener,
     session::Session,
@@ -76,7 +76,7 @@ impl Client {
     /// Forgets a claim whose node is gone, because somebody has deleted it or the session has ended.
     pub(crate) fn place_lost(&self, owner: &Owner) -> Failure {
         self.claims.remove(owner);
-        Failure::unreachable("this client has lost its place in the queue")
+        Failure::unavailable("this client has lost its place in the queue")
     }
 
     /// Fails if the store cannot grant locks in this way.
@@ -84,8 +84,8 @@ impl Client {
         match (holding.wants(), self.keys.recipe) {
             ([_], Recipe::Fencepost) => Ok(()),
             ([want], Recipe::Curator) if want.mode == Mode::Exclusive => Ok(()),
-            ([_], Recipe::Curator) => Err(Failure::unsupported("`recipe=curator` supports only exclusive locks")),
-            _ => Err(Failure::unsupported("ZooKeeper cannot grant several locks in one step")),
+            ([_], Recipe::Curator) => Err(failure::unsupported("`recipe=curator` supports only exclusive locks")),
+            _ => Err(failure::unsupported("ZooKeeper cannot grant several locks in one step")),
         }
     }
 
@@ -102,8 +102,8 @@ impl Client {
         for created in session.ask_all::<Created>(vec![create(&self.keys.namespace), create(path)]).await {
             match created {
                 Ok(_) => {}
-                Err(failure) if failure.is(Code::NODE_EXISTS) => {}
-                Err(failure) if failure.is(Code::NO_NODE) => {
+                Err(failure) if failure.cause.is(Code::NODE_EXISTS) => {}
+                Err(failure) if failure.cause.is(Code::NO_NODE) => {
                     self.check_chroot(session).await?;
                     return Err(failure);
                 }
@@ -116,7 +116,7 @@ impl Client {
     /// Fails if the path from the URL does not exist.
     pub(crate) async fn check_chroot(&self, session: &Session) -> Result<(), Failure> {
         let chroot = self.keys.chroot();
-        if session.has(chroot).await? { Ok(()) } else { Err(Failure::no_chroot(chroot)) }
+        if session.has(chroot).await? { Ok(()) } else { Err(failure::no_chroot(chroot)) }
     }
 
     /// Closes the sessions if the client holds no lock. Otherwise they run out by themselves, with the grants.
@@ -148,7 +148,7 @@ where
     let mut broken = 0;
     loop {
         match operation().await {
-            Err(failure) if failure.broken && broken + 1 < TRIES => broken += 1,
+            Err(failure) if failure.cause.broken && broken + 1 < TRIES => broken += 1,
             // The server may have applied an earlier try, even if a later one failed.
             Err(failure) if broken > 0 => return Err(failure.outcome_unknown()),
             answer => return answer,

@@ -25,7 +25,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::{
     config::{Tls, ZooKeeperConfig},
-    failure::Failure,
+    failure::{self, Failure},
     wire::{Answer, Greeting, LONGEST_FRAME, Reader, hello, login},
 };
 
@@ -107,7 +107,7 @@ impl Servers {
             return Err(failure);
         }
         let said = format!("no ZooKeeper server accepts the connection: {}", said.join("; "));
-        Err(Failure::unreachable(said)
+        Err(Failure::unavailable(said)
             .advise("start servers until a majority runs, or correct the hosts and ports in the URL"))
     }
 
@@ -143,7 +143,7 @@ impl Servers {
                         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
                             closed(error)
                         }
-                        _ => Rejection::Misconfigured(Failure::tls(address, &error)),
+                        _ => Rejection::Misconfigured(failure::tls(address, &error)),
                     })?)
                 }
             },
@@ -155,7 +155,7 @@ impl Servers {
         }
         connection.writer.write_all(&opening).await.map_err(closed)?;
         connection.writer.flush().await.map_err(closed)?;
-        let garbled = || Rejection::Misconfigured(Failure::other_protocol(address));
+        let garbled = || Rejection::Misconfigured(failure::other_protocol(address));
         let frame = loop {
             match connection.frames.next_within(*GREETING.end()) {
                 Err(Garbled) => return Err(garbled()),

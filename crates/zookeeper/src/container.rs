@@ -17,7 +17,7 @@ use fencepost_core::fence::Fence;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    failure::Failure,
+    failure::{self, Failure},
     session::Session,
     wire::{Node, Request, Stat},
 };
@@ -64,7 +64,7 @@ impl ContainerData {
     /// Data of other programs count as empty, because the client can write the mark again at any time.
     fn of(data: &[u8]) -> Result<Self, Failure> {
         match serde_json::from_slice::<Self>(data) {
-            Ok(data) if data.v > VERSION => Err(Failure::later_version("the data of the lock's container")),
+            Ok(data) if data.v > VERSION => Err(failure::later_version("the data of the lock's container")),
             Ok(data) => Ok(data),
             Err(_) => Ok(Self::default()),
         }
@@ -94,7 +94,7 @@ impl Container {
 
 /// The number of a transaction as a fence.
 pub(crate) fn fence(transaction: i64) -> Result<Fence, Failure> {
-    u64::try_from(transaction).ok().and_then(Fence::new).ok_or_else(Failure::puzzling)
+    u64::try_from(transaction).ok().and_then(Fence::new).ok_or_else(failure::puzzling)
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ async fn rights(client: &Client, session: &Session) -> Result<Finding, Failure> 
                 .change(format!("setAcl {place} auth::cra, as the user of the URL"))
         }
         Ok(Done::None(Code::EPHEMERAL_ON_LOCAL_SESSION)) => local_sessions(),
-        Err(failure) if failure.is(Code::EPHEMERAL_ON_LOCAL_SESSION) => local_sessions(),
+        Err(failure) if failure.cause.is(Code::EPHEMERAL_ON_LOCAL_SESSION) => local_sessions(),
         Err(failure) => return Err(failure),
         Ok(_) => Finding::ok("rights", format!("this client may create nodes in {place}")),
     })

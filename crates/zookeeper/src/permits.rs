@@ -21,7 +21,7 @@ use crate::{
     claims::{Granted, OwnNode},
     client::Client,
     container::{self, Container, ContainerData},
-    failure::Failure,
+    failure::{self, Failure},
     keys::slots,
     queue::Queue,
     record::Record,
@@ -53,7 +53,9 @@ pub(crate) async fn limit(attempt: Attempt<'_>, queue: &mut Queue) -> Result<Opt
     let Attempt { client, session, lock, .. } = attempt;
     loop {
         match limit_in(session, lock, queue).await {
-            Err(failure) if failure.is(Code::NO_NODE) => *queue = Queue::read(&client.keys, session, lock).await?,
+            Err(failure) if failure.cause.is(Code::NO_NODE) => {
+                *queue = Queue::read(&client.keys, session, lock).await?
+            }
             limit => return limit,
         }
     }
@@ -111,7 +113,7 @@ async fn take_slots(
         Done::All(Some(written)) => {
             Ok(Slots::Granted(Granted { fence: container::fence(written.modified)?, slots: free }))
         }
-        Done::All(None) => Err(Failure::puzzling()),
+        Done::All(None) => Err(failure::puzzling()),
         Done::None(Code::NODE_EXISTS) => Ok(Slots::LookAgain),
         // Another client has changed the limit. The caller looks again and finds the new one.
         Done::None(Code::BAD_VERSION) => Ok(Slots::TooFew),
@@ -119,7 +121,7 @@ async fn take_slots(
             Some(_) => client.create_containers(session, &slots(lock)).await.map(|()| Slots::LookAgain),
             None => Err(client.place_lost(claim.owner())),
         },
-        Done::None(code) => Err(Failure::answered(code)),
+        Done::None(code) => Err(failure::answered(code)),
     }
 }
 
@@ -161,7 +163,7 @@ pub(crate) async fn wait(
         };
         let (watcher, changed) = oneshot::channel();
         match session.watch(&attempt.path(&ahead), watcher).await? {
-            Some(found) if !found.stat.is_ephemeral() => return Err(Failure::permanent(&ahead)),
+            Some(found) if !found.stat.is_ephemeral() => return Err(failure::permanent(&ahead)),
             Some(found) if !Record::read(&found.data).slots.is_empty() => break,
             // An error says that the connection has ended, and the watch with it.
             Some(_) => known = (!matches!(changed.await, Ok(Change::Deleted))).then_some(ahead),
@@ -178,7 +180,7 @@ async fn wait_as_first(attempt: Attempt<'_>, node: &OwnNode) -> Result<Granted, 
     loop {
         let (watcher, mut resized) = oneshot::channel();
         let container = session.watch(lock, watcher).await?;
-        let version = container.ok_or_else(|| Failure::answered(Code::NO_NODE))?.stat.version;
+        let version = container.ok_or_else(|| failure::answered(Code::NO_NODE))?.stat.version;
         let limit = match version {
             0 => Some(of), // no limit has changed since the claim was compared with the first one
             _ => limit(attempt, &mut Queue::read(&client.keys, session, lock).await?).await?,
@@ -219,7 +221,7 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
         let queue = Queue::read(&client.keys, &session, lock).await?;
         let Some(first) = queue.claims.first() else { return Ok(None) };
         let before = match limit_in(&session, lock, &queue).await {
-            Err(failure) if failure.is(Code::NO_NODE) => continue,
+            Err(failure) if failure.cause.is(Code::NO_NODE) => continue,
             limit => limit?.ok_or_else(|| Failure::refused(Refusal::LockInUse))?,
         };
         // Any user with the same limit will do. The last one probably stays longest.
@@ -233,8 +235,8 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
         match session.ask(Request::transaction(&steps)).await? {
             Done::All(_) => return Ok(Some(before)),
             Done::None(Code::NO_NODE | Code::BAD_VERSION) => {} // the use of the name has changed
-            Done::None(code) => return Err(Failure::answered(code)),
+            Done::None(code) => return Err(failure::answered(code)),
         }
     }
-    Err(Failure::unreachable("the limit could not be changed, because the users of the semaphore change too fast"))
+    Err(Failure::unavailable("the limit could not be changed, because the users of the semaphore change too fast"))
 }

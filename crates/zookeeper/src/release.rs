@@ -10,7 +10,7 @@ use fencepost_core::{
 use crate::{
     claims::OwnClaim,
     client::{Client, on_another_connection},
-    failure::{Failure, if_exists},
+    failure::{self, Failure, if_exists},
     keys::{Keys, slots},
     queue::Queue,
     record::Record,
@@ -144,7 +144,7 @@ impl<'a> Leaving<'a> {
                 let was_there = delete_node(session, &path).await?;
                 self.return_permits().await.map(|()| was_there)
             }
-            Done::None(code) => Err(Failure::answered(code)),
+            Done::None(code) => Err(failure::answered(code)),
         }
     }
 

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use crate::{
     claims::Stage,
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     queue::Queue,
     record::Record,
     session::Session,
@@ -72,9 +72,9 @@ async fn prove(client: &Client, session: &Session, claims: &[&Claim]) -> Result<
     tokio::select! {
         state = session.wait_for(|state| state.proven > counted_from || is_recent(state.proven)) => match state.over {
             None => Ok(state.proven),
-            Some(_) => Err(Failure::session_over()),
+            Some(_) => Err(failure::session_over()),
         },
-        () = clock::sleep(&*client.clock, limit) => Err(Failure::no_answer()),
+        () = clock::sleep(&*client.clock, limit) => Err(failure::no_answer()),
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn downgrade(client: &Client, claim: &Claim) -> Result<Renewal,
             client.listener.lose(claim.owner(), LossReason::Deleted);
             why_lost(client, claim).await.map(Renewal::Lost)
         }
-        Done::None(code) => Err(Failure::answered(code)),
+        Done::None(code) => Err(failure::answered(code)),
     }
 }
 
@@ -111,7 +111,7 @@ async fn why_lost(client: &Client, claim: &Claim) -> Result<LossReason, Failure>
     let queue = Queue::read(&client.keys, &session, &client.keys.lock(claim.name())).await?;
     let ours = queue.claims.iter().position(|node| node.owner.as_ref() == Some(claim.owner()));
     match (ours, queue.claims.first(), claim.holding.wants()[0].mode) {
-        (Some(0), ..) | (Some(_), _, Mode::Shared | Mode::Permits { .. }) => Err(Failure::another_session()),
+        (Some(0), ..) | (Some(_), _, Mode::Shared | Mode::Permits { .. }) => Err(failure::another_session()),
         (_, None, _) => Ok(LossReason::Deleted),
         (_, Some(first), Mode::Shared) if first.mode == Some(Mode::Shared) => Ok(LossReason::Deleted),
         _ => Ok(LossReason::TakenOver),

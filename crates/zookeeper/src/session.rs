@@ -28,7 +28,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 pub(crate) use crate::session::task::{End, Events, State, Watcher};
 use crate::{
     connection::{Servers, WantedSession},
-    failure::{Failure, if_exists},
+    failure::{self, Failure, if_exists},
     session::{
         heartbeat::Heartbeat,
         task::{Batch, Call, Task},
@@ -82,7 +82,7 @@ impl Session {
         let greeted = servers.connect(wanted, answer_within, &*clock).await?;
         let (greeting, now) = (greeted.greeting, clock.now());
         let timeout_ms = u64::try_from(greeting.timeout_ms).ok().filter(|ms| *ms > 0 && greeting.session != 0);
-        let timeout = Duration::from_millis(timeout_ms.ok_or_else(Failure::puzzling)?);
+        let timeout = Duration::from_millis(timeout_ms.ok_or_else(failure::puzzling)?);
         let finding = timeout_finding(ttl.get(), timeout);
         if finding.is_problem() {
             tracing::warn!("{finding}");
@@ -93,7 +93,7 @@ impl Session {
                 "opening a ZooKeeper session took {took:?}, but the session lasts only {timeout:?}, so it had already \
                  expired"
             );
-            return Err(Failure::late(said));
+            return Err(failure::late(said));
         }
         let (calls, received) = mpsc::channel(QUEUE);
         let (sender, state) = watch::channel(State { proven: greeted.sent, connection: 0, over: None });
@@ -177,7 +177,7 @@ impl Session {
             let answers = self.answers.load(Relaxed);
             match tokio::time::timeout(self.answer_within, &mut turn).await {
                 Ok(turn) => return turn.map_err(|_| Failure::closed()),
-                Err(_) if self.answers.load(Relaxed) == answers => return Err(Failure::no_answer()),
+                Err(_) if self.answers.load(Relaxed) == answers => return Err(failure::no_answer()),
                 Err(_) => {}
             }
         }
@@ -195,7 +195,7 @@ impl Session {
     /// Whether a node exists. Newer servers refuse the question if the client may not read the node, but only if it is there.
     pub(crate) async fn has(&self, path: &str) -> Result<bool, Failure> {
         match self.find::<Stat>(Request::exists(path)).await {
-            Err(failure) if failure.is(Code::NO_AUTH) => Ok(true),
+            Err(failure) if failure.cause.is(Code::NO_AUTH) => Ok(true),
             found => Ok(found?.is_some()),
         }
     }
@@ -287,19 +287,19 @@ impl Session {
     fn read<A: Answer>(&self, answer: Answered) -> Result<A, Failure> {
         let body = answer.unwrap_or_else(|_| Err(self.why_over()))?;
         self.answers.fetch_add(1, Relaxed);
-        A::read(&mut Reader::new(&body)).ok_or_else(Failure::puzzling)
+        A::read(&mut Reader::new(&body)).ok_or_else(failure::puzzling)
     }
 
     fn why_over(&self) -> Failure {
         match &self.state.borrow().over {
             Some(End::Refused(failure)) => failure.clone(),
             Some(End::Closed) => Failure::closed(),
-            _ => Failure::session_over(),
+            _ => failure::session_over(),
         }
     }
 
     async fn within<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        tokio::time::timeout(self.answer_within, work).await.unwrap_or_else(|_| Err(Failure::no_answer()))
+        tokio::time::timeout(self.answer_within, work).await.unwrap_or_else(|_| Err(failure::no_answer()))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     attempt::Attempt,
     claims::{Granted, OwnNode},
     container::{Container, ContainerData},
-    failure::Failure,
+    failure::{self, Failure},
     release::delete_node,
     wire::{Code, Done, Request, Stat, Step},
 };
@@ -52,7 +52,7 @@ async fn write_fence(attempt: Attempt<'_>, node: &OwnNode, writer: Fence) -> Res
     let steps = [Step::Check { path: &own, version: None }, Step::Write { path: lock, data: &data, version: None }];
     match session.ask(Request::transaction(&steps)).await? {
         Done::All(_) => Ok(()),
-        Done::None(code) => Err(Failure::answered(code)),
+        Done::None(code) => Err(failure::answered(code)),
     }
 }
 
@@ -66,6 +66,6 @@ pub(crate) async fn mark(attempt: Attempt<'_>, node: &OwnNode, container: &Stat)
     let step = Step::Write { path: lock, data: &data, version: Some(container.version) };
     match session.ask(Request::transaction(&[step])).await? {
         Done::All(_) | Done::None(Code::BAD_VERSION | Code::NO_NODE) => Ok(()),
-        Done::None(code) => Err(Failure::answered(code)),
+        Done::None(code) => Err(failure::answered(code)),
     }
 }

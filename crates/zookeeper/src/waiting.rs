@@ -9,7 +9,7 @@ use crate::{
     attempt::Attempt,
     claims::OwnNode,
     container,
-    failure::Failure,
+    failure::{self, Failure},
     long_queue,
     queue::Queue,
     wire::{Change, Request, Stat},
@@ -52,7 +52,7 @@ impl Waiting<'_> {
         let (watcher, changed) = oneshot::channel();
         if let Some(found) = session.watch(&attempt.path(&ahead), watcher).await? {
             if !found.stat.is_ephemeral() {
-                return Err(Failure::permanent(&ahead));
+                return Err(failure::permanent(&ahead));
             }
             self.writer = Some(container::fence(found.stat.created)?);
             // Only a writer that holds the lock becomes a reader, so nobody else is ahead.

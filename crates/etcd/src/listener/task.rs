@@ -34,7 +34,7 @@ use crate::{
     claims::{Claims, ToWatch},
     config::Recipe,
     connection::Connection,
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     listener::{
         held_since::{self, Waited},
         new_holders::{NewHolders, WATCH_AFTER},
@@ -286,8 +286,8 @@ impl Task {
                 self.stream = Some(Stream { requests, answers, generation, numbers });
                 return Ok(());
             }
-            Ok(Err(status)) => Failure::answered(&status, &address),
-            Err(_) => Failure::no_answer(&address, Applied::No),
+            Ok(Err(status)) => failure::answered(&status, &address),
+            Err(_) => failure::no_answer(&address, Applied::No),
         };
         if failure.cause != Cause::Other {
             self.connection.change_member(generation);

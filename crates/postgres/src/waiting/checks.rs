@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     record::{self, one_value},
     session::{Parameter, Session},
     statements::Statement,
@@ -112,7 +112,7 @@ async fn look(
         let left: Option<i64> = row.try_get(2).ok()?;
         Some((place, row.try_get::<_, Option<String>>(1).ok()??, left.map(record::millis)))
     };
-    rows.iter().map(read).collect::<Option<_>>().ok_or_else(Failure::unexpected_answer)
+    rows.iter().map(read).collect::<Option<_>>().ok_or_else(failure::unexpected_answer)
 }
 
 fn columns(claims: &Claims) -> (Vec<&str>, Vec<&[u8]>) {

@@ -17,7 +17,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 use super::checks::{CHUNK, announce, check_holders, check_waiters, pass_on_ended};
 use crate::{
     client::{Client, Messages, SESSION_LASTS, random_number},
-    failure::Failure,
+    failure::{self, Failure},
     record::one_value,
     session::{Message, Session},
     statements::Statement,
@@ -191,7 +191,7 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
     loop {
         if check_primary_at <= client.clock.now() {
             if client.connection.is_on_a_former_primary(session).await {
-                return Failure::session_ended();
+                return failure::session_ended();
             }
             check_primary_at = client.clock.now().after(CHECK_EVERY);
         }

@@ -98,3 +98,12 @@ async fn f1_a_fence_is_not_taken_away() {
     let unchecked = server.try_sql("postgres", "UPDATE t SET renamed = 1").unwrap_err();
     assert!(unchecked.contains("its column fence is gone"), "{unchecked}");
 }
+
+/// Two fences from clocks can round to one number, and the older one would pass.
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_column_that_rounds_is_refused() {
+    let server = PostgresServer::start();
+    server.sql("postgres", "CREATE TABLE orders (id bigint PRIMARY KEY, fence double precision)");
+    let error = fence_table(&config(&server.url("postgres")), &FencedTable::new("orders").unwrap()).await.unwrap_err();
+    assert!(error.to_string().contains("make it a bigint"), "{error}");
+}

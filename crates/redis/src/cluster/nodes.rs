@@ -30,7 +30,7 @@ use crate::{
         route::Fixed,
         server::{Server, is_unexplained},
     },
-    failure::Failure,
+    failure::{self, Failure},
 };
 
 /// The client does not ask for the map more often than this, however many commands found it outdated.
@@ -288,8 +288,8 @@ impl Cluster {
 
     /// Login and limits for the node at `HOST:PORT`.
     pub(super) fn node_at(&self, address: &str) -> Result<RedisConfig, Failure> {
-        let (host, port) = address.rsplit_once(':').ok_or_else(Failure::unexpected_answer)?;
-        let port = port.parse().map_err(|_| Failure::unexpected_answer())?;
+        let (host, port) = address.rsplit_once(':').ok_or_else(failure::unexpected_answer)?;
+        let port = port.parse().map_err(|_| failure::unexpected_answer())?;
         Ok(self.node.at(host.trim_start_matches('[').trim_end_matches(']'), port))
     }
 

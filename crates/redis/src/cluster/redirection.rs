@@ -6,7 +6,7 @@ use redis::{RedisError, ServerErrorKind};
 use super::slots::NAMELESS;
 use crate::{
     connection::request::SendError,
-    failure::{Failure, is_deposed},
+    failure::{self, Failure, is_deposed},
 };
 
 /// Where to send a command again.
@@ -60,7 +60,7 @@ impl Redirection {
 pub(super) fn failure_of(error: SendError) -> Failure {
     match error {
         SendError::Unsent(failure) => failure,
-        SendError::Failed(error) => cluster_failure(&error).unwrap_or_else(|| Failure::answered(&error)),
+        SendError::Failed(error) => cluster_failure(&error).unwrap_or_else(|| failure::answered(&error)),
     }
 }
 

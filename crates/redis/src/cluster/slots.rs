@@ -2,7 +2,7 @@
 
 use redis::{FromRedisValue, Value};
 
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 
 /// Slots of a cluster.
 pub(crate) const SLOTS: usize = 16384;
@@ -49,8 +49,8 @@ pub(super) const NAMELESS: &str = "?";
 /// Reads the answer to `CLUSTER SLOTS`. A node may not know its own address. Then it is the one
 /// that was `asked`.
 pub(super) fn read(answer: Value, asked: &str) -> Result<Vec<Range>, Failure> {
-    let ranges = Vec::<Vec<Value>>::from_redis_value(answer).map_err(|_| Failure::unexpected_answer())?;
-    ranges.into_iter().map(|parts| range(parts, asked).ok_or_else(Failure::unexpected_answer)).collect()
+    let ranges = Vec::<Vec<Value>>::from_redis_value(answer).map_err(|_| failure::unexpected_answer())?;
+    ranges.into_iter().map(|parts| range(parts, asked).ok_or_else(failure::unexpected_answer)).collect()
 }
 
 /// The address of a node, from the list that follows its name.

@@ -11,7 +11,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{config::RedisConfig, failure::Failure};
+use crate::{
+    config::RedisConfig,
+    failure::{self, Failure},
+};
 
 /// The limit for each step. A server that rejects every client sends the reason at once.
 const STEP: Duration = Duration::from_millis(250);
@@ -44,12 +47,12 @@ pub(crate) fn cause(config: &RedisConfig) -> BoxFuture<'_, Option<Failure>> {
     Box::pin(async move {
         let address = config.address();
         match (reply(config).await?, &config.tls) {
-            (Reply::Redis | Reply::Rejected(..), Some(_)) => Some(Failure::without_tls(&address)),
+            (Reply::Redis | Reply::Rejected(..), Some(_)) => Some(failure::without_tls(&address)),
             (Reply::Redis, None) => None,
-            (Reply::Rejected(code, text), None) => Some(Failure::refused(&code, &text).at(&address)),
-            (Reply::Foreign(said), _) => Some(Failure::not_redis(&address, &said)),
-            (Reply::HungUp, tls) if speaks_tls(config).await => tls.is_none().then(|| Failure::with_tls(&address)),
-            (Reply::HungUp, _) => Some(Failure::hung_up(&address)),
+            (Reply::Rejected(code, text), None) => Some(failure::refused(&code, &text).at(&address)),
+            (Reply::Foreign(said), _) => Some(failure::not_redis(&address, &said)),
+            (Reply::HungUp, tls) if speaks_tls(config).await => tls.is_none().then(|| failure::with_tls(&address)),
+            (Reply::HungUp, _) => Some(failure::hung_up(&address)),
         }
     })
 }
@@ -59,7 +62,7 @@ pub(crate) fn cause(config: &RedisConfig) -> BoxFuture<'_, Option<Failure>> {
 pub(crate) async fn until_known_without_tls(config: &RedisConfig) -> Failure {
     tokio::time::sleep((config.connect_timeout / 2).min(Duration::from_secs(1))).await;
     match reply(config).await {
-        Some(Reply::Redis | Reply::Rejected(..)) => Failure::without_tls(&config.address()),
+        Some(Reply::Redis | Reply::Rejected(..)) => failure::without_tls(&config.address()),
         _ => std::future::pending().await,
     }
 }

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     config::Replicas,
-    failure::{Failure, is_deposed},
+    failure::{self, Failure, is_deposed},
 };
 
 /// Connections that wait for replicas at once: so many for grants, and as many for renewals. More requests wait for one of them.
@@ -124,11 +124,11 @@ impl Replication {
             }
             Value::ServerError(error) => {
                 return Some(
-                    Failure::answered(&error.into())
+                    failure::answered(&error.into())
                         .advise("the URL option `replicas` needs the right to use the command WAIT"),
                 );
             }
-            _ => return Some(Failure::unexpected_answer()),
+            _ => return Some(failure::unexpected_answer()),
         };
         Some(Failure::new(ErrorKind::Unavailable, Applied::Unknown, said))
     }

@@ -8,7 +8,7 @@ use redis::{AsyncConnectionConfig, RedisError, aio::MultiplexedConnection};
 use super::server::Server;
 use crate::{
     config::RedisConfig,
-    failure::{Failure, is_deposed},
+    failure::{self, Failure, is_deposed},
 };
 
 /// Where a [`Connection`](super::Connection) leads.
@@ -51,6 +51,6 @@ impl Route for Fixed {
 
     /// A master that turned into a replica: its host name may lead to the new master by now.
     fn leads_elsewhere(&self, refusal: &RedisError) -> Option<Failure> {
-        is_deposed(refusal).then(|| Failure::answered(refusal))
+        is_deposed(refusal).then(|| failure::answered(refusal))
     }
 }

@@ -18,7 +18,7 @@ use redis::{
 use super::probe;
 use crate::{
     config::RedisConfig,
-    failure::{Failure, is_refused_by_tls},
+    failure::{self, Failure, is_refused_by_tls},
 };
 
 /// The server at one address.
@@ -83,12 +83,12 @@ impl Server {
                     return Failure::unavailable("Redis refused the login at first and accepts it now");
                 }
                 Err(hung_up) if hung_up.is_connection_dropped() => hung_up,
-                Err(refusal) => return Failure::login(&refusal, &self.address),
+                Err(refusal) => return failure::login(&refusal, &self.address),
             },
             _ => error,
         };
         let cause = if is_unexplained(&error) { probe::cause(&self.config).await } else { None };
-        cause.unwrap_or_else(|| Failure::connecting(&error, &self.address, self.config.database))
+        cause.unwrap_or_else(|| failure::connecting(&error, &self.address, self.config.database))
     }
 
     async fn log_in(&self, password: &str) -> Result<(), RedisError> {
@@ -103,7 +103,7 @@ impl Server {
     /// Why a command failed. If the error does not say it, a new connection finds out.
     pub(crate) async fn why_failed(&self, error: &RedisError) -> Failure {
         let cause = if is_unexplained(error) { probe::cause(&self.config).await } else { None };
-        cause.unwrap_or_else(|| Failure::answered(error))
+        cause.unwrap_or_else(|| failure::answered(error))
     }
 }
 

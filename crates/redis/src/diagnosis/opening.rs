@@ -8,7 +8,11 @@ use futures_util::future::join_all;
 use redis::{FromRedisValue, Value, pipe};
 
 use super::server;
-use crate::{connection::Connection, failure::Failure, info};
+use crate::{
+    connection::Connection,
+    failure::{self, Failure},
+    info,
+};
 
 /// The limit for a question without whose answer the store works too.
 pub(crate) const LOOK_WITHIN: Duration = Duration::from_millis(500);
@@ -19,7 +23,7 @@ pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure>
     questions.cmd("PING").cmd("INFO");
     let answers = connection.read(&mut questions).await?;
     if let Some(Value::ServerError(error)) = answers.first() {
-        let failure = Failure::answered(&error.clone().into());
+        let failure = failure::answered(&error.clone().into());
         // A user without the right to PING may have all the rights that locks need.
         if !(failure.kind == ErrorKind::PermissionDenied && error.code() == "NOPERM") {
             return Err(failure);
@@ -29,7 +33,7 @@ pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure>
     let info = answers.into_iter().nth(1).and_then(|answer| String::from_redis_value(answer).ok());
     let Some(info) = info else { return Ok(()) };
     match info::mode(&info) {
-        Some("cluster") => return Err(Failure::node_of_a_cluster()),
+        Some("cluster") => return Err(failure::node_of_a_cluster()),
         Some("sentinel") => {
             return Err(Failure::misconfigured("this server is a Redis Sentinel, which stores no locks")
                 .advise("write redis+sentinel://SENTINEL,…/SERVICE"));
@@ -50,7 +54,7 @@ pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure>
 pub(crate) async fn check_masters(masters: Vec<Arc<Connection>>) {
     let looks = masters.into_iter().map(|master| async move {
         let answered = tokio::time::timeout(LOOK_WITHIN, master.read(pipe().cmd("INFO").arg("memory"))).await;
-        match answered.unwrap_or_else(|_| Err(Failure::timeout(LOOK_WITHIN))) {
+        match answered.unwrap_or_else(|_| Err(failure::timeout(LOOK_WITHIN))) {
             Ok(answers) => {
                 if let Some(info) = answers.into_iter().next().and_then(|info| String::from_redis_value(info).ok()) {
                     warn_of_eviction(&info);

@@ -12,7 +12,7 @@ use redis::{FromRedisValue, Value, pipe};
 use super::rights;
 use crate::{
     connection::Connection,
-    failure::Failure,
+    failure::{self, Failure},
     info::{self, field, grants_without_replicas},
     keys::Keys,
 };
@@ -45,9 +45,9 @@ impl ServerReport {
         }
         let mut answers = connection.read(&mut questions).await?.into_iter();
         let info = match answers.next() {
-            Some(Value::ServerError(error)) => Err(Failure::answered(&error.into()).message().to_owned()),
-            Some(info) => String::from_redis_value(info).map_err(|_| Failure::unexpected_answer().message().to_owned()),
-            None => return Err(Failure::unexpected_answer()),
+            Some(Value::ServerError(error)) => Err(failure::answered(&error.into()).message().to_owned()),
+            Some(info) => String::from_redis_value(info).map_err(|_| failure::unexpected_answer().message().to_owned()),
+            None => return Err(failure::unexpected_answer()),
         };
         // The name and the value; an error if this user may not ask.
         let value = |answer| Vec::<String>::from_redis_value(answer).ok()?.into_iter().nth(1);

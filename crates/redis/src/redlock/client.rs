@@ -97,7 +97,8 @@ impl QuorumClient {
 
     /// The error of a verb that no quorum answered. A failure that does not pass by itself comes first.
     pub(super) fn failed(&self, operation: Operation, name: Option<&LockName>, failures: &[(usize, Failure)]) -> Error {
-        let failures: Vec<_> = failures.iter().map(|(node, failure)| failure.at(&self.nodes[*node].address)).collect();
+        let failures: Vec<_> =
+            failures.iter().map(|(node, failure)| failure.clone().at(&self.nodes[*node].address)).collect();
         if let Some(lasting) = failures.iter().find(|failure| failure.kind != ErrorKind::Unavailable) {
             let error = lasting.error(operation, name).in_store(STORE);
             // The client undoes a claim that it has lost. Any other change may stand at the other servers.
@@ -110,7 +111,7 @@ impl QuorumClient {
         let (needed, all) = (self.quorum.needed(), self.nodes.len());
         let said = format!("{needed} of {all} Redlock servers must agree, but too few did: {reasons}");
         let error = Error::new(ErrorKind::Unavailable, operation, said).in_store(STORE).about(name);
-        match failures.iter().find_map(|failure| failure.advice) {
+        match failures.iter().find_map(Failure::advice) {
             Some(advice) => error.advise(advice),
             None => error,
         }

@@ -11,7 +11,10 @@ use fencepost_core::{
 use futures_util::future::join_all;
 
 use super::{client::QuorumClient, release::TRIES};
-use crate::{failure::Failure, listing};
+use crate::{
+    failure::{self, Failure},
+    listing,
+};
 
 /// The locks that a quorum agrees on.
 pub(super) async fn inspect(client: &QuorumClient, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
@@ -74,7 +77,7 @@ pub(super) async fn force(client: &QuorumClient, name: &LockName, if_fence: Opti
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(Failure::timeout(limit)))
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(failure::timeout(limit)))
 }
 
 /// Whether the record is a grant. A vote is held since 0.

@@ -31,7 +31,7 @@ use crate::{
         Connection,
         request::{Delivery, Request, text},
     },
-    failure::Failure,
+    failure::{self, Cause, Failure},
     record::{self, UNQUEUED},
     release,
     scripts::{self, Script},
@@ -87,7 +87,7 @@ impl Node {
     /// next request finds out.
     pub(super) async fn set(&self, set: &Cmd) -> Result<bool, Failure> {
         match self.connection.send(Request::Command(set), Delivery::Repeatable).await {
-            Err(failure) if failure.full => Ok(false),
+            Err(failure) if failure.cause == Cause::Full => Ok(false),
             reply => Ok(reply?.value == Value::Okay),
         }
     }
@@ -108,12 +108,12 @@ impl Node {
         let (round, ticket) = (round.to_string(), ticket.to_string());
         let arguments = [&*owner, &ttl, patience, mode, channel, &json, &round, &ticket];
         let answer = self.call(&scripts::QUORUM_CLAIM, claim.name(), &arguments).await?;
-        let Value::Array(parts) = &answer else { return Err(Failure::unexpected_answer()) };
+        let Value::Array(parts) = &answer else { return Err(failure::unexpected_answer()) };
         match &parts[..] {
             [granted, known @ ..] if text(granted) == Some("granted") => Ok(Answer::Granted(read_known(known))),
             [what, value, left, Value::Int(waiters)] => {
                 let busy = Contention {
-                    holder: Some(record::holder(value, left).ok_or_else(Failure::foreign)?),
+                    holder: Some(record::holder(value, left).ok_or_else(failure::foreign)?),
                     ahead: u64::try_from(*waiters).ok(),
                     ..Contention::default()
                 };
@@ -121,10 +121,10 @@ impl Node {
                     Some("vote") => Ok(Answer::Vote),
                     Some("busy") => Ok(Answer::Busy(busy)),
                     Some("queued") => Ok(Answer::Queued(busy)),
-                    _ => Err(Failure::unexpected_answer()),
+                    _ => Err(failure::unexpected_answer()),
                 }
             }
-            _ => Err(Failure::unexpected_answer()),
+            _ => Err(failure::unexpected_answer()),
         }
     }
 
@@ -139,7 +139,7 @@ impl Node {
         match word {
             Some("renewed") => Ok(Some(read_known(known))),
             Some("deleted" | "taken") => Ok(None),
-            _ => Err(Failure::unexpected_answer()),
+            _ => Err(failure::unexpected_answer()),
         }
     }
 
@@ -164,7 +164,7 @@ impl Node {
         match text(&reply.value) {
             Some("kept") => Ok(true),
             Some("taken") => Ok(false),
-            _ => Err(Failure::unexpected_answer()),
+            _ => Err(failure::unexpected_answer()),
         }
     }
 
@@ -182,8 +182,8 @@ impl Node {
     /// Renews many leases. Returns a word of `scripts/quorum_renew.lua` for each.
     pub(super) async fn renew(&self, keys: &[String], arguments: &[String]) -> Result<Vec<String>, Failure> {
         let reply = self.client.servers.call(&scripts::QUORUM_RENEW, keys, arguments, Delivery::Repeatable).await?;
-        let words = Vec::<String>::from_redis_value(reply.value).map_err(|_| Failure::unexpected_answer())?;
-        if words.len() == keys.len() { Ok(words) } else { Err(Failure::unexpected_answer()) }
+        let words = Vec::<String>::from_redis_value(reply.value).map_err(|_| failure::unexpected_answer())?;
+        if words.len() == keys.len() { Ok(words) } else { Err(failure::unexpected_answer()) }
     }
 
     /// A vote for the claim, if this server's votes count for leases of at most `longest`.

@@ -12,7 +12,10 @@ use fencepost_core::{
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
 use super::{client::QuorumClient, node::Node, won::Won};
-use crate::{failure::Failure, renewal::BATCH};
+use crate::{
+    failure::{self, Failure},
+    renewal::BATCH,
+};
 
 /// Renews claims.
 pub(super) async fn renew(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
@@ -128,7 +131,7 @@ impl Lease {
         match word {
             "taken" => self.taken += 1,
             "deleted" => self.deleted += 1,
-            "foreign" => self.failures.push((node.index, Failure::foreign())),
+            "foreign" => self.failures.push((node.index, failure::foreign())),
             "persisted" => tracing::warn!(
                 lock = %claim.name(), node = %node.address,
                 "somebody removed the expiry of the lock's key, perhaps with PERSIST; the renewal has set it again"

@@ -5,7 +5,11 @@ use std::time::Duration;
 use fencepost_core::{clock::Moment, error::ErrorKind, mutex::Mutex, quorum::Uptime};
 use redis::{FromRedisValue, Value, pipe};
 
-use crate::{connection::Connection, failure::Failure, info};
+use crate::{
+    connection::Connection,
+    failure::{self, Failure},
+    info,
+};
 
 /// Whether a server's votes count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +63,7 @@ impl Roster {
         answers: Vec<Value>,
     ) -> Result<Eligibility, Failure> {
         if let Some(Value::ServerError(error)) = answers.first() {
-            let failure = Failure::answered(&error.clone().into());
+            let failure = failure::answered(&error.clone().into());
             if failure.kind != ErrorKind::PermissionDenied {
                 return Err(failure);
             }

@@ -35,7 +35,7 @@ use super::{
     requests::Requests,
     won::Won,
 };
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 
 /// The answers that came before the verdict, by the index of the server.
 pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
@@ -173,7 +173,7 @@ pub(super) fn granted(
     let known: Vec<_> = known.flatten().collect();
     let fence = next_by_majority(&known, Tag::of(claim.owner()));
     if client.is_fenced() {
-        let failure = || Failure::clock_shows_no_fence().error(Operation::Claim, Some(claim.name())).in_store(STORE);
+        let failure = || failure::clock_shows_no_fence().error(Operation::Claim, Some(claim.name())).in_store(STORE);
         tell_fence(client, claim, fence.ok_or_else(failure)?);
     }
     client.note_won(claim.owner(), won.with_fence(fence));

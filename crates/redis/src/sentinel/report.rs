@@ -5,7 +5,11 @@ use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 use fencepost_core::error::Error;
 use redis::{AsyncConnectionConfig, FromRedisValue, Value, cmd, pipe};
 
-use crate::{config::RedisConfig, connection::server::Server, failure::Failure};
+use crate::{
+    config::RedisConfig,
+    connection::server::Server,
+    failure::{self, Failure},
+};
 
 /// One sentinel, and how to ask it.
 #[derive(Clone, Debug)]
@@ -45,7 +49,7 @@ impl Sentinel {
             let mut connection = self.server.connect(&self.settings).await?;
             let question = cmd("SENTINEL").arg("MASTER").arg(service).to_owned();
             match question.query_async::<Value>(&mut connection).await {
-                Ok(answer) => SentinelSettings::read(answer).ok_or_else(Failure::unexpected_answer),
+                Ok(answer) => SentinelSettings::read(answer).ok_or_else(failure::unexpected_answer),
                 Err(error) => Err(self.server.why_failed(&error).await),
             }
         };
@@ -94,7 +98,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn read(answers: Vec<Value>, sentinel: &str, service: &str) -> Result<Self, Failure> {
-        let [address, master] = <[Value; 2]>::try_from(answers).map_err(|_| Failure::unexpected_answer())?;
+        let [address, master] = <[Value; 2]>::try_from(answers).map_err(|_| failure::unexpected_answer())?;
         let (host, port) = match address {
             Value::Nil => {
                 let said = format!("the sentinel {sentinel} does not know the service {service:?}");
@@ -103,8 +107,8 @@ impl Report {
             Value::ServerError(error) if error.details().is_some_and(|text| text.contains("unknown command")) => {
                 return Err(Failure::misconfigured(format!("{sentinel} is not a sentinel")));
             }
-            Value::ServerError(error) => return Err(Failure::answered(&error.into())),
-            address => <(String, u16)>::from_redis_value(address).map_err(|_| Failure::unexpected_answer())?,
+            Value::ServerError(error) => return Err(failure::answered(&error.into())),
+            address => <(String, u16)>::from_redis_value(address).map_err(|_| failure::unexpected_answer())?,
         };
         // A user without the right to `SENTINEL MASTER` gets an error. Then the address alone counts.
         let master = HashMap::<String, String>::from_redis_value(master).unwrap_or_default();

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use super::report::Sentinel;
 use crate::{
     connection::{Connection, server::until_dead},
-    failure::Failure,
+    failure::{self, Failure},
 };
 
 const SWITCHED: &str = "+switch-master";
@@ -82,7 +82,7 @@ impl Listener {
         let limit = self.sentinel.config.connect_timeout;
         let listening = async {
             let (mut sink, stream) = self.sentinel.server.open_pubsub().await?.split();
-            sink.subscribe(SWITCHED).await.map_err(|error| Failure::answered(&error))?;
+            sink.subscribe(SWITCHED).await.map_err(|error| failure::answered(&error))?;
             let _ = sink.subscribe(MONITORED).await; // an older ACL does not allow it
             Ok((sink, stream))
         };

@@ -17,7 +17,7 @@ use crate::{
     claims::{HeartbeatReply, Messages, Notice},
     client::Client,
     connection::request::{Delivery, text},
-    failure::Failure,
+    failure::{self, Failure},
     scripts,
 };
 
@@ -114,7 +114,7 @@ async fn send(client: &Client, name: &LockName) -> Result<HeartbeatReply, Failur
     }
     let reply = client.call(&scripts::HEARTBEAT, name, &[&client.channel], Delivery::Repeatable).await?;
     let (queued, holder, left) =
-        <(usize, String, u64)>::from_redis_value(reply.value).map_err(|_| Failure::unexpected_answer())?;
+        <(usize, String, u64)>::from_redis_value(reply.value).map_err(|_| failure::unexpected_answer())?;
     let left = (!holder.is_empty()).then_some(Duration::from_millis(left));
     Ok(HeartbeatReply { queued, holder: holder.parse().ok(), left })
 }

@@ -27,7 +27,7 @@ use crate::{
     client::Client,
     cluster::ShardMessage,
     connection::server::{Server, until_dead},
-    failure::Failure,
+    failure::{self, Failure},
 };
 
 /// How often the client tries whether messages are still forbidden. An administrator may allow them at any time.
@@ -113,7 +113,7 @@ async fn connect(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Serve
     let (mut sink, stream) = pubsub.split();
     match tokio::time::timeout(client.servers.connect_timeout(), sink.subscribe(&client.channel)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => return Err(Failure::answered(&error)),
+        Ok(Err(error)) => return Err(failure::answered(&error)),
         Err(_) => return Err(Failure::unavailable("Redis did not answer in time")),
     }
     match client.servers.ask(&client.channel, cmd("PUBLISH").arg(&client.channel).arg("hello")).await {

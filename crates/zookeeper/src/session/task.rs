@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     connection::{Connection, Servers, WantedSession},
-    failure::Failure,
+    failure::{self, Failure},
     session::heartbeat::Heartbeat,
     wire::{Answer, Change, Code, Event, Reader, Request, XID_EVENT, XID_LOGIN},
 };
@@ -263,7 +263,7 @@ impl Task {
                 return Ok(());
             }
             XID_LOGIN if code == Code(0) => return Ok(()),
-            XID_LOGIN => return Err(End::Refused(Failure::answered(Code::AUTH_FAILED)).into()),
+            XID_LOGIN => return Err(End::Refused(failure::answered(Code::AUTH_FAILED)).into()),
             _ => {}
         }
         let Some(answered) = self.unanswered.pop_front().filter(|first| first.xid == xid) else {
@@ -275,7 +275,7 @@ impl Task {
         {
             self.watchers.remove(&path); // the server has set no watch
         }
-        let body = || if code == Code(0) { Ok(reader.rest().to_vec()) } else { Err(Failure::answered(code)) };
+        let body = || if code == Code(0) { Ok(reader.rest().to_vec()) } else { Err(failure::answered(code)) };
         match answered.receiver {
             // The caller may have been dropped.
             Receiver::Caller(caller) => drop(caller.send(body())),
@@ -297,7 +297,7 @@ impl Task {
         match code {
             Code::SESSION_EXPIRED => Err(End::Expired.into()),
             Code::SESSION_MOVED => Err(Ended::Connection("the session has another one")),
-            Code::AUTH_FAILED | Code::SASL_REQUIRED => Err(End::Refused(Failure::answered(code)).into()),
+            Code::AUTH_FAILED | Code::SASL_REQUIRED => Err(End::Refused(failure::answered(code)).into()),
             _ => Ok(()),
         }
     }
@@ -321,7 +321,7 @@ impl Task {
     fn forget_connection(&mut self) {
         for lost in self.unanswered.drain(..) {
             if let Receiver::Caller(caller) | Receiver::Closing(caller) = lost.receiver {
-                let _ = caller.send(Err(Failure::broken()));
+                let _ = caller.send(Err(failure::broken()));
             }
         }
         self.watchers.clear();

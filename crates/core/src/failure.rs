@@ -1,0 +1,185 @@
+//! What went wrong between a client and its server. One failure can concern many locks, and becomes an [`Error`] for each.
+
+use std::borrow::Cow;
+
+use crate::{
+    error::{Applied, Error, ErrorKind, Operation},
+    name::LockName,
+    refusal::Refusal,
+};
+
+/// What a store's own code needs to know of a failure, for instance whether to connect again.
+pub trait Cause: Default {
+    /// The store's name in messages.
+    const STORE: &'static str;
+}
+
+/// A failure, in words that a user can act on. They must contain no secret.
+#[derive(Clone, Debug)]
+pub struct Failure<C> {
+    /// The kind of the errors.
+    pub kind: ErrorKind,
+    /// Whether the request took effect.
+    pub applied: Applied,
+    /// Whether the server may still apply the request. If not, it can have applied it before.
+    pub pending: bool,
+    /// What the store's own code needs to know.
+    pub cause: C,
+    message: Box<str>,
+    /// The server's own words.
+    quote: Option<Box<str>>,
+    advice: Option<Cow<'static, str>>,
+    refusal: Option<Refusal>,
+}
+
+impl<C: Cause> Failure<C> {
+    /// A failure without advice.
+    pub fn new(kind: ErrorKind, applied: Applied, message: impl Into<Box<str>>) -> Self {
+        let (pending, message) = (applied == Applied::Unknown, message.into());
+        Self { kind, applied, pending, cause: C::default(), message, quote: None, advice: None, refusal: None }
+    }
+
+    /// The server is out of reach, or refuses for now. Nothing was applied.
+    pub fn unavailable(message: impl Into<Box<str>>) -> Self {
+        Self::new(ErrorKind::Unavailable, Applied::No, message)
+    }
+
+    /// The answer is missing, so the server may have applied the request.
+    pub fn unanswered(message: impl Into<Box<str>>) -> Self {
+        Self::new(ErrorKind::Unavailable, Applied::Unknown, message)
+    }
+
+    /// An administrator must change something. Nothing was applied.
+    pub fn misconfigured(message: impl Into<Box<str>>) -> Self {
+        Self::new(ErrorKind::Misconfigured, Applied::No, message)
+    }
+
+    /// The client lacks a right. Nothing was applied.
+    pub fn denied(message: impl Into<Box<str>>) -> Self {
+        Self::new(ErrorKind::PermissionDenied, Applied::No, message)
+    }
+
+    /// The store was closed, so the client sent nothing.
+    pub fn closed() -> Self {
+        Self::new(ErrorKind::Closed, Applied::No, format!("this program has closed its connection to {}", C::STORE))
+    }
+
+    /// The host refuses the connection.
+    pub fn nothing_listens(address: &str) -> Self {
+        Self::unavailable(format!("nothing listens at {address}"))
+            .advise("start the server, or correct the host and port in the URL")
+    }
+
+    /// An answer that such a server never gives.
+    pub fn not_understood() -> Self {
+        let said = format!("{} gave an answer that this client does not understand", C::STORE);
+        Self::new(ErrorKind::Misconfigured, Applied::Unknown, said)
+    }
+
+    /// The change of a cell may have been applied, but another client has written the cell since.
+    pub fn overwritten() -> Self {
+        Self::unanswered(format!(
+            "{} did not answer a change, and another client has changed the value since",
+            C::STORE
+        ))
+    }
+
+    /// The claim does not fit the present use of the name.
+    pub fn refused(refusal: Refusal) -> Self {
+        let said = "the name is in use as another kind of lock";
+        Self { refusal: Some(refusal), ..Self::new(ErrorKind::Mismatch, Applied::No, said) }
+    }
+
+    /// Sets the cause.
+    pub fn because(self, cause: C) -> Self {
+        Self { cause, ..self }
+    }
+
+    /// Adds the server's own words.
+    pub fn quoting(self, said: impl Into<Box<str>>) -> Self {
+        Self { quote: Some(said.into()), ..self }
+    }
+
+    /// Adds what the user should do next.
+    pub fn advise(self, advice: impl Into<Cow<'static, str>>) -> Self {
+        Self { advice: Some(advice.into()), ..self }
+    }
+
+    /// Takes the advice of the failure that has caused this one.
+    pub fn advise_as(self, other: &Self) -> Self {
+        Self { advice: other.advice.clone(), ..self }
+    }
+
+    /// Adds what happened next.
+    pub fn then(self, next: &str) -> Self {
+        Self { message: format!("{}, and {next}", self.message).into(), ..self }
+    }
+
+    /// Adds the address of the server, unless the message has it.
+    pub fn at(self, address: &str) -> Self {
+        if self.message.contains(address) {
+            return self;
+        }
+        Self { message: format!("{address}: {}", self.message).into(), ..self }
+    }
+
+    /// States that the server has not applied the request, and will not.
+    pub fn not_applied(self) -> Self {
+        Self { applied: Applied::No, pending: false, ..self }
+    }
+
+    /// States that the server will not apply the request from now on. It may have done so before.
+    pub fn no_longer_pending(self) -> Self {
+        Self { pending: false, ..self }
+    }
+
+    /// States that an earlier try of the same request may take effect.
+    pub fn outcome_unknown(self) -> Self {
+        Self { applied: Applied::Unknown, pending: true, ..self }
+    }
+
+    /// The same, if an earlier try was `unclear`.
+    pub fn after_unclear(self, unclear: bool) -> Self {
+        if unclear { self.outcome_unknown() } else { self }
+    }
+
+    /// The same for the failure of a second try.
+    pub fn after(self, first: &Self) -> Self {
+        self.after_unclear(first.applied != Applied::No)
+    }
+
+    /// What happened, without advice.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// The server's own words, if the failure has them.
+    pub fn quote(&self) -> Option<&str> {
+        self.quote.as_deref()
+    }
+
+    /// What the user should do next, if something helps.
+    pub fn advice(&self) -> Option<&str> {
+        self.advice.as_deref()
+    }
+
+    /// Whether the claim does not fit the present use of the name.
+    pub fn is_refusal(&self) -> bool {
+        self.refusal.is_some()
+    }
+
+    /// The error of one operation on one lock.
+    pub fn error(&self, operation: Operation, name: Option<&LockName>) -> Error {
+        if let (Some(refusal), Some(name)) = (self.refusal, name) {
+            return refusal.error(operation, name).in_store(C::STORE);
+        }
+        let mut error = Error::new(self.kind, operation, self.message()).with_applied(self.applied);
+        if let Some(said) = self.quote() {
+            error = error.caused_by(said);
+        }
+        if let Some(advice) = self.advice() {
+            error = error.advise(advice);
+        }
+        error.in_store(C::STORE).about(name)
+    }
+}

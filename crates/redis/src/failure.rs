@@ -20,6 +20,8 @@ pub(crate) enum Cause {
     Other,
     /// The server has no memory left for this command. A script may do the same without more memory.
     Full,
+    /// The server has no such command, as after `rename-command`.
+    UnknownCommand,
 }
 
 impl fencepost_core::failure::Cause for Cause {
@@ -177,6 +179,10 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
         }
         "BUSY" => Failure::unavailable("Redis is busy with a long-running script")
             .advise("wait for its end, or stop it with SCRIPT KILL"),
+        // What proxies say while their server is away: Envoy, and Twemproxy.
+        "upstream" => no_server(),
+        "no" | "ERR" if text.starts_with("upstream") || text.starts_with("Connection ") => no_server(),
+        "TRYAGAIN" => Failure::unavailable("Redis cannot run the command at the moment"),
         "LOADING" => Failure::unavailable("Redis is still loading its data"),
         "MASTERDOWN" => Failure::unavailable("this Redis is a replica that has lost its connection to the master"),
         "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => node_of_a_cluster(),
@@ -190,8 +196,12 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
             Failure::misconfigured("this Redis does not let a script write after it has read the time")
                 .advise("set `lua-replicate-commands yes` on the server")
         }
-        code => Failure::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
-            .advise("docs/stores/redis.md lists the commands that the server must allow"),
+        code => {
+            let is_unknown = text.starts_with("unknown command") || text.starts_with("unsupported command");
+            Failure::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
+                .advise("docs/stores/redis.md lists the commands that the server must allow")
+                .because(if is_unknown { Cause::UnknownCommand } else { Cause::Other })
+        }
     }
 }
 
@@ -270,6 +280,10 @@ fn no_database(number: u32, text: &str) -> Failure {
     Failure::misconfigured(said).advise(advice)
 }
 
+fn no_server() -> Failure {
+    Failure::unanswered("the proxy has no connection to Redis")
+}
+
 fn wrong_login(whose: &str) -> Failure {
     Failure::denied(format!("{whose} refused the user or the password"))
         .advise("correct them in the URL or in the password file")
@@ -301,6 +315,14 @@ mod tests {
         let full = told("ERR max number of clients + cluster connections reached");
         for failure in [answered(&full), login(&full, "h:1")] {
             assert_eq!(failure.kind, ErrorKind::Unavailable, "{failure:?}");
+        }
+    }
+
+    #[test]
+    fn c2_a_proxy_without_its_server_is_worth_another_try() {
+        for said in ["upstream failure", "no upstream host", "ERR Connection timed out"] {
+            let failure = answered(&told(said));
+            assert_eq!((failure.kind, failure.applied), (ErrorKind::Unavailable, Applied::Unknown), "{said}");
         }
     }
 

@@ -21,7 +21,7 @@ if mine > 0 then
   keep_queue()
 end
 if not (lock and lock.held) or lock.shared then
-  lock = pass_on(lock)
+  lock = pass_on(lock, channel)  -- the reply tells this client, also if no message reaches it
   mine = waiters_of_client()
 else
   -- Keeps a queued lock as long as the queue, and marks one that came past the queue after a deletion by hand.

@@ -205,7 +205,7 @@ end
 
 -- The first waiter that can get a message, if there is room for it; nil and true if there is no room, and then everybody
 -- behind it waits too. This removes waiters without a heartbeat. It passes over a waiter that is alive but cannot get the
--- message; that one keeps its place. `caller` needs no message.
+-- message; that one keeps its place. `caller` needs no message: an owner value, or the channel of a client.
 -- `passed` carries over between calls: `deaf` has the channels without a receiver, and `readers` is the number of readers out of
 -- reach at the head of the queue.
 local function first_in_reach(caller, lock, passed)
@@ -223,7 +223,7 @@ local function first_in_reach(caller, lock, passed)
         return nil, true
       elseif owner == caller or waiter.polls then
         return owner, waiter
-      elseif not deaf[waiter.channel] and tell(owner, waiter) then
+      elseif (not deaf[waiter.channel] and tell(owner, waiter)) or (waiter.channel == caller and not waiter.votes) then
         return owner, waiter
       else
         deaf[waiter.channel] = true
@@ -256,8 +256,8 @@ end
 
 -- Hands a lock, or a part of it, to the next waiters. If no waiter gets a message, the lock stays free, and its key keeps
 -- newcomers out.
-local function pass_on(lock)
-  lock = serve(lock)
+local function pass_on(lock, caller)
+  lock = serve(lock, caller)
   if lock and lock.held then
     if lock.shared then keep_lock(0) end
   elseif queue_exists() then

@@ -37,5 +37,10 @@ end
 local replies = {}
 for i, key in ipairs(KEYS) do
   replies[i] = renew(key, ARGV[2 * i - 1], tonumber(ARGV[2 * i]))
+  -- A lock that a replica lacks may exist on the master. Only a write shows a replica, and this one changes nothing.
+  if replies[i] == 'deleted' or replies[i] == 'taken' or replies[i] == 'left out' then
+    local refusal = redis.pcall('HDEL', key, '')
+    if type(refusal) == 'table' and refusal.err:find('READONLY') then return redis.error_reply('READONLY replica') end
+  end
 end
 return replies

@@ -27,7 +27,7 @@ use crate::{
     client::Client,
     cluster::ShardMessage,
     connection::server::{Server, until_dead},
-    failure::{self, Failure},
+    failure::{self, Cause, Failure},
 };
 
 /// How often the client tries whether messages are still forbidden. An administrator may allow them at any time.
@@ -80,7 +80,7 @@ async fn listen(client: &Client, gap: &Notify) {
                 claims.messages.send_replace(Messages::Disconnected);
             }
             Err(_) if polls => {}
-            Err(failure) if failure.kind == ErrorKind::PermissionDenied => {
+            Err(failure) if forbids(&failure) => {
                 tracing::warn!(
                     reason = %failure.error(Operation::Wait, None),
                     "{}", forbidden()
@@ -117,9 +117,13 @@ async fn connect(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Serve
         Err(_) => return Err(Failure::unavailable("Redis did not answer in time")),
     }
     match client.servers.ask(&client.channel, cmd("PUBLISH").arg(&client.channel).arg("hello")).await {
-        Err(failure) if failure.kind == ErrorKind::PermissionDenied => Err(failure),
+        Err(failure) if forbids(&failure) => Err(failure),
         _ => Ok((sink, stream, server)),
     }
+}
+
+fn forbids(failure: &Failure) -> bool {
+    failure.kind == ErrorKind::PermissionDenied || failure.cause == Cause::UnknownCommand
 }
 
 /// Receives messages until the connection breaks.

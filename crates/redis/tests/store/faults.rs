@@ -176,9 +176,13 @@ async fn c4_a_replica_given_as_the_master_is_misconfigured() {
     assert!(error.to_string().contains("replica"), "{error}");
     // A client that knew it as a master waits for the next one, also with its releases.
     let claim = claim("x", TTL);
-    for error in
-        [before.claim(&claim, Patience::Once).await.unwrap_err(), before.release(&claim.holding).await.unwrap_err()]
-    {
+    // The master may have the lock that the replica lacks.
+    let renewal = super::renewed(&before, &claim).await.unwrap_err();
+    for error in [
+        renewal,
+        before.claim(&claim, Patience::Once).await.unwrap_err(),
+        before.release(&claim.holding).await.unwrap_err(),
+    ] {
         assert_eq!((error.retry(), error.applied()), (Retry::Later, Applied::No), "{error}");
         assert!(error.to_string().contains("was the master"), "{error}");
     }
@@ -189,6 +193,27 @@ async fn c4_a_replica_given_as_the_master_is_misconfigured() {
 async fn l2_a_name_that_leads_to_the_new_master_is_followed_by_the_first_renewal() {
     follows_the_name("").await;
     follows_the_name("?replicas=1&replicas_timeout=10s").await;
+}
+
+/// As behind a name that leads to the master and to its replicas: the master counts no receiver of a message.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_waiter_whose_subscription_is_at_another_server_gets_its_turn() {
+    let [master, other] = [(); 2].map(|()| RedisServer::start());
+    let name = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}", name.local_addr().unwrap());
+    let servers = std::iter::once(master.address()).chain(std::iter::repeat(other.address()));
+    tokio::spawn(async move {
+        for server in servers {
+            let (mut client, mut server) = (name.accept().await.unwrap().0, TcpStream::connect(server).await.unwrap());
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    let (holder, waiter) = (client(&master).await, open(&url).await.unwrap());
+    let mine = take(&holder, "x", TTL).await;
+    let turn = queue(&waiter, &claim("x", TTL)).await;
+    super::eventually(SOON, "it listens", || !other.cli(&["PUBSUB", "CHANNELS"]).is_empty()).await;
+    release(&holder, &mine).await;
+    within(SOON * 2, "the turn comes with a heartbeat", turn).await.unwrap().unwrap();
 }
 
 async fn follows_the_name(options: &str) {

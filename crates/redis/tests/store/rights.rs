@@ -118,6 +118,18 @@ async fn waiters_poll_where_messages_are_forbidden() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_waiter_gets_its_turn_on_a_server_without_messages() {
+    for command in ["SUBSCRIBE", "PUBLISH"] {
+        let server = RedisServer::start_with(&["--rename-command", command, "renamed"]);
+        let (a, b) = (open(&server.url()).await.unwrap(), open(&server.url()).await.unwrap());
+        let mine = take(&a, "x", TTL).await;
+        let turn = queue(&b, &claim("x", TTL)).await;
+        assert_eq!(release(&a, &mine).await, Release::Released);
+        within(ms(1500), command, turn).await.unwrap().unwrap();
+    }
+}
+
 /// They are recorded as hearing messages, and no release can reach them by one any more.
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_waiters_who_queued_before_messages_were_forbidden_get_their_turn() {

@@ -141,7 +141,7 @@ fn by_number(answer: &ServerError) -> Failure {
             .advise("create it with the SQL in docs/stores/mysql.md, or let a user with the right CREATE use a lock once")
             .because(Cause::NoTable),
         1060 | 1359 => Failure::misconfigured(said()).because(Cause::Exists),
-        1419 => Failure::denied("MySQL allows this user no triggers, because the server writes a binary log".to_owned())
+        1419 => Failure::denied("MySQL allows this user no triggers, because the server writes a binary log")
             .advise("set `log_bin_trust_function_creators = 1`, or let an administrator run this"),
         1054 => Failure::misconfigured(format!("Fencepost's tables have other columns: {}", said()))
             .advise("use the version of Fencepost that created them"),

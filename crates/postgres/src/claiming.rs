@@ -23,7 +23,7 @@ use tokio_postgres::Row;
 use crate::{
     batch::Take,
     client::Client,
-    failure::{self, Failure, refused},
+    failure::{self, Failure},
     record::{self, Answer, InTheWay, names_in_order, permits},
     session::{Parameter, Session},
     statements::Statement,
@@ -89,7 +89,7 @@ async fn request(client: &Arc<Client>, claim: &Claim, patience: Patience, announ
         Answer::Queued(other) => Ok(Claimed::Queued(contention(claim, &other)?)),
         Answer::Refused { limit, nth } => {
             let refusal = limit.map_or(Refusal::LockInUse, |of| Refusal::SemaphoreInUse { of });
-            Err(refused(Operation::Claim, refusal, nth_lock(claim, nth)?.unwrap_or(claim.name())))
+            Err(Failure::refused(refusal).error(Operation::Claim, Some(nth_lock(claim, nth)?.unwrap_or(claim.name()))))
         }
     }
 }
@@ -130,7 +130,7 @@ async fn request_one(
     announced: bool,
 ) -> Result<Vec<Row>, Error> {
     if let Some(refusal) = Refusal::of(want.mode) {
-        return Err(refused(Operation::Claim, refusal, &want.name));
+        return Err(Failure::refused(refusal).error(Operation::Claim, Some(&want.name)));
     }
     let (shared, count, of_permits) = match want.mode {
         Mode::Exclusive => (false, None, None),

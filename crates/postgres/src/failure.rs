@@ -1,11 +1,7 @@
 //! Errors of the server and the connection, in words on which a user can act. They contain the server's own text only
 //! if it quotes names of objects and settings, never if it could quote one of our values.
 
-use fencepost_core::{
-    error::{Applied, Error, ErrorKind, Operation, chain, one_line},
-    name::LockName,
-    refusal::Refusal,
-};
+use fencepost_core::error::{Applied, ErrorKind, chain, one_line};
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
 /// The store's name in messages.
@@ -58,7 +54,7 @@ pub(crate) fn standby(address: &str) -> Failure {
 /// The server is no standby, and this role may only read.
 pub(crate) fn read_only() -> Failure {
     let said = "PostgreSQL is read-only here, because `default_transaction_read_only` is on for the role, the \
-                    database or the server";
+                database or the server";
     Failure::misconfigured(said)
         .advise("turn the setting off, or use a role and a database that can write")
         .because(Cause::ReadOnly)
@@ -73,7 +69,7 @@ pub(crate) fn connecting(error: &tokio_postgres::Error, address: &str) -> Failur
     if text.contains("invalid peer certificate") || text.contains("received fatal alert") {
         return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(
             "name the server's certificate or its authority with `ca`, and the client's own certificate with \
-                     `cert` and `key`",
+             `cert` and `key`",
         );
     }
     if text.contains("does not support TLS") {
@@ -99,11 +95,6 @@ pub(crate) fn answered(error: &tokio_postgres::Error) -> Failure {
     }
 }
 
-/// A claim or change that does not fit what the lock is in use for.
-pub(crate) fn refused(operation: Operation, refusal: Refusal, name: &LockName) -> Error {
-    refusal.error(operation, name).in_store(STORE)
-}
-
 /// What the server answered, with its own hint if we have no advice.
 fn answered_by_server(answer: &DbError) -> Failure {
     let failure = explained(answer);
@@ -116,14 +107,18 @@ fn answered_by_server(answer: &DbError) -> Failure {
 fn explained(answer: &DbError) -> Failure {
     let code = answer.code();
     let said = || one_line(answer.message());
+    let has = |parts: &[&str]| parts.iter().any(|part| answer.message().contains(part));
     let migrate = "run `fencepost migrate --store URL` once to create Fencepost's own tables";
     match code.code() {
         // The server may have written the commit before it failed.
         _ if answer.parsed_severity() == Some(Severity::Panic) => {
             Failure::unanswered(format!("PostgreSQL has crashed: {}", said()))
         }
-        // Some services refuse a login with the code of an internal error.
-        "XX000" if ["authentication failed", "user not found"].iter().any(|part| said().contains(part)) => {
+        // Poolers and services refuse a login with these codes, too.
+        "08P01" | "XX000" if has(&["SSL required", "connection is insecure"]) => {
+            Failure::denied(format!("PostgreSQL requires TLS: {}", said())).advise("write `?sslmode=verify-full`")
+        }
+        "XX000" if has(&["authentication failed", "user not found"]) => {
             Failure::denied(format!("PostgreSQL refused the user or the password: {}", said()))
         }
         // A disk that fails, or a pooler or a storage service that has lost its server.

@@ -11,7 +11,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
-    failure::{self, Failure, refused},
+    failure::{self, Failure},
     record::{ListedClaim, forced, permits},
     session::Parameter,
     statements::Statement,
@@ -52,7 +52,7 @@ pub(crate) async fn raise_fences(client: &Client, above: Fence) -> Result<(), Er
 
 pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<Option<u32>, Error> {
     if of == 0 {
-        return Err(refused(Operation::Resize, Refusal::NoPermits, name));
+        return Err(Failure::refused(Refusal::NoPermits).error(Operation::Resize, Some(name)));
     }
     let (connection, of) = (&client.connection, permits(Operation::Resize, of, name)?);
     // Not repeated: by then the old limit would be the new one.
@@ -64,7 +64,7 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
     let former: Option<i32> = row.try_get(1).unwrap_or_default();
     match (row.try_get(0).ok(), former.and_then(|former| u32::try_from(former).ok())) {
         (Some("free"), _) => Ok(None),
-        (Some("lock"), _) => Err(refused(Operation::Resize, Refusal::LockInUse, name)),
+        (Some("lock"), _) => Err(Failure::refused(Refusal::LockInUse).error(Operation::Resize, Some(name))),
         (Some("resized"), Some(former)) => Ok(Some(former)),
         _ => Err(failed(failure::unexpected_answer())),
     }

@@ -182,9 +182,14 @@ impl Session {
         let rows = loop {
             match self.query_once(statement, with).await {
                 Err(error) if was_rolled_back(&error) && tries < most => tries += 1,
-                // No standby: the client does not connect to one.
                 Err(error) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
-                    return Err(failure::read_only());
+                    // The client does not connect to a standby, but a pooler can.
+                    let is_standby = error.as_db_error().is_some_and(|answer| answer.message() == "standby");
+                    return Err(if is_standby {
+                        failure::standby("the pooler's server")
+                    } else {
+                        failure::read_only()
+                    });
                 }
                 outcome => break outcome.map_err(|error| failure::answered(&error))?,
             }

@@ -1,6 +1,8 @@
 //! Certificates by an authority of our own, made by `openssl`.
 
 use std::{
+    fs::Permissions,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -32,6 +34,13 @@ impl Certificates {
     /// Puts the files of another authority in the place of these, as a tool does that renews certificates.
     pub fn replace_by(&self, others: &Self) {
         crate::copy_files(others.directory(), self.directory()).expect("a temporary directory");
+    }
+
+    /// Lets a server read them that runs as another user.
+    pub fn give_to_all(&self) {
+        for (path, mode) in [(self.directory(), 0o755), (&self.path("server.key"), 0o644)] {
+            std::fs::set_permissions(path, Permissions::from_mode(mode)).expect("our files");
+        }
     }
 
     /// The directory of the files.

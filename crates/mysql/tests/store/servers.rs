@@ -144,7 +144,7 @@ async fn the_client_finds_the_server_that_takes_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_checks_the_server() {
     let files = Certificates::make(&[], "root");
-    give_to_all(&files);
+    files.give_to_all();
     let options = [("ssl-ca", "ca.pem"), ("ssl-cert", "server.pem"), ("ssl-key", "server.key")];
     let settings: Vec<String> = options.iter().map(|(option, file)| format!("{option}={}", files.at(file))).collect();
     let server = MysqlServer::start_with(&settings.iter().map(String::as_str).collect::<Vec<_>>());
@@ -161,16 +161,9 @@ async fn tls_checks_the_server() {
     // A new connection has the new certificates.
     server.kill();
     files.replace_by(&other);
-    give_to_all(&files);
+    files.give_to_all();
     server.launch();
     answers_again(&store).await;
-}
-
-/// The server does not run as this user.
-fn give_to_all(files: &Certificates) {
-    use std::{fs, os::unix::fs::PermissionsExt};
-    fs::set_permissions(files.directory(), fs::Permissions::from_mode(0o755)).unwrap();
-    fs::set_permissions(files.path("server.key"), fs::Permissions::from_mode(0o644)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

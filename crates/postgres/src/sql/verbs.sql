@@ -283,6 +283,10 @@ DECLARE
     held  boolean;
     due   boolean;
 BEGIN
+    -- A pooler can move a client's connection to a standby, which may lack a grant.
+    IF pg_is_in_recovery() THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'standby';
+    END IF;
     FOR i IN 1 .. cardinality(a_names) LOOP
         place := i;
         IF i = 1 OR a_names[i] <> a_names[i - 1] THEN -- else a thousand who wait would look at a thousand who hold

@@ -284,6 +284,7 @@ async fn a_missing_standby_does_not_make_a_client_use_up_the_connections() {
 async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_writes() {
     let old = migrated(&[]).await;
     let new = old.standby("s1");
+    new.try_sql("postgres", "SELECT fencepost.look('fencepost', '{}', '{}')").expect_err("a standby reports no loss");
     let store = open(&format!("{}?mode=session", both(&old, &new))).await.unwrap();
     let (holder, mut lost) = (claim("x", TTL), super::losses(&store));
     granted(&store, &holder).await;

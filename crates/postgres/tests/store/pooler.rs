@@ -137,7 +137,12 @@ async fn c2_a_busy_lock_is_no_error_at_the_roles_isolation_level() {
 #[tokio::test(flavor = "multi_thread")]
 async fn c4_what_a_pooler_says_itself_is_told_by_its_words() {
     let server = migrated(&[]).await;
+    let files = fencepost_servers::Certificates::make(&[], "postgres");
+    files.give_to_all();
+    let (key, cert) = (files.at("server.key"), files.at("server.pem"));
+    let tls = format!("client_tls_sslmode = require\nclient_tls_key_file = {key}\nclient_tls_cert_file = {cert}");
     for (setting, database, kind, said) in [
+        (&*tls, "postgres", ErrorKind::PermissionDenied, "sslmode=verify-full"),
         ("auth_type = md5", "postgres", ErrorKind::PermissionDenied, "authentication failed"),
         ("max_client_conn = 0", "postgres", ErrorKind::Unavailable, "max_client_conn"),
         ("", "nowhere", ErrorKind::Misconfigured, "nowhere"),

@@ -86,7 +86,7 @@ impl Servers {
     ) -> Result<Greeted, Failure> {
         let count = self.0.addresses.len();
         let first = self.0.next.load(Relaxed);
-        let (mut said, mut misconfigured) = (Vec::new(), None);
+        let (mut said, mut misconfigured) = (Vec::new(), Vec::new());
         for place in first..first + count {
             let (host, port) = &self.0.addresses[place % count];
             let address = settings::address(host, *port);
@@ -97,15 +97,17 @@ impl Servers {
                     self.0.next.store(place % count, Relaxed);
                     return Ok(greeted);
                 }
-                Ok(Err(Rejection::Misconfigured(failure))) => misconfigured = misconfigured.or(Some(failure)),
+                Ok(Err(Rejection::Misconfigured(failure))) => misconfigured.push(failure),
                 Ok(Err(Rejection::Unavailable(why))) => said.push(format!("{address} {why}")),
                 Err(_) => said.push(format!("{address} did not answer within {limit:?}")),
             }
             self.0.next.store((place + 1) % count, Relaxed);
         }
-        if let Some(failure) = misconfigured {
-            return Err(failure);
+        // A few wrong addresses do not make it final: the other servers may be in an election.
+        if misconfigured.len() > said.len() {
+            return Err(misconfigured.remove(0));
         }
+        said.extend(misconfigured.iter().map(|failure| failure.message().to_owned()));
         let said = format!("no ZooKeeper server accepts the connection: {}", said.join("; "));
         Err(Failure::unavailable(said)
             .advise("start servers until a majority runs, or correct the hosts and ports in the URL"))

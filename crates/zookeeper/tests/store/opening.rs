@@ -72,6 +72,23 @@ async fn a_wrong_server_in_the_list_keeps_no_client_from_the_others() {
 }
 
 #[tokio::test]
+async fn c2_a_wrong_server_in_the_list_does_not_make_an_outage_final() {
+    let (wrong, away) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let url = format!("zookeeper://{},{}", wrong.local_addr().unwrap(), away.local_addr().unwrap());
+    let answer = async |listener: TcpListener, with: &[u8]| loop {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let _ = stream.read(&mut [0; 100]).await;
+        stream.write_all(with).await.unwrap();
+    };
+    tokio::select! {
+        error = refused(&url) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}"),
+        never = answer(wrong, b"HTTP/1.1 400 Bad Request\r\n\r\n") => never,
+        never = answer(away, b"") => never,
+    }
+}
+
+#[tokio::test]
 async fn a_chroot_that_is_not_there() {
     let place = Place::new();
     let error = refused(&format!("{}/nowhere", place.url())).await;

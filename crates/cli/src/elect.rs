@@ -134,9 +134,11 @@ impl Candidate<'_> {
         Err(Ending { waited_ms, ..ending })
     }
 
-    /// Whether to go on after an error: a store that is away comes back, and a waiting time bounds what was asked for.
+    /// Whether to go on after an error: a store that is away comes back, and a lease can be lost before the leader's first word.
+    /// A waiting time bounds what was asked for.
     fn bears(&self, error: &Error) -> bool {
-        error.retry() == Retry::Later && self.elect.taking.wait.is_none() && !self.elect.once
+        let passes = error.retry() == Retry::Later || matches!(error.kind(), fencepost::ErrorKind::Lost(_));
+        passes && self.elect.taking.wait.is_none() && !self.elect.once
     }
 
     async fn lead(&self, leadership: Leadership<Efficiency>) -> Result<Over, Ending> {

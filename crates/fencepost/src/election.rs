@@ -153,7 +153,7 @@ impl<P: Purpose> Campaign<P> {
             };
             if yields < MAX_YIELDS && self.higher_priority_waits().await? {
                 yields += 1;
-                lease.release().await?;
+                let _ = lease.release().await; // if it fails, the drop repeats it
                 continue;
             }
             return self.lead(lease).await.map(Attempt::Acquired);

@@ -134,7 +134,7 @@ impl<P: Purpose> Members<P> {
     }
 
     /// Joins the group as `id`, until you drop the [`Member`]. If this process dies, another member sees that after
-    /// `ttl` and a third of its own TTL at the latest.
+    /// `ttl` and a third of its own TTL at the latest. The time in which that member cannot read the group does not count.
     ///
     /// If there is a member with this id, the call waits until that member shows a sign of life, or its TTL has passed.
     ///
@@ -162,7 +162,7 @@ impl<P: Purpose> Members<P> {
             beat: 0,
             ttl_ms: ttl.millis(),
         };
-        let mut detector = FailureDetector::default();
+        let mut detector = FailureDetector::new(ttl.get());
         let mut taken_by: Option<Entry> = None;
         loop {
             let alive_until = client.clock.now().after(ttl.get());

@@ -72,6 +72,9 @@ use crate::{
     request::{LeaseOptions, acquire_lease, lease_options},
 };
 
+/// For how long a client tries to keep a result at most.
+const LONGEST_OUTAGE: Duration = Duration::from_secs(60);
+
 /// How long a result is kept, unless [`Once::keep_for`] says otherwise.
 pub const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -211,6 +214,7 @@ impl<P: Purpose> Once<P> {
     pub async fn begin<T: DeserializeOwned>(self) -> Result<Begun<P, T>, Error> {
         let (lock, cell) = self.lock_and_cell()?;
         let (client, cell) = (self.locks.client(), cell.expiring(self.keep_for)?);
+        let started = client.clock.now();
         // First without the lock, so that repeated calls do not wait for each other.
         let kept = cell.fetch().await?;
         let to_forget = kept.seen.version().filter(|_| self.again);
@@ -218,7 +222,9 @@ impl<P: Purpose> Once<P> {
             return record.answer(&self).map(Begun::after);
         }
         let holding = |owner| Holding::exclusive(lock, owner);
-        let lease = match acquire_lease(client.clone(), self.options(), holding).await? {
+        let mut options = self.options();
+        options.wait = options.wait.left_after(client.clock.now().since(started));
+        let lease = match acquire_lease(client.clone(), options, holding).await? {
             Acquired(lease) => lease,
             Taken(busy) => {
                 let refusal = self.refusal(busy);
@@ -346,6 +352,7 @@ impl<P: Purpose> OnceGuard<P> {
     ///
     /// The result is kept even if the lease has ended, unless another client has kept one: the work is done, and
     /// without the result a later call would do it again. Later calls fail on a value that JSON cannot give back, such as `f64::NAN`.
+    /// If the store is away, the client tries for as long as the lease lasts, between 10 s and a minute.
     ///
     /// # Errors
     /// [`NotKept`] says what later calls will find.
@@ -356,7 +363,10 @@ impl<P: Purpose> OnceGuard<P> {
         self.keep_json(serde_json::to_value(value)).await
     }
 
-    async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+    async fn keep_json(mut self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        // While the lease lasts, nobody does the work again.
+        let lasts = self.lease.remaining().unwrap_or(LONGEST_OUTAGE).min(LONGEST_OUTAGE);
+        self.place.cell.raw.outage_limit = self.place.cell.raw.outage_limit.max(lasts);
         // Also if the client closes meanwhile: a waiter that found no result would do the work again.
         let kept = self.place.cell.raw.client.cleaner.before_release(self.lease.name(), self.place.keep(json)).await;
         self.leave().await;

@@ -124,3 +124,16 @@ fn what_cannot_be_meant_is_refused() {
         assert_eq!((finished.code, finished.stdout.as_str()), (64, ""), "{flags:?}: {}", finished.stderr);
     }
 }
+
+/// As after a failover that has lost the lock and the count of terms, but not the word of the leader.
+#[test]
+fn a_candidate_that_loses_before_its_first_word_stands_again() {
+    let server = fencepost_servers::RedisServer::start();
+    let world = World::on(server.url());
+    assert_eq!(world.elect(&["--once"], "true").ended().code, 0);
+    let mut first = world.elect(&[], LEAD);
+    assert_eq!(pid_and_term(&mut first).1, 2);
+    let deleted = server.command(&["DEL", "fencepost:cell:{term/scheduler}", "fencepost:{scheduler}"]);
+    assert_eq!(deleted, fencepost_servers::Reply::Number(2));
+    assert!(pid_and_term(&mut world.elect(&[], LEAD)).1 >= 2);
+}

@@ -13,7 +13,6 @@ use fencepost_core::{
 
 use crate::client::Client;
 
-/// How long a call is tried again if the store does not answer.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
 
 /// What the cells of all types share, so that it is compiled once.
@@ -23,6 +22,8 @@ pub(crate) struct RawCell {
     pub(crate) key: LockName,
     /// Whether it works while the client closes.
     pub(super) while_closing: bool,
+    /// How long a call is tried again if the store does not answer.
+    pub(crate) outage_limit: Duration,
 }
 
 impl RawCell {
@@ -39,7 +40,7 @@ impl RawCell {
             .in_store(store)
             .advise("use a store that can, as listed in docs/primitives.md"));
         }
-        Ok(Self { client, key: name.of_kind(kind), while_closing: false })
+        Ok(Self { client, key: name.of_kind(kind), while_closing: false, outage_limit: OUTAGE_LIMIT })
     }
 
     pub(super) async fn read(&self) -> Result<Option<Cell>, Error> {
@@ -94,7 +95,7 @@ impl RawCell {
         &self,
         mut call: impl FnMut() -> BoxFuture<'a, Result<A, Error>>,
     ) -> Result<(bool, A), Error> {
-        let until = self.client.clock.now().after(OUTAGE_LIMIT);
+        let until = self.client.clock.now().after(self.outage_limit);
         let mut backoff = backoff();
         let mut unclear = false;
         loop {

@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     convert::Infallible,
     pin::pin,
-    sync::{Arc, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
@@ -101,7 +101,7 @@ impl Heartbeat {
                 Ok(found) => {
                     version = found.seen.version();
                     let mut register = found.value.unwrap_or_default();
-                    self.detector().remove_dead(self.client.clock.now(), &mut register);
+                    self.remove_dead(&mut register);
                     self.show(&register);
                 }
                 // A register that cannot be read, for instance one of a later version, counts as changed at once. So this waits for the
@@ -154,11 +154,12 @@ impl Heartbeat {
 
     /// Writes a heartbeat, and removes dead members in the same change.
     async fn beat(&self, beat: u64) -> Beat {
-        let (entry, sent) = (Entry { beat, ..self.entry.clone() }, self.client.clock.now());
-        let mut outcome = Beat::Shown;
+        let entry = Entry { beat, ..self.entry.clone() };
+        let (mut outcome, mut sent) = (Beat::Shown, self.client.clock.now());
         let beat = self.cell.update(|found| {
+            sent = self.client.clock.now(); // the tries before this one have changed nothing
             let mut register = found.unwrap_or_default();
-            self.detector().remove_dead(self.client.clock.now(), &mut register);
+            self.remove_dead(&mut register);
             outcome = match register.members.get(&self.id) {
                 Some(there) if there.incarnation == self.entry.incarnation => Beat::Shown,
                 Some(_) => Beat::Replaced,
@@ -192,8 +193,8 @@ impl Heartbeat {
         });
     }
 
-    fn detector(&self) -> MutexGuard<'_, FailureDetector> {
-        self.detector.lock()
+    fn remove_dead(&self, register: &mut Register) {
+        self.detector.lock().remove_dead(self.client.clock.now(), register);
     }
 
     fn ttl(&self) -> Duration {
@@ -216,8 +217,13 @@ enum Beat {
 }
 
 /// Finds dead members: those whose counter did not change for their TTL, on this process's clock.
-#[derive(Debug, Default)]
-pub(super) struct FailureDetector(HashMap<String, LastBeat>);
+#[derive(Debug)]
+pub(super) struct FailureDetector {
+    /// Of this member, which looks three times in it.
+    ttl: Duration,
+    last: HashMap<String, LastBeat>,
+    looked_at: Option<Moment>,
+}
 
 #[derive(Debug)]
 struct LastBeat {
@@ -227,16 +233,25 @@ struct LastBeat {
 }
 
 impl FailureDetector {
+    pub(super) fn new(ttl: Duration) -> Self {
+        Self { ttl, last: HashMap::new(), looked_at: None }
+    }
+
     /// Removes dead members from the register.
     pub(super) fn remove_dead(&mut self, now: Moment, register: &mut Register) {
-        self.0.retain(|id, _| register.members.contains_key(id));
-        register.members.retain(|id, entry| match self.0.get(id) {
+        // If the store was away, it was so for the others too. The first member that is back must not take all their shards.
+        let gap = self.looked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at));
+        if gap > self.ttl / 2 {
+            self.last.values_mut().for_each(|last| last.seen_at = last.seen_at.after(gap - self.ttl / 3));
+        }
+        self.last.retain(|id, _| register.members.contains_key(id));
+        register.members.retain(|id, entry| match self.last.get(id) {
             Some(last) if last.incarnation == entry.incarnation && last.beat == entry.beat => {
                 now.since(last.seen_at) < Duration::from_millis(entry.ttl_ms)
             }
             _ => {
                 let (incarnation, beat) = (entry.incarnation.clone(), entry.beat);
-                self.0.insert(id.clone(), LastBeat { incarnation, beat, seen_at: now });
+                self.last.insert(id.clone(), LastBeat { incarnation, beat, seen_at: now });
                 true
             }
         });

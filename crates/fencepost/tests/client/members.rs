@@ -217,6 +217,31 @@ async fn a_member_that_is_cut_off_owns_nothing_once_the_others_take_it_for_dead(
     assert!(!cut_off.owns(&key));
 }
 
+#[tokio::test]
+async fn after_an_outage_the_first_member_that_is_back_does_not_drop_the_others() {
+    let clock = ManualClock::new();
+    let mut members = Vec::new();
+    for id in ["first", "second"] {
+        let away = Arc::new(AtomicBool::new(false));
+        let is_away = away.clone();
+        let store = Faulty::new("members-outage", Arc::new(clock.clone()), move |call| match call {
+            Call::Read | Call::Change(_) if is_away.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+            _ => Fate::Answered,
+        });
+        let group = store.await.locks(Arc::new(clock.clone())).members("group").unwrap();
+        members.push((away, group.join(id, TTL).await.unwrap()));
+    }
+    pass(&clock, TTL).await;
+    members.iter().for_each(|(away, _)| away.store(true, Relaxed));
+    pass(&clock, TTL).await;
+    let (away, first) = &members[0];
+    away.store(false, Relaxed);
+    pass(&clock, TTL / 4).await;
+    assert_eq!(first.present().len(), 2);
+    pass(&clock, TTL * 2).await;
+    assert_eq!(first.present().len(), 1, "one that does not come back is dropped");
+}
+
 /// The job of an earlier lease ends late.
 #[tokio::test]
 async fn a_shard_is_left_although_it_was_called_lost() {

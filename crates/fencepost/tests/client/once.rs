@@ -11,7 +11,7 @@ use std::{
 
 use fencepost::{
     Error, ErrorKind, Locks,
-    clock::{BootClock, ManualClock},
+    clock::{BootClock, Clock, ManualClock},
     once::{Begun, NotKept, Ran},
     url::StoreUrl,
 };
@@ -19,7 +19,7 @@ use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{PostgresServer, RedisServer};
 
 use crate::{
-    faults::{Call, Fate, Faulty, settle},
+    faults::{Call, Fate, Faulty, pass, settle},
     open,
 };
 
@@ -145,4 +145,38 @@ async fn no_work_begins_with_a_lease_that_was_lost_while_the_client_looked_for_a
     });
     let begun = faulty.await.locks(clock).once("sum").begin::<u32>().await;
     assert!(begun.is_err_and(|error| matches!(error.kind(), ErrorKind::Lost(_))));
+}
+
+#[tokio::test]
+async fn a_result_is_kept_after_an_outage_that_its_lease_has_survived() {
+    let (clock, away) = (ManualClock::new(), Arc::new(AtomicBool::new(false)));
+    let is_away = away.clone();
+    let store = Faulty::new("once-outage", Arc::new(clock.clone()), move |call| match call {
+        Call::Change(_) if is_away.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let Begun::Ours(guard) = locks.once("payment").begin::<u32>().await.unwrap() else { panic!("it is new") };
+    away.store(true, Relaxed);
+    let keeping = tokio::spawn(guard.keep(&7));
+    pass(&clock, Duration::from_secs(20)).await;
+    away.store(false, Relaxed);
+    pass(&clock, Duration::from_secs(5)).await;
+    keeping.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn t3_the_first_read_counts_for_the_waiting_time() {
+    let clock = ManualClock::new();
+    let _first = crate::open_on("once-slow", &clock).await.once("payment").begin::<u32>().await.unwrap();
+    let timer = clock.clone();
+    let store = Faulty::new("once-slow", Arc::new(clock.clone()), move |call| match call {
+        Call::Read => Fate::AnsweredAfter(timer.sleep_until(timer.now().after(Duration::from_secs(2)))),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let waiting = tokio::spawn(locks.once("payment").wait(Duration::from_secs(3)).begin::<u32>());
+    pass(&clock, Duration::from_secs(4)).await;
+    assert!(waiting.is_finished());
+    assert!(matches!(waiting.await.unwrap(), Ok(Begun::Refused(_))));
 }

@@ -177,14 +177,19 @@ impl Watcher {
     /// Looks until it is dropped.
     pub(crate) async fn watch(&self, locks: &Locks<Efficiency>) {
         let clock = &**locks.clock();
+        let mut took_before = Duration::ZERO;
         loop {
             let began = clock.now();
-            match locks.store().inspect(None).await {
-                Ok(states) => self.saw(states, clock::wall_unix_ms(clock)),
-                Err(error) => tracing::debug!(%error, "the service cannot list the locks"),
+            let listed = locks.store().inspect(None).await.map(|states| self.saw(states, clock::wall_unix_ms(clock)));
+            let took_now = clock.now().since(began);
+            if let Err(error) = listed {
+                tracing::debug!(%error, "the service cannot list the locks");
+                clock::sleep(clock, LOOK_EVERY.max(took_now)).await;
+                continue;
             }
             // The longer the list, the more seldom: nine tenths of the store's time are for locks, and nearly all if nobody watches.
-            let took = clock.now().since(began);
+            // One stall is no long list.
+            let took = took_now.min(std::mem::replace(&mut took_before, took_now));
             clock::sleep(clock, LOOK_EVERY.max(took * 9)).await;
             if self.changes.receiver_count() == 0 {
                 tokio::select! {

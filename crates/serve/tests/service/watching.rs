@@ -30,6 +30,21 @@ fn a_list_and_a_stream_of_changes_show_holders_and_waiters_and_no_owner_value() 
 }
 
 #[test]
+fn changes_are_told_right_after_an_outage() {
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    let mut watcher = world.listen("GET", "/v1/events");
+    watcher.expect("snapshot");
+    server.freeze();
+    thread::sleep(Duration::from_secs(3));
+    server.thaw();
+    eventually(|| world.post("/v1/locks/a/take", "").status == 201);
+    let taken = Instant::now();
+    watcher.expect("change");
+    assert!(taken.elapsed() < Duration::from_secs(8), "{:?}", taken.elapsed());
+}
+
+#[test]
 fn probes_and_metrics_answer() {
     let world = World::new();
     assert_eq!(world.get("/healthz").body, "ok\n");

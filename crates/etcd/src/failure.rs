@@ -69,7 +69,7 @@ pub(crate) fn connecting(error: &tonic::transport::Error, address: &str, tls: bo
     {
         no_tls(address, &text).advise(
             "name the authority that signed the members' certificates with `ca` and the client's own certificate \
-                 with `cert` and `key`; for etcd without TLS write `etcd:`",
+             with `cert` and `key`; for etcd without TLS write `etcd:`",
         )
     } else if text.contains("timed out") || text.contains("deadline") {
         Failure::unavailable(format!("{address} did not answer in time"))
@@ -199,7 +199,7 @@ pub(crate) fn answered_first(status: &Status, address: &str, tls: bool) -> Failu
     }
     if holds(&["certificate", "received fatal alert"]) {
         let advice = "name the authority that signed the members' certificates with `ca`, and the client's own \
-                          certificate with `cert` and `key`";
+                      certificate with `cert` and `key`";
         return no_tls(address, &text).advise(advice).because(Cause::Member);
     }
     let said = format!("{address} closed the connection without an answer");
@@ -208,7 +208,7 @@ pub(crate) fn answered_first(status: &Status, address: &str, tls: bool) -> Failu
         "wait if the server is starting; if it requires a client certificate, add `cert` and `key`"
     } else {
         "wait if the server is starting; otherwise check the port (2379 by default), and write `etcds:` for a \
-             server with TLS"
+         server with TLS"
     })
 }
 

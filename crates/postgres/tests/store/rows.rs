@@ -416,7 +416,7 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
     let server = migrated(&["fsync=on", "commit_delay=50000", "commit_siblings=0"]).await;
     let store = client(&server).await;
     let holder = take(&store, "x", TTL).await;
-    let others = join_all((0..4).map(|_| client(&server))).await;
+    let others = join_all((0..8).map(|_| client(&server))).await;
     let come_and_go = others.iter().map(async |other| {
         loop {
             let waiter = claim("x", TTL);

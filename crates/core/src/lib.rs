@@ -44,6 +44,7 @@ pub mod owner;
 pub mod particulars;
 pub mod per_lock;
 pub mod presence;
+pub mod primary;
 pub mod process;
 pub mod purpose;
 pub mod quorum;

@@ -1,19 +1,13 @@
 //! The connection to the server that takes writes: finds the server, and connects again after a failure.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     clock::{Clock, Moment},
-    error::{Applied, Error, ErrorKind},
+    error::{Applied, Error},
     files::Files,
     mutex::Mutex,
-    single_flight::SingleFlight,
+    primary::Primary,
     store::BoxFuture,
     tls,
 };
@@ -40,20 +34,9 @@ pub(crate) struct Connection {
     timeout: Duration,
     connect_timeout: Duration,
     clock: Arc<dyn Clock>,
-    current: Mutex<Current>,
-    /// The last server that took writes.
-    last: AtomicUsize,
-    connecting: SingleFlight<Failure>,
-    /// The client could write at least once.
-    took_writes: AtomicBool,
+    primary: Primary<Session>,
     /// When [`read`](Self::read) last asked whether the server takes writes.
     checked: Mutex<Moment>,
-}
-
-#[derive(Debug, Default)]
-struct Current {
-    session: Option<Arc<Session>>,
-    closed: bool,
 }
 
 impl Connection {
@@ -69,12 +52,9 @@ impl Connection {
             mode: config.mode,
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
-            current: Mutex::default(),
+            primary: Primary::new(clock.clone()),
             checked: Mutex::new(clock.now()),
-            last: AtomicUsize::new(0),
-            connecting: SingleFlight::reconnecting(clock.clone()),
             clock,
-            took_writes: AtomicBool::new(false),
         })
     }
 
@@ -133,47 +113,31 @@ impl Connection {
             if failure.cause == Cause::ReadOnly {
                 self.forget(session); // another server may take writes by now
             }
-            self.in_context(failure)
+            self.primary.in_context(failure)
         })
     }
 
-    /// For a client that could write before, a server that is read-only now is only unavailable for a while.
-    fn in_context(&self, mut failure: Failure) -> Failure {
-        if failure.cause == Cause::ReadOnly && self.took_writes.load(Relaxed) {
-            failure.kind = ErrorKind::Unavailable;
-        }
-        failure
-    }
-
     fn forget(&self, session: &Arc<Session>) {
-        let mut current = self.current.lock();
-        if current.session.as_ref().is_some_and(|known| Arc::ptr_eq(known, session)) {
-            current.session = None;
-        }
+        self.primary.forget(session, drop);
     }
 
     pub(crate) fn close(&self) {
-        let mut current = self.current.lock();
-        current.closed = true;
-        current.session = None;
+        self.primary.close();
     }
 
     /// Connects unless there is a connection.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
-        match self.current()? {
-            Some(session) => Ok(session),
-            None => Box::pin(self.connecting.run(|| self.current(), self.new_session())).await,
-        }
+        self.primary.session(|| self.dial()).await
     }
 
     /// The sign of the connection, while it lives.
     pub(crate) fn sign(&self) -> Option<Sign> {
-        self.current().ok()??.sign
+        self.primary.current().ok()??.sign
     }
 
     /// Finds out whether the connection has ended, and ends one that has lost its sign. Makes no new one.
     pub(crate) async fn check_sign(&self) {
-        if let Ok(Some(session)) = self.current()
+        if let Ok(Some(session)) = self.primary.current()
             && let Some(sign) = session.sign
             && let Ok(false) = session.holds(sign).await
         {
@@ -181,51 +145,16 @@ impl Connection {
         }
     }
 
-    fn current(&self) -> Result<Option<Arc<Session>>, Failure> {
-        let mut current = self.current.lock();
-        if current.closed {
-            return Err(Failure::closed());
-        }
-        current.session.take_if(|session| session.is_closed());
-        Ok(current.session.clone())
-    }
-
-    fn new_session(&self) -> BoxFuture<'_, Result<Arc<Session>, Failure>> {
+    fn dial(&self) -> BoxFuture<'_, Result<Session, Failure>> {
         Box::pin(async move {
-            let session = Arc::new(self.dial().await.map_err(|failure| self.in_context(failure))?);
-            let mut current = self.current.lock();
-            if current.closed {
-                return Err(Failure::closed());
-            }
-            current.session = Some(session.clone());
-            Ok(session)
-        })
-    }
-
-    /// Connects to the first server that takes writes, and begins with the last one that did. Each gets a part of the time
-    /// limit.
-    async fn dial(&self) -> Result<Session, Failure> {
-        let servers = self.servers.newest();
-        let (count, first) = (servers.len(), self.last.load(Relaxed));
-        let mut worst = None::<Failure>;
-        for place in (0..count).map(|step| (first + step) % count) {
-            let (address, options) = &servers[place];
-            let connected = self.connect(address, options);
-            let connected = tokio::time::timeout(self.connect_timeout / count as u32, connected).await;
-            let failure = match connected {
-                Ok(Ok(session)) => {
-                    self.last.store(place, Relaxed);
-                    self.took_writes.store(true, Relaxed);
-                    return Ok(session);
-                }
-                Ok(Err(failure)) => failure,
-                Err(_) => Failure::unavailable(format!("{address} did not answer in time")),
+            let servers = &self.servers.newest();
+            let connect = |server: usize, limit| async move {
+                let (address, options) = &servers[server];
+                let connected = tokio::time::timeout(limit, self.connect(address, options)).await;
+                connected.unwrap_or_else(|_| Err(Failure::unavailable(format!("{address} did not answer in time"))))
             };
-            if worst.as_ref().is_none_or(|known| weight(&failure) > weight(known)) {
-                worst = Some(failure);
-            }
-        }
-        Err(worst.unwrap_or_else(failure::unexpected_answer))
+            self.primary.dial(servers.len(), self.connect_timeout, connect).await
+        })
     }
 
     async fn connect(&self, address: &str, options: &Opts) -> Result<Session, Failure> {
@@ -234,15 +163,5 @@ impl Connection {
             Mode::Lease => connect(self.timeout).await,
             Mode::Session => connect(self.timeout.max(SESSION_SILENCE)).await?.signed().await,
         }
-    }
-}
-
-/// Which failure to report if there are several servers: first a wrong password; then a server out of reach, which may be the
-/// primary, so that a retry can help; then a replica.
-fn weight(failure: &Failure) -> u8 {
-    match failure.kind {
-        ErrorKind::PermissionDenied => 2,
-        ErrorKind::Unavailable => 1,
-        _ => 0,
     }
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{clock::Clock, task};
+use fencepost_core::{clock::Clock, primary, task};
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
 
@@ -130,9 +130,20 @@ impl Session {
             }
         }
     }
+}
 
-    pub(crate) fn is_closed(&self) -> bool {
+impl primary::Session for Session {
+    type Cause = Cause;
+
+    const READ_ONLY: Cause = Cause::ReadOnly;
+
+    fn is_closed(&self) -> bool {
         self.requests.is_closed()
+    }
+
+    /// [`Session::connect`] refuses a replica.
+    fn is_read_only(&self) -> bool {
+        false
     }
 }
 

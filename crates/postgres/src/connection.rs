@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -12,17 +12,16 @@ use fencepost_core::{
     clock::Clock,
     error::{Applied, Error, ErrorKind},
     files::Files,
-    mutex::Mutex,
-    single_flight::SingleFlight,
+    primary::Primary,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 use tokio_postgres::Row;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
     abandoned::AbandonedSessions,
     config::PostgresConfig,
-    failure::{self, Cause, Failure},
+    failure::{self, Failure},
     record::one_value,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
@@ -37,21 +36,10 @@ const TIMEOUTS_IN_A_ROW: u32 = 2;
 pub(crate) struct Connection {
     config: PostgresConfig,
     tls: Option<Files<MakeRustlsConnect>>,
-    current: Mutex<Current>,
+    primary: Primary<Session>,
     pub(crate) abandoned: AbandonedSessions,
-    /// The last host that took writes.
-    host: AtomicUsize,
-    connecting: SingleFlight<Failure>,
-    /// The client could write at least once.
-    took_writes: AtomicBool,
     /// Fences follow the server's clock.
     by_clock: AtomicBool,
-}
-
-#[derive(Debug, Default)]
-struct Current {
-    session: Option<Arc<Session>>,
-    closed: bool,
 }
 
 impl Connection {
@@ -60,11 +48,8 @@ impl Connection {
         Ok(Self {
             tls: config.tls.clone().map(Tls::followed).transpose()?,
             config: config.clone(),
-            current: Mutex::default(),
+            primary: Primary::new(clock),
             abandoned: AbandonedSessions::default(),
-            host: AtomicUsize::new(0),
-            connecting: SingleFlight::reconnecting(clock),
-            took_writes: AtomicBool::new(false),
             by_clock: AtomicBool::new(false),
         })
     }
@@ -126,7 +111,7 @@ impl Connection {
     /// reads go on as if nothing had changed.
     pub(crate) async fn is_on_a_former_primary(&self, session: &Session) -> bool {
         const READ_ONLY: &str = "SELECT pg_catalog.current_setting('transaction_read_only')";
-        self.took_writes.load(Relaxed)
+        self.primary.took_writes()
             && self
                 .in_time(session.query_text(READ_ONLY, &[]))
                 .await
@@ -157,11 +142,7 @@ impl Connection {
     }
 
     fn forget(&self, session: &Arc<Session>) {
-        let mut current = self.current.lock();
-        if current.session.as_ref().is_some_and(|known| Arc::ptr_eq(known, session)) {
-            self.abandoned.add(session.clone());
-            current.session = None;
-        }
+        self.primary.forget(session, |session| self.abandoned.add(session));
     }
 
     /// Sends a statement on this session, with the time limit for an answer.
@@ -171,7 +152,7 @@ impl Connection {
         statement: Statement,
         with: &[Parameter<'_>],
     ) -> Result<Vec<Row>, Failure> {
-        let answer = tokio::time::timeout(self.config.timeout, session.query(statement, with)).await;
+        let answer = timeout(self.config.timeout, session.query(statement, with)).await;
         let useless = match &answer {
             Ok(Ok(_)) => {
                 session.timeouts.store(0, Relaxed);
@@ -187,7 +168,7 @@ impl Connection {
         let answer = answer.unwrap_or_else(|_| {
             Err(Failure::new(ErrorKind::Unavailable, Applied::Unknown, "PostgreSQL did not answer in time"))
         });
-        answer.map_err(|failure| self.in_context(failure))
+        answer.map_err(|failure| self.primary.in_context(failure))
     }
 
     /// For how many timeouts in a row the client keeps a session. While commits wait for a standby, each session that it gives up keeps
@@ -196,26 +177,16 @@ impl Connection {
         TIMEOUTS_IN_A_ROW << self.abandoned.count().saturating_sub(4).min(24)
     }
 
-    /// For a client that could write before, a server that is read-only now is only unavailable for a while.
-    fn in_context(&self, mut failure: Failure) -> Failure {
-        if failure.cause == Cause::ReadOnly && self.took_writes.load(Relaxed) {
-            failure.kind = ErrorKind::Unavailable;
-        }
-        failure
-    }
-
     /// Waits for anything else that was sent, with the same time limit.
     pub(crate) async fn in_time<T>(&self, sent: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let answer = tokio::time::timeout(self.config.timeout, sent).await;
+        let answer = timeout(self.config.timeout, sent).await;
         answer.unwrap_or_else(|_| Err(failure::no_answer("PostgreSQL")))
     }
 
     /// Opens another session, which receives messages.
     pub(crate) async fn messages(&self, to: mpsc::UnboundedSender<Message>) -> Result<Session, Failure> {
-        if self.current.lock().closed {
-            return Err(Failure::closed());
-        }
-        self.connect(Some(to)).await.map_err(|failure| self.in_context(failure))
+        self.primary.current()?; // fails if the store is closed
+        self.connect(Some(to)).await.map_err(|failure| self.primary.in_context(failure))
     }
 
     /// Opens another session, to a database that may have no tables of ours yet. Names are looked up in the role's own
@@ -234,30 +205,12 @@ impl Connection {
     }
 
     pub(crate) fn close(&self) {
-        let mut current = self.current.lock();
-        current.closed = true;
-        current.session = None;
+        self.primary.close();
     }
 
     /// The current session, or a new one.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
-        match self.current()? {
-            Some(session) => Ok(session),
-            // Boxed, as the other rare paths are: room for a TLS handshake in the future of every statement would cost
-            // more than the statement.
-            None => Box::pin(self.connecting.run(|| self.current(), self.new_session())).await,
-        }
-    }
-
-    async fn new_session(&self) -> Result<Arc<Session>, Failure> {
-        let session = self.connect(None).await.map_err(|failure| self.in_context(failure))?;
-        let session = Arc::new(session);
-        let mut current = self.current.lock();
-        if current.closed {
-            return Err(Failure::closed());
-        }
-        current.session = Some(session.clone());
-        Ok(session)
+        self.primary.session(|| self.connect(None)).await
     }
 
     async fn connect(&self, messages: Option<mpsc::UnboundedSender<Message>>) -> Result<Session, Failure> {
@@ -272,62 +225,18 @@ impl Connection {
         Ok(session)
     }
 
-    /// Connects to the first host that takes writes, and begins with the last one that did. Each host gets a part of
-    /// the time limit. A read-only host serves if there is no other, since a listing needs no writes.
     async fn dial(
         &self,
         path: Option<&str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
     ) -> Result<Session, Failure> {
         let (hosts, tls) = (&self.config.hosts, self.tls.as_ref().map(Files::newest));
-        let (first, share) = (self.host.load(Relaxed), self.config.connect_timeout / hosts.len() as u32);
-        let (mut worst, mut read_only) = (None::<Failure>, None);
-        for place in (0..hosts.len()).map(|step| (first + step) % hosts.len()) {
-            let host = &hosts[place];
-            let dialled = Session::connect(&self.config, host, tls.as_deref(), path, messages.clone());
-            match tokio::time::timeout(share, dialled)
-                .await
-                .unwrap_or_else(|_| Err(failure::no_answer(&host.to_string())))
-            {
-                Ok(session) if session.read_only => read_only = Some(session),
-                Ok(session) => {
-                    self.host.store(place, Relaxed);
-                    self.took_writes.store(true, Relaxed);
-                    return Ok(session);
-                }
-                Err(failure) => {
-                    let better = worst.as_ref().is_none_or(|known| weight(&failure) > weight(known));
-                    if better {
-                        worst = Some(failure);
-                    }
-                }
-            }
-        }
-        match read_only.filter(|_| worst.as_ref().is_none_or(|failure| weight(failure) == 0)) {
-            Some(session) => Ok(session),
-            None => Err(worst.unwrap_or_else(failure::unexpected_answer)),
-        }
-    }
-
-    fn current(&self) -> Result<Option<Arc<Session>>, Failure> {
-        let mut current = self.current.lock();
-        if current.closed {
-            return Err(Failure::closed());
-        }
-        if current.session.as_ref().is_some_and(|session| session.is_closed()) {
-            current.session = None;
-        }
-        Ok(current.session.clone())
-    }
-}
-
-/// Which failure to report if there are several hosts: first a wrong password; then a host out of reach, which may be
-/// the primary, so that a retry can help; then a standby.
-fn weight(failure: &Failure) -> u8 {
-    match failure.kind {
-        ErrorKind::PermissionDenied => 2,
-        ErrorKind::Unavailable => 1,
-        _ => 0,
+        let (tls, messages) = (tls.as_deref(), &messages);
+        let connect = |host: usize, limit| async move {
+            let dialled = Session::connect(&self.config, &hosts[host], tls, path, messages.clone());
+            timeout(limit, dialled).await.unwrap_or_else(|_| Err(failure::no_answer(&hosts[host].to_string())))
+        };
+        self.primary.dial(hosts.len(), self.config.connect_timeout, connect).await
     }
 }
 

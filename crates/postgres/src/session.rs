@@ -253,6 +253,20 @@ impl Session {
     }
 }
 
+impl fencepost_core::primary::Session for Session {
+    type Cause = failure::Cause;
+
+    const READ_ONLY: Self::Cause = failure::Cause::ReadOnly;
+
+    fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.read_only
+    }
+}
+
 async fn dial<T>(
     settings: &Config,
     tls: T,

@@ -1,0 +1,176 @@
+//! A client's session with the one of several servers that takes writes, as SQL databases have it. The client finds that server, and
+//! finds it again after a failure.
+
+use std::{
+    fmt::Debug,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use crate::{
+    clock::Clock,
+    error::ErrorKind,
+    failure::{Cause, Failure},
+    mutex::Mutex,
+    single_flight::SingleFlight,
+};
+
+/// A store's connection to one server.
+pub trait Session {
+    /// The causes of the store's failures.
+    type Cause: Cause + Clone + Debug + PartialEq;
+
+    /// The cause of a failure because the server takes no writes.
+    const READ_ONLY: Self::Cause;
+
+    /// Whether the connection has ended.
+    fn is_closed(&self) -> bool;
+
+    /// Whether the server took no writes when the client connected.
+    fn is_read_only(&self) -> bool;
+}
+
+type Failed<S> = Failure<<S as Session>::Cause>;
+
+/// The current session, and what the client has learnt about its servers.
+#[derive(Debug)]
+pub struct Primary<S: Session> {
+    current: Mutex<Current<S>>,
+    connecting: SingleFlight<Failed<S>>,
+    /// The last server that took writes.
+    last: AtomicUsize,
+    took_writes: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Current<S> {
+    session: Option<Arc<S>>,
+    closed: bool,
+}
+
+impl<S: Session> Primary<S> {
+    /// Without a session yet.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            current: Mutex::new(Current { session: None, closed: false }),
+            connecting: SingleFlight::reconnecting(clock),
+            last: AtomicUsize::new(0),
+            took_writes: AtomicBool::new(false),
+        }
+    }
+
+    /// The current session, or else the one that `connect` makes.
+    ///
+    /// # Errors
+    /// If the store is closed, or the last attempt to connect has failed.
+    ///
+    /// # Cancel safety
+    /// Safe: the next caller makes a new attempt.
+    pub async fn session<F>(&self, connect: impl FnOnce() -> F) -> Result<Arc<S>, Failed<S>>
+    where
+        F: Future<Output = Result<S, Failed<S>>>,
+    {
+        if let Some(session) = self.current()? {
+            return Ok(session);
+        }
+        let attempt = async {
+            let session = Arc::new(connect().await.map_err(|failure| self.in_context(failure))?);
+            let mut current = self.current.lock();
+            if current.closed {
+                return Err(Failure::closed());
+            }
+            Ok(current.session.insert(session).clone())
+        };
+        // Boxed: room for a TLS handshake in the future of every statement would cost more than the statement.
+        Box::pin(self.connecting.run(|| self.current(), attempt)).await
+    }
+
+    /// The current session, while it lives.
+    ///
+    /// # Errors
+    /// If the store is closed.
+    pub fn current(&self) -> Result<Option<Arc<S>>, Failed<S>> {
+        let mut current = self.current.lock();
+        if current.closed {
+            return Err(Failure::closed());
+        }
+        current.session.take_if(|session| session.is_closed());
+        Ok(current.session.clone())
+    }
+
+    /// Gives a session up, if it is still the current one. `then` gets it before any task can get the next one.
+    pub fn forget(&self, session: &Arc<S>, then: impl FnOnce(Arc<S>)) {
+        let mut current = self.current.lock();
+        if let Some(session) = current.session.take_if(|known| Arc::ptr_eq(known, session)) {
+            then(session);
+        }
+    }
+
+    /// Drops the session, and makes no new one.
+    pub fn close(&self) {
+        *self.current.lock() = Current { session: None, closed: true };
+    }
+
+    /// Connects to the first of `count` servers that takes writes, and begins with the last one that did. `connect` gets the number of a
+    /// server and its part of the time `limit`. A read-only session serves if there is no other, since a listing needs no writes.
+    ///
+    /// # Errors
+    /// The failure that tells the user most.
+    ///
+    /// # Cancel safety
+    /// As `connect`.
+    pub async fn dial<F>(
+        &self,
+        count: usize,
+        limit: Duration,
+        connect: impl Fn(usize, Duration) -> F,
+    ) -> Result<S, Failed<S>>
+    where
+        F: Future<Output = Result<S, Failed<S>>>,
+    {
+        let first = self.last.load(Relaxed);
+        let (mut worst, mut read_only) = (None::<Failed<S>>, None);
+        for server in (0..count).map(|step| (first + step) % count) {
+            match connect(server, limit / count as u32).await {
+                Ok(session) if session.is_read_only() => read_only = Some(session),
+                Ok(session) => {
+                    self.last.store(server, Relaxed);
+                    self.took_writes.store(true, Relaxed);
+                    return Ok(session);
+                }
+                Err(failure) if worst.as_ref().is_some_and(|known| weight(known.kind) >= weight(failure.kind)) => {}
+                Err(failure) => worst = Some(failure),
+            }
+        }
+        match read_only.filter(|_| worst.as_ref().is_none_or(|failure| weight(failure.kind) == 0)) {
+            Some(session) => Ok(session),
+            None => Err(worst.unwrap_or_else(|| Failure::misconfigured("the settings name no server"))),
+        }
+    }
+
+    /// Whether the client could write at least once.
+    pub fn took_writes(&self) -> bool {
+        self.took_writes.load(Relaxed)
+    }
+
+    /// For a client that could write before, a server that is read-only now is only unavailable for a while.
+    pub fn in_context(&self, mut failure: Failed<S>) -> Failed<S> {
+        if failure.cause == S::READ_ONLY && self.took_writes() {
+            failure.kind = ErrorKind::Unavailable;
+        }
+        failure
+    }
+}
+
+/// Which failure to report if there are several servers: first a wrong password; then a server out of reach, which may be the
+/// primary, so that a retry can help; then a replica.
+fn weight(kind: ErrorKind) -> u8 {
+    match kind {
+        ErrorKind::PermissionDenied => 2,
+        ErrorKind::Unavailable => 1,
+        _ => 0,
+    }
+}

@@ -16,7 +16,7 @@ use mysql_async::Opts;
 use crate::{
     config::{Mode, MysqlConfig},
     failure::{self, Cause, Failure},
-    session::{Answer, Repeat, Session},
+    session::{Answer, Delivery, Session},
     sign::Sign,
     statements::{TABLES, takes_writes},
 };
@@ -61,15 +61,24 @@ impl Connection {
     /// Sends a statement. If the connection breaks, it sends the statement once more on a new one, so that the restart of a
     /// server is no error. Only for statements that can be repeated.
     pub(crate) async fn call(&self, text: String) -> Result<Answer, Failure> {
-        match self.send(&text, Repeat::Freely).await {
+        self.repeatedly(text, Delivery::Repeatable).await
+    }
+
+    /// The same for a renewal, which passes the other statements of this client.
+    pub(crate) async fn call_first(&self, text: String) -> Result<Answer, Failure> {
+        self.repeatedly(text, Delivery::Renewal).await
+    }
+
+    async fn repeatedly(&self, text: String, delivery: Delivery) -> Result<Answer, Failure> {
+        match self.send(&text, delivery).await {
             Err(first) if first.cause == Cause::Broken => {
-                Box::pin(self.send(&text, Repeat::Freely)).await.map_err(|failure| failure.after(&first))
+                Box::pin(self.send(&text, delivery)).await.map_err(|failure| failure.after(&first))
             }
             answer => answer,
         }
     }
 
-    /// The same for a query that no change follows. A client that only reads would stay on a former primary, which refuses none of
+    /// Sends a query that no change follows. A client that only reads would stay on a former primary, which refuses none of
     /// its statements. So it asks now and then whether the server still takes writes.
     pub(crate) async fn read(&self, text: String) -> Result<Answer, Failure> {
         let now = self.clock.now();
@@ -85,31 +94,31 @@ impl Connection {
 
     /// Sends a statement that must not be applied twice.
     pub(crate) async fn call_once(&self, text: String) -> Result<Answer, Failure> {
-        match self.send(&text, Repeat::Never).await {
+        match self.send(&text, Delivery::Once).await {
             // The server had closed the idle connection.
             Err(first) if first.cause == Cause::Broken && first.applied == Applied::No => {
-                Box::pin(self.send(&text, Repeat::Never)).await
+                Box::pin(self.send(&text, Delivery::Once)).await
             }
             answer => answer,
         }
     }
 
     /// Creates the tables if they are missing.
-    async fn send(&self, text: &str, repeat: Repeat) -> Result<Answer, Failure> {
+    async fn send(&self, text: &str, delivery: Delivery) -> Result<Answer, Failure> {
         let session = self.session().await?;
-        match self.send_on(&session, text, repeat).await {
+        match self.send_on(&session, text, delivery).await {
             Err(missing) if missing.cause == Cause::NoTable && text.contains(" fencepost_") => {
                 for table in TABLES.split_terminator(";\n") {
-                    self.send_on(&session, table, Repeat::Freely).await?;
+                    self.send_on(&session, table, Delivery::Repeatable).await?;
                 }
-                self.send_on(&session, text, repeat).await
+                self.send_on(&session, text, delivery).await
             }
             answer => answer,
         }
     }
 
-    async fn send_on(&self, session: &Arc<Session>, text: &str, repeat: Repeat) -> Result<Answer, Failure> {
-        session.send_within(self.timeout, text.to_owned(), repeat).await.map_err(|failure| {
+    async fn send_on(&self, session: &Arc<Session>, text: &str, delivery: Delivery) -> Result<Answer, Failure> {
+        session.send_within(self.timeout, text.to_owned(), delivery).await.map_err(|failure| {
             if failure.cause == Cause::ReadOnly {
                 self.forget(session); // another server may take writes by now
             }

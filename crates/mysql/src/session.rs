@@ -33,6 +33,7 @@ const IDLE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Session {
     requests: mpsc::Sender<Request>,
+    renewals: mpsc::Sender<Request>,
     /// How many statements the server has answered.
     answers: Arc<AtomicU64>,
     /// In `mode=session`.
@@ -42,15 +43,19 @@ pub(crate) struct Session {
 #[derive(Debug)]
 struct Request {
     text: String,
-    repeat: Repeat,
+    delivery: Delivery,
     answer: oneshot::Sender<Result<Answer, Failure>>,
 }
 
-/// Whether the client may send a statement again if it does not know whether the first one was applied.
+/// How often a statement may arrive, and how long it may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
-    Freely,
-    Never,
+pub(crate) enum Delivery {
+    /// The client must not send it again when its outcome is unknown.
+    Once,
+    /// The client can repeat it.
+    Repeatable,
+    /// The same for a renewal, which must not wait behind claims (R1).
+    Renewal,
 }
 
 #[derive(Debug)]
@@ -78,21 +83,21 @@ impl Session {
         if !takes_writes(&row.ok_or_else(failure::unexpected_answer)?)? {
             return Err(failure::read_only(address));
         }
-        let (to, requests) = mpsc::channel(QUEUE);
+        let ((requests, others), (renewals, first)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
         let answers = Arc::<AtomicU64>::default();
-        task::spawn(drive(connection, requests, answers.clone(), timeout, clock));
-        Ok(Self { requests: to, answers, sign: None })
+        task::spawn(drive(connection, Queue { first, others }, answers.clone(), timeout, clock));
+        Ok(Self { requests, renewals, answers, sign: None })
     }
 
     /// Takes a new sign of life, unless other clients could not see it.
     pub(crate) async fn signed(self) -> Result<Self, Failure> {
-        let galera = self.send("SHOW GLOBAL VARIABLES LIKE 'wsrep_on'".to_owned(), Repeat::Freely).await?;
+        let galera = self.send("SHOW GLOBAL VARIABLES LIKE 'wsrep_on'".to_owned(), Delivery::Repeatable).await?;
         if galera.rows.iter().any(|row| column::<String>(row, 1).is_ok_and(|value| value == "ON")) {
             let said = "the server is a node of a Galera cluster, whose other nodes cannot see that a session lives";
             return Err(Failure::misconfigured(said).advise("use `mode=lease`"));
         }
         let sign = Sign::random()?;
-        self.send(format!("SELECT GET_LOCK({sign}, 0)"), Repeat::Freely).await?;
+        self.send(format!("SELECT GET_LOCK({sign}, 0)"), Delivery::Repeatable).await?;
         if !self.holds(sign).await? {
             let said = "the connection did not keep its `GET_LOCK`, as behind a proxy that shares connections";
             return Err(Failure::misconfigured(said).advise("connect directly to the server, or use `mode=lease`"));
@@ -103,15 +108,16 @@ impl Session {
     /// Whether this connection holds the sign where others look for it: on the server that takes writes.
     pub(crate) async fn holds(&self, sign: Sign) -> Result<bool, Failure> {
         let text = format!("SELECT @@global.read_only, IS_USED_LOCK({sign}) <=> CONNECTION_ID()");
-        let rows = self.send(text, Repeat::Freely).await?.rows;
+        let rows = self.send(text, Delivery::Repeatable).await?.rows;
         let row = rows.first().ok_or_else(failure::unexpected_answer)?;
         Ok(takes_writes(row)? && column(row, 1)?)
     }
 
     /// Sends a statement and waits for its answer.
-    pub(crate) async fn send(&self, text: String, repeat: Repeat) -> Result<Answer, Failure> {
+    pub(crate) async fn send(&self, text: String, delivery: Delivery) -> Result<Answer, Failure> {
         let (answer, answered) = oneshot::channel();
-        if self.requests.send(Request { text, repeat, answer }).await.is_err() {
+        let queue = if delivery == Delivery::Renewal { &self.renewals } else { &self.requests };
+        if queue.send(Request { text, delivery, answer }).await.is_err() {
             return Err(failure::broken_before());
         }
         answered.await.unwrap_or_else(|_| Err(failure::broken()))
@@ -119,8 +125,8 @@ impl Session {
 
     /// The same, unless the server answers nothing for so long. The wait behind other statements does not count: under load, each
     /// would otherwise reach the server just as its time is up.
-    pub(crate) async fn send_within(&self, limit: Duration, text: String, repeat: Repeat) -> Result<Answer, Failure> {
-        let mut sending = std::pin::pin!(self.send(text, repeat));
+    pub(crate) async fn send_within(&self, limit: Duration, text: String, delivery: Delivery) -> Result<Answer, Failure> {
+        let mut sending = std::pin::pin!(self.send(text, delivery));
         loop {
             let before = self.answers.load(Relaxed);
             match tokio::time::timeout(limit, &mut sending).await {
@@ -147,21 +153,43 @@ impl primary::Session for Session {
     }
 }
 
+/// The statements that wait for the connection.
+struct Queue {
+    first: mpsc::Receiver<Request>,
+    others: mpsc::Receiver<Request>,
+}
+
+impl Queue {
+    /// `None` once the session is dropped.
+    async fn next(&mut self) -> Option<Request> {
+        tokio::select! {
+            biased;
+            Some(request) = self.first.recv() => Some(request),
+            request = self.others.recv() => request,
+        }
+    }
+
+    fn close(&mut self) {
+        self.first.close();
+        self.others.close();
+    }
+}
+
 async fn drive(
     mut connection: Conn,
-    mut requests: mpsc::Receiver<Request>,
+    mut queue: Queue,
     answers: Arc<AtomicU64>,
     timeout: Duration,
     clock: Arc<dyn Clock>,
 ) {
     let mut used = clock.now();
-    while let Some(Request { text, repeat, answer }) = requests.recv().await {
+    while let Some(Request { text, delivery, answer }) = queue.next().await {
         if answer.is_closed() {
             continue; // the caller has gone before it was sent
         }
         let idle = clock.now().since(used) > IDLE;
         let exchange = async {
-            if repeat == Repeat::Never && idle && connection.ping().await.is_err() {
+            if delivery == Delivery::Once && idle && connection.ping().await.is_err() {
                 return Err(failure::broken_before());
             }
             let rows = connection.query(text).await.map_err(|error| failure::answered(&error))?;
@@ -175,7 +203,7 @@ async fn drive(
         let outcome = tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err(failure::no_answer()));
         let is_broken = matches!(&outcome, Err(failure) if failure.cause == Cause::Broken);
         if is_broken {
-            requests.close(); // before the caller knows, so that it finds the connection closed
+            queue.close(); // before the caller knows, so that it finds the connection closed
         }
         let _ = answer.send(outcome); // the caller may have gone
         if is_broken {

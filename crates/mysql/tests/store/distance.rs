@@ -50,6 +50,24 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn r1_a_renewal_passes_the_claims_of_its_client() {
+    let server = MysqlServer::start();
+    let (store, network) = far_client(&server, "").await;
+    let held = take(&store, "x", TTL).await;
+    // The claims take 20 s or more, and the first statement of each is in the queue before the renewal.
+    network.set(Condition::SlowReplies(ms(100)));
+    let claims: Vec<_> = (0..200).map(|number| claim(&number.to_string(), TTL)).collect();
+    let renew = async {
+        tokio::time::sleep(ms(200)).await;
+        within(SOON, "an answer", renewed(&store, &held)).await
+    };
+    tokio::select! {
+        _ = join_all(claims.iter().map(|claim| granted(&store, claim))) => panic!("the renewal came last"),
+        renewal = renew => assert!(matches!(renewal, Ok(Renewal::Renewed { .. })), "{renewal:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn c2_the_wait_behind_other_statements_is_no_timeout() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "timeout=1s").await;

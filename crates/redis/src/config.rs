@@ -9,7 +9,7 @@ use fencepost_core::{
         settings::{self, client_certificate, exactly_one, host_and_port, invalid, limit},
     },
 };
-use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo, io::tcp::TcpSettings};
+use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo, io::tcp::{TcpSettings, socket2::TcpKeepalive}};
 
 use crate::tls::Tls;
 
@@ -142,7 +142,9 @@ impl RedisConfig {
             invalid("the connection cannot be set up with these settings").caused_by(source)
         };
         // With Nagle's algorithm, the request of one task would wait a round trip for that of another.
-        let tcp = TcpSettings::default().set_nodelay(true);
+        // A load balancer or firewall forgets a connection that is silent for some minutes, and tells neither end.
+        let keep_alive = TcpKeepalive::new().with_time(Duration::from_secs(10));
+        let tcp = TcpSettings::default().set_nodelay(true).set_keepalive(keep_alive);
         let info = address.into_connection_info().map_err(refused)?.set_redis_settings(login).set_tcp_settings(tcp);
         match &self.tls {
             None => Client::open(info).map_err(refused),

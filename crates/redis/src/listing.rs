@@ -73,7 +73,7 @@ pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fen
 pub(crate) async fn force_once(client: &Client, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Failure> {
     let if_fence = if_fence.map(record::fence_text).unwrap_or_default();
     // Never repeated: a waiter may hold the lock by then, and would lose it too.
-    let answer = client.call(&scripts::FORCE, name, &[if_fence], Delivery::Once).await?.value;
+    let answer = client.call_once(&scripts::FORCE, name, if_fence).await?.value;
     let Value::Array(parts) = &answer else { return Err(failure::unexpected_answer()) };
     let holder = |value, left| record::holder(value, left).ok_or_else(failure::unexpected_answer);
     match &parts[..] {

@@ -9,7 +9,7 @@ use redis::Value;
 
 use crate::{
     client::Client,
-    connection::request::{Delivery, text},
+    connection::request::text,
     failure::{self, Failure, STORE},
     scripts,
 };
@@ -22,7 +22,7 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
     }
     let failed = |failure: Failure| failure.error(Operation::Resize, Some(name));
     // Never repeated: the second copy would return the new limit as the old one.
-    let reply = client.call(&scripts::RESIZE, name, &[of.to_string()], Delivery::Once).await.map_err(failed)?;
+    let reply = client.call_once(&scripts::RESIZE, name, of.to_string()).await.map_err(failed)?;
     let Value::Array(parts) = &reply.value else { return Err(failed(failure::unexpected_answer())) };
     match &parts[..] {
         [unused] if text(unused) == Some("unused") => Ok(None),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claimed, Patience, Release, Renewal},
+    claim::{Claimed, Forced, Patience, Release, Renewal},
     clock::{BootClock, Clock},
     error::{Applied, ErrorKind, Retry},
     store::Store,
@@ -28,6 +28,32 @@ async fn a_queue_that_the_server_forgot_is_built_again() {
     assert_eq!(release(&store, &mine).await, Release::Released);
     super::eventually(SOON, "one has its turn", || turns.iter().any(|turn| turn.is_finished())).await;
     turns.iter().for_each(|turn| turn.abort());
+}
+
+/// The client cannot repeat these two, since it does not know whether the server has seen the first copy.
+#[tokio::test(flavor = "multi_thread")]
+async fn force_and_resize_work_after_the_server_has_closed_an_idle_connection() {
+    let server = RedisServer::start();
+    let store = client(&server).await;
+    take(&store, "x", TTL).await;
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    assert!(matches!(store.force(&name("x"), None).await.unwrap(), Forced::Broken(Some(_))));
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    assert_eq!(store.resize(&name("y"), 2).await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_connection_has_a_keep_alive_timer() {
+    let server = RedisServer::start();
+    let _store = client(&server).await;
+    let port = format!(":{:04X}", server.address().port());
+    // The kernel's columns: number, local address, remote address, state, queues, timer. Timer 2 is that of the keep-alive.
+    let is_kept_alive = |line: &str| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        fields[2].ends_with(&port) && fields[3] == "01" && fields[5].starts_with("02:")
+    };
+    let is_set = || std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(is_kept_alive);
+    super::eventually(SOON, "the kernel has the timer", is_set).await;
 }
 
 /// Source: rslock 0.10; pottery 404.

@@ -104,13 +104,18 @@ impl BootClock {
         Arc::new(Self)
     }
 
-    /// The time as the host counts it, for moments that processes share. A time namespace shifts the clock of its processes.
-    pub fn of_host(self) -> Moment {
-        static SHIFT_SECONDS: LazyLock<Option<i64>> = LazyLock::new(|| {
+    /// By how many seconds a time namespace shifts the clock of this process.
+    pub fn shift(self) -> i64 {
+        static SHIFT: LazyLock<Option<i64>> = LazyLock::new(|| {
             let offsets = std::fs::read_to_string("/proc/self/timens_offsets").ok()?;
             offsets.split_ascii_whitespace().skip_while(|word| *word != "boottime").nth(1)?.parse().ok()
         });
-        Moment(self.now().0.saturating_add_signed(SHIFT_SECONDS.unwrap_or(0).saturating_mul(-1_000_000_000)))
+        SHIFT.unwrap_or(0)
+    }
+
+    /// The time as the host counts it, for moments that processes share.
+    pub fn of_host(self) -> Moment {
+        Moment(self.now().0.saturating_add_signed(self.shift().saturating_mul(-1_000_000_000)))
     }
 }
 

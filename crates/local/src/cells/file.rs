@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencepost_core::{
     cells::{Cell, Version},
-    clock::{BootClock, wall_unix_ms},
+    clock::{BootClock, Clock, wall_unix_ms},
     owner::Owner,
 };
 
@@ -19,7 +19,7 @@ pub(super) struct CellRecord<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// When a cell ends: on the clock of the boot it was written in, and by the wall clock after another boot.
+/// When a cell ends: by the boot clock for a process that has the same one as the writer, and else by the wall clock.
 #[derive(Clone, Copy)]
 pub(super) struct Expiry {
     boot: BootId,
@@ -31,19 +31,24 @@ impl Expiry {
     pub(super) fn after(span: Duration, boot: BootId) -> Self {
         let span = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let (boot_ms, unix_ms) = (since_boot_ms().saturating_add(span), wall_unix_ms(&BootClock).saturating_add(span));
-        Self { boot, boot_ms, unix_ms }
+        Self { boot: clock_id(&boot), boot_ms, unix_ms }
     }
 
     /// How long yet; `None` when it is over.
     fn left(self, boot: &BootId) -> Option<Duration> {
         let (end, now) =
-            if self.boot == *boot { (self.boot_ms, since_boot_ms()) } else { (self.unix_ms, wall_unix_ms(&BootClock)) };
+            if self.boot == clock_id(boot) { (self.boot_ms, since_boot_ms()) } else { (self.unix_ms, wall_unix_ms(&BootClock)) };
         end.checked_sub(now).filter(|left| *left > 0).map(Duration::from_millis)
     }
 }
 
+/// Names the boot clock of this process. In a time namespace, that is another clock than the host's.
+fn clock_id(boot: &BootId) -> BootId {
+    (i128::from_be_bytes(*boot) ^ i128::from(BootClock.shift())).to_be_bytes()
+}
+
 fn since_boot_ms() -> u64 {
-    BootClock.of_host().as_nanos() / 1_000_000
+    BootClock.now().as_nanos() / 1_000_000
 }
 
 impl<'a> CellRecord<'a> {

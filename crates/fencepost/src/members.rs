@@ -123,7 +123,7 @@ pub(crate) async fn groups(client: &Arc<Client>) -> Result<Vec<Group>, Error> {
 
 /// The members of the group `name`.
 pub(crate) async fn members_of(client: &Arc<Client>, name: &str) -> Result<Vec<GroupMember>, Error> {
-    GroupList::new(client)?.members_of(name).await
+    GroupList::new(client)?.members_of(&LockName::new(name)?).await
 }
 
 impl<P: Purpose> Members<P> {

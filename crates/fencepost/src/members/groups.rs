@@ -106,21 +106,35 @@ impl GroupList {
     async fn with_members(&self, names: BTreeSet<String>) -> Result<Vec<Group>, Error> {
         let mut groups = Vec::new();
         for name in names {
-            let members = self.members_of(&name).await?;
+            let members = self.members_of(&LockName::kept(&name)?).await?;
             groups.push(Group { name, members });
         }
         Ok(groups)
     }
 
     /// The list is empty for a group that has ended.
-    pub(super) async fn members_of(&self, group: &str) -> Result<Vec<GroupMember>, Error> {
+    pub(super) async fn members_of(&self, group: &LockName) -> Result<Vec<GroupMember>, Error> {
         // `remove` calls this while the client closes.
-        let found: Option<Register> = register(&self.client, &LockName::new(group)?)?.while_closing().read().await?;
+        let found: Option<Register> = register(&self.client, group)?.while_closing().read().await?;
         let shown = |(id, entry): (String, super::Entry)| GroupMember {
             id,
             claimant: entry.claimant,
             ttl: Duration::from_millis(entry.ttl_ms),
         };
         Ok(found.unwrap_or_default().members.into_iter().map(shown).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Locks;
+
+    #[tokio::test]
+    async fn a_name_that_only_the_first_release_allowed_does_not_hide_the_groups() {
+        let locks = Locks::open("memory:old-group").await.unwrap();
+        let list = GroupList::new(locks.client()).unwrap();
+        list.insert("workers ").await.unwrap();
+        assert_eq!(list.all().await.unwrap(), [Group { name: "workers ".to_owned(), members: Vec::new() }]);
     }
 }

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use crate::{
     client::Client,
     failure::{self, Failure},
+    migrate::has_our_functions,
     record::one_value,
     statements::{self, VERSION},
     waiting::pooler,
@@ -46,9 +47,18 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     findings.push(if session.pooled { pooler() } else { Finding::ok("pooler", "none") });
     findings.push(server.time_limits(session.pooled, connection.timeout()));
     findings.push(server.isolation(session.pooled));
-    findings.push(Finding::ok("tables", format!("version {VERSION}, which this program needs")));
+    findings.push(tables(connection.in_time(has_our_functions(&session, &session.schema)).await.map_err(failed)?));
     findings.push(if session.read_only { read_only() } else { server.rights() });
     Ok(findings)
+}
+
+fn tables(has_our_functions: bool) -> Finding {
+    if has_our_functions {
+        return Finding::ok("tables", format!("version {VERSION}, which this program needs"));
+    }
+    Finding::ok("tables", format!("version {VERSION}, with the functions of another version of Fencepost"))
+        .matters(Severity::Risk, "older functions lack the safety fixes of the changelog")
+        .change("run `fencepost migrate` with the newest version that you use")
 }
 
 fn read_only() -> Finding {

@@ -46,8 +46,13 @@ pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fen
 
 /// Raises the epoch, which no fence is below. All clients read it at each grant.
 pub(crate) async fn raise_fences(client: &Client, above: Fence) -> Result<(), Error> {
-    let raised = client.connection.call(Statement::RaiseFences, &[&(above.get() as i64)]).await; // 63 bits
-    raised.map(drop).map_err(|failure| failure.error(Operation::Update, None))
+    let failed = |failure: Failure| failure.error(Operation::Update, None);
+    // The functions of the first release would not raise such an epoch when a standby is promoted.
+    if !client.connection.session().await.map_err(failed)?.has_batches {
+        let failure = Failure::misconfigured("Fencepost's functions in this database are too old to raise fences");
+        return Err(failed(failure.advise("run `fencepost migrate --store URL`, and start the program again")));
+    }
+    client.connection.call(Statement::RaiseFences, &[&(above.get() as i64)]).await.map(drop).map_err(failed) // 63 bits
 }
 
 pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<Option<u32>, Error> {

@@ -15,7 +15,7 @@ use crate::{
     connection::Connection,
     failure::Failure,
     record::one_value,
-    session::{PATH, Parameter},
+    session::{PATH, Parameter, Session},
     statements::{self, Statement, VERSION},
 };
 use tokio_postgres::types::Type;
@@ -50,9 +50,10 @@ pub async fn migrate(config: &PostgresConfig) -> Result<Migrated, Error> {
 }
 
 async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrated, Failure> {
+    let is_up_to_date = || async { has_our_functions(&connection.unversioned().await?, &config.schema).await };
     let (done, script) = match found(connection, config).await? {
         Found::Nothing => (Migrated::Created, script(config)),
-        Found::Version(VERSION) if has_our_functions(connection, config).await? => return Ok(Migrated::UpToDate),
+        Found::Version(VERSION) if is_up_to_date().await? => return Ok(Migrated::UpToDate),
         Found::Version(other) => {
             (Migrated::Upgraded, upgrade_script(config, other).ok_or_else(|| other_version(other))?)
         }
@@ -62,7 +63,7 @@ async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrat
     match connection.unversioned().await?.script(&format!("{begin}\n{script}\nCOMMIT;")).await {
         Ok(()) => Ok(done),
         Err(failure) => match found(connection, config).await? {
-            Found::Version(VERSION) if has_our_functions(connection, config).await? => Ok(Migrated::UpToDate),
+            Found::Version(VERSION) if is_up_to_date().await? => Ok(Migrated::UpToDate),
             _ => Err(failure),
         },
     }
@@ -90,13 +91,13 @@ async fn found(connection: &Connection, config: &PostgresConfig) -> Result<Found
 }
 
 /// Whether all functions are exactly those of the script.
-async fn has_our_functions(connection: &Connection, config: &PostgresConfig) -> Result<bool, Failure> {
+pub(crate) async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Failure> {
     // With full names, since the `search_path` is the role's (see `pinned.sql`).
     let ours = "SELECT pg_catalog.count(*) FROM pg_catalog.pg_proc AS f \
                 WHERE f.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace($1)::pg_catalog.oid \
                 AND pg_catalog.strpos($2, f.prosrc) OPERATOR(pg_catalog.>) 0";
-    let with: [(Parameter<'_>, Type); 2] = [(&config.schema, Type::TEXT), (&script(config), Type::TEXT)];
-    let found: i64 = one_value(&connection.unversioned().await?.query_text(ours, &with).await?)?;
+    let with: [(Parameter<'_>, Type); 2] = [(&schema, Type::TEXT), (&statements::schema(schema), Type::TEXT)];
+    let found: i64 = one_value(&session.query_text(ours, &with).await?)?;
     Ok(usize::try_from(found) == Ok(statements::functions()))
 }
 

@@ -4,20 +4,15 @@ use std::sync::Arc;
 
 use fencepost_core::{
     diagnosis::{Finding, Severity},
+    fence::Fence,
     store::Store,
 };
 use fencepost_servers::{PgBouncer, PostgresServer, WallClock};
 
-use super::{config, migrated, open};
+use super::{config, migrated, open, says};
 
 async fn findings(url: &str) -> Vec<Finding> {
     open(url).await.unwrap().diagnose().await.unwrap()
-}
-
-#[track_caller]
-fn says(findings: &[Finding], check: &str, severity: Severity, words: &str) {
-    let finding = findings.iter().find(|finding| finding.check == check).unwrap();
-    assert!(finding.severity == severity && finding.to_string().contains(words), "{finding:?}");
 }
 
 fn set(server: &PostgresServer, setting: &str, to: &str) {
@@ -117,4 +112,14 @@ async fn fsync_a_pooler_and_the_roles_settings_behind_it_are_told() {
     says(&pooled, "pooler", Severity::Risk, "waiters poll every 200ms");
     says(&pooled, "time-limits", Severity::Risk, "`statement_timeout 200ms`");
     says(&pooled, "isolation", Severity::Risk, "`serializable`");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn functions_of_the_first_release_are_told_and_raise_no_fences() {
+    let server = migrated(&[]).await;
+    let url = server.url("postgres");
+    server.sql("postgres", "DROP FUNCTION fencepost.batch");
+    says(&findings(&url).await, "tables", Severity::Risk, "fencepost migrate");
+    let error = open(&url).await.unwrap().raise_fences(Fence::new(1 << 41).unwrap()).await.unwrap_err();
+    assert!(error.advice().unwrap().contains("fencepost migrate"), "{error}");
 }

@@ -54,3 +54,10 @@ async fn open(url: &str) -> Result<Arc<PostgresStore>, Error> {
 async fn client(server: &PostgresServer) -> Arc<PostgresStore> {
     open(&server.url("postgres")).await.unwrap()
 }
+
+/// A connection that is not the store's.
+async fn connected(url: &str) -> tokio_postgres::Client {
+    let (client, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+}

@@ -12,7 +12,7 @@ use fencepost_core::{
 use fencepost_postgres::{Migrated, PostgresStore, fenced::FencedTable, migrate};
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, claim_as, config, granted, migrated, ms, open, within};
+use super::{SOON, TTL, claim, claim_as, config, connected, granted, migrated, ms, open, within};
 
 async fn refused(url: &str) -> Error {
     let error = within(SOON, "an answer at once", open(url)).await.expect_err("it must be refused");
@@ -193,6 +193,25 @@ async fn c2_a_release_while_nothing_can_be_written_is_worth_another_try() {
     switch("off").await;
     super::eventually(SOON, "it is given back", async || store.release(&holder.holding).await.is_ok()).await;
     assert_eq!(server.value("postgres", "SELECT count(*) FROM fencepost.locks WHERE owner IS NOT NULL"), "0");
+}
+
+/// A dump reads each table until it ends. Claims would wait behind a migration that waits for it.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_does_not_wait_for_a_dump() {
+    let server = migrated(&[]).await;
+    let url = server.url("postgres");
+    let (dump, admin) = (connected(&url).await, connected(&url).await);
+    let upgrade = fencepost_postgres::upgrade_script(&config(&url), 2).unwrap();
+    dump.batch_execute("BEGIN; LOCK fencepost.state IN ACCESS SHARE MODE").await.unwrap();
+    within(SOON, "it needs no new column", admin.batch_execute(&upgrade)).await.unwrap();
+
+    dump.batch_execute("ALTER TABLE fencepost.state DROP table_oid; COMMIT").await.unwrap();
+    dump.batch_execute("BEGIN; LOCK fencepost.state IN ACCESS SHARE MODE").await.unwrap();
+    let error = within(SOON, "it gives up", admin.batch_execute(&upgrade)).await.unwrap_err();
+    assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::LOCK_NOT_AVAILABLE));
+    dump.batch_execute("COMMIT").await.unwrap();
+    admin.batch_execute(&upgrade).await.unwrap();
+    granted(&super::client(&server).await, &claim("x", TTL)).await;
 }
 
 /// Words of the server that say more than its code. `take` says them in its place where they are hard to bring about.

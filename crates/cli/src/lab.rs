@@ -19,7 +19,7 @@ Exit codes:
   0      run: all verdicts are as expected; check: no fault
   40     DOUBLE-GRANT: the store granted the lock twice, or its fences did not rise
   41     OVERLAP: two clients acted as holders, and nothing stopped the late one
-  42     OVERLAP-FENCED: two clients acted as holders, and the resource rejected the older fence
+  42     OVERLAP-FENCED: a client acted too late; the resource rejected it, or no other client had come yet
   43     BLOCKED: the lock was safe, but no client could take it for a while
   44     UNKNOWN: the history does not show what happened
   45     VACUOUS: the fault did not take effect, or the history has no grant

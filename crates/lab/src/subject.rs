@@ -8,6 +8,9 @@
 
 use std::fmt;
 
+use fencepost::registry;
+use fencepost_core::url::StoreUrl;
+
 use crate::{
     agent::Client,
     scenario::{Expected, NotPlayed},
@@ -130,6 +133,16 @@ impl StoreKind {
     /// Whether a network lies between it and its clients.
     pub fn has_a_network(self) -> bool {
         self != StoreKind::File
+    }
+
+    /// Whether this build has the store. Two are Cargo features that are off by default.
+    pub fn is_built_in(self) -> bool {
+        let has = |url| StoreUrl::parse(url).is_ok_and(|url| registry::capabilities_of(&url).is_some());
+        match self {
+            StoreKind::Mysql => has("mysql://h/d"),
+            StoreKind::DenoKv => has("denokv://h"),
+            _ => true,
+        }
     }
 
     /// Whether each server can have a network namespace of its own. The servers of the other stores find each other by the addresses of

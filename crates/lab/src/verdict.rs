@@ -53,9 +53,11 @@ impl Verdict {
         match self {
             Verdict::Ok => ("OK", 48, "the danger occurred, and nothing went wrong"),
             Verdict::Blocked => ("BLOCKED", 43, "safe, but for a while no client could get the lock"),
-            Verdict::OverlapFenced => {
-                ("OVERLAP-FENCED", 42, "a client acted too late, and the resource rejected its fence")
-            }
+            Verdict::OverlapFenced => (
+                "OVERLAP-FENCED",
+                42,
+                "a client acted too late; the resource rejected it, or no other client had come yet",
+            ),
             Verdict::Overlap => ("OVERLAP", 41, "two clients acted as holders, and nothing stopped the late one"),
             Verdict::DoubleGrant => {
                 ("DOUBLE-GRANT", 40, "the store granted the lock twice, or its fences did not rise")

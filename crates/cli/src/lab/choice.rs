@@ -22,12 +22,13 @@ pub(super) fn scenarios(names: &[String]) -> Result<Vec<&'static dyn Scenario>, 
     Ok(chosen)
 }
 
-/// The subjects that `--store` names, each once; all without it.
+/// The subjects that `--store` names, each once; without it, all of this build.
 pub(super) fn subjects(global: &Global) -> Result<Vec<Subject>, Ending> {
-    let Some(said) = global.stated_store() else { return Ok(SUBJECTS.to_vec()) };
+    let all = || Ok(SUBJECTS.iter().copied().filter(|on| on.store.is_built_in()).collect());
+    let Some(said) = global.stated_store() else { return all() };
     if said.contains(':') {
         say("the laboratory starts servers of its own: the URL of a store is not used");
-        return Ok(SUBJECTS.to_vec());
+        return all();
     }
     let mut chosen: Vec<Subject> = Vec::new();
     for word in said.split(',') {

@@ -139,21 +139,33 @@ fn told(cell: &Cell, global: &Global) {
 }
 
 fn ending(done: &[Cell]) -> Ending {
-    let other = done.iter().filter(|cell| !cell.as_expected());
-    let (mut worst, mut count) = (None, 0);
-    for cell in other {
-        count += 1;
-        // A trial among many may be the one that differs.
-        let differs = cell.trials.iter().map(|trial| trial.verdict).filter(|verdict| *verdict != cell.expected.verdict);
-        worst = worst.max(differs.max());
-    }
-    match worst {
+    let count = done.iter().filter(|cell| !cell.as_expected()).count();
+    // A trial among many may be the one that differs.
+    let verdicts = done.iter().flat_map(|cell| cell.trials.iter().map(|trial| (trial.verdict, cell.expected.verdict)));
+    match worst(verdicts.filter_map(|(verdict, expected)| (verdict != expected).then_some(verdict))) {
         None => Ending::done().saying(format!("{} as expected", cells(done.len()))),
         Some(worst) => Ending::coded("unexpected", Verdict::exit_code(worst))
             .saying(format!("{count} of {} not as expected, the worst {worst}", cells(done.len()))),
     }
 }
 
+/// A missing server must not hide that two clients held a lock.
+fn worst(verdicts: impl IntoIterator<Item = Verdict>) -> Option<Verdict> {
+    let is_breach = |verdict| matches!(verdict, Verdict::OverlapFenced | Verdict::Overlap | Verdict::DoubleGrant);
+    verdicts.into_iter().max_by_key(|verdict| (is_breach(*verdict), *verdict))
+}
+
 fn cells(count: usize) -> String {
     if count == 1 { "1 cell".to_owned() } else { format!("{count} cells") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Verdict::*, worst};
+
+    #[test]
+    fn a_breach_is_worse_than_a_cell_that_was_not_played() {
+        assert_eq!(worst([NotRun, DoubleGrant, Overlap, Infrastructure]), Some(DoubleGrant));
+        assert_eq!(worst([Blocked, NotRun]), Some(NotRun));
+    }
 }

@@ -5,13 +5,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use fencepost::registry;
-use fencepost_core::url::StoreUrl;
 use fencepost_servers::DenoKvServer;
 use tempfile::TempDir;
 
 use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, no_snapshot};
-use crate::scenario::Stop;
+use crate::{scenario::Stop, subject::StoreKind};
 
 #[derive(Debug)]
 pub(super) struct Server {
@@ -22,7 +20,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        if StoreUrl::parse("denokv://h").is_ok_and(|url| registry::capabilities_of(&url).is_none()) {
+        if !StoreKind::DenoKv.is_built_in() {
             return Err(Stop::Missing("this build has no Deno KV store: add the Cargo feature `denokv`".to_owned()));
         }
         DenoKvServer::program().ok_or_else(|| Stop::Missing(DenoKvServer::HOW_TO_GET_IT.to_owned()))?;

@@ -6,12 +6,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use fencepost::registry;
-use fencepost_core::url::StoreUrl;
 use fencepost_servers::MysqlServer;
 
 use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, needs, no_snapshot};
-use crate::scenario::Stop;
+use crate::{scenario::Stop, subject::StoreKind};
 
 #[derive(Debug)]
 pub(super) struct Server {
@@ -22,7 +20,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        if StoreUrl::parse("mysql://h/d").is_ok_and(|url| registry::capabilities_of(&url).is_none()) {
+        if !StoreKind::Mysql.is_built_in() {
             return Err(Stop::Missing("this build has no MySQL store: add the Cargo feature `mysql`".to_owned()));
         }
         needs("mariadb-install-db", "mariadb-server")?;

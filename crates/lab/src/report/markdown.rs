@@ -8,9 +8,12 @@ use crate::{agent::Client, run::Cell, subject::Subject, verdict::Verdict};
 const HEAD: &str = "\
 # Behaviour under faults
 
-What each store does in each danger, on real servers with real processes. The page is generated from the laboratory's scenarios, and a
-test plays every cell and fails when one comes out differently. `fencepost lab run NAME --out DIR` plays one on your machine and draws
-what happened.
+What each store does in each danger, on real servers with real processes. The page is generated from the laboratory's scenarios.
+`fencepost lab run NAME --out DIR` plays one on your machine and draws what happened.
+
+A test plays the cells, and fails when one comes out differently. It tries a cell up to three times, unless it finds OVERLAP or DOUBLE-GRANT
+where neither was expected. It skips Deno KV, slow disks and full disks where the server or the rights are missing. OK can include a wait that
+the fault makes unavoidable.
 
 ";
 
@@ -19,7 +22,8 @@ const SCENARIOS: &str = "\
 
 A, B and C are client processes that use one lock and one resource: a number behind a socket, which rejects a fence that is older than
 one it has seen. To *check* a lease, a client asks its library whether it still holds the lock. \"The others\" are all other columns in
-which the matrix has a verdict. Each client counts as on a host of its own, except in `killed-beside-others`.
+which the matrix has a verdict. Each client counts as on a host of its own, except in `killed-beside-others`. Redlock runs with
+`node_timeout=2s`, and with `restart_guard=0` except in `redlock-restart-guard`.
 ";
 
 /// The whole page.

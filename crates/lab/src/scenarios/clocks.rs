@@ -5,8 +5,8 @@ use super::steps::*;
 pub(super) const SERVER_CLOCK_JUMPS: Script = Script {
     name: "server-clock-jumps",
     title: "The server's wall clock jumps",
-    why: "Redis and PostgreSQL end leases by the wall clock. When somebody sets that clock forward, leases end early \
-          and their holders do not learn of it.",
+    why: "Redis, PostgreSQL, MariaDB and Deno KV end leases by the wall clock. When somebody sets that clock forward, \
+          leases end early, and a holder may not learn of it before its next renewal.",
     steps: &[
         "A takes the lock and reads",
         "A is paused (SIGSTOP) while the server's wall clock jumps an hour forward",
@@ -54,7 +54,8 @@ pub(super) const SERVER_CLOCK_GOES_BACK: Script = Script {
     name: "server-clock-goes-back",
     title: "The server's wall clock goes back",
     why: "Where a lease ends at a time of day, it lasts an hour longer when somebody sets the clock back by an hour. \
-          No lock is granted twice, but the others wait longer for the lock of a dead holder.",
+          The others wait longer for the lock of a dead holder. On Deno KV, two clients can also hold a lock if the \
+          clock went back by more than a TTL; this scenario does not play that.",
     steps: &[
         "A takes the lock and reads; B waits for the lock",
         "A is killed, and the server's wall clock goes back by 6 s",
@@ -112,7 +113,7 @@ pub(super) const SERVER_CLOCKS_DISAGREE: Script = Script {
     setup: Setup::USUAL,
     expects: |subject| match (subject.store, subject.client) {
         (Redis, Fenced) => expect(Verdict::Blocked, "the resource rejects B until the clock has passed A's fence"),
-        _ => subject.not_here("this is about fences from a clock, in the second table"),
+        _ => subject.not_here("Redis with fences stands for all stores whose fences come from a clock"),
     },
     play: |stage| {
         Box::pin(async move {

@@ -221,8 +221,7 @@ pub(super) const CANCELLED_COMMIT: Script = Script {
         "B takes the lock, reads and writes",
         "A writes, if it got the lock",
     ],
-    source: "the PostgreSQL documentation: canceling the wait for synchronous replication; a client that ignored the \
-             warning lost 8 of 8 grants",
+    source: "the PostgreSQL documentation: canceling the wait for synchronous replication",
     setup: Setup::USUAL,
     expects: |subject| match (subject.store, subject.client) {
         (PostgresSynchronous, Library) => {

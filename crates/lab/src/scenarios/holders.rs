@@ -239,7 +239,7 @@ pub(super) const DELETE_ANOTHERS_LOCK: Script = Script {
     setup: Setup::USUAL,
     expects: |subject| match subject.client {
         _ if !subject.everywhere() => Err(NotPlayed::Apart),
-        Library if !subject.expires() => subject.not_here("a grant ends only with its release, so no release is late"),
+        Library if !subject.expires() => subject.not_here("its grants do not expire"),
         Library if subject.store == DenoKv => {
             expect(Verdict::Blocked, "A's lease ends up to 3 s late; its release removes nothing of B's (O2)")
         }

@@ -46,7 +46,12 @@ pub(super) const LEADER_FROZEN: Script = Script {
     // Clients repeat the requests that were on their way to the frozen leader when their time is over.
     setup: Setup { idle_limit: TTL.saturating_mul(6), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
-        (EtcdCluster | ZooKeeperEnsemble, Library) => expect(Verdict::Ok, "the next leader has each answered grant"),
+        (EtcdCluster, Library) => expect(
+            Verdict::Ok,
+            "the next leader has each answered grant. The old one does not wake here; one that wakes can end a lease \
+             that is being renewed, and then only the fence helps",
+        ),
+        (ZooKeeperEnsemble, Library) => expect(Verdict::Ok, "the next leader has each answered grant"),
         (Sentinel | Cluster, Library) => {
             expect(Verdict::Ok, "the grant was replicated, and the clients follow the failover")
         }
@@ -70,15 +75,16 @@ pub(super) const LEADERS_DISK_IS_SLOW: Script = Script {
          writes",
         "A checks its lease, and writes if the check succeeds",
     ],
-    source: "etcd issue 15247; with keep-alives alone, a stuck leader of 3.4.23 confirmed a lease for seconds after \
-             another client held the lock, 8 of 8",
+    source: "etcd issue 15247: a stuck leader answers keep-alives of leases that have ended",
     setup: Setup { idle_limit: TTL.saturating_mul(6), traces_a_server: true, ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (EtcdCluster, Library) => expect(
             Verdict::Ok,
             "a renewal is a keep-alive and a read from the majority, which a stuck leader does not have",
         ),
-        (Sentinel | Cluster, Library) => subject.not_here("a Redis master replies before it writes to its disk"),
+        (Sentinel | Cluster, Library) => {
+            subject.not_here("a Redis master waits for its disk only with `appendfsync always`")
+        }
         (ZooKeeperEnsemble, Library) => {
             not_played("its leader sends heartbeats from another thread than the one that waits for the disk")
         }

@@ -148,8 +148,9 @@ pub(super) const DUPLICATE_REQUEST: Script = Script {
         }
         (File, _) => subject.not_here("there is no network between a directory and its clients"),
         (DenoKv, _) => subject.not_here("a write names the version that it replaces, so its copy changes nothing"),
-        (Postgres | PostgresSession | Mysql | Etcd | ZooKeeper, _) => subject
-            .not_here("a request means nothing on another connection, and TCP delivers nothing twice on the same one"),
+        (Postgres | PostgresSession | Mysql | Etcd | ZooKeeper, _) => {
+            subject.not_here("the relay repeats bytes, which mean nothing on another connection of these protocols")
+        }
         _ => Err(NotPlayed::Apart),
     },
     play: |stage| {

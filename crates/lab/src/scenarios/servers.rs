@@ -61,10 +61,11 @@ pub(super) const SERVER_WAKES: Script = Script {
         "the server continues and executes A's request",
         "B asks for the lock",
     ],
-    source: "found in this laboratory: a request outlives the client that gave it up",
+    source: "the manual page tcp(7): a socket keeps what it has received until the server reads it",
     setup: Setup::USUAL,
     expects: |subject| match (subject.store, subject.client) {
         (File, _) => subject.not_here("a directory has no server"),
+        (DenoKv, _) => subject.not_here("the client reads before it writes, so a frozen server gets no write"),
         (_, Library) if subject.everywhere() => {
             expect(Verdict::Ok, "the client releases in the background what it gave up (C1)")
         }
@@ -159,8 +160,13 @@ pub(super) const RESTART: Script = Script {
             "the session ends with the server; the holder learns of the loss, and has a fence",
         ),
         (Redlock, Library) => expect(Verdict::Ok, "the other four servers are a majority"),
-        (_, Library) if subject.everywhere() => expect(Verdict::Ok, "the grant was on disk"),
-        (Redis, RedisPy | Naive) => expect(Verdict::Ok, "the grant was on disk"),
+        (Redis, Library | RedisPy | Naive) => expect(
+            Verdict::Ok,
+            "the server had the grant in its files, with `appendonly yes`, which is not its default",
+        ),
+        (_, Library) if subject.everywhere() => {
+            expect(Verdict::Ok, "the server had the grant in its files; for a crash of its host, see the store's page")
+        }
         _ => Err(NotPlayed::Apart),
     },
     play: |stage| Box::pin(holds_through(stage, ServerFault::Restart, TTL * 4)),
@@ -169,7 +175,8 @@ pub(super) const RESTART: Script = Script {
 pub(super) const RESTART_WITHOUT_DATA: Script = Script {
     name: "restart-without-data",
     title: "The store comes back without its data",
-    why: "A server without persistence forgets its locks when it ends, and no client learns of it.",
+    why: "A server without persistence forgets its locks when it ends. A holder may not learn of it before its \
+          next renewal.",
     steps: &[
         "A takes the lock and reads",
         "A is paused (SIGSTOP) while the store loses all data",

@@ -21,6 +21,7 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     files::Files,
     record::Now,
+    tls,
 };
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
@@ -151,10 +152,10 @@ impl Database {
 
 impl Database {
     pub(crate) fn new(config: &DenoKvConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
-        let tls = config.tls.clone();
-        let paths = tls.iter().filter_map(|tls| tls.ca.clone()).collect();
+        let files = config.tls.clone();
+        let ca = files.as_ref().and_then(|files| files.ca.clone());
         Ok(Self {
-            http: Files::read(paths, move || http(tls.as_ref()))?,
+            http: tls::follow(ca, None, move || http(files.as_ref()))?,
             url: config.http_url(),
             token: bearer(&config.token)?,
             timeout: config.timeout,

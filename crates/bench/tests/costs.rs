@@ -11,7 +11,7 @@ use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     ops::RangeInclusive,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -27,7 +27,7 @@ use fencepost::{
     lock::Owner,
     url::StoreUrl,
 };
-use fencepost_servers::{EtcdCluster, PostgresServer, RedisServer, ZooKeeperServer};
+use fencepost_servers::{EtcdCluster, KilledOnDrop, PostgresServer, RedisServer, ZooKeeperServer};
 use futures_util::future::join_all;
 use tempfile::NamedTempFile;
 use tokio::runtime::{Builder, Runtime};
@@ -258,7 +258,7 @@ async fn claims(locks: &Locks<Efficiency>) -> Vec<Arc<Claim>> {
 
 /// Counts system calls with `strace`, which writes a line for each.
 struct SystemCalls {
-    strace: Child,
+    _strace: KilledOnDrop,
     log: NamedTempFile,
 }
 
@@ -277,20 +277,13 @@ impl SystemCalls {
             assert!(said.contains("ptrace"), "{said}");
             eprintln!("no system calls counted: {said}");
         }
-        Self { strace, log }
+        Self { _strace: KilledOnDrop(strace), log }
     }
 
     /// Another thread reads the file, since each read of this one would add a line.
     fn count(&self) -> u64 {
         let lines = || fs::read_to_string(&self.log).unwrap().lines().count() as u64;
         thread::scope(|scope| scope.spawn(lines).join().unwrap())
-    }
-}
-
-impl Drop for SystemCalls {
-    fn drop(&mut self) {
-        let _ = self.strace.kill();
-        let _ = self.strace.wait();
     }
 }
 

@@ -105,6 +105,7 @@ mod redis_fenced {
             f1_fences_rise_and_stay_for_the_lease
             f1_fences_rise_in_the_order_of_holding
             f1_no_update_is_lost_when_the_resource_checks
+            f1_fences_rise_over_a_restart_of_the_server
             f2_the_fence_comes_with_the_grant
             f3_readers_never_advance_a_fence
             f4_a_fence_never_goes_back
@@ -153,6 +154,6 @@ fn the_rules_that_need_a_server_of_their_own_are_known() {
     let shares = |name| asked(name, fencepost_conformance::rules::runs_one_that_keeps_to_its_namespace);
     assert!(shares("c3_names_never_collide") && !shares("c3_namespaces_are_apart") && !shares("no_rule"));
     let stops = |name| asked(name, fencepost_conformance::rules::runs_one_that_stops_the_server);
-    assert!(stops("c2_unavailable_is_never_busy") && stops("f4_a_fence_never_goes_back"));
+    assert!(stops("c2_unavailable_is_never_busy") && stops("f1_fences_rise_over_a_restart_of_the_server"));
     assert!(!stops("c3_names_never_collide") && !stops("no_rule"));
 }

@@ -125,7 +125,12 @@ impl Session {
 
     /// The same, unless the server answers nothing for so long. The wait behind other statements does not count: under load, each
     /// would otherwise reach the server just as its time is up.
-    pub(crate) async fn send_within(&self, limit: Duration, text: String, delivery: Delivery) -> Result<Answer, Failure> {
+    pub(crate) async fn send_within(
+        &self,
+        limit: Duration,
+        text: String,
+        delivery: Delivery,
+    ) -> Result<Answer, Failure> {
         let mut sending = std::pin::pin!(self.send(text, delivery));
         loop {
             let before = self.answers.load(Relaxed);

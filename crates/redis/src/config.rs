@@ -9,7 +9,10 @@ use fencepost_core::{
         settings::{self, client_certificate, exactly_one, host_and_port, invalid, limit},
     },
 };
-use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo, io::tcp::{TcpSettings, socket2::TcpKeepalive}};
+use redis::{
+    Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo,
+    io::tcp::{TcpSettings, socket2::TcpKeepalive},
+};
 
 use crate::tls::Tls;
 

@@ -1,9 +1,10 @@
 use std::net::SocketAddr;
 
 use crate::{
+    patience::wait_until,
     port::free_address,
     process::started,
-    redis::{RedisServer, Reply, eventually},
+    redis::{RedisServer, Reply},
 };
 
 const SLOTS: usize = 16384;
@@ -42,13 +43,13 @@ impl ClusterSet {
                 ok(node, &["CLUSTER", "MEET", "127.0.0.1", &port, &bus_port(other).to_string()]);
             }
         }
-        eventually("every node knows every other", || {
+        wait_until("every node knows every other", || {
             let known = format!("cluster_known_nodes:{}", self.nodes.len());
             self.nodes.iter().all(|node| node.said(&["CLUSTER", "INFO"]).contains(&known))
         });
         for (master, replica) in self.nodes.iter().zip(&self.nodes[MASTERS..]) {
             let id = id(master);
-            eventually("a replica knows its master", || {
+            wait_until("a replica knows its master", || {
                 replica.command(&["CLUSTER", "REPLICATE", &id]) == Reply::Text("OK".to_owned())
             });
         }
@@ -88,7 +89,7 @@ impl ClusterSet {
     /// The live master that says of itself that a slot is its own.
     pub fn master_of(&self, slot: u16) -> &RedisServer {
         let mut found = None;
-        eventually("a master has the slot", || {
+        wait_until("a master has the slot", || {
             found = self.masters().find(|master| has_slot(master, slot));
             found.is_some()
         });
@@ -113,7 +114,7 @@ impl ClusterSet {
     pub fn fail_over(&self, slot: u16) {
         let (old, new) = (self.master_of(slot), self.replica_of(slot));
         let mut looks = 0;
-        eventually("the replica takes over", || {
+        wait_until("the replica takes over", || {
             // The replica gives up after five seconds, which a busy machine may need: it is told again then.
             if looks % 300 == 0 && !has_slot(new, slot) {
                 new.command(&["CLUSTER", "FAILOVER"]);
@@ -125,7 +126,7 @@ impl ClusterSet {
 
     /// Waits until a slot has another master than `old`, which is down, and the cluster is whole.
     pub fn await_other_master(&self, slot: u16, old: SocketAddr) {
-        eventually("the slot has another master", || {
+        wait_until("the slot has another master", || {
             self.masters().any(|master| master.address() != old && has_slot(master, slot) && is_whole(master))
         });
     }
@@ -160,7 +161,7 @@ impl ClusterSet {
 
     /// Waits until every node sees the cluster whole and every replica has its master's data.
     pub fn settle(&self) {
-        eventually("the cluster is whole", || {
+        wait_until("the cluster is whole", || {
             let replicas =
                 self.nodes.iter().filter(|node| !node.said(&["INFO", "replication"]).contains("role:master"));
             replicas.fold(0, |linked, node| {
@@ -169,7 +170,7 @@ impl ClusterSet {
                 && self.nodes.iter().all(|node| is_whole(node) && knows_replicas(node))
         });
         for master in self.masters() {
-            eventually("a write reaches the replica", || {
+            wait_until("a write reaches the replica", || {
                 let waited = master.try_commands(&[&["PUBLISH", "settled", ""], &["WAIT", "1", "1000"]]);
                 waited.is_ok_and(|replies| replies[1] == Reply::Number(1))
             });

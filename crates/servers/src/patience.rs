@@ -1,11 +1,15 @@
 //! Servers take their time to start and to agree. A process that was asked to end does not wait for them any more.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
 
 static GIVEN_UP: AtomicBool = AtomicBool::new(false);
 
 /// Starts no more servers, and waits for none. A thread that is about to do so fails, mostly by a panic, and takes its servers and files
-/// with him.
+/// with it.
 pub fn give_up() {
     GIVEN_UP.store(true, Relaxed);
 }
@@ -17,4 +21,22 @@ pub(crate) fn given_up() -> bool {
 /// So many looks at what a server is to do.
 pub fn looks(count: usize) -> impl Iterator<Item = usize> {
     (0..count).take_while(|_| !given_up())
+}
+
+/// Waits for what nothing announces, such as the agreement of several servers.
+#[track_caller]
+pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    for _ in looks(1500) {
+        if is_so() {
+            return;
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+    panic!("not within 30 s: {what}")
+}
+
+/// Asks until it is so, for 30 s at most.
+#[track_caller]
+pub fn eventually(is_so: impl FnMut() -> bool) {
+    wait_until("what the test waits for", is_so);
 }

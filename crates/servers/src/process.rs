@@ -18,6 +18,18 @@ pub(crate) fn started<S>(program: &str, start: impl FnMut(u32) -> Option<S>) -> 
     (0..10).find_map(start).unwrap_or_else(|| panic!("{program} does not answer"))
 }
 
+/// A process of a test, which is killed when this is dropped.
+#[derive(Debug)]
+pub struct KilledOnDrop(pub Child);
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
 /// A server's process, or the place for one. It ends when this is dropped: declare it before the directory of its files.
 #[derive(Debug, Default)]
 pub(crate) struct Process {

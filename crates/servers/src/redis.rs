@@ -4,7 +4,6 @@ use std::{
     path::Path,
     process::Command,
     sync::Arc,
-    thread,
     time::Duration,
 };
 
@@ -15,7 +14,6 @@ use crate::{
     in_memory,
     lan::Place,
     log,
-    patience::looks,
     port::free_address,
     process::{Process, started},
     restore, snapshot,
@@ -49,6 +47,17 @@ pub enum Reply {
     List(Vec<Reply>),
     /// What the server refused, and why.
     Refused(String),
+}
+
+impl Reply {
+    fn lines(self) -> String {
+        match self {
+            Self::Nil => String::new(),
+            Self::Number(number) => number.to_string(),
+            Self::Text(text) | Self::Refused(text) => text,
+            Self::List(replies) => replies.into_iter().map(Self::lines).collect::<Vec<_>>().join("\n"),
+        }
+    }
 }
 
 impl RedisServer {
@@ -182,6 +191,21 @@ impl RedisServer {
         }
     }
 
+    /// The same, with the reply as lines of text.
+    pub fn cli(&self, words: &[&str]) -> String {
+        self.command(words).lines()
+    }
+
+    /// How often the server has run a command.
+    pub fn calls(&self, command: &str) -> u32 {
+        // A sentinel closes all connections of a server that it promotes.
+        let words = ["INFO", "commandstats"];
+        let stats = self.try_command(&words).unwrap_or_else(|_| self.command(&words));
+        let Reply::Text(stats) = stats else { panic!("the server tells no counts") };
+        let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
+        rest.and_then(|(_, rest)| rest.split_once(',')).map_or(0, |(calls, _)| calls.parse().expect("a count"))
+    }
+
     /// As [`command`](RedisServer::command), for a server that may be down.
     pub fn try_command(&self, words: &[&str]) -> std::io::Result<Reply> {
         Ok(self.try_commands(&[words])?.remove(0))
@@ -220,17 +244,6 @@ impl RedisServer {
         }
         commands.iter().map(|words| exchange(words)).collect()
     }
-}
-
-/// Waits for what several servers must agree on first.
-pub(crate) fn eventually(what: &str, mut happened: impl FnMut() -> bool) {
-    for _ in looks(1500) {
-        if happened() {
-            return;
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    panic!("not within 30 s: {what}")
 }
 
 fn read_reply(stream: &mut impl BufRead) -> std::io::Result<Reply> {

@@ -2,9 +2,10 @@ use std::{fmt::Write, net::SocketAddr};
 
 use crate::{
     network::{Condition, Network},
+    patience::wait_until,
     port::free_address,
     process::started,
-    redis::{RedisServer, Reply, eventually},
+    redis::{RedisServer, Reply},
 };
 
 /// What the sentinels call the service.
@@ -134,7 +135,7 @@ impl SentinelSet {
     /// master lives on, and goes on as a master until it is told some ten seconds later.
     pub fn fail_over(&self) {
         let old = self.known_at(self.master());
-        eventually("a sentinel begins the failover", || {
+        wait_until("a sentinel begins the failover", || {
             self.sentinels[0].command(&["SENTINEL", "FAILOVER", SERVICE]) == Reply::Text("OK".to_owned())
         });
         self.await_other_master(old);
@@ -149,18 +150,18 @@ impl SentinelSet {
 
     /// Waits until every sentinel that answers names another master than `old`.
     pub fn await_other_master(&self, old: SocketAddr) {
-        eventually("every sentinel names the new master", || {
+        wait_until("every sentinel names the new master", || {
             self.sentinels.iter().filter_map(named_by).all(|named| named != old)
         });
     }
 
     /// Waits until a write reaches both replicas and the sentinels could agree on a failover.
     pub fn settle(&self) {
-        eventually("a write reaches both replicas", || {
+        wait_until("a write reaches both replicas", || {
             let written = self.master().try_commands(&[&["SET", "settled", "x", "PX", "1"], &["WAIT", "2", "1000"]]);
             written.is_ok_and(|replies| replies[1] == Reply::Number(2))
         });
-        eventually("the sentinels can agree on a failover", || {
+        wait_until("the sentinels can agree on a failover", || {
             self.sentinels.iter().all(|sentinel| {
                 let known = sentinel.said(&["INFO", "sentinel"]);
                 sentinel.said(&["SENTINEL", "CKQUORUM", SERVICE]).starts_with("OK 3 usable")

@@ -2,13 +2,15 @@
 
 use std::{
     io::{Read, Write},
-    process::{Child, Stdio},
+    process::Stdio,
 };
+
+use fencepost_servers::KilledOnDrop;
 
 use crate::world::{LONG, World, within};
 
 struct Typist {
-    child: Child,
+    child: KilledOnDrop,
     seen: String,
 }
 
@@ -22,16 +24,16 @@ impl Typist {
         let mut command = world.program("script", &["-qec", program, "/dev/null"]);
         command.env("PS1", "$ ").env("TERM", "dumb").stdin(Stdio::piped());
         let child = command.spawn().expect("`script` of util-linux");
-        Self { child, seen: String::new() }
+        Self { child: KilledOnDrop(child), seen: String::new() }
     }
 
     fn types(&mut self, text: &str) {
-        self.child.stdin.as_mut().unwrap().write_all(text.as_bytes()).unwrap();
+        self.child.0.stdin.as_mut().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
     /// Until the screen shows `text` after what was seen before.
     fn sees(&mut self, text: &str) {
-        let mut stdout = self.child.stdout.take().unwrap();
+        let mut stdout = self.child.0.stdout.take().unwrap();
         let (wanted, mut seen) = (text.to_owned(), std::mem::take(&mut self.seen));
         let (stdout, seen) = within(LONG, move || {
             let mut buffer = [0; 4096];
@@ -42,16 +44,9 @@ impl Typist {
             }
             (stdout, seen)
         });
-        self.child.stdout = Some(stdout);
+        self.child.0.stdout = Some(stdout);
         let end = seen.find(text).unwrap() + text.len();
         self.seen = seen[end..].to_owned();
-    }
-}
-
-impl Drop for Typist {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

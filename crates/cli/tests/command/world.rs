@@ -11,6 +11,7 @@ use std::{
 };
 
 use fencepost_servers::RedisServer;
+pub(crate) use fencepost_servers::eventually;
 use rustix::{
     event::{PollFd, PollFlags, Timespec},
     io::Errno,
@@ -220,17 +221,6 @@ pub(crate) fn within<T: Send + 'static>(span: Duration, work: impl FnOnce() -> T
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(work()));
     receiver.recv_timeout(span).expect("it hangs")
-}
-
-/// Asks until it is so.
-pub(crate) fn eventually(mut is_so: impl FnMut() -> bool) {
-    for _ in 0..LONG.as_millis() / 10 {
-        if is_so() {
-            return;
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
-    panic!("it never came to be");
 }
 
 /// An address where nobody listens, and the socket that keeps others from it.

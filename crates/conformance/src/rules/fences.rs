@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 use crate::{
     holder::Holder,
     ledger::{self, Ledger},
-    site::{DoesNotApply, Server, Site, Tampering, Verdict},
+    site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, claim, claim_as, client, eventually, fence_of, granted, issues_fences, ms, name,
-        queued, renewed, store, within,
+        passed, queued, renewed, store, within,
     },
 };
 
@@ -227,18 +227,18 @@ pub async fn f1_raised_fences_hold_for_all_locks_and_clients(site: &dyn Site) ->
     Ok(())
 }
 
-/// Released, forced, deleted, restarted. Source: consul (restarts at 1); redisson 6510.
+/// Released, forced, deleted. Source: redisson 6510.
 pub async fn f4_a_fence_never_goes_back(site: &dyn Site) -> Verdict {
     issues_fences(site)?;
     let mut last = 0;
-    for round in 0..8 {
+    for round in 0..7 {
         let store = store(site).await; // as after a restart of the application
         let holder = claim("x", LONG);
         let grant = granted(&store, &holder).await;
         let fence = fence_of(&grant).get();
         assert!(fence > last, "{fence} after {last}, in round {round}");
         last = fence;
-        match round % 4 {
+        match round % 3 {
             0 => drop(store.release(&holder.holding).await.expect("a release")),
             1 => {
                 let wrong = store.force(&name("x"), Fence::new(fence + 1)).await.expect("an answer");
@@ -247,21 +247,23 @@ pub async fn f4_a_fence_never_goes_back(site: &dyn Site) -> Verdict {
                 assert!(matches!(broken, Forced::Broken(Some(_))), "{broken:?}");
                 assert!(matches!(renewed(&store, &holder).await, Ok(Renewal::Lost(_)) | Err(_)));
             }
-            2 => site.tamper(Tampering::Delete(&name("x"))).await?,
-            _ => {
-                store.release(&holder.holding).await.expect("a release");
-                if let Ok(server) = site.server() {
-                    restart(server);
-                }
-            }
+            _ => site.tamper(Tampering::Delete(&name("x"))).await?,
         }
     }
-    return Ok(());
+    Ok(())
+}
 
-    fn restart(server: &dyn Server) {
-        server.kill();
-        server.start();
-    }
+/// Source: consul (restarts at 1).
+pub async fn f1_fences_rise_over_a_restart_of_the_server(site: &dyn Site) -> Verdict {
+    issues_fences(site)?;
+    let server = site.server()?;
+    let fence = async || passed(&store(site).await, &claim("x", LONG)).await.expect("a fence");
+    let before = fence().await;
+    server.kill();
+    server.start();
+    let after = fence().await;
+    assert!(after > before, "{after} after {before}");
+    Ok(())
 }
 
 /// To go on could repeat a number: refuse, and say how to repair it.

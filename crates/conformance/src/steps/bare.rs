@@ -6,7 +6,9 @@ use std::{future::Future, sync::Arc, time::Duration};
 use fencepost_core::{
     claim::{Claim, Claimant, Claimed, Grant, Holding, LossReason, Mode, Patience, Release, Renewal, Want},
     clock::{BootClock, Clock, Moment},
+    diagnosis::{Finding, Severity},
     error::Error,
+    fence::Fence,
     limits::Ttl,
     name::LockName,
     owner::Owner,
@@ -77,6 +79,30 @@ pub(crate) async fn renewed(store: &Arc<impl Store + ?Sized>, claim: &Arc<Claim>
     answers.remove(0)
 }
 
+pub(crate) fn is_renewed(answer: &Result<Renewal, Error>) -> bool {
+    matches!(answer, Ok(Renewal::Renewed { .. }))
+}
+
+/// Renews until the store has recovered from a fault.
+pub(crate) async fn renewed_again(store: &Arc<impl Store + ?Sized>, claim: &Arc<Claim>, limit: Duration) {
+    let what = "the lease is renewed again";
+    within(limit, what, eventually(limit, what, async || is_renewed(&renewed(store, claim).await))).await;
+}
+
+/// Claims until the store has recovered from a fault.
+pub(crate) async fn granted_again(store: &Arc<impl Store + ?Sized>, claim: &Claim, limit: Duration) {
+    let is_granted = async || matches!(store.claim(claim, Patience::Once).await, Ok(Claimed::Granted(_)));
+    let what = "the store grants again";
+    within(limit, what, eventually(limit, what, is_granted)).await;
+}
+
+/// Takes what must be free, and releases it. Answers the fence.
+pub(crate) async fn passed(store: &Arc<impl Store + ?Sized>, claim: &Claim) -> Option<Fence> {
+    let fence = granted(store, claim).await.fence;
+    assert_eq!(release(store, claim).await, Release::Released);
+    fence
+}
+
 pub(crate) async fn release(store: &Arc<impl Store + ?Sized>, claim: &Claim) -> Release {
     store.release(&claim.holding).await.expect("the release must be answered")
 }
@@ -85,6 +111,13 @@ pub(crate) fn losses(store: &Arc<impl Store + ?Sized>) -> mpsc::UnboundedReceive
     let (reporter, losses) = LossReporter::channel();
     store.report_losses(reporter);
     losses
+}
+
+/// The diagnosis has this check, with this severity and these words.
+#[track_caller]
+pub(crate) fn says(findings: &[Finding], check: &str, severity: Severity, words: &str) {
+    let finding = findings.iter().find(|finding| finding.check == check).expect("a finding of the check");
+    assert!(finding.severity == severity && finding.to_string().contains(words), "{finding:?}");
 }
 
 pub(crate) async fn within<T>(limit: Duration, what: &str, future: impl Future<Output = T>) -> T {

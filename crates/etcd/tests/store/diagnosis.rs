@@ -14,12 +14,6 @@ async fn findings(url: &str) -> Vec<Finding> {
     open(url).await.unwrap().diagnose().await.unwrap()
 }
 
-#[track_caller]
-fn says(findings: &[Finding], check: &str, severity: Severity, words: &str) {
-    let finding = findings.iter().find(|finding| finding.check == check).unwrap();
-    assert!(finding.severity == severity && finding.to_string().contains(words), "{finding:?}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_number_of_members_and_a_silent_one_are_told() {
     let cluster = EtcdCluster::start(3);

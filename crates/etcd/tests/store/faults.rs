@@ -25,19 +25,9 @@ async fn a_leader_that_freezes_is_left() {
     let waiter = claim("x", TTL);
     let turn = queue(&b, &waiter).await;
     cluster.pause(cluster.wait_for_leader());
-    within(FAILOVER, "it is renewed", async {
-        while !matches!(renewed(&a, &held).await, Ok(Renewal::Renewed { .. })) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    })
-    .await;
+    renewed_again(&a, &held, FAILOVER).await;
     let other = claim("y", TTL);
-    within(FAILOVER, "another lock is taken", async {
-        while !matches!(a.claim(&other, Patience::Once).await, Ok(Claimed::Granted(_))) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    })
-    .await;
+    granted_again(&a, &other, FAILOVER).await;
     assert!(losses.try_recv().is_err(), "a change of the leader is no loss");
     assert!(!turn.is_finished(), "the lock is still held");
     within(FAILOVER, "it is given back", async { while a.release(&held.holding).await.is_err() {} }).await;
@@ -86,12 +76,7 @@ async fn a_member_that_is_cut_off_from_the_others_is_left() {
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     cluster.resume(leader);
     cluster.resume(third);
-    within(FAILOVER, "it goes on", async {
-        while !matches!(renewed(&store, &held).await, Ok(Renewal::Renewed { .. })) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    })
-    .await;
+    renewed_again(&store, &held, FAILOVER).await;
     turn.abort();
 }
 
@@ -128,20 +113,10 @@ async fn t1_a_follower_that_is_cut_off_keeps_no_belief_alive() {
     assert!(believed <= passed_on, "believed {:?} too long", believed.since(passed_on));
     let error = within(FAILOVER, "an answer", cut_off.claim(&claim("z", TTL), Patience::Once)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    within(FAILOVER, "another member renews", async {
-        while !matches!(renewed(&anywhere, &kept).await, Ok(Renewal::Renewed { .. })) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    })
-    .await;
+    renewed_again(&anywhere, &kept, FAILOVER).await;
     cluster.reunite(follower);
     let again = claim("z", TTL);
-    within(FAILOVER, "its clients go on", async {
-        while !matches!(cut_off.claim(&again, Patience::Once).await, Ok(Claimed::Granted(_))) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    })
-    .await;
+    granted_again(&cut_off, &again, FAILOVER).await;
     assert!(losses.try_recv().is_err(), "nothing that was held elsewhere was lost");
 }
 
@@ -173,12 +148,7 @@ async fn without_a_majority_every_call_ends_and_nothing_is_lost() {
     }
     cluster.launch(0);
     cluster.launch(1);
-    within(TTL, "it is renewed", async {
-        while !matches!(renewed(&store, &held).await, Ok(Renewal::Renewed { .. })) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    })
-    .await;
+    renewed_again(&store, &held, TTL).await;
     assert!(losses.try_recv().is_err(), "nothing was lost");
     assert_eq!(release(&store, &held).await, Release::Released);
 }

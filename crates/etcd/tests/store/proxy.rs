@@ -2,19 +2,19 @@
 
 use std::{
     net::{SocketAddr, TcpListener, TcpStream},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use fencepost_core::{
     claim::{Release, Renewal},
     clock::BootClock,
 };
-use fencepost_servers::EtcdCluster;
+use fencepost_servers::{EtcdCluster, KilledOnDrop};
 
 use super::*;
 
 struct Proxy {
-    process: Child,
+    _process: KilledOnDrop,
     address: SocketAddr,
 }
 
@@ -28,16 +28,9 @@ impl Proxy {
             .stderr(Stdio::null())
             .spawn()
             .expect("the package etcd-server must be installed");
-        let proxy = Self { process, address };
+        let proxy = Self { _process: KilledOnDrop(process), address };
         eventually(SOON, "it listens", async || TcpStream::connect(address).is_ok()).await;
         proxy
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     fmt::Write,
     io::{BufRead, BufReader},
-    process::{Child, Stdio},
+    process::Stdio,
     sync::Mutex,
 };
 
@@ -11,14 +11,14 @@ use fencepost_core::{
     claim::{Claimed, Patience},
     store::Store,
 };
-use fencepost_servers::EtcdCluster;
+use fencepost_servers::{EtcdCluster, KilledOnDrop};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
 
 /// `etcdctl lock NAME`, which prints its key once it holds and gives back at SIGTERM.
 struct Theirs {
-    process: Child,
+    process: KilledOnDrop,
     held: tokio::sync::oneshot::Receiver<String>,
 }
 
@@ -35,7 +35,7 @@ impl Theirs {
             }
             lines.for_each(drop); // a pipe that nobody reads would end it by a signal
         });
-        Self { process, held }
+        Self { process: KilledOnDrop(process), held }
     }
 
     async fn holds(&mut self) -> String {
@@ -47,15 +47,8 @@ impl Theirs {
     }
 
     fn give_back(mut self) {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-impl Drop for Theirs {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
+        self.process.0.wait().unwrap();
     }
 }
 

@@ -36,8 +36,11 @@ impl Expiry {
 
     /// How long yet; `None` when it is over.
     fn left(self, boot: &BootId) -> Option<Duration> {
-        let (end, now) =
-            if self.boot == clock_id(boot) { (self.boot_ms, since_boot_ms()) } else { (self.unix_ms, wall_unix_ms(&BootClock)) };
+        let (end, now) = if self.boot == clock_id(boot) {
+            (self.boot_ms, since_boot_ms())
+        } else {
+            (self.unix_ms, wall_unix_ms(&BootClock))
+        };
         end.checked_sub(now).filter(|left| *left > 0).map(Duration::from_millis)
     }
 }

@@ -4,10 +4,11 @@ use std::{
     fs::OpenOptions,
     io::Write,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
+use fencepost_servers::KilledOnDrop;
 use serde::{Deserialize, Serialize};
 
 /// Far more than anything here takes.
@@ -31,7 +32,7 @@ const JOB: &str = "FENCEPOST_TEST_JOB";
 pub(crate) fn start(job: &Job) -> Running {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "processes::the_work_of_a_process", "--nocapture"]).stdout(Stdio::null());
-    Running(command.env(JOB, serde_json::to_string(job).unwrap()).spawn().unwrap())
+    Running(KilledOnDrop(command.env(JOB, serde_json::to_string(job).unwrap()).spawn().unwrap()))
 }
 
 /// Does nothing unless this is a process that a test has started.
@@ -50,36 +51,22 @@ fn the_work_of_a_process() {
     }
 }
 
-pub(crate) struct Running(Child);
+pub(crate) struct Running(KilledOnDrop);
 
 impl Running {
     /// As `kill -9` does.
-    pub(crate) fn kill(mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
+    pub(crate) fn kill(self) {
+        drop(self);
     }
 
     /// A process that has failed makes no progress, and the test would wait for it in vain.
     fn has_not_failed(&mut self) {
-        assert!(self.0.try_wait().unwrap().is_none_or(|status| status.success()), "a process failed");
+        assert!(self.0.0.try_wait().unwrap().is_none_or(|status| status.success()), "a process failed");
     }
 
     pub(crate) fn ended(mut self) {
-        for _ in 0..LONG.as_millis() / 10 {
-            if let Some(status) = self.0.try_wait().unwrap() {
-                assert!(status.success(), "a process failed");
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        panic!("a process does not end");
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        eventually(|| self.0.0.try_wait().unwrap().is_some());
+        self.has_not_failed();
     }
 }
 

@@ -86,7 +86,7 @@ fn all_is_swapped_or_nothing_and_what_was_abandoned_goes_while_builders_are_kill
     let (published, abandoned) = (noted(&log, "published"), noted(&log, "abandoned"));
     assert_eq!(published.len() + abandoned.len(), lines(&log).len(), "each once");
     assert!(published.len() >= 6 * ROUNDS * 2 / 3);
-    let swaps = swaps(&server);
+    let swaps = server.calls("rename") as usize;
     assert!((published.len()..=published.len() + 2).contains(&swaps), "{swaps} for {}", published.len());
 
     let left = shadows(&server);
@@ -105,13 +105,6 @@ fn shadows(server: &RedisServer) -> BTreeSet<String> {
         other => panic!("{other:?}"),
     };
     keys.into_iter().map(text).collect()
-}
-
-/// How often the server has renamed a key.
-fn swaps(server: &RedisServer) -> usize {
-    let Reply::Text(text) = server.command(&["INFO", "commandstats"]) else { panic!("no statistics") };
-    let renamed = text.lines().find_map(|line| line.strip_prefix("cmdstat_rename:calls=")).unwrap();
-    renamed.split(',').next().unwrap().parse().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

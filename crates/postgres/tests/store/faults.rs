@@ -21,7 +21,6 @@ use fencepost_postgres::{
 use fencepost_servers::{Condition, Network, PostgresServer};
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
-use tokio_postgres::NoTls;
 
 use super::{
     SOON, TTL, claim, client, config, eventually, granted, migrated, ms, now, open, queued, renewed, take, within,
@@ -48,8 +47,7 @@ async fn add(server: Arc<PostgresServer>, mode: &str, ttl: Duration, until: fenc
             Err(error) => assert_eq!((error.kind(), error.retry()), (ErrorKind::Unavailable, Retry::Later), "{error}"),
         }
     };
-    let (data, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let data = super::connected(&server.url("postgres")).await;
     let table = FencedTable::new("accounts").unwrap();
     let mut added = 0;
     while now() < until {

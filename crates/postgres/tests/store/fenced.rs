@@ -3,15 +3,8 @@
 use fencepost_core::{error::ErrorKind, fence::Fence, store::Store};
 use fencepost_postgres::fenced::{FencedTable, Refused, STALE_FENCE, fence_table};
 use fencepost_servers::PostgresServer;
-use tokio_postgres::{Client, NoTls};
 
-use super::{TTL, claim, client, config, granted, migrated};
-
-async fn connected(server: &PostgresServer) -> Client {
-    let (client, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
+use super::{TTL, claim, client, config, connected, granted, migrated};
 
 /// The story that fences are for: a holder that was paused writes after the next one has looked.
 #[tokio::test(flavor = "multi_thread")]
@@ -27,7 +20,7 @@ async fn a_stale_holders_write_is_refused_by_the_row() {
     let store = client(&server).await;
     let (first, second) = (claim("accounts/1", TTL), claim("accounts/1", TTL));
     let stale = granted(&store, &first).await.fence.unwrap();
-    let data = connected(&server).await;
+    let data = connected(&server.url("postgres")).await;
     let id: i64 = 1;
     let read: i64 = table.advance(&data, "id = $2", &[&id], stale).await.unwrap().get("balance");
     // Paused here; the lock is passed on meanwhile.
@@ -58,7 +51,7 @@ async fn upserts_and_odd_names_are_fenced_too() {
         .sql("postgres", "CREATE SCHEMA \"My Shop\"; CREATE TABLE \"My Shop\".\"Order \"\"s\" (id bigint PRIMARY KEY)");
     let table = FencedTable::new("My Shop.Order \"s").unwrap().column("sæen by'").unwrap();
     fence_table(&config(&server.url("postgres")), &table).await.unwrap();
-    let data = connected(&server).await;
+    let data = connected(&server.url("postgres")).await;
     let upsert = "INSERT INTO \"My Shop\".\"Order \"\"s\" VALUES (1, $1) ON CONFLICT (id) DO UPDATE SET \"sæen by'\" = excluded.\"sæen by'\"";
     for (fence, passes) in [(5_i64, true), (7, true), (6, false), (7, true)] {
         assert_eq!(data.execute(upsert, &[&fence]).await.is_ok(), passes, "{fence}");
@@ -80,7 +73,7 @@ async fn f1_a_fence_is_not_taken_away() {
     server.sql("postgres", "CREATE TABLE t (id bigint, fence bigint); INSERT INTO t VALUES (1, NULL), (2, 9)");
     let table = FencedTable::new("t").unwrap();
     fence_table(&config(&server.url("postgres")), &table).await.unwrap();
-    let data = connected(&server).await;
+    let data = connected(&server.url("postgres")).await;
     table.advance(&data, "id = $2", &[&1_i64], Fence::new(5).unwrap()).await.expect("it has seen none");
     for fence in [None, Some(4_i64)] {
         let late = data.execute("UPDATE t SET fence = $1 WHERE id = 1", &[&fence]).await.unwrap_err();

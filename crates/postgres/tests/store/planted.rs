@@ -15,8 +15,6 @@ use fencepost_postgres::{
 };
 use fencepost_servers::{PgBouncer, PostgresServer};
 
-use tokio_postgres::NoTls;
-
 use super::{SOON, TTL, claim, claim_all, claim_as, config, granted, name, open, queued, renewed, within};
 
 /// Functions and operators that fit expressions of ours better than the server's own, of the very types where those convert or
@@ -164,8 +162,7 @@ async fn nothing_of_anothers_is_run_where_their_schema_comes_first() {
     let (server, pooler) = with_mallory("app", Some("public, pg_catalog")).await;
     use_everything(&server, &pooler, "app").await;
     assert_eq!(migrate(&config(&server.url("app"))).await.unwrap(), Migrated::UpToDate);
-    let (mut client, connection) = tokio_postgres::connect(&server.url("app"), NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let mut client = super::connected(&server.url("app")).await;
     let mut transaction = client.transaction().await.unwrap();
     let taken = xact(&mut transaction, &Namespace::default(), &name("x"), Wait::Once).await.unwrap();
     assert!(matches!(taken, Attempt::Acquired(_)), "{taken:?}");

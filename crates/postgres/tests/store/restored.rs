@@ -16,15 +16,11 @@ use fencepost_core::{
 use fencepost_postgres::{PostgresStore, SCHEME, migrate};
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, name, open, renewed};
+use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, name, open, passed, renewed};
 
 /// Takes the lock and gives it back.
-async fn fence(store: &dyn Store, lock: &str) -> u64 {
-    let holder = claim(lock, TTL);
-    let claimed = store.claim(&holder, Patience::Once).await.unwrap();
-    let Claimed::Granted(grant) = claimed else { panic!("{lock} is held: {claimed:?}") };
-    store.release(&holder.holding).await.unwrap();
-    grant.fence.unwrap().get()
+async fn fence(store: &Arc<impl Store + ?Sized>, lock: &str) -> u64 {
+    passed(store, &claim(lock, TTL)).await.unwrap().get()
 }
 
 async fn by_clock(server: &PostgresServer) -> Arc<PostgresStore> {
@@ -39,26 +35,26 @@ async fn by_clock(server: &PostgresServer) -> Arc<PostgresStore> {
 async fn f1_fences_rise_over_a_dump_restored_in_its_place() {
     let server = migrated(&[]).await;
     let store = client(&server).await;
-    assert_eq!(fence(&*store, "x").await, 1);
+    assert_eq!(fence(&store, "x").await, 1);
     let dump = server.dump("postgres");
     let mut last = 0;
     for _ in 0..2 {
-        let before = fence(&*store, "x").await;
+        let before = fence(&store, "x").await;
         assert!(before > last);
         let holder = claim("held", TTL);
         let held = granted(&store, &holder).await.fence.unwrap().get();
         server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
         server.sql("postgres", &dump);
-        last = fence(&*store, "x").await;
+        last = fence(&store, "x").await;
         assert!(last > before, "fence {last} after {before}");
-        assert!(fence(&*store, "held").await > held, "also of a lock that the dump does not have");
+        assert!(fence(&store, "held").await > held, "also of a lock that the dump does not have");
         assert_eq!(renewed(&store, &holder).await.unwrap(), Renewal::Lost(LossReason::Deleted));
     }
     // As into a database beside it.
     server.sql("postgres", "CREATE DATABASE beside");
     server.sql("beside", &dump);
     let beside = open(&server.url("beside")).await.unwrap();
-    assert!(fence(&*beside, "x").await > last);
+    assert!(fence(&beside, "x").await > last);
 }
 
 /// A move from another store can raise the fences far above the time.
@@ -74,7 +70,7 @@ async fn f1_high_fences_and_versions_of_cells_rise_over_each_restore_of_a_dump()
         let Changed::Done(version) = store.cells().unwrap().change(&change).await.unwrap() else {
             panic!("no cell is there")
         };
-        let fence = fence(&*store, "x").await;
+        let fence = fence(&store, "x").await;
         assert!(fence > last.0 && version > last.1, "{fence} and {version:?} after {last:?}");
         last = (fence, version);
         server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
@@ -88,8 +84,8 @@ async fn f1_a_raised_floor_counts_after_a_failover() {
     server.sql("postgres", "UPDATE fencepost.state SET floor = 1::bigint << 42");
     let standby = server.standby("s1");
     standby.promote();
-    let unreplicated = fence(&*client(&server).await, "x").await;
-    assert!(fence(&*client(&standby).await, "x").await > unreplicated);
+    let unreplicated = fence(&client(&server).await, "x").await;
+    assert!(fence(&client(&standby).await, "x").await > unreplicated);
 }
 
 /// Recovery to a point in time ends on a new timeline, and the archive has those of earlier recoveries. Twice from one backup.
@@ -99,7 +95,7 @@ async fn f1_fences_rise_over_a_recovery_from_the_archive() {
     std::fs::set_permissions(archive.path(), std::fs::Permissions::from_mode(0o777)).unwrap(); // the server is another user
     let kept = archive.path().display();
     let server = migrated(&["archive_mode=on", &format!("archive_command=cp %p {kept}/%f")]).await;
-    fence(&*client(&server).await, "x").await;
+    fence(&client(&server).await, "x").await;
     let backup = server.back_up();
     let recovery = format!(
         "restore_command = 'cp {kept}/%f %p'\nrecovery_target = 'immediate'\nrecovery_target_action = 'promote'"
@@ -111,13 +107,13 @@ async fn f1_fences_rise_over_a_recovery_from_the_archive() {
     let mut last = 0;
     for (backup, timeline) in [(backup, 2), (copy, 3)] {
         for _ in 0..5 {
-            last = fence(&*client(&server).await, "x").await;
+            last = fence(&client(&server).await, "x").await;
         }
         server.kill();
         server.restore(&backup).unwrap();
         server.launch();
         server.wait_for("SELECT NOT pg_is_in_recovery()");
-        let next = fence(&*client(&server).await, "x").await;
+        let next = fence(&client(&server).await, "x").await;
         assert!(next > last, "fence {next} after {last}");
         let history = archive.path().join(format!("{timeline:08X}.history"));
         eventually(SOON, "the new timeline is in the archive", async || history.exists()).await;
@@ -129,12 +125,12 @@ async fn f1_fences_rise_over_a_recovery_from_the_archive() {
 async fn f1_fences_by_the_clock_rise_over_a_restored_data_directory() {
     let server = migrated(&[]).await;
     let (plain, clocked) = (client(&server).await, by_clock(&server).await);
-    fence(&*plain, "x").await;
+    fence(&plain, "x").await;
     let backup = server.back_up();
     let holder = claim("x", TTL);
     let held = granted(&clocked, &holder).await.fence.unwrap().get();
     assert!(held < 1 << 53, "a double keeps it");
-    let new = fence(&*plain, "after the backup").await;
+    let new = fence(&plain, "after the backup").await;
     server.kill();
     server.restore(&backup).unwrap();
     server.launch();
@@ -150,8 +146,8 @@ async fn f1_fences_by_the_clock_rise_over_a_restored_data_directory() {
     })
     .await;
     assert!(next > held, "fence {next} after {held}");
-    assert!(fence(&*plain, "after the backup").await > new);
-    assert_eq!(fence(&*clocked, "x").await, next + 1);
+    assert!(fence(&plain, "after the backup").await > new);
+    assert_eq!(fence(&clocked, "x").await, next + 1);
     eventually(SOON, "the holder learns of it", async || {
         matches!(renewed(&clocked, &holder).await, Ok(Renewal::Lost(LossReason::Deleted)))
     })
@@ -163,7 +159,7 @@ async fn f1_fences_by_the_clock_rise_over_a_restored_data_directory() {
 async fn f1_a_client_raises_the_fences_of_a_database_that_does_not_follow_the_clock() {
     let server = migrated(&[]).await;
     let (backup, clocked) = (server.back_up(), by_clock(&server).await);
-    let mut last = fence(&*clocked, "x").await;
+    let mut last = fence(&clocked, "x").await;
     for restored in [true, false] {
         server.kill();
         if restored {
@@ -176,7 +172,7 @@ async fn f1_a_client_raises_the_fences_of_a_database_that_does_not_follow_the_cl
             migrate(&config(&server.url("postgres"))).await.unwrap();
         }
         eventually(SOON, "the server is back", async || renewed(&clocked, &claim("y", TTL)).await.is_ok()).await;
-        let next = fence(&*clocked, "x").await;
+        let next = fence(&clocked, "x").await;
         assert!(next > last, "fence {next} after {last}, restored: {restored}");
         last = next;
     }
@@ -192,10 +188,10 @@ async fn f1_fences_by_the_clock_rise_over_a_failover_to_a_clock_that_is_behind()
     standby.sql("postgres", "ALTER SYSTEM SET primary_conninfo = ''");
     standby.sql("postgres", "SELECT pg_reload_conf()");
     standby.wait_for("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
-    let lost = fence(&*clocked, "x").await;
+    let lost = fence(&clocked, "x").await;
     primary.kill();
     standby.promote();
-    let next = fence(&*client(&standby).await, "x").await;
+    let next = fence(&client(&standby).await, "x").await;
     assert!(next > lost, "fence {next} after {lost}");
 }
 
@@ -203,10 +199,10 @@ async fn f1_fences_by_the_clock_rise_over_a_failover_to_a_clock_that_is_behind()
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_option_a_restart_raises_no_fence() {
     let server = migrated(&[]).await;
-    assert_eq!(fence(&*client(&server).await, "x").await, 1);
+    assert_eq!(fence(&client(&server).await, "x").await, 1);
     server.kill();
     server.launch();
-    assert_eq!(fence(&*client(&server).await, "x").await, 2);
+    assert_eq!(fence(&client(&server).await, "x").await, 2);
 }
 
 /// The tables and functions of the first release have no column and no function for it.
@@ -222,7 +218,7 @@ async fn the_option_asks_for_newer_functions_where_they_are_missing() {
     let error = by_url(&format!("{url}?fence=clock")).await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No), "{error}");
     assert!(error.advice().unwrap().contains("fencepost migrate"), "{error}");
-    assert_eq!(fence(&*by_url(&url).await.unwrap(), "x").await, 1);
+    assert_eq!(fence(&by_url(&url).await.unwrap(), "x").await, 1);
     migrate(&config(&url)).await.unwrap();
-    assert!(fence(&*by_url(&format!("{url}?fence=clock")).await.unwrap(), "x").await > 1 << 50);
+    assert!(fence(&by_url(&format!("{url}?fence=clock")).await.unwrap(), "x").await > 1 << 50);
 }

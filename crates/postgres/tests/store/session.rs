@@ -9,7 +9,6 @@ use fencepost_core::{
 };
 use fencepost_postgres::PostgresStore;
 use fencepost_servers::PostgresServer;
-use tokio_postgres::NoTls;
 
 use super::{
     SOON, TTL, claim, claim_as, client, config, eventually, granted, losses, migrated, ms, name, open, queued, release,
@@ -155,8 +154,7 @@ async fn a_number_that_another_program_has_locked_is_passed_over() {
     let first = session(&server).await;
     let dead = claim("x", TTL);
     granted(&first, &dead).await;
-    let (foreign, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let foreign = super::connected(&server.url("postgres")).await;
     foreign
         .batch_execute(&format!("SELECT pg_advisory_lock('fencepost.locks'::regclass::integer, {})", (1 << 30) + 2))
         .await
@@ -212,12 +210,7 @@ async fn l4_a_look_that_failed_ends_no_session() {
     });
     locking.join().unwrap();
     assert!(told.try_recv().is_err(), "nothing was lost");
-    within(SOON, "it is held as before", async {
-        while !matches!(renewed(&a, &mine).await, Ok(Renewal::Renewed { .. })) {
-            tokio::time::sleep(ms(20)).await;
-        }
-    })
-    .await;
+    super::renewed_again(&a, &mine, SOON).await;
     b.release(&others.holding).await.unwrap();
     within(SOON, "and the turn comes", a.turn(&wanted)).await.unwrap();
 }

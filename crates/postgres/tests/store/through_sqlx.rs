@@ -8,7 +8,6 @@ use fencepost_postgres::{
 use fencepost_servers::PostgresServer;
 use sqlx_core::{connection::Connection, query::query, query_scalar::query_scalar, transaction::Transaction};
 use sqlx_postgres::{PgConnection, Postgres};
-use tokio_postgres::NoTls;
 
 use super::{TTL, claim, client, config, granted, migrated, name};
 
@@ -44,8 +43,7 @@ async fn a_name_is_held_until_a_transaction_of_sqlx_ends() {
     assert_eq!(ask(&mut first).await.unwrap_err().kind(), ErrorKind::InvalidInput, "it would count twice");
     assert_eq!(ask(&mut second).await.unwrap(), XactAnswer::Busy);
     // The same lock as that of our own function, on whatever client.
-    let (mut ours, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let mut ours = super::connected(&server.url("postgres")).await;
     let mut third = ours.transaction().await.unwrap();
     let lock = name("stock/recount");
     let outcome = transaction::xact(&mut third, &Namespace::default(), &lock, Wait::Once).await;

@@ -8,15 +8,9 @@ use fencepost_core::{
 };
 use fencepost_postgres::transaction::{self, RowWait, TRY_XACT, XactAnswer, advisory_key};
 use fencepost_servers::PostgresServer;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
-use super::{SOON, eventually, ms, name, within};
-
-async fn connected(server: &PostgresServer) -> Client {
-    let (client, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
+use super::{SOON, connected, eventually, ms, name, within};
 
 fn data() -> PostgresServer {
     let server = PostgresServer::start();
@@ -38,7 +32,7 @@ async fn xact<'a, 'c>(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_is_held_until_the_transaction_ends() {
     let server = data();
-    let (mut a, mut b) = (connected(&server).await, connected(&server).await);
+    let (mut a, mut b) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
     let lock = name("stock/recount");
     let mut first = a.transaction().await.unwrap();
     let Attempt::Acquired(held) = xact(&mut first, &lock, Wait::Once).await.unwrap() else { panic!("it is free") };
@@ -70,7 +64,7 @@ async fn a_name_is_held_until_the_transaction_ends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_transaction_and_a_dead_client_give_it_back() {
     let server = data();
-    let (mut a, mut b) = (connected(&server).await, connected(&server).await);
+    let (mut a, mut b) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
     let lock = name("x");
     {
         let mut dropped = a.transaction().await.unwrap();
@@ -95,7 +89,7 @@ async fn a_dropped_transaction_and_a_dead_client_give_it_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn c1_a_wait_that_is_dropped_leaves_no_statement_behind() {
     let server = data();
-    let (mut a, mut b) = (connected(&server).await, connected(&server).await);
+    let (mut a, mut b) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
     let lock = name("x");
     let mut first = a.transaction().await.unwrap();
     assert!(matches!(xact(&mut first, &lock, Wait::Once).await, Ok(Attempt::Acquired(_))));
@@ -112,7 +106,7 @@ async fn c1_a_wait_that_is_dropped_leaves_no_statement_behind() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_locked_and_a_busy_one_leaves_the_transaction_usable() {
     let server = data();
-    let (mut a, mut b) = (connected(&server).await, connected(&server).await);
+    let (mut a, mut b) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
     let (one, any) = ("SELECT id FROM orders WHERE id = $1 -- this one", "SELECT id FROM orders ORDER BY id LIMIT 1");
     let mut first = a.transaction().await.unwrap();
     let locked = transaction::row(&mut first, one, &[&1_i64], RowWait::No).await.unwrap();
@@ -138,7 +132,7 @@ async fn rows_are_locked_and_a_busy_one_leaves_the_transaction_usable() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_failed_before_and_a_standby_are_told() {
     let server = data();
-    let mut client = connected(&server).await;
+    let mut client = connected(&server.url("postgres")).await;
     let mut failed = client.transaction().await.unwrap();
     failed.query("SELECT 1 / 0", &[]).await.unwrap_err();
     let outcome = xact(&mut failed, &name("x"), Wait::Once).await;
@@ -147,7 +141,7 @@ async fn a_transaction_that_failed_before_and_a_standby_are_told() {
     assert!(error.advice().unwrap().contains("roll the transaction back"));
     drop(failed);
     let standby = server.standby("s1");
-    let mut there = connected(&standby).await;
+    let mut there = connected(&standby.url("postgres")).await;
     let mut transaction = there.transaction().await.unwrap();
     let outcome = xact(&mut transaction, &name("x"), Wait::Once).await;
     assert_eq!(outcome.expect_err("it would exclude nobody").kind(), ErrorKind::Misconfigured);
@@ -157,7 +151,7 @@ async fn a_transaction_that_failed_before_and_a_standby_are_told() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_statement_alone_does_the_same() {
     let server = data();
-    let (a, mut b) = (connected(&server).await, connected(&server).await);
+    let (a, mut b) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
     let key = advisory_key(&Namespace::default(), &name("x"));
     a.batch_execute("BEGIN").await.unwrap();
     let ask = async |client: &Client| client.query_one(TRY_XACT, &[&key]).await.unwrap().get::<_, String>(0);

@@ -15,8 +15,8 @@ use fencepost_servers::{ClusterSet, RedisServer, sentinel_naming};
 use futures_util::FutureExt;
 
 use super::{
-    Administered, SOON, claim, claim_as, eventually, ms, name, open as open_single, queue, release, renewed, take,
-    within,
+    SOON, claim, claim_as, eventually, is_renewed, ms, name, open as open_single, queue, release, renewed,
+    renewed_again, take, within,
 };
 
 const TTL: Duration = Duration::from_secs(60);
@@ -38,10 +38,6 @@ pub(super) fn name_elsewhere(set: &ClusterSet, slot: u16) -> &'static str {
     let here = set.master_of(slot).address();
     let elsewhere = |name: &&str| set.master_of(set.slot_of(name)).address() != here;
     ["a", "b", "c", "d", "e"].into_iter().find(elsewhere).expect("five names spread over three masters")
-}
-
-fn is_renewed(answer: Result<Renewal, Error>) -> bool {
-    matches!(answer, Ok(Renewal::Renewed { .. }))
 }
 
 /// With `cluster-preferred-endpoint-type hostname` and no `cluster-announce-hostname`, nodes are called `?`.
@@ -73,12 +69,12 @@ async fn a_slot_moves_while_its_lock_is_held_and_waited_for() {
     let turn = queue(&other, &wanted).await;
 
     set.begin_moving(slot, to);
-    assert!(is_renewed(renewed(&holder, &mine).await), "the key is still at its old master");
+    assert!(is_renewed(&renewed(&holder, &mine).await), "the key is still at its old master");
     set.move_keys(slot, to);
-    assert!(is_renewed(renewed(&holder, &mine).await), "ASK: the key is at the node that is about to get the slot");
+    assert!(is_renewed(&renewed(&holder, &mine).await), "ASK: the key is at the node that is about to get the slot");
     assert_eq!(holder.inspect(Some(&name("x"))).await.map(|locks| locks.len()).unwrap_or(1), 1);
     set.finish_moving(slot, to);
-    assert!(is_renewed(renewed(&holder, &mine).await), "MOVED: nobody told the client");
+    assert!(is_renewed(&renewed(&holder, &mine).await), "MOVED: nobody told the client");
     assert!(to.cli(&["GET", "fencepost:{x}"]).contains(&mine.owner().to_string()), "the same owner value");
     assert_eq!(release(&holder, &mine).await, Release::Released);
     within(SOON, "the waiter's turn", turn).await.unwrap().unwrap();
@@ -106,7 +102,7 @@ async fn what_cannot_be_done_while_a_slot_moves_is_done_right_after() {
     // Free locks can be taken all the while.
     set.begin_moving(slot, another(&set, slot));
     let again = take(&store, "x", TTL).await;
-    assert!(is_renewed(renewed(&store, &again).await));
+    assert!(is_renewed(&renewed(&store, &again).await));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,7 +118,7 @@ async fn a_crash_disturbs_no_other_lock_and_a_missing_record_is_a_loss() {
     let old = set.master_of(slot);
     let address = old.address();
     old.kill();
-    assert!(is_renewed(renewed(&store, &apart).await), "another master's lock");
+    assert!(is_renewed(&renewed(&store, &apart).await), "another master's lock");
     let error = renewed(&store, &kept).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     set.await_other_master(slot, address);
@@ -151,14 +147,9 @@ async fn a_frozen_master_is_left_once_it_is_replaced() {
     let lost = claim("x", TTL);
     let error = within(SOON, "the limit", store.claim(&lost, Patience::Once)).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::Unknown), "{error}");
-    let outcome = async {
-        while !is_renewed(renewed(&store, &mine).await) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    };
-    within(FAILOVER, "the new master", outcome).await;
+    renewed_again(&store, &mine, FAILOVER).await;
     old.thaw();
-    assert!(is_renewed(renewed(&store, &mine).await));
+    assert!(is_renewed(&renewed(&store, &mine).await));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -234,12 +225,7 @@ async fn c2_nodes_out_of_reach() {
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("nothing listens at 127.0.0.1:"), "{error}");
     set.nodes().iter().for_each(RedisServer::launch);
-    let outcome = async {
-        while !is_renewed(renewed(&store, &mine).await) {
-            sleep(&BootClock, ms(50)).await;
-        }
-    };
-    within(FAILOVER, "the same client works again, with the same record", outcome).await;
+    renewed_again(&store, &mine, FAILOVER).await;
 }
 
 /// Without `cluster-require-full-coverage no` a cluster that lacks slots serves none.
@@ -354,7 +340,7 @@ async fn l4_a_replaced_master_puts_every_grant_in_doubt() {
     })
     .await;
     set.fail_over(set.slot_of("x"));
-    assert!(is_renewed(renewed(&store, &mine).await), "which finds the new master");
+    assert!(is_renewed(&renewed(&store, &mine).await), "which finds the new master");
     within(SOON, "every grant is in doubt", reporter.doubted()).await;
 }
 

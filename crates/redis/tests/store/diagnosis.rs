@@ -8,7 +8,7 @@ use fencepost_core::{
 };
 use fencepost_servers::{ClusterSet, RedisServer, SERVICE, SentinelSet, WallClock, sentinel_naming};
 
-use super::{Administered, SOON, cluster, eventually, fences, open, redlock, sentinel};
+use super::{SOON, cluster, eventually, fences, open, redlock, sentinel};
 
 /// Each finding as `check severity`, with the setting.
 struct Findings(Vec<Finding>);

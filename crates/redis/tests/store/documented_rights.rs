@@ -1,6 +1,6 @@
 //! The users that `docs/stores/redis.md` recommends can do everything, in every topology.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claimed, Forced, Patience, Release, Renewal},
@@ -9,11 +9,9 @@ use fencepost_core::{
 use fencepost_servers::{ClusterSet, RedisServer, SentinelSet};
 
 use super::{
-    Administered, SOON, claim, cluster, eventually, eventually_async, name, redlock, scriptless::removal, sentinel,
-    within,
+    SOON, TTL, claim, cluster, eventually, eventually_async, name, redlock, scriptless::removal, sentinel, within,
 };
 
-const TTL: Duration = Duration::from_secs(30);
 pub(super) const PAGE: &str = include_str!("../../../../docs/stores/redis.md");
 
 /// The words of the page's only ACL line with these in it.

@@ -14,9 +14,7 @@ use fencepost_core::{
 use fencepost_servers::{Condition, Network, RedisServer};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Administered, SOON, claim, client, ms, name, open, queue, release, take, within};
-
-const TTL: Duration = Duration::from_secs(30);
+use super::{SOON, TTL, claim, client, ms, name, open, queue, release, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_that_the_server_forgot_is_built_again() {

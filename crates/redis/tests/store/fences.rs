@@ -1,6 +1,6 @@
 //! Fences from the server's clock. The rules that hold for every store with fences are in the conformance suite.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Claimed, Forced, Patience, Release},
@@ -20,9 +20,8 @@ use fencepost_redis::{
 };
 use fencepost_servers::{RedisServer, WallClock};
 
-use super::{Administered, SOON, claim, client, eventually, name, queue, redlock, release, take, within};
+use super::{SOON, TTL, claim, client, eventually, name, queue, redlock, release, take, within};
 
-const TTL: Duration = Duration::from_secs(30);
 const KEY: &str = "fencepost:{x}:fence";
 
 /// A client with fences.

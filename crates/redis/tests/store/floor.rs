@@ -11,11 +11,10 @@ use fencepost_core::{
 };
 use fencepost_servers::{RedisServer, Reply};
 
-use super::{claim, client};
+use super::{TTL, claim, client};
 
 const ROUNDS: usize = 20;
 const IN_A_ROUND: usize = 500;
-const TTL: Duration = Duration::from_secs(30);
 
 async fn timed(work: impl Future<Output = ()>) -> Duration {
     let begun = BootClock.now();

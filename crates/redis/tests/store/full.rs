@@ -10,11 +10,7 @@ use fencepost_core::{
 };
 use fencepost_servers::{Network, RedisServer};
 
-use super::{
-    Administered, SOON, claim, claim_as, client, eventually, name, open, queue, redlock, release, take, within,
-};
-
-const TTL: Duration = Duration::from_secs(30);
+use super::{SOON, TTL, claim, claim_as, client, eventually, name, open, queue, redlock, release, take, within};
 
 pub(super) fn fill(server: &RedisServer) {
     assert_eq!(server.cli(&["CONFIG", "SET", "maxmemory", "1"]), "OK");

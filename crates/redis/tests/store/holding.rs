@@ -1,7 +1,5 @@
 //! Renewal, release and force.
 
-use std::time::Duration;
-
 use fencepost_core::{
     claim::{Claimed, Forced, LossReason, Mode, Patience, Release, Renewal},
     error::ErrorKind,
@@ -10,11 +8,7 @@ use fencepost_core::{
 };
 use fencepost_servers::RedisServer;
 
-use super::{
-    Administered, SOON, claim, claim_all, claim_as, client, losses, ms, name, queue, release, renewed, take, within,
-};
-
-const TTL: Duration = Duration::from_secs(30);
+use super::{SOON, TTL, claim, claim_all, claim_as, client, losses, ms, name, queue, release, renewed, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_can_be_repeated_held_or_queued() {

@@ -26,44 +26,12 @@ use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{error::Error, name::Namespace, url::StoreUrl};
 use fencepost_redis::{RedisConfig, RedisStore};
-use fencepost_servers::{RedisServer, Reply};
+use fencepost_servers::RedisServer;
 use steps::{eventually as eventually_async, *};
 
 /// Longer than any hand-over on a loaded machine.
 const SOON: Duration = Duration::from_secs(5);
-
-/// What an administrator does to a server.
-trait Administered {
-    /// Sends a command and answers what the server said, as lines of text.
-    fn cli(&self, words: &[&str]) -> String;
-
-    /// How often the server has run a command.
-    fn calls(&self, command: &str) -> u32;
-}
-
-impl Administered for RedisServer {
-    fn cli(&self, words: &[&str]) -> String {
-        fn lines(reply: Reply) -> String {
-            match reply {
-                Reply::Nil => String::new(),
-                Reply::Number(number) => number.to_string(),
-                Reply::Text(text) | Reply::Refused(text) => text,
-                Reply::List(replies) => replies.into_iter().map(lines).collect::<Vec<_>>().join("\n"),
-            }
-        }
-        lines(self.command(words))
-    }
-
-    fn calls(&self, command: &str) -> u32 {
-        // A sentinel closes all connections of a server that it promotes.
-        let words = ["INFO", "commandstats"];
-        let Reply::Text(stats) = self.try_command(&words).unwrap_or_else(|_| self.command(&words)) else {
-            panic!("the server tells no counts")
-        };
-        let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
-        rest.map_or(0, |(_, rest)| rest.split_once(',').unwrap().0.parse().unwrap())
-    }
-}
+const TTL: Duration = Duration::from_secs(30);
 
 async fn open(url: &str) -> Result<Arc<RedisStore>, Error> {
     let config = RedisConfig::from_url(StoreUrl::parse(url)?)?;

@@ -9,7 +9,7 @@ use std::{
 use fencepost_core::error::{Applied, Error, ErrorKind};
 use fencepost_servers::RedisServer;
 
-use super::{Administered, SOON, cluster, eventually, open, redlock, scriptless::removal, sentinel, take, within};
+use super::{SOON, cluster, eventually, open, redlock, scriptless::removal, sentinel, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn c2_a_server_that_accepts_and_never_answers_is_given_up() {

@@ -11,11 +11,8 @@ use fencepost_servers::RedisServer;
 use tokio::task::JoinHandle;
 
 use super::{
-    Administered, SOON, claim, claim_as, client, eventually, ms, open, queue, queued, release, rights::with_user, take,
-    within,
+    SOON, TTL, claim, claim_as, client, eventually, ms, open, queue, queued, release, rights::with_user, take, within,
 };
-
-const TTL: Duration = Duration::from_secs(30);
 
 async fn served<T>(waiter: JoinHandle<Result<T, fencepost_core::error::Error>>) -> T {
     within(SOON, "the waiter's turn", waiter).await.unwrap().unwrap()

@@ -18,7 +18,7 @@ use fencepost_redis::redlock::{RedlockConfig, RedlockStore};
 use fencepost_servers::{Condition, Network, RedisServer, Reply};
 use tokio::task::JoinSet;
 
-use super::{Administered, SOON, claim, eventually, eventually_async, ms, within};
+use super::{SOON, claim, eventually, eventually_async, is_renewed, ms, renewed, within};
 
 /// A TTL that outlasts the test.
 const LONG: Duration = Duration::from_secs(60);
@@ -51,14 +51,6 @@ async fn once(store: &RedlockStore, claim: &Claim) -> Result<Claimed, Error> {
 
 fn is_granted(claimed: &Result<Claimed, Error>) -> bool {
     matches!(claimed, Ok(Claimed::Granted(_)))
-}
-
-async fn renewed(store: &RedlockStore, claim: &Arc<Claim>) -> Result<Renewal, Error> {
-    store.renew(std::slice::from_ref(claim)).await.remove(0)
-}
-
-fn is_renewed(renewal: &Result<Renewal, Error>) -> bool {
-    matches!(renewal, Ok(Renewal::Renewed { .. }))
 }
 
 fn keys(servers: &[RedisServer]) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Users with few rights, or none.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencepost_core::{
     cells::{Change, Changed, Expected},
@@ -12,11 +12,10 @@ use fencepost_redis::RedisStore;
 use fencepost_servers::RedisServer;
 
 use super::{
-    Administered, SOON, claim, claim_all, claim_as, documented_rights::PAGE, eventually, ms, name, open, queue,
-    release, scriptless::removal, take, within,
+    SOON, TTL, claim, claim_all, claim_as, documented_rights::PAGE, eventually, ms, name, open, queue, release,
+    scriptless::removal, take, within,
 };
 
-const TTL: Duration = Duration::from_secs(30);
 /// As on the store's page.
 const COMMANDS: &str = "-@all +select +ping +info +time +scan +eval +evalsha +get +set +del +exists +pttl +pexpire \
     +zadd +zrem +zrange +zrank +zcard +zscore +hget +hset +hdel +hincrby +hgetall +publish +subscribe";

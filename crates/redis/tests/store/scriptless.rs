@@ -1,7 +1,7 @@
 //! The commands of Redis 8.4 and Valkey 9 that replace a script. Debian has no such server, so these tests are ignored, and the first
 //! one runs them on the servers that `./test` has installed.
 
-use std::{env, process::Command, time::Duration};
+use std::{env, process::Command};
 
 use fencepost_core::{
     claim::{LossReason, Release, Renewal},
@@ -10,9 +10,7 @@ use fencepost_core::{
 };
 use fencepost_servers::RedisServer;
 
-use super::{Administered, SOON, claim, client, full, open, queue, release, take, within};
-
-const TTL: Duration = Duration::from_secs(30);
+use super::{SOON, TTL, claim, client, full, open, queue, release, take, within};
 
 /// The beginnings of the names of the tests in which newer servers differ.
 const DIFFERENT: [&str; 9] = [

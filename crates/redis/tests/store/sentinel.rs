@@ -14,7 +14,7 @@ use fencepost_redis::{RedisStore, SentinelConfig};
 use fencepost_servers::{RedisServer, SERVICE, SentinelSet, sentinel_naming};
 use futures_util::future::join_all;
 
-use super::{Administered, SOON, claim, eventually, ms, open as open_single, queue, release, renewed, take, within};
+use super::{SOON, claim, eventually, ms, open as open_single, queue, release, renewed, take, within};
 
 /// Longer than a failover takes on a loaded machine.
 const TTL: Duration = Duration::from_secs(60);

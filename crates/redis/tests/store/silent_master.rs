@@ -15,7 +15,7 @@ use fencepost_servers::{ClusterSet, RedisServer};
 use futures_util::future::join_all;
 
 use super::{
-    Administered, SOON, claim,
+    SOON, claim,
     cluster::{name_elsewhere, open},
     eventually, eventually_async, ms, queue, queued, release, renewed, take, within,
 };

@@ -1,6 +1,6 @@
 //! TLS with an authority of our own and client certificates, both made by `openssl`.
 
-use std::{net::TcpListener, process::Command, sync::Arc, time::Duration};
+use std::{net::TcpListener, process::Command, sync::Arc};
 
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
@@ -9,9 +9,7 @@ use fencepost_core::{
 };
 use fencepost_servers::{RedisServer, Reply, SERVICE, sentinel_naming_with};
 
-use super::{Administered, SOON, answers_again, claim, cluster, eventually, open, redlock, sentinel, within};
-
-const TTL: Duration = Duration::from_secs(30);
+use super::{SOON, TTL, answers_again, claim, cluster, eventually, open, redlock, sentinel, within};
 
 struct Certificates(fencepost_servers::Certificates);
 

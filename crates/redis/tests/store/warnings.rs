@@ -3,7 +3,6 @@
 use std::{
     io::{self, Write},
     sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
 };
 
 use fencepost_core::{
@@ -15,11 +14,9 @@ use fencepost_servers::{ClusterSet, RedisServer, SentinelSet, sentinel_naming};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::{
-    Administered, SOON, claim, client, cluster, eventually, eventually_async, open, queue, redlock, release, sentinel,
-    take, within,
+    SOON, TTL, claim, client, cluster, eventually, eventually_async, open, queue, redlock, release, sentinel, take,
+    within,
 };
-
-const TTL: Duration = Duration::from_secs(30);
 
 /// The log of this thread, and so of everything that runs on a runtime of one thread.
 #[derive(Clone, Debug, Default)]

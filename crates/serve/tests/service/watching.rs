@@ -95,13 +95,9 @@ fn without_fences_too_a_lock_is_broken_only_for_the_holder_that_was_seen() {
 fn clients_that_come_and_go_do_not_let_the_service_look_more_often() {
     let server = RedisServer::start();
     let world = World::on(&server.url());
-    let looks = || {
-        let said = format!("{:?}", server.command(&["INFO", "commandstats"]));
-        let (_, after) = said.split_once("cmdstat_scan:calls=").unwrap();
-        after.split(',').next().unwrap().parse::<u32>().unwrap()
-    };
+    let looks = || server.calls("scan");
     world.listen("GET", "/v1/events").expect("snapshot");
-    eventually(|| server.try_command(&["INFO", "commandstats"]).is_ok_and(|said| format!("{said:?}").contains("scan")));
+    eventually(|| looks() > 0);
     let (before, began) = (looks(), Instant::now());
     for _ in 0..50 {
         world.listen("GET", "/v1/events").expect("snapshot");

@@ -9,6 +9,7 @@ use std::{
 use fencepost::{Efficiency, Locks};
 use fencepost_core::clock::{BootClock, Clock};
 use fencepost_serve::{Config, Listen, Service};
+pub(crate) use fencepost_servers::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{runtime::Runtime, sync::oneshot, task::JoinHandle};
@@ -207,16 +208,4 @@ impl Events {
             block.push_str(&line);
         }
     }
-}
-
-/// Asks until it is so.
-#[track_caller]
-pub(crate) fn eventually(mut is_so: impl FnMut() -> bool) {
-    for _ in 0..LONG.as_millis() / 10 {
-        if is_so() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("it never came to be");
 }

@@ -4,11 +4,13 @@
 use std::{
     io::{BufRead, BufReader, Write},
     path::Path,
-    process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    process::{ChildStdin, ChildStdout, Command, Stdio},
 };
 
 use fencepost_core::claim::Release;
 use fencepost_zookeeper::ZooKeeperGuard;
+
+use fencepost_servers::KilledOnDrop;
 
 use super::*;
 
@@ -50,7 +52,7 @@ for line in sys.stdin:
 "#;
 
 pub(crate) struct Kazoo {
-    process: Child,
+    _process: KilledOnDrop,
     orders: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
@@ -68,7 +70,7 @@ impl Kazoo {
             .spawn()
             .unwrap();
         let (orders, answers) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
-        Self { process, orders, answers }
+        Self { _process: KilledOnDrop(process), orders, answers }
     }
 
     fn order(&mut self, order: &str) {
@@ -84,13 +86,6 @@ impl Kazoo {
     pub(crate) fn ask(&mut self, order: &str) -> String {
         self.order(order);
         self.answer()
-    }
-}
-
-impl Drop for Kazoo {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -2,16 +2,10 @@
 
 use fencepost_core::diagnosis::{Finding, Severity};
 
-use super::{unusual::quorum_of_one, *};
+use super::{says, unusual::quorum_of_one, *};
 
 async fn findings(url: &str) -> Vec<Finding> {
     open(url).await.unwrap().diagnose().await.unwrap()
-}
-
-#[track_caller]
-fn says(findings: &[Finding], check: &str, severity: Severity, words: &str) {
-    let finding = findings.iter().find(|finding| finding.check == check).unwrap();
-    assert!(finding.severity == severity && finding.to_string().contains(words), "{finding:?}");
 }
 
 #[tokio::test]

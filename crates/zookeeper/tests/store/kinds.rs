@@ -3,7 +3,6 @@
 use fencepost_core::{
     claim::{Forced, Mode, Release, Renewal},
     error::ErrorKind,
-    fence::Fence,
 };
 
 use super::*;
@@ -18,12 +17,6 @@ fn writer() -> Arc<Claim> {
 
 fn permits(count: u32, of: u32) -> Arc<Claim> {
     claim_as("x", LONG, Mode::Permits { count, of })
-}
-
-async fn passed(store: &Arc<ZooKeeperStore>, claim: &Claim) -> Option<Fence> {
-    let grant = granted(store, claim).await;
-    assert_eq!(store.release(&claim.holding).await.unwrap(), Release::Released);
-    grant.fence
 }
 
 /// Requests that a server whose figures are nobody else's received for `work`.

@@ -92,12 +92,7 @@ async fn l1_one_session_lost_is_every_lock_on_it_lost() {
     assert!(matches!(renewed.await, Renewal::Lost(_)));
     // And the same client goes on.
     let again = claim("0", ttl);
-    within(SOON * 2, "a new session", async {
-        while !matches!(store.claim(&again, Patience::Once).await, Ok(Claimed::Granted(_))) {
-            tokio::time::sleep(ms(10)).await;
-        }
-    })
-    .await;
+    granted_again(&store, &again, SOON * 2).await;
     assert_eq!(store.release(&claims[0].holding).await.unwrap(), Release::HeldByOther);
 }
 

@@ -166,6 +166,7 @@ async fn o2_a_release_in_the_moment_of_a_renewal_leaves_nothing_that_is_put_back
 async fn o2_a_renewal_that_overtakes_the_release_puts_nothing_back() {
     let servers = servers(3);
     let (store, network) = client_with_network(&servers).await;
+    let store = std::sync::Arc::new(store);
     let (held, other) = (claim("x", LONG), claim("other", LONG));
     assert!(is_granted(&once(&store, &held).await) && is_granted(&once(&store, &other).await));
     assert!(is_renewed(&renewed(&store, &other).await));

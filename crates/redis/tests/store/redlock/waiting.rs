@@ -164,14 +164,7 @@ async fn w2_a_hand_over_costs_the_same_for_any_number_of_waiters() {
 }
 
 fn scripts_run(servers: &[RedisServer]) -> u64 {
-    let stats = servers.iter().map(|server| server.cli(&["INFO", "commandstats"]));
-    let calls = stats.map(|stats| {
-        let lines =
-            stats.lines().filter(|line| line.starts_with("cmdstat_eval")).map(str::to_owned).collect::<Vec<_>>();
-        let calls = lines.iter().filter_map(|line| line.split("calls=").nth(1)?.split(',').next()?.parse::<u64>().ok());
-        calls.sum::<u64>()
-    });
-    calls.sum()
+    servers.iter().map(|server| u64::from(server.calls("eval") + server.calls("evalsha"))).sum()
 }
 
 /// The clock stands still, so the busy client makes all its claims in one millisecond.

@@ -27,7 +27,7 @@ pub(crate) struct Migrate {
     #[arg(long)]
     pub(crate) print: bool,
 
-    /// Print only the upgrade from this older version
+    /// Print only the upgrade from this version of the tables
     #[arg(long, value_name = "VERSION", requires = "print")]
     pub(crate) from: Option<i32>,
 }

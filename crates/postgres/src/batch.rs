@@ -8,6 +8,7 @@ use fencepost_core::{
     error::{Applied, ErrorKind},
     name::{LockName, Namespace},
     owner::Owner,
+    primary::Session as _,
 };
 
 use crate::{

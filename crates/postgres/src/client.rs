@@ -17,6 +17,7 @@ use fencepost_core::{
     error::Error,
     name::Namespace,
     particulars::Particulars,
+    primary::Session as _,
     store::Losses,
     task::Home,
 };

@@ -12,7 +12,7 @@ use fencepost_core::{
     clock::Clock,
     error::{Applied, Error, ErrorKind},
     files::Files,
-    primary::Primary,
+    primary::{Primary, Session as _},
 };
 use tokio::{sync::mpsc, time::timeout};
 use tokio_postgres::Row;

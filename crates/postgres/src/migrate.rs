@@ -90,12 +90,14 @@ async fn found(connection: &Connection, config: &PostgresConfig) -> Result<Found
     })
 }
 
-/// Whether all functions are exactly those of the script.
+/// Whether all functions are exactly those of the script, and the tables have the column that these need.
 pub(crate) async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Failure> {
     // With full names, since the `search_path` is the role's (see `pinned.sql`).
     let ours = "SELECT pg_catalog.count(*) FROM pg_catalog.pg_proc AS f \
                 WHERE f.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace($1)::pg_catalog.oid \
-                AND pg_catalog.strpos($2, f.prosrc) OPERATOR(pg_catalog.>) 0";
+                AND pg_catalog.strpos($2, f.prosrc) OPERATOR(pg_catalog.>) 0 \
+                AND EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attname OPERATOR(pg_catalog.=) 'table_oid' \
+                AND attrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1 OPERATOR(pg_catalog.||) '.state')::pg_catalog.oid)";
     let with: [(Parameter<'_>, Type); 2] = [(&schema, Type::TEXT), (&statements::schema(schema), Type::TEXT)];
     let found: i64 = one_value(&session.query_text(ours, &with).await?)?;
     Ok(usize::try_from(found) == Ok(statements::functions()))

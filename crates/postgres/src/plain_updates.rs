@@ -9,7 +9,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use fencepost_core::{batcher::Batched, name::Namespace};
+use fencepost_core::{batcher::Batched, name::Namespace, primary::Session as _};
 
 use crate::{
     batch::Change, connection::Connection, failure::Failure, record::one_value, session::Parameter,

@@ -11,6 +11,7 @@ use fencepost_core::{
     batcher::Batched,
     claim::{Holding, Mode, Release, Want},
     error::{Error, Operation},
+    primary::Session as _,
 };
 
 use crate::{

@@ -247,10 +247,6 @@ impl Session {
         let subscribe = async || self.script(&statements::listen_for_cells(&self.schema)).await;
         self.listens_for_cells.get_or_try_init(subscribe).await.copied()
     }
-
-    pub(crate) fn is_closed(&self) -> bool {
-        self.client.is_closed()
-    }
 }
 
 impl fencepost_core::primary::Session for Session {

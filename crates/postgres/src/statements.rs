@@ -230,7 +230,8 @@ pub(crate) fn schema(schema: &str) -> String {
 /// functions of an earlier program with the same tables.
 pub(crate) fn upgrade(schema: &str, from: i32) -> Option<String> {
     let steps = STEPS.get(usize::try_from(from).ok()?.checked_sub(1)?..)?;
-    Some(within(schema, &[steps, &FUNCTIONS, &[COLUMNS]].concat().join("\n")))
+    let head = "-- Run this in one transaction, as `psql --single-transaction` does. With half of it, no client can take a lock.\n";
+    Some(within(schema, &[&[head], steps, &FUNCTIONS, &[COLUMNS]].concat().join("\n")))
 }
 
 /// The number of functions.

@@ -11,6 +11,7 @@ use fencepost_core::{
     clock::Moment,
     diagnosis::{Finding, Severity},
     error::ErrorKind,
+    primary::Session as _,
 };
 use tokio::{sync::mpsc, task::JoinSet};
 

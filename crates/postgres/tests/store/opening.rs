@@ -200,17 +200,17 @@ async fn c2_a_release_while_nothing_can_be_written_is_worth_another_try() {
 async fn an_upgrade_does_not_wait_for_a_dump() {
     let server = migrated(&[]).await;
     let url = server.url("postgres");
-    let (dump, admin) = (connected(&url).await, connected(&url).await);
-    let upgrade = fencepost_postgres::upgrade_script(&config(&url), 2).unwrap();
+    let (dump, config) = (connected(&url).await, config(&url));
+    server.sql("postgres", "DROP FUNCTION fencepost.batch");
     dump.batch_execute("BEGIN; LOCK fencepost.state IN ACCESS SHARE MODE").await.unwrap();
-    within(SOON, "it needs no new column", admin.batch_execute(&upgrade)).await.unwrap();
+    assert_eq!(within(SOON, "it needs no new column", migrate(&config)).await.unwrap(), Migrated::Upgraded);
 
     dump.batch_execute("ALTER TABLE fencepost.state DROP table_oid; COMMIT").await.unwrap();
     dump.batch_execute("BEGIN; LOCK fencepost.state IN ACCESS SHARE MODE").await.unwrap();
-    let error = within(SOON, "it gives up", admin.batch_execute(&upgrade)).await.unwrap_err();
-    assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::LOCK_NOT_AVAILABLE));
+    let error = within(SOON, "it gives up", migrate(&config)).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("a dump"), "{error}");
     dump.batch_execute("COMMIT").await.unwrap();
-    admin.batch_execute(&upgrade).await.unwrap();
+    assert_eq!(migrate(&config).await.unwrap(), Migrated::Upgraded);
     granted(&super::client(&server).await, &claim("x", TTL)).await;
 }
 

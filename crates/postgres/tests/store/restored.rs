@@ -57,6 +57,19 @@ async fn f1_fences_rise_over_a_dump_restored_in_its_place() {
     assert!(fence(&beside, "x").await > last);
 }
 
+/// The tables of the first release lack the column that tells a restored dump.
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_fences_rise_over_a_dump_from_right_after_the_upgrade() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "ALTER TABLE fencepost.state DROP table_oid");
+    migrate(&config(&server.url("postgres"))).await.unwrap();
+    let dump = server.dump("postgres");
+    let before = fence(&client(&server).await, "x").await;
+    server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
+    server.sql("postgres", &dump);
+    assert!(fence(&client(&server).await, "x").await > before);
+}
+
 /// A move from another store can raise the fences far above the time.
 #[tokio::test(flavor = "multi_thread")]
 async fn f1_high_fences_and_versions_of_cells_rise_over_each_restore_of_a_dump() {

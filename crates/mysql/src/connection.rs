@@ -61,18 +61,9 @@ impl Connection {
     /// Sends a statement. If the connection breaks, it sends the statement once more on a new one, so that the restart of a
     /// server is no error. Only for statements that can be repeated.
     pub(crate) async fn call(&self, text: String) -> Result<Answer, Failure> {
-        self.repeatedly(text, Delivery::Repeatable).await
-    }
-
-    /// The same for a renewal, which passes the other statements of this client.
-    pub(crate) async fn call_first(&self, text: String) -> Result<Answer, Failure> {
-        self.repeatedly(text, Delivery::Renewal).await
-    }
-
-    async fn repeatedly(&self, text: String, delivery: Delivery) -> Result<Answer, Failure> {
-        match self.send(&text, delivery).await {
+        match self.send(&text, Delivery::Repeatable).await {
             Err(first) if first.cause == Cause::Broken => {
-                Box::pin(self.send(&text, delivery)).await.map_err(|failure| failure.after(&first))
+                Box::pin(self.send(&text, Delivery::Repeatable)).await.map_err(|failure| failure.after(&first))
             }
             answer => answer,
         }

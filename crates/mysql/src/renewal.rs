@@ -88,7 +88,7 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Result<Option<Re
         text += statements::IN_NO_SESSION; // another client's session may have ended
     }
     let counted_from = Sent::now(&*client.clock);
-    let answer = unless_conflict(client.connection.call_first(text).await)?;
+    let answer = unless_conflict(client.connection.call(text).await)?;
     let all = answer.is_some_and(|answer| answer.changed == claims.len() as u64);
     Ok(all.then_some(Renewal::Renewed { counted_from, ttl: ttl.get() }))
 }

@@ -1,5 +1,10 @@
 //! One connection to one server. A task of its own owns it and sends one statement after the other, so a caller can drop its
 //! future at any point without breaking the connection (C1).
+//!
+//! # Design
+//!
+//! **The task marks a renewal, not the statement.** A renewal reads and replaces records by the core's functions, as a claim does.
+//! Rejected: a parameter through all of them, which only this store needs.
 
 use std::{
     sync::{
@@ -29,6 +34,15 @@ const QUEUE: usize = 64;
 /// After such a pause the server may have closed the connection.
 const IDLE: Duration = Duration::from_secs(1);
 
+tokio::task_local! {
+    static RENEWING: ();
+}
+
+/// Lets the statements of `renewal` pass the others that wait for the connection (R1).
+pub(crate) async fn first<T>(renewal: impl Future<Output = T>) -> T {
+    RENEWING.scope((), renewal).await
+}
+
 /// A connection. It ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -47,15 +61,13 @@ struct Request {
     answer: oneshot::Sender<Result<Answer, Failure>>,
 }
 
-/// How often a statement may arrive, and how long it may wait.
+/// How often a statement may arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// The client must not send it again when its outcome is unknown.
     Once,
     /// The client can repeat it.
     Repeatable,
-    /// The same for a renewal, which must not wait behind claims (R1).
-    Renewal,
 }
 
 #[derive(Debug)]
@@ -116,7 +128,7 @@ impl Session {
     /// Sends a statement and waits for its answer.
     pub(crate) async fn send(&self, text: String, delivery: Delivery) -> Result<Answer, Failure> {
         let (answer, answered) = oneshot::channel();
-        let queue = if delivery == Delivery::Renewal { &self.renewals } else { &self.requests };
+        let queue = if RENEWING.try_with(|()| ()).is_ok() { &self.renewals } else { &self.requests };
         if queue.send(Request { text, delivery, answer }).await.is_err() {
             return Err(failure::broken_before());
         }

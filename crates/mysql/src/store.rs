@@ -23,7 +23,7 @@ use crate::{
     config::{Mode, MysqlConfig},
     diagnosis,
     failure::STORE,
-    listener, listing, release, renewal,
+    listener, listing, release, renewal, session,
 };
 
 /// Locks in the rows of a MySQL or MariaDB table. Of the class [`Correctness`]: each grant has a fence.
@@ -113,7 +113,7 @@ impl Store for MysqlStore {
     }
 
     fn renew<'a>(&'a self, claims: &'a [Arc<Claim>]) -> BoxFuture<'a, Vec<Result<Renewal, Error>>> {
-        Box::pin(renewal::renew(&self.client, claims))
+        Box::pin(session::first(renewal::renew(&self.client, claims)))
     }
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {

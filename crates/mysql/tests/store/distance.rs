@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use fencepost_core::{claim::Renewal, store::Store};
+use fencepost_core::{
+    claim::{Mode, Renewal},
+    store::Store,
+};
 use fencepost_mysql::MysqlStore;
 use fencepost_servers::{Condition, MysqlServer, Network};
 use futures_util::future::join_all;
@@ -53,17 +56,18 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
 async fn r1_a_renewal_passes_the_claims_of_its_client() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "").await;
-    let held = take(&store, "x", TTL).await;
+    let held = [claim_as("read", TTL, Mode::Shared), claim("written", TTL)];
+    join_all(held.iter().map(|claim| granted(&store, claim))).await;
     // The claims take 20 s or more, and the first statement of each is in the queue before the renewal.
     network.set(Condition::SlowReplies(ms(100)));
     let claims: Vec<_> = (0..200).map(|number| claim(&number.to_string(), TTL)).collect();
     let renew = async {
         tokio::time::sleep(ms(200)).await;
-        within(SOON, "an answer", renewed(&store, &held)).await
+        within(SOON, "an answer", store.renew(&held)).await
     };
     tokio::select! {
         _ = join_all(claims.iter().map(|claim| granted(&store, claim))) => panic!("the renewal came last"),
-        renewal = renew => assert!(matches!(renewal, Ok(Renewal::Renewed { .. })), "{renewal:?}"),
+        renewals = renew => assert!(renewals.iter().all(is_renewed), "{renewals:?}"),
     }
 }
 

@@ -57,7 +57,9 @@ pub(crate) fn opened(path: &Path) -> io::Result<File> {
     match linked {
         // Another was faster.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path),
-        linked => linked.map(|()| file),
+        // The file system may have no links.
+        Err(_) => options.create(true).open(path).and_then(|file| share(&file, path).map(|()| file)),
+        Ok(()) => Ok(file),
     }
 }
 

@@ -46,15 +46,9 @@ impl Tickets {
 
     /// Adds the tickets that do not exist yet, and returns how many. A ticket that is done leaves no trace.
     ///
-    /// # Errors
-    /// If the name of a ticket is empty.
-    ///
     /// # Cancel safety
     /// After a drop, all or none were added. You can repeat it, but that also adds tickets again that are done by then.
     pub async fn put<C: ConnectionLike>(&self, connection: &mut C, tickets: &[&str]) -> RedisResult<u64> {
-        if tickets.contains(&"") {
-            return Err((redis::ErrorKind::Client, "the name of a ticket is empty, so no ticket was added").into());
-        }
         let Self([free, _, _, tries]) = self;
         PUT.on(&[free, tries]).arg(tickets).invoke(connection).await
     }

@@ -15,8 +15,8 @@ use crate::{keys::beside, script::Script};
 
 static CALL: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../scripts/fenced_call.lua")));
 
-/// The most arguments of one command after its key: Lua's stack holds some 8,000.
-const MAX_ARGUMENTS: usize = 7_000;
+/// The most arguments of one command after its key: Lua's stack holds 8,000, and Redis needs some for the reply.
+const MAX_ARGUMENTS: usize = 7_990;
 
 /// Keys that reject commands with an older fence than they have seen.
 ///
@@ -60,7 +60,7 @@ impl<'a, C: ConnectionLike> FencedKeys<'a, C> {
         self.call(key, fence, "GET", &[] as &[&str]).await
     }
 
-    /// Runs one command on the key: `command KEY arguments…`, with at most 7,000 arguments. Do not use commands for
+    /// Runs one command on the key: `command KEY arguments…`, with at most 7,990 arguments. Do not use commands for
     /// several keys: they would write the other keys without a check. A reply that is a number is exact only up to 2^53, since it
     /// passes through Lua.
     ///

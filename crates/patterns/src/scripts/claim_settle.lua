@@ -11,8 +11,8 @@
 -- Replies those that were the worker's. Atomic.
 
 -- A server that has reached `maxmemory` refuses a script's first write if that may need memory, and no later one. This one needs none
--- and changes nothing, so that workers keep their tickets on a full server.
-redis.call('HDEL', KEYS[3], '')
+-- and changes nothing, so that workers keep their tickets on a full server. The field is not UTF-8, so no ticket has that name.
+redis.call('HDEL', KEYS[3], '\255')
 
 local ours = {}
 for place = 3, #ARGV do

@@ -10,7 +10,7 @@
 --
 -- Replies tickets and how often each was handed out, this time included, in turn. Atomic.
 
-redis.call('HDEL', KEYS[3], '') -- changes nothing; claim_settle.lua says why a full server needs it
+redis.call('HDEL', KEYS[3], '\255') -- changes nothing; claim_settle.lua says why a full server needs it
 
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)

@@ -176,6 +176,16 @@ async fn tickets_in_redis_come_back_to_another_who_alone_is_heard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_ticket_in_redis_can_have_an_empty_name() {
+    let server = RedisServer::start();
+    let mut redis = connection(&server.url()).await;
+    let (mails, worker) = (Tickets::called("mails").unwrap(), Worker::new().unwrap());
+    assert_eq!(mails.put(&mut redis, &[""]).await.unwrap(), 1);
+    assert_eq!(mails.take(&mut redis, &worker, 1, SPAN).await.unwrap().len(), 1);
+    assert_eq!(mails.done(&mut redis, &worker, &[""]).await.unwrap(), [""]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_keeps_and_settles_its_tickets_on_a_full_server() {
     let server = RedisServer::start();
     let mut redis = connection(&server.url()).await;

@@ -310,10 +310,10 @@ async fn a_redis_key_of_any_type_is_checked_and_a_refused_command_writes_nothing
     let many = vec!["x"; 9_000];
     let too_many = keys.call::<u64>("list", fence(7), "RPUSH", &many).await;
     assert!(
-        matches!(&too_many, Err(Refused::Failed(error)) if error.to_string().contains("9000 of 7000")),
+        matches!(&too_many, Err(Refused::Failed(error)) if error.to_string().contains("9000 of 7990")),
         "{too_many:?}"
     );
-    assert_eq!(keys.call::<u64>("list", fence(6), "RPUSH", &many[..7_000]).await.unwrap(), 7_002, "not advanced to 7");
+    assert_eq!(keys.call::<u64>("list", fence(6), "RPUSH", &many[..7_990]).await.unwrap(), 7_992, "not advanced to 7");
     server.command(&["SCRIPT", "FLUSH"]);
     let () = keys.call("list", fence(6), "DEL", &[] as &[&str]).await.unwrap();
     let late = keys.call::<u64>("list", fence(5), "RPUSH", "c").await;

@@ -32,7 +32,7 @@ const JOB: &str = "FENCEPOST_TEST_JOB";
 pub(crate) fn start(job: &Job) -> Running {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "processes::the_work_of_a_process", "--nocapture"]).stdout(Stdio::null());
-    Running(KilledOnDrop(command.env(JOB, serde_json::to_string(job).unwrap()).spawn().unwrap()))
+    Running { process: KilledOnDrop(command.env(JOB, serde_json::to_string(job).unwrap()).spawn().unwrap()) }
 }
 
 /// Does nothing unless this is a process that a test has started.
@@ -51,7 +51,9 @@ fn the_work_of_a_process() {
     }
 }
 
-pub(crate) struct Running(KilledOnDrop);
+pub(crate) struct Running {
+    process: KilledOnDrop,
+}
 
 impl Running {
     /// As `kill -9` does.
@@ -61,11 +63,11 @@ impl Running {
 
     /// A process that has failed makes no progress, and the test would wait for it in vain.
     fn has_not_failed(&mut self) {
-        assert!(self.0.0.try_wait().unwrap().is_none_or(|status| status.success()), "a process failed");
+        assert!(self.process.0.try_wait().unwrap().is_none_or(|status| status.success()), "a process failed");
     }
 
     pub(crate) fn ended(mut self) {
-        eventually(|| self.0.0.try_wait().unwrap().is_some());
+        eventually(|| self.process.0.try_wait().unwrap().is_some());
         self.has_not_failed();
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fencepost::{Acquired, Attempt, Correctness, Lease, Locks, clock::ManualClock};
 
 mod paths;
+mod uses;
 
 /// Tests of the client.
 #[path = "crates/fencepost/tests/client"]

@@ -24,6 +24,9 @@ pub const MAX_CELL_BYTES: usize = 256 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
+/// A version that no store reaches, whether it counts from 0 or takes the time in microseconds. Lua's numbers still hold it.
+const NEVER: Version = Version((1 << 53) - 1);
+
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -165,7 +168,7 @@ pub trait Cells: fmt::Debug + Send + Sync {
     fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
         Box::pin(async move {
             // The removal of what never was needs the rights of any change.
-            Ok(self.change(&Change::remove(key.clone(), Version(0))?).await?.found_instead())
+            Ok(self.change(&Change::remove(key.clone(), NEVER)?).await?.found_instead())
         })
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fencepost_core::{
     capabilities::Capabilities,
-    cells::Cells,
+    cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
     clock::{BootClock, Clock},
     diagnosis::Finding,
@@ -112,7 +112,7 @@ impl Store for EtcdStore {
     }
 
     fn cells(&self) -> Option<&dyn Cells> {
-        Some(&*self.client)
+        Some(self)
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
@@ -156,4 +156,18 @@ fn answer_to<'a, T>(
 ) -> BoxFuture<'a, Result<T, Error>> {
     // An `async` block would have room for `answer` twice.
     Box::pin(answer.map_err(move |failure| failure.error(operation, name)))
+}
+
+impl Cells for EtcdStore {
+    fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
+        self.client.read(key)
+    }
+
+    fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
+        self.client.change(change)
+    }
+
+    fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
+        self.client.changed(key, seen)
+    }
 }

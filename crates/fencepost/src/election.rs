@@ -67,11 +67,17 @@ const MAX_YIELDS: u32 = 8;
 /// The leader holds the lock of the election's name. Its word, for instance its address, is in a cell for everybody who
 /// wants to know who leads. The word can be out of date for a moment, and it ends with the leader's TTL. A resource
 /// must decide by the term, which is the [fence](crate::Fence) of the leader's lease.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Election<P> {
     locks: Locks<P>,
     name: LockName,
     cell: Cell<Leader>,
+}
+
+impl<P> Clone for Election<P> {
+    fn clone(&self) -> Self {
+        Self { locks: self.locks.clone(), name: self.name.clone(), cell: self.cell.clone() }
+    }
 }
 
 /// The leader, as observers see it.

@@ -162,7 +162,10 @@ pub(crate) async fn acquire_lease<P: Purpose, H: Hold>(
     let acquire = Acquire::new(client, claim, options.upkeep);
     Ok(match acquire.run(options.wait).await? {
         Attempt::Acquired((machine, grant)) => Attempt::Acquired(acquire.into_lease(machine, grant)),
-        Attempt::Busy(busy) => Attempt::Busy(busy),
+        Attempt::Busy(mut busy) => {
+            busy.holder.iter_mut().for_each(|holder| holder.claimant = holder.claimant.without_process());
+            Attempt::Busy(busy)
+        }
     })
 }
 

@@ -19,11 +19,14 @@
 //! **Of a client's waiters far back in one queue, only the first asks.** They would all ask the same, and the answer lists the
 //! whole queue.
 
-use std::{collections::HashMap, convert::Infallible, future::pending, os::fd::OwnedFd, time::Duration};
+use std::{
+    collections::HashMap, convert::Infallible, future::pending, os::fd::OwnedFd, sync::mpsc, thread, time::Duration,
+};
 
 use fencepost_core::{
     claim::{Claim, Claimant, Contention, Holder, Holding, LockState, Mode, Release, Want},
     clock,
+    fork::PerProcess,
     mutex::Mutex,
     name::LockName,
     process::{Life, Process},
@@ -33,7 +36,10 @@ use futures_util::{
     FutureExt,
     future::{OptionFuture, Shared, WeakShared, join_all, select_all},
 };
-use tokio::net::unix::pipe::Receiver;
+use tokio::{
+    net::unix::pipe::Receiver,
+    runtime::{Builder, Handle},
+};
 
 use super::Client;
 
@@ -208,14 +214,45 @@ impl Neighbours {
     }
 }
 
-/// `None` if the runtime cannot watch the process.
+/// A runtime of its own watches the descriptors, since the caller's may have no I/O. `None` if its thread cannot start.
+static WATCHER: PerProcess<Option<Handle>> = PerProcess::new(|| {
+    let (started, handle) = mpsc::channel();
+    let watch = move || {
+        if let Ok(runtime) = Builder::new_current_thread().enable_io().build()
+            && started.send(runtime.handle().clone()).is_ok()
+        {
+            runtime.block_on(pending::<()>());
+        }
+    };
+    thread::Builder::new().name("fencepost-ends".to_owned()).spawn(watch).ok()?;
+    handle.recv().ok()
+});
+
+/// `None` if the process cannot be watched.
 fn end_of(process: OwnedFd) -> Option<End> {
-    // What watches a pipe watches any descriptor. Other processes reach a store through the runtime's I/O, so the runtime has it.
+    let _there = WATCHER.get().as_ref()?.enter();
+    // What watches a pipe watches any descriptor.
     let process = Receiver::from_owned_fd_unchecked(process).ok()?;
     let end: BoxFuture<'static, ()> = Box::pin(async move {
         if process.readable().await.is_err() {
-            pending::<()>().await; // the runtime has ended
+            pending::<()>().await; // an error is no proof of an end
         }
     });
     Some(end.shared())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn o5_a_runtime_without_io_learns_of_an_end() {
+        let (reader, writer) = std::io::pipe().unwrap();
+        Builder::new_current_thread().build().unwrap().block_on(async {
+            let end = end_of(reader.into()).unwrap();
+            assert!(end.clone().now_or_never().is_none());
+            drop(writer);
+            end.await;
+        });
+    }
 }

@@ -7,14 +7,19 @@ use std::{
 };
 
 use fencepost_core::{
+    claim::Mode,
     error::{Error, ErrorKind, Operation},
-    purpose::Decided,
+    purpose::{Decided, Purpose},
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Member, Members};
-use crate::{client::watchdog::LeaseState, lease::Lease, request::Attempt};
+use crate::{
+    client::watchdog::LeaseState,
+    lease::Lease,
+    request::{Attempt, LockRequest},
+};
 
 impl<P: Decided> Member<P> {
     /// Divides the work of the group into `count` shards, with numbers from 0. Each member holds the lock
@@ -84,11 +89,11 @@ pub enum ShardEvent<P> {
     },
 }
 
-impl<P: Decided> Shards<'_, P> {
+impl<P: Purpose> Shards<'_, P> {
     /// Waits for the next change. This member asks for new shards and leaves others only while you call it.
     ///
     /// # Errors
-    /// As for [`LockRequest::acquire`](crate::lock::LockRequest::acquire) for one of the shards; the next call asks for
+    /// As for [`LockRequest::acquire`] for one of the shards; the next call asks for
     /// it again. [`ErrorKind::Closed`] if the locks are closed, after a [`ShardEvent::Leave`] for each shard that
     /// was not [lost](Shards::lost).
     ///
@@ -157,7 +162,8 @@ impl<P: Decided> Shards<'_, P> {
 
     fn request(&mut self, shard: u32) {
         let Members { locks, name, .. } = &self.member.members;
-        let request = locks.lock(format!("{name}/shard/{shard}")).ttl(self.ttl).label("shard", shard.to_string());
+        let request = LockRequest::new(locks.client().clone(), &format!("{name}/shard/{shard}"), Mode::Exclusive);
+        let request = request.ttl(self.ttl).label("shard", shard.to_string());
         let ((mut tell, told), has_answer) = (oneshot::channel(), self.has_answer.clone());
         self.requested.insert(shard, told);
         // A request that stood still between two calls of `next` could keep a connection from the renewals.

@@ -147,21 +147,26 @@ fn nobody_reads() -> bool {
 /// Begins to log to stderr: warnings, with `-v` this program's own steps, and what libraries say only when asked for more. Called in
 /// the process that does the work.
 fn log(global: &arguments::Global) {
+    // With `--json`, programs read stderr too.
+    log_at(global.verbose, !global.quiet && !global.json);
+}
+
+fn log_at(verbose: u8, warns: bool) {
     use tracing_subscriber::{
         filter::{LevelFilter, Targets},
         fmt::format::FmtSpan,
         layer::SubscriberExt,
         util::SubscriberInitExt,
     };
-    let (what, steps) = match global.verbose {
-        0 if global.quiet => return,
+    let (what, steps) = match verbose {
+        0 if !warns => return,
         0 => (Targets::new().with_target("fencepost", LevelFilter::WARN), FmtSpan::NONE),
         1 => (Targets::new().with_target("fencepost", LevelFilter::DEBUG), FmtSpan::CLOSE),
         _ => (Targets::new().with_default(LevelFilter::TRACE), FmtSpan::NEW | FmtSpan::CLOSE),
     };
     let lines = tracing_subscriber::fmt::layer().with_span_events(steps).with_ansi(std::io::stderr().is_terminal());
     let lines = lines.with_writer(std::io::stderr);
-    if global.verbose == 0 {
+    if verbose == 0 {
         tracing_subscriber::registry().with(lines.without_time().with_target(false)).with(what).init();
     } else {
         tracing_subscriber::registry().with(lines).with(what).init();

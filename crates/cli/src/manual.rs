@@ -9,8 +9,8 @@ use crate::{arguments::Arguments, exit::Ending};
 
 /// The page about the whole, or about one verb, as roff.
 pub(crate) fn page(verb: Option<&str>) -> Result<String, Ending> {
-    // There is no page about `help`, so no page may refer to it.
-    let mut whole = Arguments::command().disable_help_subcommand(true);
+    // The packages have no page about `help`, so no page may refer to it.
+    let mut whole = Arguments::command().disable_help_subcommand(verb != Some("help"));
     // What every verb takes over from the whole is known from here on.
     whole.build();
     let command = match verb {

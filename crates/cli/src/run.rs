@@ -87,7 +87,8 @@ impl Once<'_> {
         let Some(period) = self.run.once_per else { return Ok(None) };
         let name = &self.run.wanted.names[0];
         let once = locks.once_per(name.as_str(), period.get())?;
-        let claiming = self.supervisor.unless_interrupted(self.patience.bound(once.claim()));
+        // The waiting time does not end this: a claim that is dropped can still use up the period.
+        let claiming = self.supervisor.unless_interrupted(once.claim());
         let due = tokio::select! {
             biased;
             due = claiming => due??,

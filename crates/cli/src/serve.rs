@@ -40,7 +40,7 @@ pub(crate) struct Serve {
 
 /// Carries the verb out.
 pub(crate) fn serve(global: &Global, verb: Serve) -> Ending {
-    crate::log(global);
+    crate::log_at(global.verbose, !global.quiet);
     // Before there are other threads, which inherit it.
     let held = match signals::hold() {
         Ok(held) => held,

@@ -57,20 +57,20 @@ fn it_warns_of_the_proc_of_another_namespace() {
     assert!(finished.stderr.contains("/proc belongs to another pid namespace"), "{}", finished.stderr);
 }
 
-/// Its clock counts from another start.
+/// Its clock counts from another start. The second time, the cell is as the first release wrote it there: with the host's boot id, and a
+/// time that is over by the host's clock.
 #[test]
 fn a_result_is_kept_for_a_process_in_another_time_namespace() {
     let world = World::new();
     let once = "$FENCEPOST once k -- sh -c 'echo ran >&2'";
+    let shifted = format!("unshare --time --boottime 100000 --fork {once}");
+    let age = r#"find "${FENCEPOST_STORE#file:}" -type f -path '*/.cells/*' -exec sed -Ei '1s/^(fencepost-cell 1( \w+){3}) [0-9]+/\1 1/' {} +"#;
+    // On the host, that cell has expired.
     let script =
-        format!("unshare --time --fork true || exit 99; {once}; unshare --time --boottime 100000 --fork {once}");
+        format!("unshare --time --fork true || exit 99; {once}; {shifted}; {age}; {shifted}; echo aged >&2; {once}");
     let Some(finished) = as_process_1(&world, &["sh", "-c", &script]).filter(|finished| finished.code != 99) else {
         return;
     };
-    assert_eq!(
-        (finished.code, finished.stderr.lines().filter(|line| *line == "ran").count()),
-        (0, 1),
-        "{}",
-        finished.stderr
-    );
+    let said: Vec<_> = finished.stderr.lines().filter(|line| ["ran", "aged"].contains(line)).collect();
+    assert_eq!((finished.code, said), (0, vec!["ran", "aged", "ran"]), "{}", finished.stderr);
 }

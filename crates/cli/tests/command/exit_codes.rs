@@ -200,6 +200,7 @@ fn there_is_a_manual_page_for_the_whole_and_for_every_verb() {
         assert!(page.contains(&format!(".TH fencepost-{verb} 1")), "{verb}: {page}");
         assert!(page.contains(".SH EXAMPLE") && page.contains("\\-\\-store"), "{verb}: {page}");
     }
+    assert_eq!(world.finish(&["man", "help"]).code, 0);
     assert_eq!(world.finish(&["man", "no-such-verb"]).code, 64);
 }
 

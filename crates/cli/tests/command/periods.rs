@@ -82,3 +82,16 @@ fn a_command_that_was_killed_with_all_above_it_counts() {
     running.ended();
     assert_eq!(world.run(&["--once-per", "1h"], "a", "true").ended().code, 75);
 }
+
+/// The store is slow, because the test locks the file under which it changes the period's cell.
+#[test]
+fn the_waiting_time_does_not_cut_off_a_claim_of_the_period() {
+    let finished = World::new().shell(
+        r#"$FENCEPOST run --once-per 10ms job -- sleep 0.02
+        exec 9<"$(ls "${FENCEPOST_STORE#file:}"/fencepost/.cells/.lock-*)"
+        flock 9
+        (sleep 3; flock --unlock 9) &
+        $FENCEPOST run --wait 2s --once-per 10ms job -- echo ran 9<&-"#,
+    );
+    assert_eq!((finished.code, finished.stdout.as_str()), (0, "ran\n"), "{}", finished.stderr);
+}

@@ -212,6 +212,7 @@ fn warnings_are_told_unasked_and_steps_when_asked_for() {
     assert_eq!((warned.code, warned.stderr.lines().count()), (0, 1), "{}", warned.stderr);
     assert!(warned.stderr.contains("this Redis evicts keys"), "{}", warned.stderr);
     assert_eq!(world.finish(&["-q", "run", "a", "--", "true"]).stderr, "");
+    assert_eq!(world.finish(&["--json", "ls"]).stderr, "");
     world.tells_its_own_steps();
 }
 

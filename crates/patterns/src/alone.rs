@@ -39,7 +39,7 @@ pub(crate) fn file_name(key: &str) -> io::Result<String> {
     Ok(name)
 }
 
-/// Opens the file for reading and writing, and creates it if necessary. Every user who may write to the directory may
+/// Opens the file for reading and writing, and creates it if necessary. Every user who could replace it may
 /// use it, whatever the umask of the process that created it.
 pub(crate) fn opened(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
@@ -49,8 +49,7 @@ pub(crate) fn opened(path: &Path) -> io::Result<File> {
         file => return file,
     }
     // It appears with its rights: others would be shut out until they are set.
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{}", Owner::random().map_err(io::Error::other)?));
+    let beside = path.with_file_name(format!(".new-{}", Owner::random().map_err(io::Error::other)?));
     let file = options.clone().create_new(true).open(&beside)?;
     let linked = share(&file, path).and_then(|()| std::fs::hard_link(&beside, path));
     std::fs::remove_file(&beside)?;
@@ -63,10 +62,14 @@ pub(crate) fn opened(path: &Path) -> io::Result<File> {
     }
 }
 
+/// In a directory with this bit, such as `/tmp`, users must not change the files of others.
+const STICKY: u32 = 0o1000;
+
 /// Adds the rights that those need who may write the directory.
 fn share(file: &File, path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let writers = std::fs::metadata(directory)?.permissions().mode() & 0o022;
+    let mode = std::fs::metadata(directory)?.permissions().mode();
+    let writers = if mode & STICKY == 0 { mode & 0o022 } else { 0 };
     let (mut rights, before) = (file.metadata()?.permissions(), file.metadata()?.permissions().mode());
     rights.set_mode(before | writers | writers << 1);
     if rights.mode() == before { Ok(()) } else { file.set_permissions(rights) }
@@ -99,4 +102,20 @@ pub(crate) fn had(file: &File) -> io::Result<bool> {
 pub(crate) fn in_vain() -> io::Error {
     let said = format!("another process has locked the file for {STEP_WITHIN:?}; nothing was changed");
     io::Error::new(io::ErrorKind::TimedOut, said)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+
+    use super::*;
+
+    #[test]
+    fn a_file_can_have_the_longest_name_and_stays_its_users_in_a_sticky_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::set_permissions(&directory, Permissions::from_mode(0o1777)).unwrap();
+        let mode = |file: File| file.metadata().unwrap().permissions().mode();
+        let usual = mode(File::create(directory.path().join("usual")).unwrap());
+        assert_eq!(mode(opened(&directory.path().join("n".repeat(255))).unwrap()), usual);
+    }
 }

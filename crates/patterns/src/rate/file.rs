@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fencepost_core::clock::BootClock;
+use fencepost_core::clock::{BootClock, Clock};
 
 use super::{Decision, Rate};
 use crate::alone;
@@ -50,11 +50,13 @@ fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision>
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     let now = (BootClock.of_host().as_nanos() / 1000) as i64; // 292,000 years
-    // After a restart, and in a file that is no rate, nothing is remembered. A moment that the clock can have reached since the start is
-    // of this start, whatever the id: in systemd-nspawn, LXC and Proxmox it is the container's own.
+    // After a restart, and in a file that is no rate, nothing is remembered. Another id need not mean a restart: in systemd-nspawn,
+    // LXC and Proxmox it is the container's own. Then the file's age and the moment in it tell.
+    let age = BootClock.wall().duration_since(file.metadata()?.modified()?).unwrap_or_default();
+    let is_of_this_start = |due| age.as_micros() <= now as u128 && due <= now + rate.ahead_micros();
     let remembered = text.split_once(' ').and_then(|(of, due)| {
         let due: i64 = due.parse().ok()?;
-        (of == boot || due <= now + rate.ahead_micros()).then_some(due)
+        (of == boot || is_of_this_start(due)).then_some(due)
     });
     // No further ahead than the burst allows: it may have been larger when that was written.
     let due: i64 = remembered.unwrap_or(0).clamp(now, now + rate.ahead_micros());
@@ -97,6 +99,16 @@ mod tests {
         let path = directory.path().join("rate");
         std::fs::write(&path, format!("before {:020}", i64::MAX)).unwrap();
         let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
+        assert_eq!(step(&path, hourly, 1, "now").unwrap(), Decision::Through { left: 0 });
+    }
+
+    #[test]
+    fn a_file_from_before_the_start_denies_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rate");
+        let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
+        step(&path, hourly, 1, "before").unwrap();
+        std::fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(step(&path, hourly, 1, "now").unwrap(), Decision::Through { left: 0 });
     }
 

@@ -17,6 +17,7 @@ const LISTS: &[&str] = &[
     include_str!("bugs/waiting.txt"),
     include_str!("bugs/errors.txt"),
     include_str!("bugs/fences.txt"),
+    include_str!("bugs/patterns.txt"),
 ];
 
 /// A bug, and the test that must find it.

@@ -36,9 +36,9 @@ use crate::{
 };
 
 /// The label with the TTL of a lease by hand, for the service that renews it.
-const TTL: &str = "ttl";
+const TTL: &str = "fencepost.ttl";
 /// The label with the longest time that it may be held.
-const MAX_HOLD: &str = "max_hold";
+const MAX_HOLD: &str = "fencepost.max_hold";
 
 /// A lease that is held: for a lock, or for work that is done once.
 #[derive(Debug, Serialize, ToSchema)]
@@ -286,7 +286,7 @@ fn not_handed_over(error: Error) -> Problem {
     }
 }
 
-/// The time span in the last label of this name: the client may have set others.
+/// The time span in the label of this name.
 fn span(claimant: &Claimant, name: &str) -> Option<Duration> {
     claimant.labels.iter().rfind(|(key, _)| key == name).and_then(|(_, span)| parse_span(span))
 }

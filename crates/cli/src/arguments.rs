@@ -15,6 +15,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use fencepost::{Fence, LockName, Namespace, Ttl, lock::Owner, memory, registry, url::StoreUrl};
+use fencepost_core::invisible;
 
 use self::values::{fence, name, namespace, owner, ttl};
 pub(crate) use self::{
@@ -359,8 +360,18 @@ impl Global {
             Some(url) => return Ok(url.clone()),
             None => {}
         }
-        let stated = |variable| std::env::var_os(variable).map(PathBuf::from);
-        default_store(stated("XDG_STATE_HOME"), stated("HOME")).ok_or_else(|| {
+        let stated = |variable| {
+            let path = std::env::var_os(variable);
+            match path.as_ref().and_then(|path| invisible::end_of(&path.to_string_lossy())) {
+                Some(end) => {
+                    Err(format!("{variable} {end}, so other processes would use another default store; remove it"))
+                }
+                None => Ok(path.map(PathBuf::from)),
+            }
+        };
+        let state = stated("XDG_STATE_HOME")?.filter(|state| state.is_absolute());
+        let home = if state.is_some() { None } else { stated("HOME")? };
+        default_store(state, home).ok_or_else(|| {
             "there is no default store, because neither HOME nor XDG_STATE_HOME is set; name a store with --store or \
              FENCEPOST_STORE"
                 .into()

@@ -77,6 +77,19 @@ fn the_command_inherits_no_descriptor_and_no_held_back_signal() {
     assert_eq!(lines[0], lines[1], "it leads a process group of its own");
 }
 
+/// As in an environment file that was saved on Windows.
+#[test]
+fn a_state_directory_with_an_invisible_end_is_refused() {
+    let world = World::new();
+    for variable in ["XDG_STATE_HOME", "HOME"] {
+        let mut command = world.command(&["run", "a", "--", "true"]);
+        command.env_remove("FENCEPOST_STORE").env_remove("XDG_STATE_HOME");
+        let finished = Running::of(command.env(variable, world.directory.path().join("state\r"))).ended();
+        assert_eq!(finished.code, 64, "{}", finished.stderr);
+        assert!(finished.stderr.contains(&format!("{variable} ends with a carriage return")), "{}", finished.stderr);
+    }
+}
+
 #[test]
 fn the_store_is_a_directory_in_the_users_state_directory_unless_said_otherwise() {
     let world = World::new();

@@ -28,7 +28,8 @@
 //!
 //! # Fences from another store
 //!
-//! Redis issues no fences. [`Locks::fenced_by`](crate::Locks::fenced_by) takes the lock there and draws the fence from a second store.
+//! Redis issues fences only with `?fence=clock` in its URL. To depend on no clock, [`Locks::fenced_by`](crate::Locks::fenced_by) takes
+//! the lock there and draws the fence from a second store.
 //! Such a fence puts writes in order; it does not prove that its holder has the lock. See [`FencedBy`].
 
 mod fenced_by;

@@ -1,11 +1,11 @@
-//! Distributed locks on a directory, Redis, PostgreSQL, etcd or ZooKeeper.
+//! Distributed locks on a directory, Redis, PostgreSQL, MySQL, Deno KV, etcd or ZooKeeper.
 //!
 //! The page of each module begins with an example.
 //!
 //! | task | call | module |
 //! |---|---|---|
 //! | [Exclude a job](#exclude-a-job) | [`Locks::lock`] | [`lock`] |
-//! | Elect a leader | [`Locks::election`] | [`election`] |
+//! | [Elect a leader](#elect-a-leader) | [`Locks::election`] | [`election`] |
 //! | [Protect a table by fences](#protect-a-table-by-fences) | [`Locks::fenced`] | [`fence`] |
 //! | Do something once | [`Locks::once`], [`Locks::once_per`] | [`once`] |
 //! | Let at most N run | [`Locks::semaphore`] | [`semaphore`] |
@@ -42,6 +42,21 @@
 //!
 //! The client renews the lease until you release or drop it. The module [`lock`] also has read-write locks, several locks at once and
 //! re-entrant locks.
+//!
+//! # Elect a leader
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), fencepost::Error> {
+//! # use fencepost::{Acquired, Locks};
+//! let election = Locks::open("memory:leaders").await?.fenced()?.election("scheduler")?;
+//! if let Acquired(leadership) = election.campaign("10.0.0.5:8080").acquire().await? {
+//!     leadership.run(async { /* lead; dropped if the leadership is lost */ }).await?;
+//!     leadership.resign().await?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
 //!
 //! # Protect a table by fences
 //!

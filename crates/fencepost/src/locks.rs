@@ -195,12 +195,10 @@ impl Locks<Undecided> {
             FenceSource::None(why) => {
                 let said = format!("{} cannot issue a fence: {why}", capabilities.store);
                 let others = registry::stores_with_fence();
-                let option = others.iter().find_map(|url| url.strip_prefix(capabilities.url));
-                let add = option.map_or(String::new(), |option| format!("add `{option}` to the URL, or "));
                 Err(Error::new(ErrorKind::Unsupported, Operation::Open, said)
                     .not_applied()
                     .in_store(capabilities.store)
-                    .advise(format!("{add}use a store that can: {}", others.join(", "))))
+                    .advise(format!("use a store that can: {}", others.join(", "))))
             }
         }
     }

@@ -59,7 +59,8 @@ impl FencedTable {
             format!(
                 "CREATE TRIGGER {trigger} BEFORE UPDATE ON {table} FOR EACH ROW\n\
                  IF COALESCE(NEW.{column}, 0) < OLD.{column} THEN\n    \
-                 SIGNAL SQLSTATE '{STALE_FENCE}' SET MESSAGE_TEXT = 'the fence is stale: this row has seen a newer one';\n\
+                 SIGNAL SQLSTATE '{STALE_FENCE}' SET MESSAGE_TEXT = \
+                 'the fence is stale: this row has seen a newer one; if fences come from clocks, compare the clocks';\n\
                  END IF"
             ),
         ]

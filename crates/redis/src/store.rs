@@ -233,7 +233,8 @@ pub fn capabilities() -> Capabilities {
         class: Class::Efficiency,
         scope: "",
         fence: FenceSource::None(
-            "its replication is asynchronous: a failover or a restart can lose a grant, and would lose the counter with it",
+            "its replication is asynchronous: a failover or a restart can lose a grant, and would lose the counter \
+             with it; for fences from the server's clock, add `?fence=clock` to the URL",
         ),
         expires: true,
         freed_on_death: FreedOnDeath::AfterTtl,

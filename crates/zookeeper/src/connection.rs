@@ -141,9 +141,11 @@ impl Servers {
                         .map_err(|_| Rejection::Unavailable("has no valid host name".into()))?;
                     let secured = TlsConnector::from(tls.newest()).connect(name, stream).await;
                     Box::new(secured.map_err(|error| match error.kind() {
-                        // A server that is starting or shutting down closes the connection.
+                        // The client cannot tell a server that is starting or shutting down from a port without TLS.
                         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-                            closed(error)
+                            let said = "closes the connection in the TLS handshake, because it is starting, or because \
+                                        the port has no TLS and the URL must begin with `zookeeper:`";
+                            Rejection::Unavailable(said.to_owned())
                         }
                         _ => Rejection::Misconfigured(failure::tls(address, &error)),
                     })?)

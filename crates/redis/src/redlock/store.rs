@@ -164,7 +164,8 @@ pub fn capabilities() -> Capabilities {
         class: Class::Efficiency,
         scope: "bears the loss of a minority",
         fence: FenceSource::None(
-            "a majority of independent servers has no place to count: their counters do not make one that only rises",
+            "a majority of independent servers has no place to count: their counters do not make one that only \
+             rises; for fences from their clocks, add `?fence=clock` to the URL",
         ),
         expires: true,
         freed_on_death: FreedOnDeath::AfterTtl,

@@ -69,6 +69,7 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     assert!(matches!(plain.kind(), ErrorKind::Unavailable | ErrorKind::Misconfigured), "{plain}");
     let crossed = refused(format!("zookeepers://{}?ca={}", server.address(), at("ca.pem"))).await;
     assert!(matches!(crossed.kind(), ErrorKind::Unavailable | ErrorKind::Misconfigured), "{crossed}");
+    assert!(crossed.to_string().contains("TLS"), "{crossed}");
 
     // A new connection has the new certificates.
     server.kill();

@@ -57,7 +57,7 @@ fn tables(has_our_functions: bool) -> Finding {
         return Finding::ok("tables", format!("version {VERSION}, which this program needs"));
     }
     Finding::ok("tables", format!("version {VERSION}, with the functions of another version of Fencepost"))
-        .matters(Severity::Risk, "older functions lack the safety fixes of the changelog")
+        .matters(Severity::Risk, "older functions lack safety fixes; after half an upgrade, no client can take a lock")
         .change("run `fencepost migrate` with the newest version that you use")
 }
 

@@ -20,6 +20,7 @@ ALTER FUNCTION fencepost.force SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.resize SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.look_at_cell SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.change_cell SET search_path = pg_catalog, pg_temp;
+ALTER FUNCTION fencepost.find_epoch SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.follow_clock SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.session_number SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.tidy SET search_path = pg_catalog, pg_temp;

@@ -109,6 +109,11 @@ impl<S: Session> Primary<S> {
         }
     }
 
+    /// Gives a session up because its server refuses to write. The next one begins with the next server.
+    pub fn move_on(&self, session: &Arc<S>) {
+        self.forget(session, |_| _ = self.last.fetch_add(1, Relaxed));
+    }
+
     /// Drops the session, and makes no new one.
     pub fn close(&self) {
         *self.current.lock() = Current { session: None, closed: true };

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use fencepost_core::error::{Error, ErrorKind, Operation, chain, one_line};
+use fencepost_core::{
+    error::{Error, ErrorKind, Operation, chain, one_line},
+    url::settings::certificate_advice,
+};
 use http::StatusCode;
 
 /// The store's name in messages.
@@ -37,8 +40,9 @@ pub(crate) fn unreachable(error: &hyper_util::client::legacy::Error, address: &s
         return broken(error);
     }
     if ["certificate", "fatal alert", "corrupt message"].iter().any(|part| text.contains(part)) {
-        return misconfigured(format!("no TLS connection to {address}: {text}"))
-            .advise("name the server's authority with `ca`, or write `denokv:` for a server without TLS");
+        let advice = certificate_advice(&text)
+            .unwrap_or("name the server's authority with `ca`, or write `denokv:` for a server without TLS");
+        return misconfigured(format!("no TLS connection to {address}: {text}")).advise(advice);
     }
     let said = if text.contains("Connection refused") {
         format!("nothing listens at {address}")

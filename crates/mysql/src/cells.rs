@@ -30,6 +30,14 @@ pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>
     find(client, key).await.map_err(of(key))
 }
 
+/// The plan of a statement needs the same rights as the statement: here those to add a cell and to change one.
+pub(crate) async fn read_to_change(client: &Client, key: &LockName) -> Result<Option<Cell>, Error> {
+    let plan = "EXPLAIN INSERT INTO fencepost_cells SELECT * FROM fencepost_cells AS other WHERE 1 = 0 \
+                ON DUPLICATE KEY UPDATE fencepost_cells.version = 0";
+    client.connection.call(plan.to_owned()).await.map_err(of(key))?;
+    read(client, key).await
+}
+
 async fn find(client: &Client, key: &LockName) -> Result<Option<Cell>, Failure> {
     let text = format!(
         "SELECT value, version, writer, expires_at - {NOW} DIV 1000 FROM fencepost_cells WHERE {} AND {}",

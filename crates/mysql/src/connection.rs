@@ -111,7 +111,7 @@ impl Connection {
     async fn send_on(&self, session: &Arc<Session>, text: &str, delivery: Delivery) -> Result<Answer, Failure> {
         session.send_within(self.timeout, text.to_owned(), delivery).await.map_err(|failure| {
             if failure.cause == Cause::ReadOnly {
-                self.forget(session); // another server may take writes by now
+                self.primary.move_on(session); // another server may take writes by now
             }
             self.primary.in_context(failure)
         })

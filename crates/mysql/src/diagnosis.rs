@@ -134,6 +134,13 @@ impl Server {
                     format!("no replica has answered in time, so commits do not wait now; {lost}"),
                 )
                 .change("let a replica catch up, and raise the timeout of semi-synchronous replication")
+        } else if self.value(["rpl_semi_sync_master_wait_no_slave", "rpl_semi_sync_source_wait_no_replica"]) == "OFF" {
+            found
+                .matters(
+                    Severity::Risk,
+                    format!("commits stop waiting as soon as no replica is connected; then {lost}"),
+                )
+                .change("turn on `rpl_semi_sync_master_wait_no_slave`, or `rpl_semi_sync_source_wait_no_replica`")
         } else if timeout < 3_600_000 {
             found
                 .matters(

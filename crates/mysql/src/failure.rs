@@ -1,7 +1,10 @@
 //! Errors of the server and the connection, in words on which a user can act. They contain the server's own text only if it
 //! names objects and users, never if it could quote one of our values.
 
-use fencepost_core::error::{Applied, ErrorKind, chain, one_line};
+use fencepost_core::{
+    error::{Applied, ErrorKind, chain, one_line},
+    url::settings::certificate_advice,
+};
 use mysql_async::{DriverError, ServerError};
 
 /// The store's name in messages.
@@ -51,7 +54,7 @@ pub(crate) fn no_answer() -> Failure {
 }
 
 pub(crate) fn read_only(address: &str) -> Failure {
-    let said = format!("{address} is read-only (`read_only = ON`), as a replica is");
+    let said = format!("{address} is read-only, as a replica is");
     let advice = "name the primary in the URL, or all servers: mysql://HOST1,HOST2/DATABASE";
     Failure::misconfigured(said).advise(advice).because(Cause::ReadOnly)
 }
@@ -94,9 +97,10 @@ pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Failure {
             let is_tls = matches!(other, Error::Io(IoError::Tls(_)))
                 || ["invalid peer certificate", "received fatal alert"].iter().any(|part| text.contains(part));
             if is_tls {
-                return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(
+                let advice = certificate_advice(&text).unwrap_or(
                     "name the server's authority with `ca`, and the client's own certificate with `cert` and `key`",
                 );
+                return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(advice);
             }
             Failure::unavailable(format!("no connection to {address}: {text}"))
         }
@@ -133,6 +137,8 @@ fn by_number(answer: &ServerError) -> Failure {
             .advise("correct them in the URL or the password file, or write `?sslmode=verify-full` if the server requires TLS"),
         1044 | 1142 | 1143 | 1227 | 1370 => Failure::denied(format!("MySQL does not allow this user to do that: {}", said()))
             .advise("give the user the rights that docs/stores/mysql.md lists"),
+        1820 | 1862 | 3118 | 4151 => Failure::denied(format!("MySQL has disabled this user: {}", said()))
+            .advise("set a new password, or unlock the account"),
         1129 | 1130 => Failure::denied(format!("MySQL refuses connections from this host: {}", said())),
         1049 => Failure::misconfigured(format!("MySQL: {}", said()))
             .advise("create the database, or correct its name in the URL"),
@@ -160,10 +166,12 @@ fn by_number(answer: &ServerError) -> Failure {
             .advise("raise `max_connections`, or the limit of the user"),
         1021 | 1114 => Failure::unavailable("MySQL's disk is full").advise("free space on it; locks that are held stay held"),
         1037 | 1041 | 1135 => Failure::unavailable("MySQL has no memory or no thread left"),
+        1206 | 1637 => Failure::unavailable("MySQL has too many locks or transactions at the moment"),
         9001 => Failure::unavailable("the proxy has no connection to MySQL"),
-        1047 => Failure::unavailable("this node of the cluster takes no statements now"),
+        1047 => Failure::unavailable("this node of the cluster takes no statements now").because(Cause::ReadOnly),
         3032 => Failure::unavailable("MySQL is in offline mode"),
-        1317 | 1969 | 3024 => Failure::unavailable("MySQL cancelled the statement, because of a time limit or an administrator"),
+        // It may have waited for a replica, after its commit.
+        1317 | 1969 | 3024 => Failure::unanswered("MySQL cancelled the statement, because of a time limit or an administrator"),
         // The server stops, or an administrator ended the connection.
         1053 | 1077 | 1079 | 1080 | 1152 | 1184 | 1927 | 3168 | 4031 => broken(),
         // The commit has failed half-way, or a proxy has lost its connection to the server.

@@ -162,6 +162,10 @@ impl Cells for MysqlStore {
         Box::pin(cells::read(&self.client, key))
     }
 
+    fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
+        Box::pin(cells::read_to_change(&self.client, key))
+    }
+
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
         Box::pin(cells::change(&self.client, change))
     }

@@ -10,7 +10,8 @@ use fencepost_core::{
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{
-    SOON, TTL, answers_again, claim, client, eventually, granted, ms, name, open, queue, release, take, within,
+    SOON, TTL, answers_again, claim, client, eventually, granted, granted_again, ms, name, open, queue, release, take,
+    within,
 };
 
 /// Each of these settings breaks programs that depend on the default.
@@ -141,6 +142,16 @@ async fn the_client_finds_the_server_that_takes_writes() {
     within(SOON, "it sees the cell on the new primary", store.changed(&name("cell"), None)).await.unwrap();
 }
 
+/// It passes the check of a new connection, since `read_only` is off.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_leaves_a_server_that_refuses_its_writes() {
+    let (first, second) = (MysqlServer::start(), MysqlServer::start());
+    take(&client(&first).await, "the tables", TTL).await;
+    first.sql("SET GLOBAL TRANSACTION READ ONLY");
+    let store = open(&format!("mysql://root@{},{}/test", first.address(), second.address())).await.unwrap();
+    granted_again(&store, &claim("x", TTL), SOON).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_checks_the_server() {
     let files = Certificates::make(&[], "root");
@@ -182,6 +193,19 @@ async fn the_documented_rights_are_enough() {
     within(SOON, "the turn comes", turn).await.unwrap().unwrap();
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
     assert!(matches!(app.change(&change).await.unwrap(), Changed::Done(_)));
+
+    // `once` must learn of each missing right before its work.
+    for right in ["INSERT", "UPDATE"] {
+        assert_eq!(app.read_to_change(&name("new")).await.unwrap(), None);
+        server.sql(&format!("REVOKE {right} ON test.fencepost_cells FROM app"));
+        assert_eq!(app.read_to_change(&name("new")).await.unwrap_err().kind(), ErrorKind::PermissionDenied, "{right}");
+        server.sql(&format!("GRANT {right} ON test.fencepost_cells TO app"));
+    }
+    for change in ["PASSWORD EXPIRE", "ACCOUNT LOCK"] {
+        server.sql(&format!("ALTER USER app {change}"));
+        let error = open(&server.url().replace("root@", "app@")).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -230,6 +254,9 @@ async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
     becomes(Severity::Efficiency, "1 connected").await;
     server.sql("SET GLOBAL rpl_semi_sync_master_enabled = ON, GLOBAL rpl_semi_sync_master_timeout = 100");
     becomes(Severity::Risk, "if no replica answers for 100 ms").await;
+    server.sql("SET GLOBAL rpl_semi_sync_master_wait_no_slave = OFF");
+    becomes(Severity::Risk, "as soon as no replica is connected").await;
+    server.sql("SET GLOBAL rpl_semi_sync_master_wait_no_slave = ON");
     replica.freeze();
     server.sql("CREATE TABLE test.unconfirmed (a INT)");
     becomes(Severity::Efficiency, "commits do not wait now").await;

@@ -18,9 +18,7 @@ _directories: set[str] = set()
 
 def opens(url: str, namespace: str | None) -> None:
     """Take note that this process opens the store `url`."""
-    directory = _native.directory_of(url, namespace)
-    if directory is not None:
-        _directories.add(os.path.realpath(directory))
+    _directories.update(os.path.realpath(directory) for directory in _native.directories_of(url, namespace))
 
 
 def forward_log() -> None:

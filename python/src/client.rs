@@ -104,12 +104,15 @@ pub(crate) fn open(
     }))
 }
 
-/// The directory with the locks, if `url` names a directory store.
+/// The directories with locks that `url` names. During a move there can be two.
 #[pyfunction]
-pub(crate) fn directory_of(url: &str, namespace: Option<&str>) -> Option<PathBuf> {
-    let url = StoreUrl::parse(url).ok().filter(|url| url.scheme() == "file")?;
-    let namespace = namespace.map_or_else(|| Ok(Namespace::default()), Namespace::new).ok()?;
-    Some(DirectoryConfig::new(url.path()).directory_of(&namespace))
+pub(crate) fn directories_of(url: &str, namespace: Option<&str>) -> Vec<PathBuf> {
+    let namespace = namespace.map_or_else(|| Ok(Namespace::default()), Namespace::new);
+    let (Ok(mut url), Ok(namespace)) = (StoreUrl::parse(url), namespace) else { return Vec::new() };
+    let other =
+        url.take("moving_to").or_else(|| url.take("moving_from")).and_then(|other| StoreUrl::parse(&other).ok());
+    let directories = other.into_iter().chain([url]).filter(|url| url.scheme() == "file");
+    directories.map(|url| DirectoryConfig::new(url.path()).directory_of(&namespace)).collect()
 }
 
 /// Makes the tables that a PostgreSQL store needs, or upgrades them.

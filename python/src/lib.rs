@@ -26,7 +26,7 @@ mod _native {
     #[pymodule_export]
     use crate::{
         call::{Call, Mailbox, Ticket},
-        client::{Client, ReadWrite, close_all, directory_of, migrate, open},
+        client::{Client, ReadWrite, close_all, directories_of, migrate, open},
         lease::Lease,
         telling::{end_log, metrics_now, next_records},
         values::{Leaders, Turn, Work, leaders, once, once_per, read_cell, set_cell},

@@ -66,6 +66,19 @@ def test_a_child_neither_has_nor_releases_its_parents_locks(locks: fencepost.Loc
         pass
 
 
+def test_a_child_has_no_lock_file_of_either_store_of_a_move(tmp_path: Path) -> None:
+    def lock_files() -> list[Path]:
+        files = (Path(os.path.realpath(f"/proc/self/fd/{descriptor}")) for descriptor in os.listdir("/proc/self/fd"))
+        return [file for file in files if tmp_path in file.parents and file.suffix == ".lock"]
+
+    def work() -> None:
+        assert lock_files() == []
+
+    with fencepost.open(f"file:{tmp_path}/old?moving_to=file:{tmp_path}/new").lock("a"):
+        assert {file.relative_to(tmp_path).parts[0] for file in lock_files()} == {"old", "new"}
+        in_child(work)
+
+
 def test_a_child_keeps_the_files_that_are_no_locks(tmp_path: Path) -> None:
     locks = fencepost.open(f"file:{tmp_path}")
     with locks.lock("a"), (tmp_path / "mine").open("w") as mine:

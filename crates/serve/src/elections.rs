@@ -109,12 +109,7 @@ pub(crate) async fn lead(
         let campaign = max_hold.into_iter().fold(campaign, Campaign::max_hold);
         candidate.priority.into_iter().fold(campaign, Campaign::priority)
     };
-    let first = campaign(Wait::Once).acquire().await?;
-    app.stopping.refuse()?; // the try may have been slow
-    if let (Attempt::Busy(busy), Some(Duration::ZERO)) = (&first, wait) {
-        return Err(Problem::busy(name.as_str(), busy));
-    }
-    let limit = wait.map_or(Wait::Forever, Wait::from);
+    let (first, limit) = hold::first_try(&app, &name, wait, campaign(Wait::Once).acquire()).await?;
     peer.vanishes_within(ttl / 2);
     Ok(events::stream(move |client| async move {
         let leadership = match first {

@@ -18,7 +18,7 @@ use crate::{
     connection::{Peer, VANISHED_AFTER},
     events::{self, Speaker},
     input::{self, Name, Named, Params, Taking, millis},
-    problem::Problem,
+    problem::{self, Problem},
     view::Party,
 };
 
@@ -106,13 +106,7 @@ pub(crate) async fn hold(
 ) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
     let (request, wait_for) = (Request::new(name, &taking, &peer, access)?, taking.wait.map(Duration::from));
-    // One try first: then the client learns whether it waits.
-    let first = request.of(&app, Wait::Once).acquire().await?;
-    app.stopping.refuse()?; // the try may have been slow
-    if let (Attempt::Busy(busy), Some(Duration::ZERO)) = (&first, wait_for) {
-        return Err(Problem::busy(request.name.as_str(), busy));
-    }
-    let limit = wait_for.map_or(Wait::Forever, Wait::from);
+    let (first, limit) = first_try(&app, &request.name, wait_for, request.of(&app, Wait::Once).acquire()).await?;
     peer.vanishes_within(request.ttl / 2);
     Ok(events::stream(move |client| async move {
         let lease = match first {
@@ -168,6 +162,32 @@ impl Request {
         let request = app.locks.lock_in(self.name.as_str(), self.mode).ttl(self.ttl).wait(wait);
         let request = self.max_hold.into_iter().fold(request, LockRequest::max_hold);
         self.labels.iter().fold(request, |request, (key, value)| request.label(*key, value))
+    }
+}
+
+/// Tries once before the stream begins, so that the client learns whether it waits. Also answers what is left of the waiting time.
+pub(crate) async fn first_try<L>(
+    app: &App,
+    name: &LockName,
+    wait: Option<Duration>,
+    once: impl Future<Output = Result<Attempt<L>, Error>>,
+) -> Result<(Attempt<L>, Wait), Problem> {
+    let (clock, wait) = (app.locks.clock(), wait.map_or(Wait::Forever, Wait::from));
+    let began = clock.now();
+    let first = match wait {
+        Wait::AtMost(span) => tokio::select! {
+            biased;
+            first = once => first?,
+            () = clock.sleep_until(began.after(span)) => {
+                return Err(Problem::new(problem::UNAVAILABLE, "the store did not answer within the waiting time"));
+            }
+        },
+        Wait::Once | Wait::Forever => once.await?,
+    };
+    app.stopping.refuse()?; // the try may have been slow
+    match first {
+        Attempt::Busy(busy) if wait == Wait::Once => Err(Problem::busy(name.as_str(), &busy)),
+        first => Ok((first, wait.left_after(clock.now().since(began)))),
     }
 }
 

@@ -186,7 +186,7 @@ impl App {
             NotKept::Unknown(error) if matches!(error.kind(), ErrorKind::Lost(_)) => {
                 return Ok(Problem::lost(key.as_str(), "it was left before, or its time was over; no result is kept"));
             }
-            NotKept::Unknown(_) => problem::UNAVAILABLE,
+            NotKept::Unknown(error) => Problem::kind_of(error),
         };
         Ok(Problem::new(kind, why.to_string()))
     }

@@ -125,11 +125,10 @@ impl Problem {
     pub(crate) fn stopping() -> Self {
         Self::new(STOPPING, "the service is stopping and grants no locks; try again in a moment")
     }
-}
 
-impl From<Error> for Problem {
-    fn from(error: Error) -> Self {
-        let kind = match error.kind() {
+    /// The kind of problem that an error of the library is.
+    pub(crate) fn kind_of(error: &Error) -> Kind {
+        match error.kind() {
             ErrorKind::InvalidInput => INVALID,
             ErrorKind::Unavailable | ErrorKind::LateGrant => UNAVAILABLE,
             ErrorKind::Mismatch => MISMATCH,
@@ -137,8 +136,13 @@ impl From<Error> for Problem {
             ErrorKind::Lost(_) => LOST,
             ErrorKind::Closed => STOPPING,
             _ => STORE,
-        };
-        Self::new(kind, error.to_string())
+        }
+    }
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        Self::new(Self::kind_of(&error), error.to_string())
     }
 }
 

@@ -199,3 +199,16 @@ fn l4_a_stream_ends_when_somebody_repeats_the_release_of_its_lease() {
     assert_eq!(world.post("/v1/locks/a/release", &format!(r#"{{"owner": {}}}"#, held["owner"])).status, 410);
     assert_eq!(holder.expect("lost")["reason"], "somebody released it by its owner value");
 }
+
+#[test]
+fn t3_the_waiting_time_also_ends_the_first_try() {
+    let redis = fencepost_servers::RedisServer::start();
+    let world = World::on(&format!("{}?timeout=15s", redis.url()));
+    redis.freeze();
+    for path in ["/v1/locks/a/hold?wait=200ms", "/v1/elections/b/lead?wait=200ms"] {
+        let answer = world.post(path, "");
+        assert_eq!(answer.status, 503, "{answer:?}");
+        assert!(answer.problem()["detail"].as_str().unwrap().contains("within the waiting time"), "{answer:?}");
+    }
+    redis.thaw();
+}

@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Who claims a lock with these labels.
-    pub(crate) fn claimant_with(&self, mut labels: Vec<(String, String)>) -> Arc<Claimant> {
+    pub(crate) fn claimant_with(&self, labels: Vec<(String, String)>) -> Arc<Claimant> {
         let with_process = || match Process::this() {
             Some(this) => Arc::new((*self.claimant).clone().ending_with(this)),
             None => self.claimant.clone(),
@@ -92,8 +92,10 @@ impl Client {
         if labels.is_empty() {
             return claimant.clone();
         }
-        labels.extend_from_slice(&claimant.labels);
-        Arc::new(Claimant { labels, ..(**claimant).clone() })
+        // A label that the caller has copied from a listing must not tie this claim to another process or session (O5).
+        let mut labelled = Claimant { labels, ..(**claimant).clone() }.without_process();
+        labelled.labels.extend_from_slice(&claimant.labels);
+        Arc::new(labelled)
     }
 
     /// Completes when the client is closed. Cancel safe.

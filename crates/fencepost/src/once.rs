@@ -69,7 +69,7 @@ use crate::{
     cell::Cell,
     lease::Lease,
     locks::Locks,
-    request::{LeaseOptions, acquire_lease, lease_options},
+    request::{LeaseOptions, acquire_lease, lease_options, not_in_time},
 };
 
 /// For how long a client tries to keep a result at most.
@@ -216,7 +216,14 @@ impl<P: Purpose> Once<P> {
         let (client, cell) = (self.locks.client(), cell.expiring(self.keep_for)?);
         let started = client.clock.now();
         // First without the lock, so that repeated calls do not wait for each other.
-        let kept = cell.fetch().await?;
+        let kept = match self.options.wait {
+            Wait::AtMost(span) => tokio::select! {
+                biased;
+                kept = cell.fetch() => kept?,
+                () = client.clock.sleep_until(started.after(span)) => return Err(not_in_time(client, &lock, span).not_applied()),
+            },
+            Wait::Once | Wait::Forever => cell.fetch().await?,
+        };
         let to_forget = kept.seen.version().filter(|_| self.again);
         if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(&self)) {
             return record.answer(&self).map(Begun::after);
@@ -314,7 +321,8 @@ impl<P: Purpose> Once<P> {
     fn options(&self) -> LeaseOptions {
         let mut options = self.options.clone();
         options.labels.extend(self.fingerprint.clone().map(|fingerprint| (PAYLOAD.to_owned(), fingerprint)));
-        if self.keep_for != DEFAULT_RETENTION {
+        // The last label of a name counts, so this also hides one that the caller has set.
+        if self.keep_for != DEFAULT_RETENTION || options.labels.iter().any(|(key, _)| key == KEEP_FOR) {
             options.labels.push((KEEP_FOR.to_owned(), format!("{:?}", self.keep_for)));
         }
         options

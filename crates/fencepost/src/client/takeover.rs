@@ -214,8 +214,18 @@ impl Neighbours {
     }
 }
 
-/// A runtime of its own watches the descriptors, since the caller's may have no I/O. `None` if its thread cannot start.
-static WATCHER: PerProcess<Option<Handle>> = PerProcess::new(|| {
+/// A runtime of its own watches the descriptors, since the caller's may have no I/O.
+fn watcher() -> Option<Handle> {
+    static WATCHER: PerProcess<Mutex<Option<Handle>>> = PerProcess::new(Mutex::default);
+    let mut watcher = WATCHER.get().lock();
+    if watcher.is_none() {
+        *watcher = start_watcher();
+    }
+    watcher.clone()
+}
+
+/// `None` if the process has no thread or descriptor left.
+fn start_watcher() -> Option<Handle> {
     let (started, handle) = mpsc::channel();
     let watch = move || {
         if let Ok(runtime) = Builder::new_current_thread().enable_io().build()
@@ -226,11 +236,12 @@ static WATCHER: PerProcess<Option<Handle>> = PerProcess::new(|| {
     };
     thread::Builder::new().name("fencepost-ends".to_owned()).spawn(watch).ok()?;
     handle.recv().ok()
-});
+}
 
 /// `None` if the process cannot be watched.
 fn end_of(process: OwnedFd) -> Option<End> {
-    let _there = WATCHER.get().as_ref()?.enter();
+    let watcher = watcher()?;
+    let _there = watcher.enter();
     // What watches a pipe watches any descriptor.
     let process = Receiver::from_owned_fd_unchecked(process).ok()?;
     let end: BoxFuture<'static, ()> = Box::pin(async move {

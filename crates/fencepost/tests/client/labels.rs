@@ -44,3 +44,12 @@ async fn a_label_that_is_called_payload_is_not_compared() {
     });
     assert!(matches!(ran.await.unwrap(), Ran::Now(1)));
 }
+
+#[tokio::test]
+async fn o5_no_label_of_the_caller_names_a_process_or_a_session() {
+    let locks = open("labels-reserved").await.without_takeover();
+    let request = locks.lock("a").label("fencepost.process", "ended").label("fencepost.session", "ended");
+    let _held = request.label("job", "x").acquire().await.unwrap();
+    let listed = locks.store().inspect(None).await.unwrap().remove(0).holders.remove(0);
+    assert_eq!(listed.claimant.labels, [("job".to_owned(), "x".to_owned())]);
+}

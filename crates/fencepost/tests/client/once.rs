@@ -180,3 +180,14 @@ async fn t3_the_first_read_counts_for_the_waiting_time() {
     assert!(waiting.is_finished());
     assert!(matches!(waiting.await.unwrap(), Ok(Begun::Refused(_))));
 }
+
+#[tokio::test]
+async fn t3_the_waiting_time_ends_a_first_read_that_fails() {
+    let clock = ManualClock::new();
+    let store = Faulty::new("once-away", Arc::new(clock.clone()), |_| Fate::Refused(ErrorKind::Unavailable));
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let waiting = tokio::spawn(locks.once("payment").wait(Duration::from_secs(1)).begin::<u32>());
+    pass(&clock, Duration::from_secs(2)).await;
+    assert!(waiting.is_finished());
+    assert!(matches!(waiting.await.unwrap(), Err(error) if error.kind() == ErrorKind::Unavailable));
+}

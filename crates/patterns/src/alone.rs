@@ -56,8 +56,8 @@ pub(crate) fn opened(path: &Path) -> io::Result<File> {
     match linked {
         // Another was faster.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path),
-        // The file system may have no links.
-        Err(_) => options.create(true).open(path).and_then(|file| share(&file, path).map(|()| file)),
+        // The file system may have no links, or no rights to set.
+        Err(_) => options.create(true).open(path).inspect(|file| drop(share(file, path))),
         Ok(()) => Ok(file),
     }
 }

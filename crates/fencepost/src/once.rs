@@ -69,7 +69,7 @@ use crate::{
     cell::Cell,
     lease::Lease,
     locks::Locks,
-    request::{LeaseOptions, acquire_lease, lease_options, not_in_time},
+    request::{LeaseOptions, acquire_lease, lease_options},
 };
 
 /// For how long a client tries to keep a result at most.
@@ -216,14 +216,11 @@ impl<P: Purpose> Once<P> {
         let (client, cell) = (self.locks.client(), cell.expiring(self.keep_for)?);
         let started = client.clock.now();
         // First without the lock, so that repeated calls do not wait for each other.
-        let kept = match self.options.wait {
-            Wait::AtMost(span) => tokio::select! {
-                biased;
-                kept = cell.fetch() => kept?,
-                () = client.clock.sleep_until(started.after(span)) => return Err(not_in_time(client, &lock, span).not_applied()),
-            },
-            Wait::Once | Wait::Forever => cell.fetch().await?,
-        };
+        let mut first = cell.clone();
+        if let Wait::AtMost(span) = self.options.wait {
+            first.raw.outage_limit = span;
+        }
+        let kept = first.fetch().await?;
         let to_forget = kept.seen.version().filter(|_| self.again);
         if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(&self)) {
             return record.answer(&self).map(Begun::after);

@@ -169,12 +169,6 @@ pub(crate) async fn acquire_lease<P: Purpose, H: Hold>(
     })
 }
 
-/// The error at the end of a waiting time in which the store has not answered.
-pub(crate) fn not_in_time(client: &Client, lock: &LockName, span: Duration) -> Error {
-    let said = format!("the store did not answer within the waiting time of {span:.1?}");
-    Error::new(ErrorKind::Unavailable, Operation::Claim, said).on_lock(lock).in_store(client.store.capabilities().store)
-}
-
 /// One claim on its way to a grant. If it is dropped before the grant, the client releases it in the background (C1).
 struct Acquire {
     client: Arc<Client>,
@@ -363,8 +357,13 @@ impl Acquire {
             Some((_, Err(error))) => {
                 Err(error.after_unclear(self.with_progress(|progress| progress.last_request.is_some())))
             }
-            None => Err(not_in_time(&self.client, self.claim().name(), span)
-                .advise("if the store still grants the lock, the client releases it")),
+            None => {
+                let said = format!("the store did not answer within the waiting time of {span:.1?}");
+                Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said)
+                    .on_lock(self.claim().name())
+                    .in_store(self.client.store.capabilities().store)
+                    .advise("if the store still grants the lock, the client releases it"))
+            }
         }
     }
 

@@ -108,11 +108,12 @@ impl RawCell {
                 Ok(answer) => return Ok((unclear, answer)),
                 Err(error) if error.retry() == Retry::Later && self.client.clock.now() < until => {
                     unclear |= error.applied() != Applied::No;
+                    let next_try = self.client.clock.now().after(backoff.pause()).min(until);
                     tokio::select! {
                         error = self.client.closed(), if !self.while_closing => {
                             return Err(if unclear { error } else { error.not_applied() });
                         }
-                        () = clock::sleep(&*self.client.clock, backoff.pause()) => {}
+                        () = self.client.clock.sleep_until(next_try) => {}
                     }
                 }
                 Err(error) => return Err(error.after_unclear(unclear)),

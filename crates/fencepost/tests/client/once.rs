@@ -189,5 +189,20 @@ async fn t3_the_waiting_time_ends_a_first_read_that_fails() {
     let waiting = tokio::spawn(locks.once("payment").wait(Duration::from_secs(1)).begin::<u32>());
     pass(&clock, Duration::from_secs(2)).await;
     assert!(waiting.is_finished());
-    assert!(matches!(waiting.await.unwrap(), Err(error) if error.kind() == ErrorKind::Unavailable));
+    let error = waiting.await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("the store refuses it"), "{error}");
+}
+
+#[tokio::test]
+async fn a_kept_result_is_read_however_short_the_waiting_time_is() {
+    let clock = ManualClock::new();
+    crate::open_on("once-far", &clock).await.once("payment").run(async { Ok::<_, ()>(7) }).await.unwrap();
+    let timer = clock.clone();
+    let store = Faulty::new("once-far", Arc::new(clock.clone()), move |_| {
+        Fate::AnsweredAfter(timer.sleep_until(timer.now().after(Duration::from_secs(1))))
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let waiting = tokio::spawn(locks.once("payment").wait(Duration::from_millis(5)).begin::<u32>());
+    pass(&clock, Duration::from_secs(2)).await;
+    assert!(matches!(waiting.await.unwrap(), Ok(Begun::Repeated(_))));
 }

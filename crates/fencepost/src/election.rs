@@ -180,14 +180,17 @@ impl<P: Purpose> Campaign<P> {
         let (client, cell) = (locks.client(), cell.expiring(self.options.ttl)?);
         let term_counter = Cell::new(client.clone(), "term", &name)?;
         let claimant = Claimant { labels: self.options.labels, ..(*client.claimant).clone() };
-        let proclamation = lease.run(Proclamation::start(&lease, cell, term_counter, claimant, self.word)).await??;
+        let proclamation = lease.run(Proclamation::new(&lease, cell, term_counter, claimant, self.word)).await??;
         let term = proclamation.term();
         let proclamation = Arc::new(Mutex::new(proclamation));
         let (leading, resigned) = oneshot::channel();
         let publishing =
             keep_published(client.clock.clone(), proclamation.clone(), lease.state(), resigned, self.options.ttl / 3);
+        // Before the first word, so that it is withdrawn if the caller gives up meanwhile (C1).
         client.cleaner.run(publishing);
-        Ok(Leadership { lease, term, proclamation, _leading: leading })
+        let leadership = Leadership { lease, term, proclamation, _leading: leading };
+        leadership.publish(None).await?;
+        Ok(leadership)
     }
 }
 
@@ -249,8 +252,11 @@ impl<P: Purpose> Leadership<P> {
     /// # Cancel safety
     /// If you drop the future, observers may see the new word or not.
     pub async fn proclaim(&self, word: impl Into<String>) -> Result<(), Error> {
-        let word = word.into();
-        self.lease.run(async { self.proclamation.lock().await.publish(Some(word)).await }).await?
+        self.publish(Some(word.into())).await
+    }
+
+    async fn publish(&self, word: Option<String>) -> Result<(), Error> {
+        self.lease.run(async { self.proclamation.lock().await.publish(word).await }).await?
     }
 
     /// Removes the word and releases the lock, so that the next candidate leads at once.

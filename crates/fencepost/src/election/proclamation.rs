@@ -34,8 +34,8 @@ impl Proclamation {
         self.leader.term
     }
 
-    /// Publishes the first word of a new leader.
-    pub(super) async fn start<P: Purpose>(
+    /// Finds the term of a new leader. Its word is not published yet.
+    pub(super) async fn new<P: Purpose>(
         lease: &Lease<P>,
         cell: Cell<Leader>,
         term_counter: Cell<u64>,
@@ -47,9 +47,7 @@ impl Proclamation {
             None => next_term(&term_counter).await?,
         };
         let is_fenced = lease.issued_fence().is_some();
-        let mut proclamation = Self { cell, leader: Leader { term, claimant, word }, is_fenced, ended: false };
-        proclamation.publish(None).await?;
-        Ok(proclamation)
+        Ok(Self { cell, leader: Leader { term, claimant, word }, is_fenced, ended: false })
     }
 
     /// Writes `word`, or the present word again if it is `None`. Fails if a later leader has written one.

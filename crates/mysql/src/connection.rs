@@ -58,11 +58,11 @@ impl Connection {
         })
     }
 
-    /// Sends a statement. If the connection breaks, it sends the statement once more on a new one, so that the restart of a
-    /// server is no error. Only for statements that can be repeated.
+    /// Sends a statement. If the connection breaks or the server refuses writes, it sends the statement once more on a new
+    /// connection, so that a restart or a failover is no error. Only for statements that can be repeated.
     pub(crate) async fn call(&self, text: String) -> Result<Answer, Failure> {
         match self.send(&text, Delivery::Repeatable).await {
-            Err(first) if first.cause == Cause::Broken => {
+            Err(first) if matches!(first.cause, Cause::Broken | Cause::ReadOnly) => {
                 Box::pin(self.send(&text, Delivery::Repeatable)).await.map_err(|failure| failure.after(&first))
             }
             answer => answer,
@@ -86,8 +86,8 @@ impl Connection {
     /// Sends a statement that must not be applied twice.
     pub(crate) async fn call_once(&self, text: String) -> Result<Answer, Failure> {
         match self.send(&text, Delivery::Once).await {
-            // The server had closed the idle connection.
-            Err(first) if first.cause == Cause::Broken && first.applied == Applied::No => {
+            // The server had closed the idle connection, or has refused the statement.
+            Err(first) if matches!(first.cause, Cause::Broken | Cause::ReadOnly) && first.applied == Applied::No => {
                 Box::pin(self.send(&text, Delivery::Once)).await
             }
             answer => answer,

@@ -129,7 +129,7 @@ fn too_large() -> Failure {
         .advise("set `max_allowed_packet = 16M` or more")
 }
 
-/// What the server answered, by its error numbers. Each statement is a transaction: what fails is rolled back.
+/// What the server answered, by its error numbers. Each statement is a transaction: the server rolls back what it refuses.
 fn by_number(answer: &ServerError) -> Failure {
     let said = || one_line(&answer.message);
     match answer.code {

@@ -10,7 +10,7 @@ use fencepost_core::{
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{
-    SOON, TTL, answers_again, claim, client, eventually, granted, granted_again, ms, name, open, queue, release, take,
+    SOON, TTL, answers_again, claim, client, eventually, granted, ms, name, open, queue, release, take,
     within,
 };
 
@@ -149,7 +149,7 @@ async fn the_client_leaves_a_server_that_refuses_its_writes() {
     take(&client(&first).await, "the tables", TTL).await;
     first.sql("SET GLOBAL TRANSACTION READ ONLY");
     let store = open(&format!("mysql://root@{},{}/test", first.address(), second.address())).await.unwrap();
-    granted_again(&store, &claim("x", TTL), SOON).await;
+    take(&store, "x", TTL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,7 +54,7 @@ def test_fences_rise_or_the_store_says_why_there_are_none(locks: fencepost.Locks
 
 
 def test_fenced_locks_are_refused_where_there_are_no_fences(redis_url: str, tmp_path: Path) -> None:
-    with pytest.raises(fencepost.Unsupported, match="use a store that can"):
+    with pytest.raises(fencepost.Unsupported, match="these stores issue fences"):
         fencepost.open(redis_url, fenced=True)
     fencepost.open(f"file:{tmp_path}", fenced=True)
 

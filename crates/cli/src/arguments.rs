@@ -369,7 +369,9 @@ impl Global {
                 None => Ok(path.map(PathBuf::from)),
             }
         };
-        default_store(stated("XDG_STATE_HOME")?, stated("HOME")?).ok_or_else(|| {
+        let state = stated("XDG_STATE_HOME")?.filter(|state| state.is_absolute());
+        let home = if state.is_some() { None } else { stated("HOME")? };
+        default_store(state, home).ok_or_else(|| {
             "there is no default store, because neither HOME nor XDG_STATE_HOME is set; name a store with --store or \
              FENCEPOST_STORE"
                 .into()

@@ -198,7 +198,7 @@ impl Locks<Undecided> {
                 Err(Error::new(ErrorKind::Unsupported, Operation::Open, said)
                     .not_applied()
                     .in_store(capabilities.store)
-                    .advise(format!("otherwise use a store that can: {}", others.join(", "))))
+                    .advise(format!("these stores issue fences: {}", others.join(", "))))
             }
         }
     }

@@ -185,9 +185,12 @@ pub(crate) async fn first_try<L>(
         Wait::Once | Wait::Forever => once.await?,
     };
     app.stopping.refuse()?; // the try may have been slow
-    match first {
-        Attempt::Busy(busy) if wait == Wait::Once => Err(Problem::busy(name.as_str(), &busy)),
-        first => Ok((first, wait.left_after(clock.now().since(began)))),
+    let took = clock.now().since(began);
+    match (first, wait.left_after(took)) {
+        (Attempt::Busy(busy), _) if wait == Wait::Once => Err(Problem::busy(name.as_str(), &busy)),
+        // The store could not answer in the rest of the time, and a busy lock would look like an outage. A single try is not cut short.
+        (first, Wait::AtMost(left)) if left < 2 * took => Ok((first, Wait::Once)),
+        (first, left) => Ok((first, left)),
     }
 }
 

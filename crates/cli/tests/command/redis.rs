@@ -103,7 +103,7 @@ fn fenced_is_refused_with_the_reason_and_the_stores_that_can() {
     let (_server, world) = World::on_redis(&[]);
     let refused = world.finish(&["run", "--fenced", "a", "--", "true"]);
     assert_eq!((refused.code, refused.stderr.lines().count()), (78, 1), "{}", refused.stderr);
-    let advice = "add `?fence=clock` to the URL; otherwise use a store that can: ";
+    let advice = "add `?fence=clock` to the URL; these stores issue fences: ";
     assert!(refused.stderr.contains(advice) && refused.stderr.contains("file:"), "{}", refused.stderr);
     let plain = world.run(&[], "a", "echo ${FENCEPOST_FENCE-none}").ended();
     assert_eq!((plain.code, plain.stdout.as_str()), (0, "none\n"));

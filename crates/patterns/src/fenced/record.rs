@@ -115,7 +115,10 @@ pub(super) fn replace(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     for part in parts {
         io::Write::write_all(&mut file, part)?;
     }
-    if let Some(mode) = before {
+    // Some file systems give all files the same rights, and refuse to set them.
+    if let Some(mode) = before
+        && mode != file.metadata()?.permissions()
+    {
         file.set_permissions(mode)?;
     }
     file.sync_all()?;

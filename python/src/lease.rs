@@ -19,7 +19,7 @@ use crate::{call::Call, client::Store, errors, own::Own, spans::Span};
 /// If it is dropped, the client releases it in the background.
 #[pyclass(frozen, module = "fencepost._native")]
 pub(crate) struct Lease {
-    held: Own<Held>,
+    held: Own<LeaseState>,
     /// The locks with their fences, as far as the store issues them.
     #[pyo3(get)]
     fences: HashMap<String, Option<u64>>,
@@ -32,7 +32,7 @@ pub(crate) struct Lease {
     no_fences: Option<&'static str>,
 }
 
-struct Held {
+struct LeaseState {
     guard: Arc<Mutex<Guard>>,
     watchers: Vec<LeaseWatcher>,
     /// A store that nobody uses any more closes, and releases its locks.
@@ -110,11 +110,11 @@ impl Lease {
         let slots = if let Guard::Permits(lease) = &guard { lease.slots().to_vec() } else { Vec::new() };
         let term = if let Guard::Leader(leadership) = &guard { Some(leadership.term()) } else { None };
         let no_fences = if let FenceSource::None(why) = fences_from { Some(why) } else { None };
-        let held = Own::new(Held { guard: Arc::new(Mutex::new(guard)), watchers, _store });
+        let held = Own::new(LeaseState { guard: Arc::new(Mutex::new(guard)), watchers, _store });
         Self { held, fences, slots, term, no_fences }
     }
 
-    fn held(&self, py: Python<'_>) -> PyResult<&Held> {
+    fn held(&self, py: Python<'_>) -> PyResult<&LeaseState> {
         self.held.get().ok_or_else(|| errors::lost_by_fork(py))
     }
 }

@@ -23,9 +23,9 @@ use crate::{
     arguments::{Elect, Global, Priority},
     exit::{self, Ending},
     guardian::Job,
-    held::Held,
+    held::AnyLease,
     supervisor::{End, Supervisor},
-    take::{self, Patience, on_terms},
+    take::{self, WaitingTime, on_terms},
     when,
 };
 use report::Report;
@@ -39,13 +39,13 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Carries the verb out.
 pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
-    let patience = Patience::begin(elect.taking.wait);
+    let waiting_time = WaitingTime::begin(elect.taking.wait);
     let (names, mode) = (std::slice::from_ref(&elect.name), Mode::Exclusive);
     let (taking, guarded) = (&elect.taking, &elect.guarded);
     let job = Job { global, names, mode, taking, guarded, min_hold: Duration::ZERO, stdout: None };
     job.supervise(async |supervisor| {
         let report = Report::open(global, elect).await?;
-        Candidate { elect, supervisor, report }.stand(patience).await
+        Candidate { elect, supervisor, report }.stand(waiting_time).await
     })
 }
 
@@ -70,19 +70,19 @@ enum How {
 }
 
 impl Candidate<'_> {
-    async fn stand(mut self, mut patience: Patience) -> Result<Ending, Ending> {
-        let locks = self.supervisor.open(patience).await?;
+    async fn stand(mut self, mut waiting_time: WaitingTime) -> Result<Ending, Ending> {
+        let locks = self.supervisor.open(waiting_time).await?;
         self.report.begin(&locks)?;
         let election = locks.election(self.elect.name.as_str())?;
         let mut pause = FIRST_PAUSE;
         loop {
             let campaign = election.campaign(self.elect.word.as_str());
             let campaign = match self.elect.priority {
-                Some(Priority::Never) => return Ok(self.stand_by(patience).await),
+                Some(Priority::Never) => return Ok(self.stand_by(waiting_time).await),
                 Some(Priority::Of(priority)) => campaign.priority(priority),
                 None => campaign,
             };
-            let Over { said, how } = self.campaign(&locks, campaign, patience).await?;
+            let Over { said, how } = self.campaign(&locks, campaign, waiting_time).await?;
             let span = match how {
                 How::Long => Duration::ZERO,
                 How::Short => FIRST_PAUSE,
@@ -97,10 +97,10 @@ impl Candidate<'_> {
             });
             if let Err(interrupted) = self.supervisor.unless_interrupted(clock::sleep(&BootClock, span)).await {
                 // A claim that failed may have left something in the store.
-                patience.part(locks.close()).await;
+                waiting_time.part(locks.close()).await;
                 return Err(interrupted);
             }
-            patience = Patience::begin(self.elect.taking.wait);
+            waiting_time = WaitingTime::begin(self.elect.taking.wait);
         }
     }
 
@@ -112,14 +112,14 @@ impl Candidate<'_> {
         &self,
         locks: &Locks<Efficiency>,
         campaign: Campaign<Efficiency>,
-        patience: Patience,
+        waiting_time: WaitingTime,
     ) -> Result<Over, Ending> {
         self.report.waits();
         let Job { global, names, mode, taking, guarded, .. } = self.supervisor.job;
-        let acquiring = on_terms!(campaign, taking, patience).acquire();
-        let acquiring = take::warned(global, locks, names, mode, patience, acquiring);
+        let acquiring = on_terms!(campaign, taking, waiting_time).acquire();
+        let acquiring = take::warned(global, locks, names, mode, waiting_time, acquiring);
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
-        let waited_ms = Some(exit::millis(patience.spent()));
+        let waited_ms = Some(exit::millis(waiting_time.spent()));
         let ending = match attempt {
             Ok(Ok(Attempt::Acquired(leadership))) => {
                 return self.lead(leadership).await.map_err(|ending| Ending { waited_ms, ..ending });
@@ -130,7 +130,7 @@ impl Candidate<'_> {
             Err(interrupted) => interrupted,
         };
         // The place in the queue goes before this process does.
-        patience.part(locks.close()).await;
+        waiting_time.part(locks.close()).await;
         Err(Ending { waited_ms, ..ending })
     }
 
@@ -169,11 +169,11 @@ impl Candidate<'_> {
     }
 
     /// `--priority never`: until a signal or the waiting time ends it.
-    async fn stand_by(&self, patience: Patience) -> Ending {
+    async fn stand_by(&self, waiting_time: WaitingTime) -> Ending {
         let name = &self.elect.name;
         self.report.say(&format!("this process never leads {name}: its priority is `never`"));
         let end = async {
-            match patience.left() {
+            match waiting_time.left() {
                 fencepost::Wait::Forever => std::future::pending().await,
                 fencepost::Wait::AtMost(left) => clock::sleep(&BootClock, left).await,
                 fencepost::Wait::Once => {}

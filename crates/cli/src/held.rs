@@ -13,7 +13,7 @@ use fencepost::{
 use crate::wire::Told;
 
 /// A lease of any kind, or several.
-pub(crate) trait Held {
+pub(crate) trait AnyLease {
     /// What the command learns of it.
     fn told(&self) -> Told;
 
@@ -33,7 +33,7 @@ pub(crate) trait Held {
     fn release(self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>>;
 }
 
-impl<H: Hold> Held for Lease<Efficiency, H> {
+impl<H: Hold> AnyLease for Lease<Efficiency, H> {
     fn told(&self) -> Told {
         told(std::slice::from_ref(self))
     }
@@ -59,7 +59,7 @@ impl<H: Hold> Held for Lease<Efficiency, H> {
     }
 }
 
-impl Held for Several<Efficiency> {
+impl AnyLease for Several<Efficiency> {
     fn told(&self) -> Told {
         told(self.leases())
     }

@@ -13,18 +13,18 @@ use crate::{
     arguments::{Acquire, Global},
     exit::{self, Ending},
     fork::{self, Side},
-    held::Held,
+    held::AnyLease,
     signals::{self, Signals},
-    take::{self, Patience},
+    take::{self, WaitingTime},
     watched::Watched,
     wire::{Kept, Line, Told},
 };
 
 /// Takes a lock and leaves it held.
 pub(crate) fn acquire(global: &Global, verb: Acquire) -> Ending {
-    let patience = Patience::begin(verb.taking.wait);
+    let waiting_time = WaitingTime::begin(verb.taking.wait);
     if verb.no_keep {
-        return crate::answer(global, take_without_keeper(global, &verb, patience));
+        return crate::answer(global, take_without_keeper(global, &verb, waiting_time));
     }
     if verb.detach && verb.taking.max_hold.is_none() && stdout_leads_nowhere() {
         return Ending::usage(
@@ -45,7 +45,7 @@ pub(crate) fn acquire(global: &Global, verb: Acquire) -> Ending {
         }
         Ok((near, far, Side::Child)) => {
             drop(near);
-            let keeper = Keeper { global, verb: &verb, patience };
+            let keeper = Keeper { global, verb: &verb, waiting_time };
             let ending = crate::block_on(keeper.keep(far, caller));
             std::process::exit(i32::from(ending.exit_code))
         }
@@ -71,14 +71,14 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
     })
 }
 
-async fn take_without_keeper(global: &Global, verb: &Acquire, patience: Patience) -> Result<Ending, Ending> {
-    let locks = take::open(global, verb.fenced, patience).await?;
+async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: WaitingTime) -> Result<Ending, Ending> {
+    let locks = take::open(global, verb.fenced, waiting_time).await?;
     if locks.capabilities().freed_on_death == FreedOnDeath::AtOnce {
         let said =
             "--no-keep needs locks that outlive this process, and those in a directory or with `mode=session` do not";
         return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!("{said}; remove --no-keep")));
     }
-    let held = attempt(global, verb, &locks, patience).await?;
+    let held = attempt(global, verb, &locks, waiting_time).await?;
     match print(global, verb, Kept::Granted(held.told())) {
         Ok(ending) => {
             // Neither released nor renewed: it is the script's from here on.
@@ -97,16 +97,16 @@ async fn attempt(
     global: &Global,
     verb: &Acquire,
     locks: &Locks<Efficiency>,
-    patience: Patience,
-) -> Result<Box<dyn Held>, Ending> {
+    waiting_time: WaitingTime,
+) -> Result<Box<dyn AnyLease>, Ending> {
     let wanted = &verb.wanted;
-    let ending = match take::acquire(global, locks, wanted, &verb.taking, patience).await {
+    let ending = match take::acquire(global, locks, wanted, &verb.taking, waiting_time).await {
         Ok(Attempt::Acquired(held)) => return Ok(held),
         Ok(Attempt::Busy(busy)) => Ending::busy(&wanted.names, wanted.mode(), &busy, exit::BUSY),
         Err(error) => error.into(),
     };
     // What the attempt left in the store goes before this process does.
-    patience.part(locks.close()).await;
+    waiting_time.part(locks.close()).await;
     Err(ending)
 }
 
@@ -218,7 +218,7 @@ fn stdout_leads_nowhere() -> bool {
 struct Keeper<'a> {
     global: &'a Global,
     verb: &'a Acquire,
-    patience: Patience,
+    waiting_time: WaitingTime,
 }
 
 impl Keeper<'_> {
@@ -229,7 +229,7 @@ impl Keeper<'_> {
         let signals = signals::hold().and_then(Signals::of).map_err(|error| Ending::internal(error.to_string()))?;
         let line = line.watched().map_err(|error| Ending::internal(error.to_string()))?;
         let opened = tokio::select! {
-            opened = take::open(self.global, self.verb.fenced, self.patience) => opened,
+            opened = take::open(self.global, self.verb.fenced, self.waiting_time) => opened,
             () = gone(&line) => return Err(Ending::internal("the calling process has ended")),
         };
         match opened {
@@ -240,9 +240,9 @@ impl Keeper<'_> {
     }
 
     async fn take(&self, locks: &Locks<Efficiency>, line: Line<Watched>, caller: Option<OwnedFd>, signals: &Signals) {
-        let Self { global, verb, patience } = self;
+        let Self { global, verb, waiting_time } = self;
         let attempt = tokio::select! {
-            attempt = attempt(global, verb, locks, *patience) => Some(attempt),
+            attempt = attempt(global, verb, locks, *waiting_time) => Some(attempt),
             () = gone(&line) => None,
             _ = signals.next_end() => None,
         };
@@ -269,7 +269,7 @@ impl Keeper<'_> {
     }
 
     /// Until the lease is released by its owner value or lost, the caller is gone, or somebody ends the keeper.
-    async fn watch_over(&self, held: &dyn Held, caller: Option<OwnedFd>, signals: &Signals) {
+    async fn watch_over(&self, held: &dyn AnyLease, caller: Option<OwnedFd>, signals: &Signals) {
         leave_stdio();
         let caller = caller.and_then(|caller| Watched::new(caller).ok());
         let caller_gone = async {

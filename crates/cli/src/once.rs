@@ -21,9 +21,9 @@ use crate::{
     arguments::{Global, Once as Verb},
     exit::{self, Ending},
     guardian::Job,
-    held::Held,
+    held::AnyLease,
     supervisor::{End, Outcome, Supervisor},
-    take::{Patience, on_terms},
+    take::{WaitingTime, on_terms},
     watched::Watched,
     when,
 };
@@ -49,7 +49,7 @@ enum Stdout {
 
 /// Carries the verb out.
 pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
-    let patience = Patience::begin(verb.taking.wait);
+    let waiting_time = WaitingTime::begin(verb.taking.wait);
     // Told to the command as the lock that it runs under.
     let lock = match LockName::new(format!("once/{}", verb.key)) {
         Ok(lock) => [lock],
@@ -66,7 +66,7 @@ pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;
         let reader = Watched::new(reader).map_err(no_pipe)?;
-        Asked { verb, supervisor, patience, reader }.ask().await
+        Asked { verb, supervisor, waiting_time, reader }.ask().await
     })
 }
 
@@ -74,20 +74,20 @@ pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
 struct Asked<'a> {
     verb: &'a Verb,
     supervisor: &'a Supervisor<'a>,
-    patience: Patience,
+    waiting_time: WaitingTime,
     reader: Watched,
 }
 
 impl Asked<'_> {
     async fn ask(&self) -> Result<Ending, Ending> {
-        let locks = self.supervisor.open(self.patience).await?;
+        let locks = self.supervisor.open(self.waiting_time).await?;
         let once = locks.once(self.verb.key.as_str()).keep_for(self.verb.keep.get()).fingerprint(self.verb.payload());
         let once = if self.verb.again { once.again() } else { once };
-        let once = on_terms!(once, &self.verb.taking, self.patience);
-        let begun = self.supervisor.unless_interrupted(self.patience.bound(once.begin::<Printed>())).await;
-        let waited = self.patience.spent();
+        let once = on_terms!(once, &self.verb.taking, self.waiting_time);
+        let begun = self.supervisor.unless_interrupted(self.waiting_time.bound(once.begin::<Printed>())).await;
+        let waited = self.waiting_time.spent();
         if matches!(begun, Ok(Ok(Begun::Refused(_)) | Err(_)) | Err(_)) {
-            self.patience.part(locks.close()).await;
+            self.waiting_time.part(locks.close()).await;
         }
         let ending = match begun {
             Ok(Ok(Begun::Ours(guard))) => self.run(*guard).await,

@@ -20,38 +20,38 @@ use crate::{
     arguments::{Global, Run},
     exit::{self, Ending},
     guardian::Job,
-    held::Held,
+    held::AnyLease,
     supervisor::{End, Outcome, Supervisor},
-    take::{self, Patience},
+    take::{self, WaitingTime},
     when,
 };
 
 /// Carries the verb out.
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
-    let patience = Patience::begin(run.taking.wait);
+    let waiting_time = WaitingTime::begin(run.taking.wait);
     let (names, mode) = (&run.wanted.names[..], run.wanted.mode());
     let job =
         Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, min_hold: run.min_hold, stdout: None };
-    job.supervise(async |supervisor| Once { run, supervisor, patience }.take().await)
+    job.supervise(async |supervisor| Once { run, supervisor, waiting_time }.take().await)
 }
 
 /// One run of the command.
 struct Once<'a> {
     run: &'a Run,
     supervisor: &'a Supervisor<'a>,
-    patience: Patience,
+    waiting_time: WaitingTime,
 }
 
 impl Once<'_> {
     async fn take(&self) -> Result<Ending, Ending> {
         let Job { global, names, mode, taking, guarded, .. } = self.supervisor.job;
-        let locks = &self.supervisor.open(self.patience).await?;
-        let acquiring = take::acquire(global, locks, &self.run.wanted, taking, self.patience);
+        let locks = &self.supervisor.open(self.waiting_time).await?;
+        let acquiring = take::acquire(global, locks, &self.run.wanted, taking, self.waiting_time);
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
-        let waited = self.patience.spent();
+        let waited = self.waiting_time.spent();
         if !matches!(attempt, Ok(Ok(Attempt::Acquired(_)))) {
             // The places in the queues, and those of several locks that were free, go before this process does.
-            self.patience.part(locks.close()).await;
+            self.waiting_time.part(locks.close()).await;
         }
         let ending = match attempt {
             Ok(Ok(Attempt::Acquired(held))) => self.hold(locks, held).await,
@@ -65,7 +65,7 @@ impl Once<'_> {
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 
-    async fn hold(&self, locks: &Locks<Efficiency>, held: Box<dyn Held>) -> Ending {
+    async fn hold(&self, locks: &Locks<Efficiency>, held: Box<dyn AnyLease>) -> Ending {
         let (began, fences) = (BootClock.now(), held.told().fences);
         let ending = match self.turn(locks, &*held).await {
             Ok(turn) => {
@@ -76,14 +76,14 @@ impl Once<'_> {
             }
             Err(ending) => {
                 let released = self.supervisor.released(held.release(), fences, began, ending.clone());
-                return self.patience.part(released).await.unwrap_or(ending);
+                return self.waiting_time.part(released).await.unwrap_or(ending);
             }
         };
         self.supervisor.released(held.release(), fences, began, ending).await
     }
 
     /// `--once-per`: whether it is due is asked under the lock, so that nobody finds it due while another's command runs.
-    async fn turn(&self, locks: &Locks<Efficiency>, held: &dyn Held) -> Result<Option<Turn>, Ending> {
+    async fn turn(&self, locks: &Locks<Efficiency>, held: &dyn AnyLease) -> Result<Option<Turn>, Ending> {
         let Some(period) = self.run.once_per else { return Ok(None) };
         let name = &self.run.wanted.names[0];
         let once = locks.once_per(name.as_str(), period.get())?;
@@ -130,7 +130,7 @@ impl Once<'_> {
     }
 
     /// `--min-hold`: until then, unless the lease is lost or somebody wants this process to end.
-    async fn hold_on(&self, held: &dyn Held, began: Moment, ending: Ending) -> Ending {
+    async fn hold_on(&self, held: &dyn AnyLease, began: Moment, ending: Ending) -> Ending {
         let until = began.after(self.run.min_hold);
         tokio::select! {
             biased;

@@ -37,10 +37,10 @@ use crate::{
         plan::{KILLING_LASTS, OnLost},
         tree,
     },
-    held::Held,
+    held::AnyLease,
     program,
     signals::{self, Caught, Signals},
-    take::{self, Patience},
+    take::{self, WaitingTime},
     terminal::{self, Terminal},
     watched::Watched,
     wire::{Ended, Line, Order, Report, Start, Told},
@@ -148,15 +148,16 @@ fn await_end(guardian: &OwnedFd) {
 }
 
 impl Supervisor<'_> {
-    pub(crate) async fn open(&self, patience: Patience) -> Result<Locks<Efficiency>, Ending> {
-        let locks = self.unless_interrupted(take::open(self.job.global, self.job.guarded.fenced, patience)).await??;
+    pub(crate) async fn open(&self, waiting_time: WaitingTime) -> Result<Locks<Efficiency>, Ending> {
+        let locks =
+            self.unless_interrupted(take::open(self.job.global, self.job.guarded.fenced, waiting_time)).await??;
         self.freed_on_death.set(locks.capabilities().freed_on_death);
         self.by_session.set(!locks.store().any_client_renews());
         Ok(locks)
     }
 
     /// The time between TERM and KILL. It leaves the renewals their share of the TTL that the store has granted.
-    pub(crate) fn grace(&self, held: &dyn Held) -> Duration {
+    pub(crate) fn grace(&self, held: &dyn AnyLease) -> Duration {
         let most = held.ttl().map_or(Duration::MAX, |ttl| ttl / if self.by_session.get() { 3 } else { 2 });
         self.job.guarded.grace(self.job.taking).min(most)
     }
@@ -171,7 +172,7 @@ impl Supervisor<'_> {
     }
 
     /// The command under what is held, from its start to its end. A leader has a term.
-    pub(crate) async fn run(&self, held: &dyn Held, term: Option<u64>) -> Outcome {
+    pub(crate) async fn run(&self, held: &dyn AnyLease, term: Option<u64>) -> Outcome {
         match self.start(held, term) {
             Ok(place) => self.attend(held, place).await,
             Err(error) => {
@@ -201,7 +202,7 @@ impl Supervisor<'_> {
         Ending { held_ms: Some(exit::millis(lasted)), ..ending.with_fences(self.job.names, &fences) }
     }
 
-    fn start(&self, held: &dyn Held, term: Option<u64>) -> io::Result<Place> {
+    fn start(&self, held: &dyn AnyLease, term: Option<u64>) -> io::Result<RunsIn> {
         let locks = held.descriptors()?;
         let job = self.terminal.as_ref().and_then(Terminal::shared_by);
         let start = Start {
@@ -215,7 +216,7 @@ impl Supervisor<'_> {
         };
         let locks: Vec<_> = locks.iter().map(AsFd::as_fd).collect();
         self.line.send(&Order::Start(start), &locks)?;
-        Ok(if job.is_some() { Place::InThisJob } else { Place::Own(None) })
+        Ok(if job.is_some() { RunsIn::InThisJob } else { RunsIn::Own(None) })
     }
 
     fn tell(&self, order: &Order) {
@@ -229,7 +230,7 @@ impl Supervisor<'_> {
         let _ = rustix::process::pidfd_send_signal(self.guardian, Signal::CONT);
     }
 
-    async fn attend(&self, held: &dyn Held, mut place: Place) -> Outcome {
+    async fn attend(&self, held: &dyn AnyLease, mut place: RunsIn) -> Outcome {
         let mut lost = None;
         let most = self.job.taking.max_hold.map(|most| BootClock.now().after(most));
         let mut told = held.deadline();
@@ -246,14 +247,14 @@ impl Supervisor<'_> {
                         undo_stop_key(caught.number, place); // the command may ignore the key
                     }
                     came.push(caught);
-                    if !(caught.by_key && place == Place::InThisJob) {
+                    if !(caught.by_key && place == RunsIn::InThisJob) {
                         self.tell(&Order::Signal(caught.number));
                         self.wake_guardian();
                     }
                 }
                 report = self.line.next() => match report {
                     Some(Report::Started(pid)) => {
-                        if let Place::Own(group) = &mut place {
+                        if let RunsIn::Own(group) = &mut place {
                             *group = Pid::from_raw(pid);
                         }
                     }
@@ -361,7 +362,7 @@ impl Supervisor<'_> {
     }
 
     /// The command fell to this process, which must not let the lock go while it runs.
-    async fn guardian_died(&self, place: Place) -> Outcome {
+    async fn guardian_died(&self, place: RunsIn) -> Outcome {
         let give_up = BootClock.now().after(KILLING_LASTS);
         let left = loop {
             while let tree::Change::Of(..) = tree::next_change() {}
@@ -382,7 +383,7 @@ impl Supervisor<'_> {
 
     /// The command was stopped from the terminal or for reaching for it: this process stops as well, so that the shell notices.
     /// The guardian's deadline goes on.
-    fn stop_as_well(&self, signal: i32, place: Place) {
+    fn stop_as_well(&self, signal: i32, place: RunsIn) {
         let by_terminal = [Signal::TSTP, Signal::TTIN, Signal::TTOU].map(Signal::as_raw);
         if !by_terminal.contains(&signal) {
             return; // somebody stopped the command alone; the lease is renewed meanwhile
@@ -396,8 +397,8 @@ impl Supervisor<'_> {
         self.tell(&Order::Signal(Signal::CONT.as_raw()));
     }
 
-    fn lend_terminal(&self, place: Place) {
-        if let (Some(terminal), Place::Own(Some(group))) = (&self.terminal, place)
+    fn lend_terminal(&self, place: RunsIn) {
+        if let (Some(terminal), RunsIn::Own(Some(group))) = (&self.terminal, place)
             && terminal.is_ours()
         {
             terminal.lend(group);
@@ -405,8 +406,8 @@ impl Supervisor<'_> {
     }
 
     /// Answers whether the command's own group had it.
-    fn take_terminal_back(&self, place: Place) -> bool {
-        matches!((&self.terminal, place), (Some(terminal), Place::Own(Some(group))) if terminal.take_back(group))
+    fn take_terminal_back(&self, place: RunsIn) -> bool {
+        matches!((&self.terminal, place), (Some(terminal), RunsIn::Own(Some(group))) if terminal.take_back(group))
     }
 }
 
@@ -415,7 +416,7 @@ type Loss = (LockName, LossReason);
 
 /// Where the command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum RunsIn {
     /// In a process group of its own, known once it runs.
     Own(Option<Pid>),
     /// In the process group of this job: what the terminal sends to this process, it sends to the command.
@@ -431,8 +432,8 @@ impl End {
 
 /// Continues a stopped job that nobody else could continue, and answers whether it is one. The kernel would have ignored the stop
 /// key, but takes the guardian for a shell.
-fn undo_stop_key(signal: i32, place: Place) -> bool {
-    place == Place::InThisJob
+fn undo_stop_key(signal: i32, place: RunsIn) -> bool {
+    place == RunsIn::InThisJob
         && signal == Signal::TSTP.as_raw()
         && terminal::has_no_shell_above()
         && rustix::process::kill_current_process_group(Signal::CONT).is_ok()

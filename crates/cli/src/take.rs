@@ -12,14 +12,14 @@ use fencepost::{
 use crate::{
     arguments::{Global, Taking, Wanted},
     exit::{self, Ending},
-    held::Held,
+    held::AnyLease,
 };
 
 /// Sets the flags of [`Taking`] on a request, with what is left of the waiting time. The library's requests have no common type.
 macro_rules! on_terms {
-    ($request:expr, $taking:expr, $patience:expr) => {{
+    ($request:expr, $taking:expr, $waiting_time:expr) => {{
         let taking: &crate::arguments::Taking = $taking;
-        let mut request = $request.ttl(taking.ttl.get()).wait($patience.left());
+        let mut request = $request.ttl(taking.ttl.get()).wait($waiting_time.left());
         if let Some(most) = taking.max_hold {
             request = request.max_hold(most);
         }
@@ -35,12 +35,12 @@ const PART_WITHIN: Duration = Duration::from_millis(300);
 
 /// The waiting time, from its beginning.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct WaitingTime {
     began: Moment,
     limit: Option<Duration>,
 }
 
-impl Patience {
+impl WaitingTime {
     /// Begins to count.
     pub(crate) fn begin(limit: Option<Duration>) -> Self {
         Self { began: BootClock.now(), limit }
@@ -91,10 +91,14 @@ impl Patience {
 /// # Errors
 /// The store's own; [`ErrorKind::Unavailable`] when the waiting time is over first;
 /// [`ErrorKind::Unsupported`] when fences are insisted on and there are none.
-pub(crate) async fn open(global: &Global, fenced: bool, patience: Patience) -> Result<Locks<Efficiency>, Ending> {
+pub(crate) async fn open(
+    global: &Global,
+    fenced: bool,
+    waiting_time: WaitingTime,
+) -> Result<Locks<Efficiency>, Ending> {
     let url = url(global)?;
-    let until = patience.limit.map_or(patience.began, |limit| patience.began.after(limit));
-    let locks = patience.bound(insist(until, async || builder(global, &url).open().await)).await?;
+    let until = waiting_time.limit.map_or(waiting_time.began, |limit| waiting_time.began.after(limit));
+    let locks = waiting_time.bound(insist(until, async || builder(global, &url).open().await)).await?;
     if fenced {
         locks.clone().fenced()?;
     }
@@ -126,22 +130,22 @@ pub(crate) async fn acquire(
     locks: &Locks<Efficiency>,
     wanted: &Wanted,
     taking: &Taking,
-    patience: Patience,
-) -> Result<Attempt<Box<dyn Held>>, Error> {
+    waiting_time: WaitingTime,
+) -> Result<Attempt<Box<dyn AnyLease>>, Error> {
     let (names, mode) = (&wanted.names[..], wanted.mode());
     let acquiring = async {
         Ok(match names {
-            [name] => boxed(on_terms!(locks.lock_in(name.as_str(), mode), taking, patience).acquire().await?),
+            [name] => boxed(on_terms!(locks.lock_in(name.as_str(), mode), taking, waiting_time).acquire().await?),
             names => {
                 let several = locks.several(names.iter().map(LockName::as_str));
-                boxed(on_terms!(several, taking, patience).acquire().await?)
+                boxed(on_terms!(several, taking, waiting_time).acquire().await?)
             }
         })
     };
-    warned(global, locks, names, mode, patience, acquiring).await
+    warned(global, locks, names, mode, waiting_time, acquiring).await
 }
 
-fn boxed<L: Held + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn Held>> {
+fn boxed<L: AnyLease + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn AnyLease>> {
     match attempt {
         Attempt::Acquired(held) => Attempt::Acquired(Box::new(held)),
         Attempt::Busy(busy) => Attempt::Busy(busy),
@@ -154,7 +158,7 @@ pub(crate) async fn warned<L>(
     locks: &Locks<Efficiency>,
     names: &[LockName],
     mode: Mode,
-    patience: Patience,
+    waiting_time: WaitingTime,
     acquiring: impl Future<Output = Result<Attempt<L>, Error>>,
 ) -> Result<Attempt<L>, Error> {
     tokio::pin!(acquiring);
@@ -166,7 +170,7 @@ pub(crate) async fn warned<L>(
             () = warn_of_ourselves(global, locks, names, mode) => acquiring.await,
         }
     };
-    patience.bound(acquiring).await
+    waiting_time.bound(acquiring).await
 }
 
 /// Warns when this process waits for the command that it is part of: locks are not re-entrant (O4).

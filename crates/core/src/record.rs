@@ -100,15 +100,15 @@ pub struct Record {
     pub limit: Option<u32>,
     /// Those whose leases have not been seen to end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub holders: Vec<Hold>,
+    pub holders: Vec<StoredHolder>,
     /// First come, first served.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waiters: Vec<Place>,
+    pub waiters: Vec<StoredWaiter>,
 }
 
 /// One that holds the lock. Times are in milliseconds, moments since 1970.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Hold {
+pub struct StoredHolder {
     /// The owner value of its claim.
     #[serde(with = "as_text")]
     pub owner: Owner,
@@ -131,7 +131,7 @@ pub struct Hold {
 
 /// One that waits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Place {
+pub struct StoredWaiter {
     /// The owner value of its claim.
     #[serde(with = "as_text")]
     pub owner: Owner,
@@ -146,7 +146,7 @@ pub struct Place {
 
 /// The answer to a claim.
 #[derive(Debug)]
-pub enum Answer {
+pub enum ClaimOutcome {
     /// The client holds the lock.
     Granted {
         /// Of the grant.
@@ -167,25 +167,25 @@ impl Record {
     ///
     /// # Errors
     /// [`Full`].
-    pub fn claim(&mut self, now: Now, claim: &Claim, patience: Patience) -> Result<Answer, Full> {
+    pub fn claim(&mut self, now: Now, claim: &Claim, patience: Patience) -> Result<ClaimOutcome, Full> {
         let (owner, mode) = (claim.owner(), claim.holding.wants()[0].mode);
         self.settle(now)?;
         if let Some(hold) = self.holders.iter_mut().find(|hold| hold.owner == *owner) {
             // A repeat of a claim whose answer was lost, or the confirmation of an offer.
             (hold.ttl, hold.expires) = (claim.ttl.millis(), now.after(claim.ttl.get()));
-            return Ok(Answer::Granted { fence: hold.fence, slots: hold.slots.clone() });
+            return Ok(ClaimOutcome::Granted { fence: hold.fence, slots: hold.slots.clone() });
         }
         let place = self.waiters.iter().position(|waiter| waiter.owner == *owner);
         // A waiter keeps its place if the limit has changed since it came.
         if place.is_none()
             && let Some(refusal) = self.refusal(mode)
         {
-            return Ok(Answer::Refused(refusal));
+            return Ok(ClaimOutcome::Refused(refusal));
         }
         if self.waiters.is_empty() && self.fits(mode) {
-            let new = Place::new(now, claim);
+            let new = StoredWaiter::new(now, claim);
             let hold = self.grant(now, new, now.after(claim.ttl.get()))?;
-            return Ok(Answer::Granted { fence: hold.fence, slots: hold.slots.clone() });
+            return Ok(ClaimOutcome::Granted { fence: hold.fence, slots: hold.slots.clone() });
         }
         let busy = Contention {
             lock: None,
@@ -195,15 +195,15 @@ impl Record {
         match (patience, place) {
             (Patience::Once, _) => {
                 self.leave(now, place)?;
-                return Ok(Answer::Busy(busy));
+                return Ok(ClaimOutcome::Busy(busy));
             }
             (Patience::Queue, Some(place)) => self.waiters[place].lasts = now.after(PLACE_LASTS),
             (Patience::Queue, None) if self.holders.len() + self.waiters.len() >= MAX_CLAIMS => {
                 return Err(Full::Claims);
             }
-            (Patience::Queue, None) => self.waiters.push(Place::new(now, claim)),
+            (Patience::Queue, None) => self.waiters.push(StoredWaiter::new(now, claim)),
         }
-        Ok(Answer::Queued(busy))
+        Ok(ClaimOutcome::Queued(busy))
     }
 
     /// Extends the lease of a holder; never makes one (O2).
@@ -220,7 +220,8 @@ impl Record {
             }
             Some(_) => Err(LossReason::Expired),
             None => {
-                let in_the_way = |hold: &Hold| hold.expires > now.ms() && !(hold.reads() && mode == Mode::Shared);
+                let in_the_way =
+                    |hold: &StoredHolder| hold.expires > now.ms() && !(hold.reads() && mode == Mode::Shared);
                 Err(if self.holders.iter().any(in_the_way) { LossReason::TakenOver } else { LossReason::Deleted })
             }
         }
@@ -326,7 +327,7 @@ impl Record {
         Ok(())
     }
 
-    fn grant(&mut self, now: Now, to: Place, expires: u64) -> Result<&Hold, Full> {
+    fn grant(&mut self, now: Now, to: StoredWaiter, expires: u64) -> Result<&StoredHolder, Full> {
         if let (false, Mode::Permits { of, .. }) = (self.is_in_use(), to.mode) {
             self.limit.get_or_insert(of);
         }
@@ -337,10 +338,10 @@ impl Record {
         }
         let taken = self.holders.iter().flat_map(|hold| hold.slots.iter().copied()).collect();
         let slots = slots::lowest_free(&taken, permits(to.mode));
-        let Place { owner, mode, ttl, claimant, .. } = to;
+        let StoredWaiter { owner, mode, ttl, claimant, .. } = to;
         let fence = Fence::new(self.fence);
         let since = now.likely_ms();
-        self.holders.push(Hold { owner, mode, fence, slots, ttl, since, expires, claimant });
+        self.holders.push(StoredHolder { owner, mode, fence, slots, ttl, since, expires, claimant });
         Ok(&self.holders[self.holders.len() - 1])
     }
 
@@ -354,7 +355,7 @@ impl Record {
     fn fits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self.holders.is_empty(),
-            Mode::Shared => self.holders.iter().all(Hold::reads),
+            Mode::Shared => self.holders.iter().all(StoredHolder::reads),
             Mode::Permits { count, of } => {
                 let taken: u32 = self.holders.iter().map(|hold| permits(hold.mode)).sum();
                 taken.saturating_add(count) <= self.limit.unwrap_or(of)
@@ -399,7 +400,7 @@ impl Record {
     }
 }
 
-impl Hold {
+impl StoredHolder {
     fn reads(&self) -> bool {
         self.mode == Mode::Shared
     }
@@ -422,7 +423,7 @@ impl Hold {
     }
 }
 
-impl Place {
+impl StoredWaiter {
     fn new(now: Now, claim: &Claim) -> Self {
         Self {
             owner: *claim.owner(),

@@ -110,7 +110,7 @@ impl Connection {
         if config.members.is_empty() {
             return Err(settings::invalid("the settings name no member of etcd"));
         }
-        let config = EtcdConfig { timeout: config.timeout.min(settings::LONGEST_LIMIT), ..config.clone() };
+        let config = EtcdConfig { timeout: config.timeout.min(settings::MAX_TIMEOUT), ..config.clone() };
         let files = config.tls.clone().unwrap_or_default();
         // Clients with the same list of members spread over them.
         let member = fastrand::usize(..config.members.len());

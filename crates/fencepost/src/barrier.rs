@@ -213,7 +213,7 @@ impl Barrier {
     pub async fn wait(&self, wait: Wait) -> Result<Passage, Error> {
         // If this future is dropped during the first update, the place may be taken already.
         let started = self.cell.clock().now();
-        let mut place = Place {
+        let mut place = WaitingParty {
             barrier: self.clone(),
             party: Owner::random()?.to_string(),
             stage: Stage::Joining,
@@ -311,7 +311,7 @@ impl Barrier {
 }
 
 /// A party that waits at a barrier. When dropped, it stops waiting in the background.
-struct Place {
+struct WaitingParty {
     barrier: Barrier,
     party: String,
     stage: Stage,
@@ -327,7 +327,7 @@ enum Stage {
     Left,
 }
 
-impl Drop for Place {
+impl Drop for WaitingParty {
     fn drop(&mut self) {
         if self.stage != Stage::Left {
             let barrier = Barrier { cell: self.barrier.cell.while_closing(), ..self.barrier };

@@ -64,7 +64,7 @@ use tokio::sync::oneshot;
 pub use outcome::{Kept, NotKept, Ran, Refusal};
 pub use period::{Due, OncePer, Turn};
 
-use self::record::{Place, Record, keep_detached, label};
+use self::record::{Record, ResultCell, keep_detached, label};
 use crate::{
     cell::Cell,
     lease::Lease,
@@ -127,7 +127,7 @@ pub enum Begun<P, T> {
 #[must_use = "dropped, it leaves the key free"]
 pub struct OnceGuard<P> {
     lease: Lease<P>,
-    place: Place,
+    place: ResultCell,
 }
 
 impl<P: Purpose> Once<P> {
@@ -258,7 +258,7 @@ impl<P: Purpose> Once<P> {
             None => {
                 lease.check()?; // the read may have taken long
                 let by = (*client.claimant).clone();
-                let place = Place { cell: cell.while_closing(), found, fingerprint: self.fingerprint, by };
+                let place = ResultCell { cell: cell.while_closing(), found, fingerprint: self.fingerprint, by };
                 Ok(Begun::Ours(Box::new(OnceGuard { lease, place })))
             }
         }

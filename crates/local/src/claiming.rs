@@ -15,7 +15,7 @@ use crate::{
     failure::{Failure, STORE, closed},
     holding::hold,
     keys::LockPaths,
-    lockfile::{Attempt, LockFile, current_holder},
+    lockfile::{LockFile, TakeOutcome, current_holder},
     queue::{self, Ticket},
     retry::retry,
     shared::{self, refuse_semaphore},
@@ -82,16 +82,16 @@ fn take_exclusive(client: &Client, claim: &Claim, paths: &LockPaths) -> Result<T
         let sent = Sent::now(&*client.clock);
         let claimant = client.claimant_json(claim);
         match lock.try_take(&client.directory, paths, client.taker(claim, &claimant))? {
-            Attempt::Stale => {}
-            Attempt::Held => {
+            TakeOutcome::Stale => {}
+            TakeOutcome::Held => {
                 let holder = lock.recorded(&paths.file)?;
                 return Ok(Tried::Busy(Contention { holder, ..Contention::default() }));
             }
-            Attempt::Shared(holder) => {
+            TakeOutcome::Shared(holder) => {
                 refuse_semaphore(holder.mode)?;
                 return Ok(Tried::Busy(Contention { holder: Some(*holder), ..Contention::default() }));
             }
-            Attempt::Taken { fence, at, waiters } => {
+            TakeOutcome::Taken { fence, at, waiters } => {
                 let waits = waiters.then(|| lock.has_waiters(&client.directory, paths)).transpose();
                 if !matches!(waits, Ok(None | Some(false))) {
                     // Closing the file is not enough, as in `try_take`: the next try would find the lock held by this

@@ -53,7 +53,7 @@ pub(crate) struct Claims {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     /// Boxed, since a map has up to twice as much room as it needs.
-    pub(crate) held: OwnerMap<Box<Held>>,
+    pub(crate) held: OwnerMap<Box<HeldFile>>,
     pub(crate) waiting: OwnerMap<Ticket>,
     /// The files of released locks, kept open for the next claim.
     idle: HashMap<PathBuf, LockFile>,
@@ -96,7 +96,7 @@ pub(crate) enum HeldBy {
 }
 
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct HeldFile {
     pub(crate) by: HeldBy,
     pub(crate) at: Identity,
     pub(crate) paths: LockPaths,
@@ -108,7 +108,7 @@ pub(crate) struct Held {
     _queue: Option<EmptyQueue>,
 }
 
-impl Held {
+impl HeldFile {
     pub(crate) fn new(paths: &LockPaths, taken: Taken, queue: Option<EmptyQueue>) -> Self {
         let Taken { by, at, grant, .. } = taken;
         Self { by, at, paths: paths.clone(), grant, descriptor_shared: false, lost: false, _queue: queue }
@@ -148,7 +148,7 @@ impl Claims {
     }
 
     /// Reports the loss of a grant whose file is no longer at its path.
-    pub(crate) fn check(&self, owner: &Owner, held: &mut Held) {
+    pub(crate) fn check(&self, owner: &Owner, held: &mut HeldFile) {
         // A file that cannot be examined does not count as removed.
         let mut gone = matches!(identity_at(&held.paths.file), Ok(at) if at != Some(held.at));
         if let HeldBy::Seat(seat) = &held.by {

@@ -32,12 +32,12 @@ pub(crate) enum Failure {
     /// There is no higher fence.
     Exhausted { path: PathBuf },
     /// The step must be [repeated](crate::retry) after this. It holds nothing meanwhile.
-    Again(Wait),
+    Again(RetryAfter),
 }
 
 /// What a step waits for before it is repeated.
 #[derive(Debug)]
-pub(crate) enum Wait {
+pub(crate) enum RetryAfter {
     /// Another process has locked the directory's floor.
     FloorLocked,
     /// The floor's ceiling must be raised to this number, which takes an fsync.

@@ -42,7 +42,7 @@ use fencepost_core::{fence::Fence, owner::Owner};
 use rustix::{fd::OwnedFd, fs::Mode, io::Errno};
 
 use crate::{
-    failure::{Failure, Wait},
+    failure::{Failure, RetryAfter},
     files::{self, read_full, touch, write_all},
     keys::LOCK_SUFFIX,
     record::{BootId, array_at, u64_at},
@@ -121,7 +121,7 @@ impl Floor {
             }
             std::thread::yield_now();
         }
-        Err(Failure::Again(Wait::FloorLocked))
+        Err(Failure::Again(RetryAfter::FloorLocked))
     }
 
     /// Checks that it can give out the next range.
@@ -215,7 +215,7 @@ impl LockedFloor<'_> {
         let end = first.checked_add(count - 1).filter(|end| *end <= Fence::MAX);
         let end = end.ok_or_else(|| Failure::Exhausted { path: self.floor.path.clone() })?;
         if end > next.ceiling {
-            return Err(Failure::Again(Wait::CeilingReached(end)));
+            return Err(Failure::Again(RetryAfter::CeilingReached(end)));
         }
         self.write(&Next { range: end, ..next }.bytes(&self.floor.boot), NEXT)?;
         Ok((first, end))

@@ -17,7 +17,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    claims::{Held, HeldBy, State, Taken},
+    claims::{HeldBy, HeldFile, State, Taken},
     client::Client,
     keys::{LOCK_SUFFIX, LockPaths},
     watch::DirectoryWatch,
@@ -33,7 +33,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Records a grant.
 pub(crate) fn hold(client: &Arc<Client>, claim: &Claim, paths: &LockPaths, taken: Taken) -> Grant {
     let (grant, removals) = (taken.grant.clone(), taken.removals);
-    enter(client, &mut client.claims.state(), claim, Held::new(paths, taken, None), removals);
+    enter(client, &mut client.claims.state(), claim, HeldFile::new(paths, taken, None), removals);
     watch_if_it_lasts(client);
     grant
 }
@@ -44,7 +44,7 @@ pub(crate) fn hold_after_wait(client: &Arc<Client>, claim: &Claim, paths: &LockP
     let ticket = {
         let mut state = client.claims.state();
         let mut ticket = state.waiting.remove(claim.owner())?;
-        enter(client, &mut state, claim, Held::new(paths, taken, ticket.take_queue()), removals);
+        enter(client, &mut state, claim, HeldFile::new(paths, taken, ticket.take_queue()), removals);
         ticket
     };
     // This wakes the next waiter, which then watches the lock.
@@ -53,7 +53,7 @@ pub(crate) fn hold_after_wait(client: &Arc<Client>, claim: &Claim, paths: &LockP
     Some(grant)
 }
 
-fn enter(client: &Arc<Client>, state: &mut State, claim: &Claim, mut held: Held, removals: u64) {
+fn enter(client: &Arc<Client>, state: &mut State, claim: &Claim, mut held: HeldFile, removals: u64) {
     // The event of a removal before this entry found no holder to report to.
     if client.claims.removals() != removals {
         client.claims.check(claim.owner(), &mut held);

@@ -49,7 +49,7 @@ pub(crate) struct Taker<'a> {
 
 /// The outcome of a try to take the lock exclusively.
 #[derive(Debug)]
-pub(crate) enum Attempt {
+pub(crate) enum TakeOutcome {
     /// The lock is taken.
     Taken {
         /// The fence, recorded in the file.
@@ -97,13 +97,13 @@ impl LockFile {
         directory: &Directory,
         paths: &LockPaths,
         taker: Taker<'_>,
-    ) -> Result<Attempt, Failure> {
+    ) -> Result<TakeOutcome, Failure> {
         let path = &paths.file;
         if !self.try_lock(path)? {
-            return Ok(if self.is_at(path)? { Attempt::Held } else { Attempt::Stale });
+            return Ok(if self.is_at(path)? { TakeOutcome::Held } else { TakeOutcome::Stale });
         }
         let tried = self.grant(directory, paths, taker);
-        if !matches!(tried, Ok(Attempt::Taken { .. })) {
+        if !matches!(tried, Ok(TakeOutcome::Taken { .. })) {
             // Closing the file is not enough: the caller may keep it open for another try, and a process that another
             // thread starts has the descriptor until it runs its program.
             self.unlock();
@@ -116,14 +116,14 @@ impl LockFile {
         Ok(inode_at(path)? == Some(self.identity(path)?.inode))
     }
 
-    fn grant(&self, directory: &Directory, paths: &LockPaths, taker: Taker<'_>) -> Result<Attempt, Failure> {
+    fn grant(&self, directory: &Directory, paths: &LockPaths, taker: Taker<'_>) -> Result<TakeOutcome, Failure> {
         let path = &paths.file;
         let (fence, status) = match self.content(paths)? {
             Content::Used { identity, last } => {
                 if last.seats != Seats::None
                     && let Some(holder) = self.anyone_seated(paths, last.seats)?
                 {
-                    return Ok(Attempt::Shared(Box::new(holder)));
+                    return Ok(TakeOutcome::Shared(Box::new(holder)));
                 }
                 let next = self.record_next(directory, path, last, taker)?;
                 let status = self.in_place(directory, paths)?;
@@ -140,7 +140,7 @@ impl LockFile {
             Some(status) if status.is_being_removed() => self.outwait_removal(directory, paths)?,
             status => status,
         };
-        Ok(status.map_or(Attempt::Stale, |status| Attempt::Taken {
+        Ok(status.map_or(TakeOutcome::Stale, |status| TakeOutcome::Taken {
             fence,
             at: status.identity,
             waiters: status.may_have_waiters(),

@@ -8,7 +8,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    claims::{Held, HeldBy},
+    claims::{HeldBy, HeldFile},
     client::Client,
     failure::Failure,
     holding::forget_seat,
@@ -35,8 +35,8 @@ pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<R
     retry(&client.directory, || release_elsewhere(client, holding)).await
 }
 
-fn release_held(client: &Client, owner: &Owner, held: Held) -> Result<Release, Failure> {
-    let Held { by, at, paths, descriptor_shared, lost, .. } = held;
+fn release_held(client: &Client, owner: &Owner, held: HeldFile) -> Result<Release, Failure> {
+    let HeldFile { by, at, paths, descriptor_shared, lost, .. } = held;
     let lock = match by {
         HeldBy::LockFile(lock) => lock,
         HeldBy::Seat(seat) => {

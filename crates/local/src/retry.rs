@@ -18,7 +18,7 @@ use fencepost_core::clock::{self, BootClock, Clock};
 
 use crate::{
     directory::Directory,
-    failure::{Failure, Wait},
+    failure::{Failure, RetryAfter},
 };
 
 /// The first pause. Other processes lock the floor for microseconds, or for one fsync.
@@ -36,14 +36,14 @@ pub(crate) async fn retry<T>(
     let mut until = None;
     loop {
         let waited = match step() {
-            Err(Failure::Again(Wait::CeilingReached(to))) => raise_ceiling(directory, to).await,
+            Err(Failure::Again(RetryAfter::CeilingReached(to))) => raise_ceiling(directory, to).await,
             Err(Failure::Again(wait)) => Err(Failure::Again(wait)),
             outcome => return outcome,
         };
         let now = BootClock.now();
         if now >= *until.get_or_insert_with(|| now.after(AT_MOST)) {
             return Err(match waited {
-                Err(Failure::Again(Wait::SeatsLocked(path))) => {
+                Err(Failure::Again(RetryAfter::SeatsLocked(path))) => {
                     Failure::Stuck { path, what: "is locked by another process that does not continue" }
                 }
                 _ => directory.floor.stuck(),
@@ -67,7 +67,7 @@ async fn raise_ceiling(directory: &Arc<Directory>, to: u64) -> Result<(), Failur
     let raising = move || directory.floor.raise(to);
     match tokio::runtime::Handle::try_current() {
         // It fails when the runtime ends, and the caller with it.
-        Ok(runtime) => runtime.spawn_blocking(raising).await.unwrap_or(Err(Failure::Again(Wait::FloorLocked))),
+        Ok(runtime) => runtime.spawn_blocking(raising).await.unwrap_or(Err(Failure::Again(RetryAfter::FloorLocked))),
         Err(_) => raising(),
     }
 }

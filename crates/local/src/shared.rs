@@ -11,7 +11,7 @@ use fencepost_core::{
 use crate::{
     claims::{HeldBy, Taken, Tried},
     client::Client,
-    failure::{Failure, Wait},
+    failure::{Failure, RetryAfter},
     keys::LockPaths,
     lockfile::LockFile,
     queue,
@@ -72,7 +72,7 @@ pub(crate) fn take_at(
 fn exclusive_holder(lock: &LockFile, paths: &LockPaths, mode: Mode) -> Result<Contention, Failure> {
     if lock.anyone_seated(paths, lock.seats(paths)?)?.is_some() {
         // Then nobody holds it exclusively. Another client has locked the file only to find that out.
-        return Err(Failure::Again(Wait::SeatsLocked(paths.file.clone())));
+        return Err(Failure::Again(RetryAfter::SeatsLocked(paths.file.clone())));
     }
     // A client that wants the lock exclusively gives way to waiters for permits, and has the file locked until then.
     if matches!(mode, Mode::Permits { .. }) && !matches!(queue::first_mode(paths)?, Some(Mode::Permits { .. })) {
@@ -143,7 +143,7 @@ pub(crate) fn resize(client: &Client, name: &LockName, of: u32) -> Result<Option
     if !lock.try_lock(&paths.file)? {
         exclusive_holder(&lock, &paths, Mode::Permits { count: 1, of })?;
         // Another client has locked the file, and gives way to the waiters.
-        return Err(Failure::Again(Wait::SeatsLocked(paths.file)));
+        return Err(Failure::Again(RetryAfter::SeatsLocked(paths.file)));
     }
     let seats = lock.seats(&paths)?;
     let seated = lock.anyone_seated(&paths, seats)?;

@@ -14,7 +14,7 @@ use crate::{
     failure::{Failure, STORE, closed},
     holding::hold_after_wait,
     keys::LockPaths,
-    lockfile::{Attempt, LockFile},
+    lockfile::{LockFile, TakeOutcome},
     queue::{self, Queued},
     retry::retry,
     shared::{self, Arrival, refuse_semaphore},
@@ -131,10 +131,10 @@ async fn wait_at_head(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) ->
                 Ok((tried, removals, sent))
             });
             match tried.await? {
-                (Attempt::Held, ..) => {}
-                (Attempt::Shared(holder), ..) => refuse_semaphore(holder.mode)?,
-                (Attempt::Stale, ..) => return Ok(None),
-                (Attempt::Taken { fence, at, .. }, removals, sent) => {
+                (TakeOutcome::Held, ..) => {}
+                (TakeOutcome::Shared(holder), ..) => refuse_semaphore(holder.mode)?,
+                (TakeOutcome::Stale, ..) => return Ok(None),
+                (TakeOutcome::Taken { fence, at, .. }, removals, sent) => {
                     let grant = Grant::new(sent, None, Some(fence));
                     let taken = Taken { by: HeldBy::LockFile(lock), at, grant, removals };
                     return Ok(hold_after_wait(client, claim, paths, taken));

@@ -25,7 +25,7 @@ use fencepost_core::{
     },
     name::{LockName, Namespace},
     owner::{OWNER_BYTES, Owner},
-    record::{CONFIRM_WITHIN, Hold, Now, Place, Record, records::Seen},
+    record::{CONFIRM_WITHIN, Now, Record, StoredHolder, StoredWaiter, records::Seen},
 };
 use mysql_async::{FromValueError, Row, prelude::FromValue};
 use serde::{Deserialize, Serialize};
@@ -70,9 +70,9 @@ struct Others {
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    holders: Vec<Hold>,
+    holders: Vec<StoredHolder>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    waiters: Vec<Place>,
+    waiters: Vec<StoredWaiter>,
 }
 
 /// Bytes as a literal.
@@ -255,7 +255,7 @@ pub(crate) fn write(namespace: &Namespace, name: &LockName, versions: Option<[Ve
     };
     let is_empty = others.limit.is_none() && others.holders.is_empty() && others.waiters.is_empty();
     let others = or_null((!is_empty).then(|| json(&others)));
-    let number = |part: fn(&Hold) -> u64| or_null(alone.map(|hold| part(hold).to_string()));
+    let number = |part: fn(&StoredHolder) -> u64| or_null(alone.map(|hold| part(hold).to_string()));
     let owner = or_null(alone.map(|hold| bytes(hold.owner.as_bytes())));
     let (ttl, since, expires) = (number(|hold| hold.ttl), number(|hold| hold.since), number(|hold| hold.expires));
     let (claimant, fence) = (or_null(alone.map(|hold| json(&hold.claimant))), record.fence);
@@ -295,7 +295,7 @@ pub(crate) fn seen(row: &Row, sent: Sent) -> Result<Seen<Version>, Failure> {
         let others: Others = others.map_or(Some(Others::default()), |text| serde_json::from_slice(&text).ok())?;
         let (fence, mut holders) = (column(row, 3).ok()?, others.holders);
         if let Some(owner) = column::<Option<Vec<u8>>>(row, 4).ok()? {
-            holders.push(Hold {
+            holders.push(StoredHolder {
                 owner: Owner::from_bytes(<[u8; OWNER_BYTES]>::try_from(owner).ok()?),
                 mode: Mode::Exclusive,
                 fence: Fence::new(fence),

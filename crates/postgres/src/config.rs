@@ -11,7 +11,7 @@ use fencepost_core::{
     error::Error,
     url::{
         StoreUrl, parse_span,
-        settings::{LONGEST_LIMIT, exactly_one, fences_follow_clock, invalid, limit, login},
+        settings::{MAX_TIMEOUT, exactly_one, fences_follow_clock, invalid, limit, login},
     },
 };
 
@@ -157,7 +157,7 @@ fn connect_timeout(text: &str) -> Result<Option<Duration>, Error> {
     let span = span.ok_or_else(|| {
         invalid("the URL option `connect_timeout` must be a number of seconds, or a time span such as 2s or 150ms")
     })?;
-    Ok(Some(span.min(LONGEST_LIMIT)).filter(|span| !span.is_zero()))
+    Ok(Some(span.min(MAX_TIMEOUT)).filter(|span| !span.is_zero()))
 }
 
 fn checked_schema(schema: String) -> Result<String, Error> {
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!((hosted.tls, hosted.connect_timeout), (Some(Tls::default()), Duration::from_secs(3)));
         assert_eq!(read("postgres://h?connect_timeout=0").unwrap().connect_timeout, Duration::from_secs(5));
         let patient = read("postgres://h?timeout=365d&connect_timeout=9999999999").unwrap();
-        assert_eq!((patient.timeout, patient.connect_timeout), (LONGEST_LIMIT, LONGEST_LIMIT));
+        assert_eq!((patient.timeout, patient.connect_timeout), (MAX_TIMEOUT, MAX_TIMEOUT));
         assert!(read("postgres://h?sslmode=verify-ca").unwrap().tls.is_some());
         assert_eq!(read("postgres://h?sslmode=prefer").unwrap().tls, None);
         let named = read("postgres://h?sslrootcert=/a&sslcert=/b&sslkey=/c").unwrap().tls.unwrap();

@@ -210,7 +210,7 @@ pub(crate) fn database(path: &str) -> Result<u32, Error> {
 
 fn replicas(url: &mut StoreUrl) -> Result<Option<Replicas>, Error> {
     let count = url.take("replicas").map(|count| count.parse::<u32>().ok().filter(|count| *count <= 100));
-    let within = url.take_span("replicas_timeout")?.map(|within| within.min(settings::LONGEST_LIMIT));
+    let within = url.take_span("replicas_timeout")?.map(|within| within.min(settings::MAX_TIMEOUT));
     match (count, within) {
         (None | Some(Some(0)), None) => Ok(None),
         (Some(None), _) => Err(invalid("the URL option `replicas` must be a number up to 100")),

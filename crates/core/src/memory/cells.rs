@@ -16,11 +16,11 @@ use crate::{
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Shelf(Mutex<HashMap<LockName, Place>>);
+pub(super) struct Shelf(Mutex<HashMap<LockName, CellEntry>>);
 
 /// Where a cell is, or was: its version outlives it.
 #[derive(Debug, Default)]
-struct Place {
+struct CellEntry {
     version: u64,
     content: Option<Content>,
     changed: Arc<Notify>,
@@ -33,7 +33,7 @@ struct Content {
     expires: Option<Moment>,
 }
 
-impl Place {
+impl CellEntry {
     fn cell(&self, now: Moment) -> Option<Cell> {
         let content = self.content.as_ref().filter(|content| content.expires.is_none_or(|at| now < at))?;
         Some(Cell {

@@ -9,7 +9,7 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Answer, Full, Lines, MAX_CLAIMS, Now, Record};
+use super::{ClaimOutcome, Full, Lines, MAX_CLAIMS, Now, Record};
 use crate::{
     backoff::Backoff,
     claim::{Claim, Claimed, Forced, Grant, Holding, LossReason, Patience, Release, Renewal},
@@ -158,13 +158,13 @@ pub async fn claim<R: Records>(
     let (answer, seen) =
         change(records, &want.name, |record, now| record.claim(now, claim, patience)).await.map_err(of)?;
     let claimed = match answer {
-        Answer::Granted { fence, slots } => {
+        ClaimOutcome::Granted { fence, slots } => {
             let (counted_from, ttl) = (seen.sent, Some(claim.ttl.get()));
             Claimed::Granted(Grant { counted_from, ttl, fence, slots: slots.into() })
         }
-        Answer::Busy(busy) => Claimed::Busy(busy),
-        Answer::Queued(busy) => Claimed::Queued(busy),
-        Answer::Refused(refusal) => return Err(refused(refusal)),
+        ClaimOutcome::Busy(busy) => Claimed::Busy(busy),
+        ClaimOutcome::Queued(busy) => Claimed::Queued(busy),
+        ClaimOutcome::Refused(refusal) => return Err(refused(refusal)),
     };
     Ok((claimed, seen))
 }

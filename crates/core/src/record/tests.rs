@@ -18,13 +18,13 @@ pub(super) fn at(ms: u64) -> Now {
 
 pub(super) fn granted(record: &mut Record, now: Now, claim: &Claim) -> Option<Fence> {
     match record.claim(now, claim, Patience::Queue).unwrap() {
-        Answer::Granted { fence, .. } => fence,
+        ClaimOutcome::Granted { fence, .. } => fence,
         other => panic!("{other:?}"),
     }
 }
 
 pub(super) fn queued(record: &mut Record, now: Now, claim: &Claim) {
-    assert!(matches!(record.claim(now, claim, Patience::Queue).unwrap(), Answer::Queued(_)));
+    assert!(matches!(record.claim(now, claim, Patience::Queue).unwrap(), ClaimOutcome::Queued(_)));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn t1_a_vague_clock_never_shortens_a_lease() {
         let mut record = Record::default();
         granted(&mut record, granted_at, &holder);
         let tried = record.claim(looked_at(1000 + TTL - 1), &other, Patience::Once).unwrap();
-        assert!(matches!(tried, Answer::Busy(_)), "the grant was at 1000 at the latest");
+        assert!(matches!(tried, ClaimOutcome::Busy(_)), "the grant was at 1000 at the latest");
         granted(&mut record, looked_at(2000 + TTL), &other);
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A longer time limit counts as this one. Clients multiply limits, and servers take them as milliseconds in 31 bits.
-pub const LONGEST_LIMIT: Duration = Duration::from_secs(24 * 3600);
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// An error for an invalid URL: [`ErrorKind::InvalidInput`] while opening, with nothing applied.
 pub fn invalid(message: impl Into<String>) -> Error {
@@ -78,14 +78,14 @@ pub fn login(url: &mut StoreUrl) -> Result<(Option<String>, Option<String>), Err
 }
 
 /// Removes a time limit from the URL and returns it, or `default` if the URL has none. It is never zero, and at most
-/// [`LONGEST_LIMIT`].
+/// [`MAX_TIMEOUT`].
 ///
 /// # Errors
 /// [`ErrorKind::InvalidInput`] if it is zero or not a time span.
 pub fn limit(url: &mut StoreUrl, option: &str, default: Duration) -> Result<Duration, Error> {
     match url.take_span(option)? {
         Some(Duration::ZERO) => Err(invalid(format!("the URL option `{option}` must be longer than zero"))),
-        limit => Ok(limit.unwrap_or(default).min(LONGEST_LIMIT)),
+        limit => Ok(limit.unwrap_or(default).min(MAX_TIMEOUT)),
     }
 }
 

@@ -34,10 +34,10 @@ const MIN_PATIENCE: Duration = Duration::from_secs(30);
 const AT_ONCE: usize = 256;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Cleaner(Arc<Shared>);
+pub(crate) struct Cleaner(Arc<Inner>);
 
 #[derive(Debug)]
-struct Shared {
+struct Inner {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
@@ -61,7 +61,7 @@ pub(crate) enum LastRequest {
 
 impl Cleaner {
     pub(crate) fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>, runtime: Handle) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(Inner {
             store,
             clock,
             runtime,
@@ -115,7 +115,7 @@ impl Cleaner {
     }
 }
 
-impl Shared {
+impl Inner {
     async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
         if let Some(delay) = self.delays.find(claim.name()) {
             drop(delay.lock().await);
@@ -170,7 +170,7 @@ pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Erro
 
 /// Pending background work, until it is dropped. So [`idle`](Cleaner::idle) does not wait for tasks that ended with their runtime.
 #[derive(Debug)]
-pub(crate) struct PendingWork(Arc<Shared>);
+pub(crate) struct PendingWork(Arc<Inner>);
 
 impl Drop for PendingWork {
     fn drop(&mut self) {

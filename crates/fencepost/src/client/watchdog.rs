@@ -43,10 +43,10 @@ const BATCH: usize = 250;
 const EARLY_LOSSES: usize = 256;
 
 #[derive(Debug)]
-pub(crate) struct Watchdog(Arc<Shared>);
+pub(crate) struct Watchdog(Arc<Inner>);
 
 #[derive(Debug)]
-struct Shared {
+struct Inner {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     cleaner: Cleaner,
@@ -75,7 +75,7 @@ impl Watchdog {
         doubts: LossReporter,
         runtime: &Handle,
     ) -> Self {
-        let shared = Arc::new(Shared { store, clock, cleaner, schedule: Mutex::default(), changed: Notify::new() });
+        let shared = Arc::new(Inner { store, clock, cleaner, schedule: Mutex::default(), changed: Notify::new() });
         task::spawn_on(runtime, shared.clone().watch(losses, doubts));
         Self(shared)
     }
@@ -153,7 +153,7 @@ impl Drop for Watchdog {
     }
 }
 
-impl Shared {
+impl Inner {
     async fn watch(self: Arc<Self>, mut losses: mpsc::UnboundedReceiver<(Owner, LossReason)>, doubts: LossReporter) {
         loop {
             let (batches, alarm) = {

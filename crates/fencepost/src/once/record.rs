@@ -17,7 +17,7 @@ use crate::{
 
 /// Where the result of the work goes.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ResultCell {
     pub(super) cell: Cell<Record>,
     pub(super) found: Versioned<Record>,
     pub(super) fingerprint: Option<String>,
@@ -102,8 +102,10 @@ pub(super) async fn keep_detached(
     let kept = match &found.value {
         Some(record) => record.compare(&value),
         None => {
-            let (ours, place) =
-                (value.as_ref().ok().cloned(), Place { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by });
+            let (ours, place) = (
+                value.as_ref().ok().cloned(),
+                ResultCell { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by },
+            );
             match (place.keep(value).await, ours) {
                 // The caller may have repeated this call while it was under way.
                 (Err(NotKept::AnotherWas), Some(ours)) => {
@@ -122,7 +124,7 @@ pub(super) async fn keep_detached(
     Ok(kept)
 }
 
-impl Place {
+impl ResultCell {
     pub(super) async fn keep(&self, value: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
         let kept = match value {
             Ok(value) => self.write(Outcome::Result(value)).await,

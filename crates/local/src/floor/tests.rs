@@ -14,7 +14,7 @@ fn next(floor: &Floor) -> u64 {
         let given = floor.lock().unwrap().new_range(0);
         match given {
             Ok((first, _)) => return first,
-            Err(Failure::Again(Wait::CeilingReached(to))) => floor.raise(to).unwrap(),
+            Err(Failure::Again(RetryAfter::CeilingReached(to))) => floor.raise(to).unwrap(),
             Err(failure) => panic!("{failure:?}"),
         }
     }
@@ -23,7 +23,7 @@ fn next(floor: &Floor) -> u64 {
 /// To where the ceiling must be raised.
 fn reached(floor: &Floor) -> u64 {
     match floor.lock().unwrap().new_range(0) {
-        Err(Failure::Again(Wait::CeilingReached(to))) => to,
+        Err(Failure::Again(RetryAfter::CeilingReached(to))) => to,
         other => panic!("{other:?}"),
     }
 }
@@ -118,7 +118,7 @@ fn f4_a_ceiling_whose_writer_was_killed_before_it_was_on_the_disk_is_not_believe
             Err(failure) => break failure,
         }
     };
-    assert!(matches!(failure, Failure::Again(Wait::CeilingReached(_))), "{failure:?}");
+    assert!(matches!(failure, Failure::Again(RetryAfter::CeilingReached(_))), "{failure:?}");
     assert_eq!(last, on_the_disk);
     assert_eq!(next(&here), on_the_disk + 1, "and once it is on the disk, it is");
 }

@@ -3,7 +3,7 @@ use std::{fs, sync::Barrier, thread};
 use fencepost_core::name::{LockName, Namespace};
 use tempfile::TempDir;
 
-use crate::{config::DirectoryConfig, directory::Site, failure::Wait};
+use crate::{config::DirectoryConfig, directory::Site, failure::RetryAfter};
 
 use super::*;
 
@@ -29,12 +29,12 @@ impl Scene {
     /// Takes the lock, which is free, and says under which fence.
     fn take(&self, lock: &LockFile) -> u64 {
         match self.try_take(lock) {
-            Attempt::Taken { fence, .. } => fence.get(),
+            TakeOutcome::Taken { fence, .. } => fence.get(),
             other => panic!("{other:?}"),
         }
     }
 
-    fn try_take(&self, lock: &LockFile) -> Attempt {
+    fn try_take(&self, lock: &LockFile) -> TakeOutcome {
         let owner = Owner::random().unwrap();
         self.persist(|| {
             let taker = Taker { owner: &owner, claimant: b"{}", since_unix_ms: 0, seats: Seats::None };
@@ -46,10 +46,10 @@ impl Scene {
     fn persist<T>(&self, mut step: impl FnMut() -> Result<T, Failure>) -> T {
         loop {
             match step() {
-                Err(Failure::Again(Wait::CeilingReached(to))) => {
+                Err(Failure::Again(RetryAfter::CeilingReached(to))) => {
                     let _ = self.directory.floor.raise(to);
                 }
-                Err(Failure::Again(Wait::FloorLocked)) => thread::yield_now(),
+                Err(Failure::Again(RetryAfter::FloorLocked)) => thread::yield_now(),
                 outcome => return outcome.unwrap(),
             }
         }
@@ -125,7 +125,7 @@ fn two_removers_at_once_take_the_lock_from_one_holder_only() {
             start.wait();
             let next = loop {
                 let lock = scene.open();
-                if let Attempt::Taken { fence: next, .. } = scene.try_take(&lock) {
+                if let TakeOutcome::Taken { fence: next, .. } = scene.try_take(&lock) {
                     assert!(Some(next) > fence);
                     break lock;
                 }

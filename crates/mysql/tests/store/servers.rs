@@ -10,8 +10,7 @@ use fencepost_core::{
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{
-    SOON, TTL, answers_again, claim, client, eventually, granted, ms, name, open, queue, release, take,
-    within,
+    SOON, TTL, answers_again, claim, client, eventually, granted, ms, name, open, queue, release, take, within,
 };
 
 /// Each of these settings breaks programs that depend on the default.

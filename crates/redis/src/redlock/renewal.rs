@@ -37,7 +37,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
     });
     let arguments: Arc<[String]> = arguments.collect();
     let sent = Sent::now(&*client.clock);
-    let mut leases: Vec<_> = claims.iter().map(|_| Lease::new(Round::begin(client.quorum, sent))).collect();
+    let mut leases: Vec<_> = claims.iter().map(|_| LeaseRound::new(Round::begin(client.quorum, sent))).collect();
     let asked = client.nodes.iter().map(|node| {
         let (node, keys, arguments) = (node.clone(), keys.clone(), arguments.clone());
         async move {
@@ -107,7 +107,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
 }
 
 /// The round of one lease.
-struct Lease {
+struct LeaseRound {
     round: Round,
     verdict: Option<Verdict>,
     taken: usize,
@@ -115,7 +115,7 @@ struct Lease {
     failures: Vec<(usize, Failure)>,
 }
 
-impl Lease {
+impl LeaseRound {
     fn new(round: Round) -> Self {
         Self { round, verdict: None, taken: 0, deleted: 0, failures: Vec::new() }
     }

@@ -10,7 +10,7 @@ use fencepost::{
 };
 use fencepost_servers::RedisServer;
 
-use crate::faults::{Call, Fate, Faulty};
+use crate::faults::{Call, Fate, Faulty, settle};
 
 #[tokio::test]
 async fn a_candidate_asks_again_who_else_waits() {
@@ -21,6 +21,23 @@ async fn a_candidate_asks_again_who_else_waits() {
     });
     let election = faulty.await.locks(BootClock::shared()).election("boss").unwrap();
     assert!(election.campaign("me").priority(1).acquire().await.unwrap().acquired().is_some());
+}
+
+#[tokio::test]
+async fn c1_a_candidate_that_gives_up_leaves_no_word() {
+    let written = AtomicBool::new(false);
+    let faulty = Faulty::new("election-cancelled", BootClock::shared(), move |call| match call {
+        Call::Change(_) if !written.swap(true, Relaxed) => Fate::Unanswered,
+        _ => Fate::Answered,
+    });
+    let locks = faulty.await.locks(BootClock::shared());
+    let (cells, key) = (locks.store().cells().unwrap(), LockName::new("election/boss").unwrap());
+    tokio::select! {
+        _ = locks.election("boss").unwrap().campaign("me").acquire() => panic!("the store has not answered yet"),
+        () = settle() => assert!(cells.read(&key).await.unwrap().is_some()),
+    }
+    settle().await;
+    assert!(cells.read(&key).await.unwrap().is_none());
 }
 
 /// A leader whose lock a failover has lost can count its term after the next one.

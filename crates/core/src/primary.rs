@@ -126,7 +126,7 @@ impl<S: Session> Primary<S> {
     /// The failure that tells the user most.
     ///
     /// # Cancel safety
-    /// As `connect`.
+    /// As `connect`. The next call begins with the next server, so callers with a short time limit get past a silent one.
     pub async fn dial<F>(
         &self,
         count: usize,
@@ -139,7 +139,10 @@ impl<S: Session> Primary<S> {
         let first = self.last.load(Relaxed);
         let (mut worst, mut read_only) = (None::<Failed<S>>, None);
         for server in (0..count).map(|step| (first + step) % count) {
-            match connect(server, limit / count as u32).await {
+            let unless_it_ends = PassOver { last: &self.last, server };
+            let outcome = connect(server, limit / count as u32).await;
+            std::mem::forget(unless_it_ends);
+            match outcome {
                 Ok(session) if session.is_read_only() => read_only = Some(session),
                 Ok(session) => {
                     self.last.store(server, Relaxed);
@@ -170,6 +173,18 @@ impl<S: Session> Primary<S> {
     }
 }
 
+/// Makes the next call begin behind `server`, when it is dropped.
+struct PassOver<'a> {
+    last: &'a AtomicUsize,
+    server: usize,
+}
+
+impl Drop for PassOver<'_> {
+    fn drop(&mut self) {
+        self.last.store(self.server + 1, Relaxed);
+    }
+}
+
 /// Which failure to report if there are several servers: first a wrong password; then a server out of reach, which may be the
 /// primary, so that a retry can help; then a replica.
 fn weight(kind: ErrorKind) -> u8 {
@@ -177,5 +192,44 @@ fn weight(kind: ErrorKind) -> u8 {
         ErrorKind::PermissionDenied => 2,
         ErrorKind::Unavailable => 1,
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::ManualClock;
+
+    #[derive(Clone, Copy, Debug, Default, PartialEq)]
+    struct AnyCause;
+
+    impl Cause for AnyCause {
+        const STORE: &'static str = "a store";
+    }
+
+    struct To(usize);
+
+    impl Session for To {
+        type Cause = AnyCause;
+
+        const READ_ONLY: AnyCause = AnyCause;
+
+        fn is_closed(&self) -> bool {
+            false
+        }
+
+        fn is_read_only(&self) -> bool {
+            false
+        }
+    }
+
+    #[tokio::test]
+    async fn c1_callers_that_give_up_get_past_a_silent_server() {
+        let primary = Primary::new(Arc::new(ManualClock::new()));
+        let connect = async |server, _| if server == 0 { std::future::pending().await } else { Ok(To(server)) };
+        let dial = || tokio::time::timeout(Duration::from_millis(1), primary.dial(3, Duration::MAX, connect));
+        assert!(dial().await.is_err());
+        assert_eq!(dial().await.unwrap().unwrap().0, 1);
+        assert_eq!(dial().await.unwrap().unwrap().0, 1, "and stay there");
     }
 }

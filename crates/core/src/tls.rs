@@ -11,7 +11,7 @@ use rustls::{
 use crate::{
     error::Error,
     files::Files,
-    url::settings::{invalid, read},
+    url::settings::{certificate_advice, invalid, read},
 };
 
 /// Calls `make` now, and again after a file has changed. It checks the files first: a driver may accept half of a renewal, or quote
@@ -51,9 +51,11 @@ pub fn client(authorities: RootCertStore, identity: Option<&(PathBuf, PathBuf)>)
     // Without its source, which can quote a line of the key.
     let key =
         PrivateKeyDer::from_pem_slice(&read("key", key)?).map_err(|_| unusable("key", key, "contains no PEM key"))?;
-    builder
-        .with_client_auth_cert(chain, key)
-        .map_err(|source| invalid("the certificate and key from `cert` and `key` cannot be used").caused_by(source))
+    builder.with_client_auth_cert(chain, key).map_err(|source| {
+        let advice =
+            certificate_advice(&source.to_string()).unwrap_or("name a certificate and the key that belongs to it");
+        invalid("the certificate and key from `cert` and `key` cannot be used").advise(advice).caused_by(source)
+    })
 }
 
 /// The authorities in the file `ca`, or else those that the system trusts.

@@ -1,7 +1,10 @@
 //! Errors of the server and the connection, in words on which a user can act. They contain the server's own text only
 //! if it quotes names of objects and settings, never if it could quote one of our values.
 
-use fencepost_core::error::{Applied, ErrorKind, chain, one_line};
+use fencepost_core::{
+    error::{Applied, ErrorKind, chain, one_line},
+    url::settings::certificate_advice,
+};
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
 /// The store's name in messages.
@@ -67,10 +70,11 @@ pub(crate) fn connecting(error: &tokio_postgres::Error, address: &str) -> Failur
     }
     let text = chain(error);
     if text.contains("invalid peer certificate") || text.contains("received fatal alert") {
-        return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(
+        let advice = certificate_advice(&text).unwrap_or(
             "name the server's certificate or its authority with `ca`, and the client's own certificate with \
              `cert` and `key`",
         );
+        return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(advice);
     }
     if text.contains("does not support TLS") {
         return Failure::misconfigured(format!("{address} does not support TLS"))

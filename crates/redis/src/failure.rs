@@ -80,6 +80,12 @@ pub(crate) fn connecting(error: &RedisError, address: &str, database: u32) -> Fa
     }
     let text = error.to_string();
     match error.kind() {
+        redis::ErrorKind::Io if UNREADABLE_AUTHORITIES.iter().any(|start| text.contains(start)) => {
+            Failure::misconfigured(format!("the system's certificate authorities cannot be read: {}", one_line(&text)))
+                .advise(
+                    "repair that file, or correct SSL_CERT_FILE and SSL_CERT_DIR; the client reads them even with `ca`",
+                )
+        }
         redis::ErrorKind::Io => Failure::unavailable(format!("no connection to {address}: {}", one_line(&text))),
         redis::ErrorKind::Parse => not_redis(address, ""),
         // Its text may quote the login.
@@ -220,6 +226,10 @@ fn refused_by_tls(error: &RedisError) -> Option<Failure> {
     let said = || format!("no TLS connection: {}", one_line(&text));
     is_refused_by_tls(error).then(|| Failure::misconfigured(said()).advise(advice))
 }
+
+/// How the crate `rustls-native-certs` begins its errors.
+const UNREADABLE_AUTHORITIES: [&str; 4] =
+    ["failed to read PEM from file", "opening directory", "reading directory entries", "failed to open file"];
 
 /// The refusal of every new client when `maxclients` is reached. A cluster's node goes on in other words.
 const TOO_MANY_CLIENTS: &str = "max number of clients";

@@ -58,7 +58,8 @@ impl Certificates {
         self.path(file).display().to_string()
     }
 
-    fn openssl(&self, arguments: &str) {
+    /// Runs `openssl` in their folder.
+    pub fn openssl(&self, arguments: &str) {
         let mut openssl = Command::new("openssl");
         let output = openssl.args(arguments.split_whitespace()).current_dir(self.directory()).output();
         let output = output.expect("openssl must be installed for this test: the package openssl");

@@ -254,3 +254,20 @@ fn a_guardian_that_somebody_has_stopped_ends_the_command_all_the_same() {
         assert_eq!(running.ended().code, 76);
     }
 }
+
+#[test]
+fn c4_authorities_that_cannot_be_read_are_no_outage() {
+    let (files, port) =
+        (fencepost_servers::Certificates::make(&[], "client"), crate::world::nobodys_address().0.port());
+    let (cert, key) = (files.at("server.pem"), files.at("server.key"));
+    let tls = format!("--tls-port {port} --tls-cert-file {cert} --tls-key-file {key} --tls-auth-clients no");
+    let _server = World::on_redis(&tls.split(' ').collect::<Vec<_>>());
+    let world = World::on(format!("rediss://127.0.0.1:{port}?ca={}", files.at("ca.pem")));
+    let finished = crate::world::finish(world.command(&["ls"]).env("SSL_CERT_FILE", "/nowhere.pem"));
+    assert_eq!(finished.code, 78, "{}", finished.stderr);
+    assert!(
+        finished.stderr.contains("/nowhere.pem") && finished.stderr.contains("SSL_CERT_FILE"),
+        "{}",
+        finished.stderr
+    );
+}

@@ -179,12 +179,19 @@ pub fn client_certificate(url: &mut StoreUrl) -> Result<Option<(PathBuf, PathBuf
     }
 }
 
-/// Advice for a TLS connection that failed because the server's certificate is also an authority's, as many self-signed
-/// ones are. `None` for every other reason in `refusal`.
+/// Advice for a certificate that OpenSSL accepts and this client does not. `None` for every other reason in `refusal`.
 pub fn certificate_advice(refusal: &str) -> Option<&'static str> {
-    let advice =
-        "the server's certificate is marked as that of an authority; create it again with `basicConstraints=CA:FALSE`";
-    refusal.contains("CaUsedAsEndEntity").then_some(advice)
+    let reasons = [
+        (
+            "CaUsedAsEndEntity",
+            "the server's certificate is marked as that of an authority; create it again with `basicConstraints=CA:FALSE`",
+        ),
+        (
+            "UnsupportedCertVersion",
+            "the certificate has version 1 of X.509; sign it again with an extension such as `subjectAltName`, which makes it version 3",
+        ),
+    ];
+    reasons.into_iter().find(|(reason, _)| refusal.contains(reason)).map(|(_, advice)| advice)
 }
 
 #[cfg(test)]

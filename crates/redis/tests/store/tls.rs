@@ -223,3 +223,21 @@ async fn tls_to_every_server_of_a_redlock() {
     let error = within(SOON * 2, "the refusal", redlock::open(plain.trim_end_matches('&'))).await.unwrap_err();
     assert!(matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Misconfigured), "{error}");
 }
+
+/// `openssl x509 -req` makes such a certificate unless it is given an extension.
+#[tokio::test(flavor = "multi_thread")]
+async fn c4_a_certificate_of_version_1_is_named() {
+    for who in ["server", "client"] {
+        let files = Certificates::make();
+        files.0.openssl(&format!("x509 -req -in {who}.csr -CA ca.pem -CAkey ca.key -days 2 -out {who}.pem"));
+        let text = std::process::Command::new("openssl")
+            .args(["x509", "-text", "-in", &files.at(&format!("{who}.pem"))])
+            .output();
+        if !String::from_utf8_lossy(&text.unwrap().stdout).contains("Version: 1") {
+            return eprintln!("skipped: OpenSSL 3.2 and later make version 3");
+        }
+        let (_server, port) = files.server(&[]);
+        let error = open(&format!("rediss://127.0.0.1:{port}?{}", files.options())).await.unwrap_err();
+        assert!(error.advice().is_some_and(|advice| advice.contains("version 1")), "{who}: {error}");
+    }
+}

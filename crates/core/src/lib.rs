@@ -14,11 +14,14 @@
 //! | How does a URL open a store? | [`url`], [`scheme`] |
 //! | How do I wrap a store? | [`layer`] |
 //! | Has the process of a holder ended? | [`process`] |
-//! | What do the store crates share? | [`backoff`], [`batcher`], [`batches`], [`failure`], [`files`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`per_lock`], [`presence`], [`schedule`], [`single_flight`], [`task`] |
+//! | How does a store connect, and connect again? | [`addresses`], [`primary`], [`single_flight`], [`backoff`], [`files`], `tls` |
+//! | How does it send the requests of many tasks? | [`batcher`], [`batches`], [`per_lock`], [`schedule`] |
+//! | What else do the store crates share? | [`failure`], [`fork`], [`invisible`], [`known_queue`], [`mutex`], [`particulars`], [`presence`], [`slots`], [`task`] |
 //!
 //! To write a store, begin with [`store::Store`]. To use locks, take the crate `fencepost`, which adds the guards, the
 //! stores and `Locks::open`.
 
+pub mod addresses;
 pub mod backoff;
 pub mod batcher;
 pub mod batches;

@@ -16,7 +16,7 @@ use mysql_async::Opts;
 use crate::{
     config::{Mode, MysqlConfig},
     failure::{self, Cause, Failure},
-    session::{Answer, Delivery, Session},
+    session::{Answer, Delivery, Session, Silence},
     sign::Sign,
     statements::{TABLES, takes_writes},
 };
@@ -33,6 +33,7 @@ pub(crate) struct Connection {
     pub(crate) mode: Mode,
     timeout: Duration,
     connect_timeout: Duration,
+    silence: Arc<Silence>,
     clock: Arc<dyn Clock>,
     primary: Primary<Session>,
     /// When [`read`](Self::read) last asked whether the server takes writes.
@@ -47,11 +48,16 @@ impl Connection {
             let addresses = settings.addresses().into_iter().enumerate();
             addresses.map(|(place, address)| Ok((address, settings.options(place)?))).collect::<Result<_, Error>>()
         };
+        let silence = match config.mode {
+            Mode::Lease => config.timeout,
+            Mode::Session => config.timeout.max(SESSION_SILENCE),
+        };
         Ok(Self {
             servers: tls::follow(files.ca, files.client, servers)?,
             mode: config.mode,
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
+            silence: Arc::new(Silence::new(silence)),
             primary: Primary::new(clock.clone()),
             checked: Mutex::new(clock.now()),
             clock,
@@ -150,18 +156,18 @@ impl Connection {
             let servers = &self.servers.newest();
             let connect = |server: usize, limit| async move {
                 let (address, options) = &servers[server];
-                let connected = tokio::time::timeout(limit, self.connect(address, options)).await;
+                let connected = tokio::time::timeout(limit, self.connect(address, options, limit)).await;
                 connected.unwrap_or_else(|_| Err(Failure::unavailable(format!("{address} did not answer in time"))))
             };
             self.primary.dial(servers.len(), self.connect_timeout, connect).await
         })
     }
 
-    async fn connect(&self, address: &str, options: &Opts) -> Result<Session, Failure> {
-        let connect = |timeout| Session::connect(options.clone(), address, timeout, self.clock.clone());
+    async fn connect(&self, address: &str, options: &Opts, limit: Duration) -> Result<Session, Failure> {
+        let session = Session::connect(options, address, limit, self.silence.clone(), self.clock.clone()).await?;
         match self.mode {
-            Mode::Lease => connect(self.timeout).await,
-            Mode::Session => connect(self.timeout.max(SESSION_SILENCE)).await?.signed().await,
+            Mode::Lease => Ok(session),
+            Mode::Session => session.signed().await,
         }
     }
 }

@@ -84,10 +84,9 @@ pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Failure {
             Failure::misconfigured(format!("{address} does not support TLS"))
                 .advise("set up a certificate in the server, or write `?sslmode=disable`")
         }
-        Error::Driver(DriverError::UnknownAuthPlugin { name }) => {
-            Failure::misconfigured(format!("{address} wants a login by {name:?}, which this client does not know"))
-                .advise("give the user a password by caching_sha2_password or mysql_native_password")
-        }
+        Error::Driver(DriverError::UnknownAuthPlugin { name }) => other_login(address, name),
+        Error::Driver(DriverError::CleartextPluginDisabled) => other_login(address, "mysql_clear_password"),
+        Error::Driver(DriverError::MysqlOldPasswordDisabled) => other_login(address, "mysql_old_password"),
         Error::Io(IoError::Io(cause)) if cause.kind() == std::io::ErrorKind::ConnectionRefused => {
             Failure::nothing_listens(address)
         }
@@ -105,6 +104,11 @@ pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Failure {
             Failure::unavailable(format!("no connection to {address}: {text}"))
         }
     }
+}
+
+fn other_login(address: &str, plugin: &str) -> Failure {
+    Failure::misconfigured(format!("{address} wants a login by {plugin:?}, which this client does not support"))
+        .advise("give the user a password by caching_sha2_password, mysql_native_password, ed25519 or parsec")
 }
 
 /// A statement failed.

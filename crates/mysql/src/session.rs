@@ -7,15 +7,16 @@
 //! Rejected: a parameter through all of them, which only this store needs.
 
 use std::{
+    net::IpAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use fencepost_core::{clock::Clock, primary, task};
-use mysql_async::{Conn, Opts, Row, prelude::Queryable};
+use fencepost_core::{addresses::first_to_answer, clock::Clock, primary, task};
+use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
@@ -79,16 +80,40 @@ pub(crate) struct Answer {
     pub(crate) number: u64,
 }
 
+/// How long the connections of a client may be silent.
+#[derive(Debug)]
+pub(crate) struct Silence {
+    timeout: Duration,
+    /// How many changes got no answer since the last one that was applied.
+    unanswered: AtomicU32,
+}
+
+impl Silence {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { timeout, unanswered: AtomicU32::new(0) }
+    }
+
+    /// While commits wait for a replica, each connection that the client gives up stays open in the server. So after five, it gives
+    /// them up ever more slowly.
+    fn limit(&self) -> Duration {
+        self.timeout.saturating_mul(1 << self.unanswered.load(Relaxed).saturating_sub(4).min(16))
+    }
+}
+
 impl Session {
-    /// Connects, and checks that the server takes writes. `timeout` is the limit for each answer.
+    /// Connects, and checks that the server takes writes. `limit` is the time that the caller allows for it.
     pub(crate) async fn connect(
-        options: Opts,
+        options: &Opts,
         address: &str,
-        timeout: Duration,
+        limit: Duration,
+        silence: Arc<Silence>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Failure> {
         let failed = |error: mysql_async::Error| failure::connecting(&error, address);
-        let mut connection = Conn::new(options).await.map_err(failed)?;
+        let log_in = |address: Option<IpAddr>| {
+            Conn::new(OptsBuilder::from_opts(options.clone()).resolved_ips(address.map(|address| vec![address])))
+        };
+        let mut connection = first_to_answer(options.ip_or_hostname(), limit, log_in).await.map_err(failed)?;
         connection.query_drop(SETTINGS).await.map_err(failed)?;
         // A user with all rights could write to a replica, and nobody else would see the lock.
         let row: Option<Row> = connection.query_first("SELECT @@global.read_only").await.map_err(failed)?;
@@ -97,7 +122,7 @@ impl Session {
         }
         let ((requests, others), (renewals, first)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
         let answers = Arc::<AtomicU64>::default();
-        task::spawn(drive(connection, Queue { first, others }, answers.clone(), timeout, clock));
+        task::spawn(drive(connection, Queue { first, others }, answers.clone(), silence, clock));
         Ok(Self { requests, renewals, answers, sign: None })
     }
 
@@ -196,7 +221,7 @@ async fn drive(
     mut connection: Conn,
     mut queue: Queue,
     answers: Arc<AtomicU64>,
-    timeout: Duration,
+    silence: Arc<Silence>,
     clock: Arc<dyn Clock>,
 ) {
     let mut used = clock.now();
@@ -205,6 +230,7 @@ async fn drive(
             continue; // the caller has gone before it was sent
         }
         let idle = clock.now().since(used) > IDLE;
+        let is_change = !text.starts_with("SELECT");
         let exchange = async {
             if delivery == Delivery::Once && idle && connection.ping().await.is_err() {
                 return Err(failure::broken_before());
@@ -217,7 +243,13 @@ async fn drive(
             })
         };
         // Without an answer in time, the connection is of no use: a firewall that forgot it drops packets silently.
-        let outcome = tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err(failure::no_answer()));
+        let outcome = tokio::time::timeout(silence.limit(), exchange).await.unwrap_or_else(|_| {
+            silence.unanswered.fetch_add(is_change.into(), Relaxed);
+            Err(failure::no_answer())
+        });
+        if outcome.as_ref().is_ok_and(|answer| answer.changed > 0) {
+            silence.unanswered.store(0, Relaxed);
+        }
         let is_broken = matches!(&outcome, Err(failure) if failure.cause == Cause::Broken);
         if is_broken {
             queue.close(); // before the caller knows, so that it finds the connection closed

@@ -233,7 +233,7 @@ impl Connection {
         let (hosts, tls) = (&self.config.hosts, self.tls.as_ref().map(Files::newest));
         let (tls, messages) = (tls.as_deref(), &messages);
         let connect = |host: usize, limit| async move {
-            let dialled = Session::connect(&self.config, &hosts[host], tls, path, messages.clone());
+            let dialled = Session::connect(&self.config, &hosts[host], tls, path, messages.clone(), limit);
             timeout(limit, dialled).await.unwrap_or_else(|_| Err(failure::no_answer(&hosts[host].to_string())))
         };
         self.primary.dial(hosts.len(), self.config.connect_timeout, connect).await

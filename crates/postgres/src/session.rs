@@ -13,6 +13,7 @@
 
 use std::{
     future::poll_fn,
+    net::IpAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -20,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{backoff::Backoff, store::BoxFuture, task};
+use fencepost_core::{addresses::first_to_answer, backoff::Backoff, store::BoxFuture, task};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{OnceCell, mpsc},
@@ -96,17 +97,28 @@ impl Session {
         tls: Option<&'a MakeRustlsConnect>,
         path: Option<&'a str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
+        limit: Duration,
     ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
             let mark = fencepost_core::owner::Owner::random().map_err(|_| Failure::closed())?.to_string();
             let unconfirmed = Arc::new(AtomicU64::new(0));
-            let dial = async |settings: Config| match tls {
-                None => dial(&settings, NoTls, unconfirmed.clone(), messages.clone()).await,
-                Some(tls) => dial(&settings, tls.clone(), unconfirmed.clone(), messages.clone()).await,
+            let (unconfirmed_commits, messages) = (&unconfirmed, &messages);
+            let dial = |settings: Config| async move {
+                match tls {
+                    None => dial(&settings, NoTls, unconfirmed_commits.clone(), messages.clone()).await,
+                    Some(tls) => dial(&settings, tls.clone(), unconfirmed_commits.clone(), messages.clone()).await,
+                }
             };
-            let client = match dial(settings(config, host, Some((&mark, path)))).await {
-                Err(error) if refuses_settings(&error) => dial(settings(config, host, None)).await,
-                outcome => outcome,
+            let ours = Some((mark.as_str(), path));
+            let log_in = |address| async move {
+                match dial(settings(config, host, address, ours)).await {
+                    Err(error) if refuses_settings(&error) => dial(settings(config, host, address, None)).await,
+                    outcome => outcome,
+                }
+            };
+            let client = match host {
+                Host::Tcp(name, _) => first_to_answer(name, limit, log_in).await,
+                Host::Socket(..) => log_in(None).await,
             };
             let client = client.map_err(|error| failure::connecting(&error, &host.to_string()))?;
             let (pooled, read_only, has_batches, prepared, timeouts, listens_for_cells) = Default::default();
@@ -309,7 +321,12 @@ async fn drive<S, T>(
     }
 }
 
-fn settings(config: &PostgresConfig, host: &Host, ours: Option<(&str, Option<&str>)>) -> Config {
+fn settings(
+    config: &PostgresConfig,
+    host: &Host,
+    address: Option<IpAddr>,
+    ours: Option<(&str, Option<&str>)>,
+) -> Config {
     let mut settings = Config::new();
     match host {
         Host::Tcp(host, port) => settings.host(host).port(*port),
@@ -329,6 +346,9 @@ fn settings(config: &PostgresConfig, host: &Host, ours: Option<(&str, Option<&st
         .keepalives_interval(Duration::from_secs(5))
         .keepalives_retries(3)
         .tcp_user_timeout(Duration::from_secs(20));
+    if let Some(address) = address {
+        settings.hostaddr(address);
+    }
     if let Some(password) = &config.password {
         settings.password(password);
     }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use fencepost_core::{
+    addresses::first_to_answer,
     clock::{Clock, Sent},
     error::Error,
     files::Files,
@@ -91,7 +92,7 @@ impl Servers {
             let (host, port) = &self.0.addresses[place % count];
             let address = settings::address(host, *port);
             let limit = limit.min(self.0.connect_timeout);
-            let attempt = self.connect_to(place % count, &address, wanted, clock);
+            let attempt = self.connect_to(place % count, &address, wanted, limit, clock);
             match tokio::time::timeout(limit, attempt).await {
                 Ok(Ok(greeted)) => {
                     self.0.next.store(place % count, Relaxed);
@@ -124,10 +125,18 @@ impl Servers {
         server: usize,
         address: &str,
         wanted: WantedSession<'_>,
+        limit: Duration,
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
         let (host, port) = &self.0.addresses[server];
-        let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(|error| match error.kind() {
+        // Without the greeting: the session moves to each server that gets one.
+        let connect = |address| async move {
+            match address {
+                Some(address) => TcpStream::connect((address, *port)).await,
+                None => TcpStream::connect((host.as_str(), *port)).await,
+            }
+        };
+        let stream = first_to_answer(host, limit, connect).await.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionRefused => Rejection::Unavailable("refuses connections".to_owned()),
             _ => Rejection::Unavailable(format!("cannot be reached: {error}")),
         })?;

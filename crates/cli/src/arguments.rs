@@ -161,12 +161,12 @@ pub(crate) enum Verb {
     Renew(Renew),
     /// Check whether a lock that `acquire` took is still held: exit code 0, or 76 if it is lost
     #[command(after_help = r#"Example: fencepost check backup --owner "$owner" || exit"#)]
-    Check(Grant),
+    Check(GrantArguments),
     /// Release a lock that `acquire` took
     ///
     /// The exit code is 76 if the lock was lost before.
     #[command(after_help = r#"Example: fencepost release backup --owner "$owner""#)]
-    Release(Grant),
+    Release(GrantArguments),
     /// List all locks that are held or waited for, and all groups with their members
     #[command(after_help = "Example: fencepost ls --json | jq -r '.[].name'")]
     Ls,
@@ -260,14 +260,14 @@ pub(crate) struct Acquire {
 #[derive(Debug, Args)]
 pub(crate) struct Renew {
     #[command(flatten)]
-    pub(crate) grant: Grant,
+    pub(crate) grant: GrantArguments,
     /// How long the lease lasts from now on, on stores with a TTL [default: at least 30s]
     #[arg(long, value_name = "SPAN", value_parser = ttl)]
     pub(crate) ttl: Option<Ttl>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Grant {
+pub(crate) struct GrantArguments {
     /// The name of the lock
     #[arg(value_parser = name)]
     pub(crate) name: LockName,

@@ -9,9 +9,10 @@ use serde::Serialize;
 
 use crate::{
     arguments::Global,
+    display,
     exit::{self, Ending},
     listing::{self, view::aligned},
-    take, when,
+    take,
 };
 
 #[derive(Debug, Args)]
@@ -97,7 +98,7 @@ impl Diagnosis {
     fn for_people(&self) -> String {
         let mut rows = vec![["RESULT", "CHECK", "SETTING"].map(str::to_owned)];
         for finding in &self.findings {
-            rows.push([word(finding.severity).to_owned(), place(finding), when::harmless(&finding.found)]);
+            rows.push([word(finding.severity).to_owned(), place(finding), display::harmless(&finding.found)]);
         }
         let mut text = format!("{}\n", self.verdict());
         if let Some(why) = self.no_fence {
@@ -114,10 +115,10 @@ impl Diagnosis {
             text.push_str(&format!(
                 "\n{}: {}\n",
                 place(finding),
-                when::harmless(finding.effect.as_deref().unwrap_or_default())
+                display::harmless(finding.effect.as_deref().unwrap_or_default())
             ));
             if let Some(change) = &finding.change {
-                text.push_str(&format!("  change:   {}\n", when::harmless(change)));
+                text.push_str(&format!("  change:   {}\n", display::harmless(change)));
             }
             if let Some(scenario) = finding.scenario {
                 text.push_str(&format!("  shown by: fencepost lab run {scenario} (docs/guarantees.md#{scenario})\n"));
@@ -129,7 +130,7 @@ impl Diagnosis {
 
 fn place(finding: &Finding) -> String {
     match &finding.server {
-        Some(server) => format!("{} of {}", finding.check, when::harmless(server)),
+        Some(server) => format!("{} of {}", finding.check, display::harmless(server)),
         None => finding.check.to_owned(),
     }
 }

@@ -21,12 +21,12 @@ use fencepost::{
 
 use crate::{
     arguments::{Elect, Global, Priority},
+    display,
     exit::{self, Ending},
     guardian::Job,
     held::AnyLease,
     supervisor::{End, Supervisor},
     take::{self, WaitingTime, on_terms},
-    when,
 };
 use report::Report;
 
@@ -93,7 +93,7 @@ impl Candidate<'_> {
             let span = span.mul_f64(fastrand::f64().mul_add(0.25, 0.75));
             self.report.say(&match span {
                 Duration::ZERO => format!("{said}; this process is a candidate again"),
-                span => format!("{said}; this process is a candidate again in {}", when::span(span)),
+                span => format!("{said}; this process is a candidate again in {}", display::span(span)),
             });
             if let Err(interrupted) = self.supervisor.unless_interrupted(clock::sleep(&BootClock, span)).await {
                 // A claim that failed may have left something in the store.

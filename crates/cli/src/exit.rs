@@ -9,7 +9,7 @@ use fencepost::{
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use crate::{signals::Caught, when};
+use crate::{display, signals::Caught};
 
 /// The command line or an input in it was refused (`EX_USAGE`).
 pub(crate) const USAGE: u8 = 64;
@@ -161,7 +161,7 @@ impl Ending {
             (_, _, None) => format!("busy: one of {} is held by ", listed(names)),
         };
         match &busy.holder {
-            Some(holder) => said.push_str(&when::holder(holder)),
+            Some(holder) => said.push_str(&display::holder(holder)),
             None => said.push_str("another client, whose record could not be read"),
         }
         if let Some(ahead) = busy.ahead.filter(|ahead| *ahead > 0) {
@@ -214,7 +214,7 @@ pub(crate) fn millis(span: Duration) -> u64 {
 
 /// One line for people on stderr.
 pub(crate) fn say(message: &str) {
-    write_line(&format!("fencepost: {}", when::harmless(message)));
+    write_line(&format!("fencepost: {}", display::harmless(message)));
 }
 
 fn write_line(line: &str) {

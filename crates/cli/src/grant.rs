@@ -11,9 +11,10 @@ use fencepost::{
 };
 
 use crate::{
-    arguments::{Global, Grant, Renew},
+    arguments::{Global, GrantArguments, Renew},
+    display,
     exit::{self, Ending},
-    guardian, take, when,
+    guardian, take,
 };
 
 /// Extends a grant by its TTL from now.
@@ -34,7 +35,7 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
             Some(Ok(Renewal::Renewed { ttl, .. })) if ttl < wanted.get() => Ending::done().saying(format!(
                 "{} kept the TTL that the lock was taken with: the lease ends in {}",
                 locks.capabilities().store,
-                when::span(ttl)
+                display::span(ttl)
             )),
             Some(Ok(Renewal::Renewed { .. })) => Ending::done(),
             Some(Ok(Renewal::Lost(reason))) => lost(&verb.grant, &reason.to_string()),
@@ -51,24 +52,24 @@ fn may_shorten(verb: &Renew) -> bool {
     verb.ttl.is_some() && !guardian::outer_locks().iter().any(|name| name == verb.grant.name.as_str())
 }
 
-async fn lasts_longer(locks: &Locks, grant: &Grant, than: Ttl) -> Result<bool, Ending> {
+async fn lasts_longer(locks: &Locks, grant: &GrantArguments, than: Ttl) -> Result<bool, Ending> {
     Ok(holder(locks, grant).await?.is_some_and(|holder| holder.expires_in > Some(than.get())))
 }
 
 /// Tells whether a grant is still held.
-pub(crate) fn check(global: &Global, grant: &Grant) -> Ending {
+pub(crate) fn check(global: &Global, grant: &GrantArguments) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         look_for(&locks, grant).await
     })
 }
 
-async fn holder(locks: &Locks, grant: &Grant) -> Result<Option<Holder>, Ending> {
+async fn holder(locks: &Locks, grant: &GrantArguments) -> Result<Option<Holder>, Ending> {
     let states = locks.store().inspect(Some(&grant.name)).await?;
     Ok(states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == Some(grant.owner)))
 }
 
-async fn look_for(locks: &Locks, grant: &Grant) -> Result<Ending, Ending> {
+async fn look_for(locks: &Locks, grant: &GrantArguments) -> Result<Ending, Ending> {
     Ok(match holder(locks, grant).await? {
         Some(holder) => Ending { fence: holder.fence.map(|fence| fence.get()), ..Ending::done() },
         None => lost(grant, "the lock is free, or another client holds it"),
@@ -76,7 +77,7 @@ async fn look_for(locks: &Locks, grant: &Grant) -> Result<Ending, Ending> {
 }
 
 /// Gives a grant back. A store that is away is asked again, as by a lease of the library.
-pub(crate) fn release(global: &Global, grant: &Grant) -> Ending {
+pub(crate) fn release(global: &Global, grant: &GrantArguments) -> Ending {
     crate::answer(global, async {
         let until = BootClock.now().after(RELEASE_TIMEOUT);
         let locks = take::browse_until(global, until).await?;
@@ -99,10 +100,10 @@ pub(crate) fn release(global: &Global, grant: &Grant) -> Ending {
     })
 }
 
-fn holding(grant: &Grant) -> Holding {
+fn holding(grant: &GrantArguments) -> Holding {
     Holding::exclusive(grant.name.clone(), grant.owner)
 }
 
-fn lost(grant: &Grant, why: &str) -> Ending {
+fn lost(grant: &GrantArguments, why: &str) -> Ending {
     Ending::coded("lost", exit::LOST).saying(format!("lock {:?}: the lease is lost: {why}", grant.name))
 }

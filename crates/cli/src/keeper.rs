@@ -14,9 +14,9 @@ use crate::{
     exit::{self, Ending},
     fork::{self, Side},
     held::AnyLease,
+    readable::Readable,
     signals::{self, Signals},
     take::{self, WaitingTime},
-    watched::Watched,
     wire::{Kept, Line, Told},
 };
 
@@ -239,7 +239,7 @@ impl Keeper<'_> {
         Ok(Ending::done())
     }
 
-    async fn take(&self, locks: &Locks<Efficiency>, line: Line<Watched>, caller: Option<OwnedFd>, signals: &Signals) {
+    async fn take(&self, locks: &Locks<Efficiency>, line: Line<Readable>, caller: Option<OwnedFd>, signals: &Signals) {
         let Self { global, verb, waiting_time } = self;
         let attempt = tokio::select! {
             attempt = attempt(global, verb, locks, *waiting_time) => Some(attempt),
@@ -264,14 +264,14 @@ impl Keeper<'_> {
         locks.close().await;
     }
 
-    fn refuse(&self, line: &Line<Watched>, ending: Ending) {
+    fn refuse(&self, line: &Line<Readable>, ending: Ending) {
         let _ = line.send(&Kept::Failed(ending), &[]);
     }
 
     /// Until the lease is released by its owner value or lost, the caller is gone, or somebody ends the keeper.
     async fn watch_over(&self, held: &dyn AnyLease, caller: Option<OwnedFd>, signals: &Signals) {
         leave_stdio();
-        let caller = caller.and_then(|caller| Watched::new(caller).ok());
+        let caller = caller.and_then(|caller| Readable::new(caller).ok());
         let caller_gone = async {
             match &caller {
                 // A process descriptor has something to read once the process has ended.
@@ -299,6 +299,6 @@ fn leave_stdio() {
 }
 
 /// Completes when the other side is gone. Nothing is said on the line before the grant.
-async fn gone(line: &Line<Watched>) {
+async fn gone(line: &Line<Readable>) {
     line.next::<Taken>().await;
 }

@@ -18,8 +18,9 @@ pub(crate) use self::leaders::observe;
 use self::{changes::Change, view::Lock};
 use crate::{
     arguments::{Break, Global},
+    display,
     exit::{self, Ending},
-    take, when,
+    take,
 };
 
 /// How often `watch` looks. Two looks a second are nothing to any store and quick enough for people.
@@ -95,7 +96,7 @@ pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
         let ending = match locks.store().force(name, verb.if_fence).await? {
             Forced::Broken(holder) => {
                 let from =
-                    holder.as_ref().map_or_else(|| "its holder".into(), |holder| when::claimant(&holder.claimant));
+                    holder.as_ref().map_or_else(|| "its holder".into(), |holder| display::claimant(&holder.claimant));
                 let from = match holder.as_ref().map(|holder| holder.mode) {
                     None | Some(Mode::Exclusive) => from,
                     Some(_) => format!("all its holders, among them {from}"),

@@ -4,6 +4,7 @@ mod advise;
 mod arguments;
 #[cfg(feature = "bench")]
 mod bench;
+mod display;
 mod doctor;
 mod elect;
 mod exit;
@@ -22,6 +23,7 @@ mod once;
 #[cfg(all(test, feature = "lab", feature = "serve"))]
 mod pages;
 mod program;
+mod readable;
 mod run;
 #[cfg(feature = "serve")]
 mod serve;
@@ -29,8 +31,6 @@ mod signals;
 mod supervisor;
 mod take;
 mod terminal;
-mod watched;
-mod when;
 mod wire;
 
 use std::{

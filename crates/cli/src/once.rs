@@ -19,13 +19,13 @@ use tokio::sync::Notify;
 
 use crate::{
     arguments::{Global, Once as Verb},
+    display,
     exit::{self, Ending},
     guardian::Job,
     held::AnyLease,
+    readable::Readable,
     supervisor::{End, Outcome, Supervisor},
     take::{WaitingTime, on_terms},
-    watched::Watched,
-    when,
 };
 
 /// How long the reader of stdout has for the rest of the output, after a signal has ended the command.
@@ -65,7 +65,7 @@ pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
     job.supervise(async |supervisor| {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;
-        let reader = Watched::new(reader).map_err(no_pipe)?;
+        let reader = Readable::new(reader).map_err(no_pipe)?;
         Asked { verb, supervisor, waiting_time, reader }.ask().await
     })
 }
@@ -75,7 +75,7 @@ struct Asked<'a> {
     verb: &'a Verb,
     supervisor: &'a Supervisor<'a>,
     waiting_time: WaitingTime,
-    reader: Watched,
+    reader: Readable,
 }
 
 impl Asked<'_> {
@@ -103,7 +103,7 @@ impl Asked<'_> {
         let key = &self.verb.key;
         self.supervisor.unless_interrupted(print_all(&kept.value.stdout.bytes()?)).await??;
         if self.supervisor.job.global.verbose > 0 {
-            let (by, ago) = (when::claimant(&kept.by), when::age(kept.at_unix_ms));
+            let (by, ago) = (display::claimant(&kept.by), display::age(kept.at_unix_ms));
             exit::say(&format!("{key} was run by {by} {ago} ago"));
         }
         let repeated = Ending::coded("repeated", kept.value.exit_code);
@@ -128,7 +128,7 @@ impl Asked<'_> {
                 Ending::coded("other_payload", exit::NOT_THE_SAME).saying(said)
             }
             Refusal::ResultNotKept { by, at_unix_ms } => {
-                let (by, ago) = (when::claimant(by), when::age(*at_unix_ms));
+                let (by, ago) = (display::claimant(by), display::age(*at_unix_ms));
                 let said = format!(
                     "{key} was run by {by} {ago} ago, but its output was too long to store; --again runs it again"
                 );

@@ -18,12 +18,12 @@ use fencepost::{
 
 use crate::{
     arguments::{Global, Run},
+    display,
     exit::{self, Ending},
     guardian::Job,
     held::AnyLease,
     supervisor::{End, Outcome, Supervisor},
     take::{self, WaitingTime},
-    when,
 };
 
 /// Carries the verb out.
@@ -100,8 +100,8 @@ impl Once<'_> {
         match due {
             Due::Now(turn) => Ok(Some(turn)),
             Due::Later { by, since_unix_ms } => {
-                let (by, since) = (when::claimant(&by), when::instant(since_unix_ms));
-                let said = format!("not due: {by} started {name} at {since} ({} ago)", when::age(since_unix_ms));
+                let (by, since) = (display::claimant(&by), display::instant(since_unix_ms));
+                let said = format!("not due: {by} started {name} at {since} ({} ago)", display::age(since_unix_ms));
                 Err(Ending { usual: true, ..Ending::coded("not_due", self.run.guarded.busy_code).saying(said) })
             }
         }

@@ -13,7 +13,7 @@ use nix::{
     },
 };
 
-use crate::{fork, watched::Watched};
+use crate::{fork, readable::Readable};
 
 /// What is passed on to the command, or ends a wait; real-time signals besides. Left out are those that tell of a fault in this
 /// process, of its own children, pipes and limits.
@@ -82,7 +82,7 @@ pub(crate) fn stop_this_process() {
 
 /// The stream of signals that were held back.
 #[derive(Debug)]
-pub(crate) struct Signals(Watched);
+pub(crate) struct Signals(Readable);
 
 /// A signal that came.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ impl Signals {
     /// Begins to read them, inside a runtime.
     pub(crate) fn of(held: Blocked) -> io::Result<Self> {
         let descriptor = SignalFd::with_flags(&held.read, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-        Watched::new(descriptor.into()).map(Self)
+        Readable::new(descriptor.into()).map(Self)
     }
 
     /// The next one. Cancel safe.

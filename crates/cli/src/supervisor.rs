@@ -39,10 +39,10 @@ use crate::{
     },
     held::AnyLease,
     program,
+    readable::Readable,
     signals::{self, Caught, Signals},
     take::{self, WaitingTime},
     terminal::{self, Terminal},
-    watched::Watched,
     wire::{Ended, Line, Order, Report, Start, Told},
 };
 
@@ -50,7 +50,7 @@ use crate::{
 pub(crate) struct Supervisor<'a> {
     pub(crate) job: Job<'a>,
     pub(crate) signals: Signals,
-    line: Line<Watched>,
+    line: Line<Readable>,
     guardian: BorrowedFd<'a>,
     terminal: Option<Terminal>,
     /// Of the store, once it is open.

@@ -16,7 +16,7 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::watched::Watched;
+use crate::readable::Readable;
 
 /// More than the longest message: owner values and fences of 250 locks, or the slots of 1,000 permits.
 const LONGEST: usize = 32 * 1024;
@@ -122,8 +122,8 @@ impl Line {
     }
 
     /// The same end, watched by the runtime.
-    pub(crate) fn watched(self) -> io::Result<Line<Watched>> {
-        Watched::new(self.0).map(Line)
+    pub(crate) fn watched(self) -> io::Result<Line<Readable>> {
+        Readable::new(self.0).map(Line)
     }
 
     /// Says nothing more; the other side sees the end of the line and can still speak.
@@ -141,7 +141,7 @@ impl Line {
     }
 }
 
-impl Line<Watched> {
+impl Line<Readable> {
     /// The next message; `None` when the other side is gone. Cancel safe.
     pub(crate) async fn next<T: DeserializeOwned>(&self) -> Option<T> {
         let received = self.0.read(receive).await;

@@ -38,8 +38,8 @@
 pub mod clocks;
 pub mod crowd;
 pub mod holder;
-pub mod ledger;
-pub mod repeats;
+pub mod once_log;
+pub mod resource;
 pub mod rules;
 pub mod site;
 #[cfg(feature = "sites")]
@@ -50,6 +50,9 @@ use std::{future::Future, io::Write, pin::Pin, time::Duration};
 
 use fencepost::Locks;
 
+// The names of the first release.
+#[doc(hidden)]
+pub use self::{once_log as repeats, resource as ledger};
 use crate::site::{Site, Verdict};
 
 /// How long one rule may take.

@@ -1,26 +1,33 @@
 //! The rules. Each is named after its label and its promise, which is all that many of them have to say.
 #![allow(missing_docs)]
 
+pub mod barriers;
 pub mod batching;
 pub mod cancellation;
-pub mod dividing;
+pub mod cells;
+pub mod elections;
 pub mod errors;
 pub mod fences;
-pub mod leading;
 pub mod long_queues;
 pub mod loss;
-pub mod meeting;
+pub mod members;
 pub mod modelled;
+pub mod once;
 pub mod ownership;
 pub mod permits;
-pub mod remembering;
+pub mod read_write;
 pub mod renewal;
-pub mod repeating;
-pub mod sharing;
+pub mod several;
 pub mod takeover;
 pub mod time;
-pub mod together;
 pub mod waiting;
+
+// The names of the first release.
+#[doc(hidden)]
+pub use self::{
+    barriers as meeting, cells as remembering, elections as leading, members as dividing, once as repeating,
+    read_write as sharing, several as together,
+};
 
 // `every_rule!` and the lists of rules, by `build.rs`.
 include!(concat!(env!("OUT_DIR"), "/rules.rs"));

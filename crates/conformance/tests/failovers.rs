@@ -14,8 +14,8 @@ use fencepost_conformance::{
     Proof,
     crowd::{Crowd, Served},
     holder::Holder,
-    ledger::Ledger,
     prove,
+    resource::Ledger,
     site::Site,
     sites::{self, EtcdSite, RedlockSite, ZooKeeperTrio},
 };

@@ -38,7 +38,7 @@ mod moving {
             f1_fences_rise_in_the_order_of_holding
             f1_no_update_is_lost_when_the_resource_checks
             f4_a_fence_never_goes_back;
-        sharing:
+        read_write:
             readers_hold_together_and_a_writer_alone
             l1_a_forced_lock_is_lost_to_all_its_readers
             a_writer_becomes_a_reader_without_a_gap
@@ -46,7 +46,7 @@ mod moving {
             never_both_and_writers_get_their_turn;
         modelled:
             readers_and_writers_go_as_in_the_model;
-        together:
+        several:
             opposite_orders_do_not_deadlock
             all_or_nothing;
     }
@@ -77,7 +77,7 @@ mod mysql_session {
             w3_first_come_first_served;
         fences:
             f2_the_fence_comes_with_the_grant;
-        sharing:
+        read_write:
             a_writer_becomes_a_reader_without_a_gap;
     }
 }

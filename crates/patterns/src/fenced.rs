@@ -37,7 +37,7 @@ pub use self::{
     directory::{FencedDirectory, FencedFile},
     objects::{DirectoryObjects, FencedObject, Object, Objects, Put, Tag},
 };
-pub use crate::alone::STEP_WITHIN;
+pub use crate::file_lock::STEP_WITHIN;
 
 /// Why a write failed.
 #[derive(Debug)]

@@ -19,12 +19,12 @@
 //! outcome is then unknown unless the server refused the change. A refusal on which the caller can act is part of the
 //! answer, and then nothing was changed.
 
-mod alone;
 pub mod atomic;
 pub mod choosing;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub mod claims;
 pub mod fenced;
+mod file_lock;
 #[cfg(feature = "redis")]
 mod keys;
 pub mod rate;

@@ -8,8 +8,8 @@ use fencepost_core::files::Files;
 use crate::{
     auth::Tokens,
     config::Config,
-    kept::Kept,
     problem::{FULL, Problem},
+    session_leases::SessionLeases,
     stopping::Stopping,
     streams::Streams,
     watch::Watcher,
@@ -24,7 +24,7 @@ pub(crate) struct App {
     pub(crate) config: Config,
     pub(crate) stopping: Stopping,
     pub(crate) tokens: Option<Files<Tokens>>,
-    pub(crate) kept: Kept,
+    pub(crate) kept: SessionLeases,
     pub(crate) streams: Streams,
     pub(crate) watcher: Watcher,
 }

@@ -13,8 +13,8 @@ use fencepost::{Efficiency, Locks, election::Leadership};
 use super::systemd;
 use crate::{
     arguments::{Elect, Global},
+    display,
     exit::{self, Ending},
-    when,
 };
 
 pub(super) struct Report<'a> {
@@ -92,5 +92,5 @@ impl<'a> Report<'a> {
 
 /// What `systemctl status` shows. Nobody misses one, since another follows.
 fn tell_status(line: &str) {
-    let _ = systemd::tell(&format!("STATUS={}", when::harmless(line)));
+    let _ = systemd::tell(&format!("STATUS={}", display::harmless(line)));
 }

@@ -13,8 +13,9 @@ use fencepost_lab::Verdict;
 
 use crate::{
     arguments::{Global, values::span},
+    display,
     exit::{Ending, say},
-    listing, when,
+    listing,
 };
 
 #[derive(Debug, Args)]
@@ -113,7 +114,7 @@ fn described(findings: &Findings, verdict: Verdict) -> String {
         let lines: Vec<_> = finding.lines.iter().map(u32::to_string).collect();
         let lines = format!("line{} {}", if lines.len() == 1 { "" } else { "s" }, lines.join(" and "));
         // Names in a history may be anybody's.
-        text.push_str(&format!("{lines}: {}\n", when::harmless(&finding.said)));
+        text.push_str(&format!("{lines}: {}\n", display::harmless(&finding.said)));
     }
     let measures = &findings.measures;
     text.push_str(&format!(

@@ -11,8 +11,9 @@ use fencepost_lab::{
 use super::interrupted;
 use crate::{
     arguments::Global,
+    display,
     exit::{self, Ending},
-    listing, when,
+    listing,
 };
 
 #[derive(Debug, Args)]
@@ -78,7 +79,7 @@ fn compared(outcome: &twice::Outcome) -> String {
     let [first, second] = outcome.twice;
     let mut text = format!("alone: {}; at once: {first} and {second}\n", outcome.once);
     for link in &outcome.outside {
-        let link = when::harmless(link);
+        let link = display::harmless(link);
         text.push_str(&format!(
             "{link}: is a link that leads out of the copy: what is done through it is not looked at\n"
         ));
@@ -93,7 +94,7 @@ fn compared(outcome: &twice::Outcome) -> String {
                 &format!("has {twice} rows after two at once, and {once} after one alone")
             }
         };
-        text.push_str(&format!("{}: {said}\n", when::harmless(&differs.what)));
+        text.push_str(&format!("{}: {said}\n", display::harmless(&differs.what)));
     }
     text
 }

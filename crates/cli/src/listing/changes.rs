@@ -10,7 +10,7 @@ use fencepost::{
 use serde::Serialize;
 
 use super::view::Party;
-use crate::when;
+use crate::display;
 
 /// One change.
 #[derive(Debug, Serialize)]
@@ -39,6 +39,6 @@ impl<'a> Change<'a> {
 
 impl fmt::Display for Change<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {} {}", when::instant(self.at_unix_ms), self.name, self.event, self.party.who)
+        write!(f, "{} {} {} {}", display::instant(self.at_unix_ms), self.name, self.event, self.party.who)
     }
 }

@@ -9,8 +9,9 @@ use serde::Serialize;
 use super::{patiently, to_json, until_nobody_reads, view::Person};
 use crate::{
     arguments::{Global, Named},
+    display,
     exit::Ending,
-    take, when,
+    take,
 };
 
 /// The leader as programs see it.
@@ -59,13 +60,13 @@ fn json(named: &Named, leader: Option<&Leader>) -> String {
 }
 
 fn text(named: &Named, leader: Option<&Leader>) -> String {
-    let at = when::instant(clock::wall_unix_ms(&BootClock));
+    let at = display::instant(clock::wall_unix_ms(&BootClock));
     let said = match leader {
         None => "has no leader".into(),
         Some(Leader { term, claimant, word }) => {
-            let word = if word.is_empty() { String::new() } else { format!(": {}", when::harmless(word)) };
-            format!("is led by {}, term {term}{word}", when::claimant(claimant))
+            let word = if word.is_empty() { String::new() } else { format!(": {}", display::harmless(word)) };
+            format!("is led by {}, term {term}{word}", display::claimant(claimant))
         }
     };
-    format!("{at} {} {said}", when::harmless(named.name.as_str()))
+    format!("{at} {} {said}", display::harmless(named.name.as_str()))
 }

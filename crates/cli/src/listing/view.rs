@@ -8,7 +8,7 @@ use fencepost::{
 };
 use serde::Serialize;
 
-use crate::{exit, when};
+use crate::{display, exit};
 
 /// What goes by one name.
 #[derive(Debug, Default, Serialize)]
@@ -150,7 +150,7 @@ impl<'a> Person<'a> {
 
 impl fmt::Display for Person<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&when::claimant(self.claimant))
+        f.write_str(&display::claimant(self.claimant))
     }
 }
 
@@ -183,7 +183,7 @@ pub(crate) fn table(all: &[Lock<'_>]) -> String {
     let dash = || "-".to_owned();
     let mut rows = vec![["LOCK", "STATE", "MODE", "FENCE", "FOR", "EXPIRES IN", "WHO"].map(str::to_owned)];
     for lock in all {
-        let name = when::harmless(lock.name);
+        let name = display::harmless(lock.name);
         let holders = lock.holders.iter().map(|holder| ("held", holder));
         for (state, party) in holders.chain(lock.waiters.iter().map(|waiter| ("waiting", waiter))) {
             rows.push([
@@ -191,8 +191,8 @@ pub(crate) fn table(all: &[Lock<'_>]) -> String {
                 state.into(),
                 party.how.to_string(),
                 party.fence.map_or_else(dash, |fence| fence.to_string()),
-                party.since_unix_ms.map_or_else(dash, when::age),
-                party.expires_in_ms.map_or_else(dash, |left| when::span(Duration::from_millis(left))),
+                party.since_unix_ms.map_or_else(dash, display::age),
+                party.expires_in_ms.map_or_else(dash, |left| display::span(Duration::from_millis(left))),
                 party.who.to_string(),
             ]);
         }
@@ -200,7 +200,7 @@ pub(crate) fn table(all: &[Lock<'_>]) -> String {
             rows.push([
                 name.clone(),
                 "member".into(),
-                when::harmless(member.id),
+                display::harmless(member.id),
                 dash(),
                 dash(),
                 dash(),

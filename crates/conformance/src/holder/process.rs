@@ -13,9 +13,8 @@ use tokio::{
 
 use super::{FAILED, Order, Report};
 use crate::{
-    crowd,
-    ledger::{self, Ledger},
-    repeats,
+    crowd, repeats,
+    resource::{self, Ledger},
 };
 
 /// A lease for each name, and what releases it when it is dropped.
@@ -71,15 +70,15 @@ async fn try_to_obey(locks: Locks, held: Leases, order: Order) -> Result<(), Err
             say(&format!("released {name}"), ());
         }
         Order::LogFences { name, count, log } => {
-            ledger::log_fences(&locks.fenced()?, &name, count, &log).await;
+            resource::log_fences(&locks.fenced()?, &name, count, &log).await;
             say("logged the fences", ());
         }
         Order::Increment { name, count, ledger } => {
-            let refused = ledger::increment(&locks.fenced()?, &name, count, &Ledger::at(&ledger)).await;
+            let refused = resource::increment(&locks.fenced()?, &name, count, &Ledger::at(&ledger)).await;
             say("added", refused);
         }
         Order::WorkOnce { keys, log } => {
-            repeats::work(&locks, keys, &log).await?;
+            once_log::work(&locks, keys, &log).await?;
             say("worked", ());
         }
         Order::Crowd(crowd) => say("served the crowd", crowd::serve(&locks.for_efficiency(), &crowd).await),

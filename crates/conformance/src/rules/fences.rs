@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     holder::Holder,
-    ledger::{self, Ledger},
+    resource::{self, Ledger},
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, claim, claim_as, client, eventually, fence_of, granted, issues_fences, ms, name,
@@ -47,10 +47,10 @@ pub async fn f1_fences_rise_in_the_order_of_holding(site: &dyn Site) -> Verdict 
     let mut clients = JoinSet::new();
     for _ in 0..8 {
         let (locks, log) = (fenced(site).await, log.path().to_owned());
-        clients.spawn(async move { ledger::log_fences(&locks, "x", 50, &log).await });
+        clients.spawn(async move { resource::log_fences(&locks, "x", 50, &log).await });
     }
     within(Duration::from_secs(60), "all are served", clients.join_all()).await;
-    assert_eq!(ledger::assert_rising(log.path()), 400);
+    assert_eq!(resource::assert_rising(log.path()), 400);
     Ok(())
 }
 
@@ -87,7 +87,7 @@ pub async fn f1_fences_rise_across_processes_and_kills(site: &dyn Site) -> Verdi
             Err(_) => assert!(lines() > before, "grants go on"),
         }
     }
-    assert!(ledger::assert_rising(log.path()) >= 8 * each as usize);
+    assert!(resource::assert_rising(log.path()) >= 8 * each as usize);
     Ok(())
 }
 
@@ -129,7 +129,7 @@ pub async fn f1_no_update_is_lost_when_the_resource_checks(site: &dyn Site) -> V
             workers.spawn(async move { holder.increment("x", 25, &path).await });
         } else {
             let locks = fenced(site).await;
-            workers.spawn(async move { ledger::increment(&locks, "x", 25, &Ledger::at(&path)).await });
+            workers.spawn(async move { resource::increment(&locks, "x", 25, &Ledger::at(&path)).await });
         }
     }
     let breaking = tokio::spawn({

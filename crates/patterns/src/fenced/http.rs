@@ -32,7 +32,7 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{Refused, STEP_WITHIN, record::Record};
-use crate::alone;
+use crate::file_lock;
 
 /// The header with the fence.
 pub const FENCING_TOKEN: &str = "fencing-token";
@@ -149,12 +149,12 @@ impl FencingLayer {
             }
             (Some(_), Some(_)) => return Err(Denied::Malformed),
         };
-        let name = alone::file_name(&(self.resource)(request)).map_err(|error| Denied::Broken(error.into()))?;
+        let name = file_lock::file_name(&(self.resource)(request)).map_err(|error| Denied::Broken(error.into()))?;
         let until = BootClock.now().after(STEP_WITHIN);
         let turn = tokio::select! {
             biased;
             turn = self.queues.of(&name).lock_owned() => turn,
-            () = BootClock.sleep_until(until) => return Err(Denied::Broken(alone::in_vain().into())),
+            () = BootClock.sleep_until(until) => return Err(Denied::Broken(file_lock::in_vain().into())),
         };
         let path: Arc<Path> = self.directory.join(name + ".fence").into();
         let mut pauses = Backoff::new(Duration::from_micros(500), Duration::from_millis(10));
@@ -168,7 +168,7 @@ impl FencingLayer {
                 Ok(Ok(Some(record))) => return Ok(Some(Admitted { _record: record, _turn: turn })),
                 // Another process has it.
                 Ok(Ok(None)) if BootClock.now() < until => clock::sleep(&BootClock, pauses.pause()).await,
-                Ok(Ok(None)) => return Err(Denied::Broken(alone::in_vain().into())),
+                Ok(Ok(None)) => return Err(Denied::Broken(file_lock::in_vain().into())),
                 Ok(Err(Refused::Stale { seen })) => return Err(Denied::Stale(seen)),
                 Ok(Err(refused)) => return Err(Denied::Broken(refused)),
                 Err(error) => return Err(Denied::Broken(io::Error::other(error).into())),

@@ -18,7 +18,7 @@ use super::{
     Refused,
     record::{self, Record},
 };
-use crate::alone;
+use crate::file_lock;
 
 /// How often a write is tried when others come in between.
 const MAX_TRIES: u32 = 100;
@@ -158,7 +158,7 @@ impl DirectoryObjects {
     }
 
     fn file(&self, key: &str) -> io::Result<PathBuf> {
-        Ok(self.0.join(alone::file_name(key)?))
+        Ok(self.0.join(file_lock::file_name(key)?))
     }
 }
 

@@ -18,7 +18,7 @@ use std::{
 use fencepost_core::fence::Fence;
 
 use super::Refused;
-use crate::alone;
+use crate::file_lock;
 
 /// The number takes one of two places in turn, each with a checksum and in a sector of its own: a power failure during a
 /// write damages that one, and the other still has the number before.
@@ -38,16 +38,16 @@ pub(super) struct Record {
 impl Record {
     /// Opens the record at `path`, or makes it, and locks it until it is dropped.
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
-        let file = alone::opened(path)?;
-        alone::wait_for(&file)?;
+        let file = file_lock::opened(path)?;
+        file_lock::wait_for(&file)?;
         Self::of(file, path)
     }
 
     /// The same at once; `None` while another has it.
     #[cfg(feature = "http")]
     pub(super) fn lock_if_free(path: &Path) -> io::Result<Option<Self>> {
-        let file = alone::opened(path)?;
-        if alone::had(&file)? { Self::of(file, path).map(Some) } else { Ok(None) }
+        let file = file_lock::opened(path)?;
+        if file_lock::had(&file)? { Self::of(file, path).map(Some) } else { Ok(None) }
     }
 
     fn of(file: File, path: &Path) -> io::Result<Self> {

@@ -8,7 +8,7 @@ use std::{
 use fencepost_core::clock::{BootClock, Clock};
 
 use super::{Decision, Rate};
-use crate::alone;
+use crate::file_lock;
 
 /// Tells one start of the machine from another; its clock begins anew with each. Only Linux has it. Containers of one machine may have
 /// one each.
@@ -36,7 +36,7 @@ impl Rates {
     /// [`io::ErrorKind::InvalidInput`] if the key is empty or too long; [`io::ErrorKind::TimedOut`] if another process
     /// stopped in the middle of a call; errors of the system. Nothing was counted.
     pub fn ask(&self, key: &str, rate: Rate, count: u32) -> io::Result<Decision> {
-        let path = self.0.join(alone::file_name(key)?);
+        let path = self.0.join(file_lock::file_name(key)?);
         match rate.never(count) {
             Some(never) => Ok(never),
             None => step(&path, rate, count, std::fs::read_to_string(BOOT_ID)?.trim()),
@@ -45,8 +45,8 @@ impl Rates {
 }
 
 fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision> {
-    let mut file = alone::opened(path)?;
-    alone::wait_for(&file)?;
+    let mut file = file_lock::opened(path)?;
+    file_lock::wait_for(&file)?;
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     let now = (BootClock.of_host().as_nanos() / 1000) as i64; // 292,000 years

@@ -39,9 +39,11 @@ fn read(folder: &Path, parent: &str, files: &mut BTreeMap<String, String>) {
     }
 }
 
-/// The files behind the lines `use crate::…` and `use self::…`.
+/// The files behind the lines `use crate::…`, `use self::…` and `use super::…`.
 fn imports(module: &str, text: &str, files: &BTreeMap<String, String>) -> Vec<String> {
+    let parent = module.rsplit_once("::").map(|(parent, _)| format!("{parent}::")).unwrap_or_default();
     let text = text.replace("use self::", &format!("use crate::{module}::"));
+    let text = text.replace("use super::", &format!("use crate::{parent}"));
     let statements = text.split("use crate::").skip(1).filter_map(|rest| rest.split(';').next());
     let mut imports = Vec::new();
     for name in statements.flat_map(names) {

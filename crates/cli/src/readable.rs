@@ -12,9 +12,9 @@ use tokio::net::unix::pipe::Receiver;
 /// What watches a pipe for the runtime watches any descriptor that can be polled: a socket, a signal descriptor,
 /// a process. Tokio's own type for that, `AsyncFd`, needs `unsafe`.
 #[derive(Debug)]
-pub(crate) struct Watched(Receiver);
+pub(crate) struct Readable(Receiver);
 
-impl Watched {
+impl Readable {
     /// Begins to watch, inside a runtime.
     pub(crate) fn new(descriptor: OwnedFd) -> io::Result<Self> {
         Receiver::from_owned_fd_unchecked(descriptor).map(Self)
@@ -32,7 +32,7 @@ impl Watched {
     }
 }
 
-impl AsFd for Watched {
+impl AsFd for Readable {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

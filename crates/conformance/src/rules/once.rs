@@ -11,7 +11,7 @@ use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::{
     holder::Holder,
-    repeats::{self, is_other_payload},
+    once_log::{self, is_other_payload},
     site::{Site, Verdict},
     steps::{LONG, SOON, eventually, locks_with_cells, ms, within},
 };
@@ -146,6 +146,6 @@ pub async fn each_key_is_done_once_by_processes_of_which_some_are_killed(site: &
         tokio::time::sleep(ms(1)).await;
     }
     within(Duration::from_secs(60), "all are served", live.join_all()).await;
-    repeats::assert_once(log.path(), KEYS, &killed);
+    once_log::assert_once(log.path(), KEYS, &killed);
     Ok(())
 }

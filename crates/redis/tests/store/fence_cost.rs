@@ -1,5 +1,5 @@
 //! What a fence costs. Run it alone and optimised:
-//! `cargo test --release -p fencepost-redis --test store floor -- --ignored --nocapture`
+//! `cargo test --release -p fencepost-redis --test store fence_cost -- --ignored --nocapture`
 
 use std::time::Duration;
 

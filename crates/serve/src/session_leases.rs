@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 /// The leases, by their owner values.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct SessionLeases {
     table: Mutex<Table>,
     sooner: Notify,
     fewer: Notify,
@@ -35,7 +35,7 @@ struct Entry {
     ends: Moment,
 }
 
-impl Kept {
+impl SessionLeases {
     /// Keeps a lease, and answers how long its client may count on it.
     pub(crate) fn insert(&self, lease: Lease<Efficiency, AnyMode>, ttl: Duration, now: Moment) -> Duration {
         let owner = *lease.owner();

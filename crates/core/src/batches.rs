@@ -1,4 +1,5 @@
-//! Claims in batches, for stores whose requests have a limited number of locks.
+//! Claims in batches, for stores whose requests have a limited number of locks. It divides a list that the caller has, such as
+//! the leases to renew; [`batcher`](crate::batcher) gathers the requests of several tasks.
 
 use std::{iter, sync::Arc};
 

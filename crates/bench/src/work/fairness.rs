@@ -62,8 +62,8 @@ pub struct PassedOver {
     pub most: u64,
 }
 
-/// Lets `tasks`, divided among `clients`, take and give back one lock until then, and counts. Whoever asks
-/// after another was told that it waits, and is granted before it, has passed it.
+/// Lets `tasks`, divided among `clients`, take and give back one lock until then, and counts. A task has passed
+/// a waiter if it asked after that one had its place, and got the lock before it.
 ///
 /// # Errors
 /// The store's own, unless a retry helps.

@@ -75,8 +75,8 @@ async fn count_commands(target: &Target, batch: &mut Batch, outcome: &mut Outcom
     Ok(())
 }
 
-/// Waits until the server has nothing to do: whoever has a place is not yet one who waits, and what it still asks for would
-/// count as the hand-overs' own.
+/// Waits until the server has nothing to do: a new waiter still sends requests after it has its place, and they would
+/// count as those of the hand-overs.
 async fn settled(target: &Target) -> Result<(), Error> {
     let until = now().after(QUEUED_WITHIN);
     while now() < until && !target.is_quiet().await? {}

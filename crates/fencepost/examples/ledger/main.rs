@@ -148,7 +148,7 @@ impl Report {
             self.balance, self.expected, self.written, self.refused
         );
         match (self.fenced, self.lost) {
-            (true, _) if self.exact => println!("exact: whoever was late was refused by the fence"),
+            (true, _) if self.exact => println!("exact: the fence refused each late holder"),
             (true, _) => println!("NOT EXACT, although every write carried a fence"),
             (false, 0) => println!("nothing was lost this time; a store without fences does not promise that"),
             (false, lost) => println!(

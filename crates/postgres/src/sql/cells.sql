@@ -53,7 +53,7 @@ BEGIN
     WHERE k.namespace = a_namespace AND k.key = a_key
     RETURNING k.version INTO version;
     done := true;
-    -- Whoever waits for a cell has this lock for as long as it listens.
+    -- A client that waits for a cell has this lock while it listens.
     IF NOT pg_try_advisory_xact_lock('fencepost.locks'::regclass::integer, 0) THEN
         PERFORM pg_notify('fencepost_cells', 'c' || a_mark);
     END IF;

@@ -52,7 +52,7 @@ BEGIN
         false, NULL, NULL) AS answer);
 END $$;
 
--- The same, however it is wanted and whoever holds or waits.
+-- The same for every mode, and for a lock in any state.
 --
 -- a_shared   to be held together with others who want it so
 -- a_permits  so many of the a_of permits of a semaphore
@@ -125,7 +125,7 @@ BEGIN
 
         wanted.ticket := c.ticket;
 
-        -- What the name is, says whoever comes first.
+        -- The first claim decides what kind of lock the name is.
         IF l.permits IS DISTINCT FROM a_of THEN
             PERFORM fencepost.first_in_reach(l, a_owner) WHERE l.waiters > 0; -- removes dead waiters
             IF l.owner IS NULL AND l.readers = 0 AND NOT EXISTS (
@@ -144,7 +144,7 @@ BEGIN
             END IF;
         END IF;
 
-        -- Whoever came before is served before.
+        -- Earlier waiters are served first.
         LOOP
             c := NULL;
             IF l.waiters > 0 THEN
@@ -180,7 +180,7 @@ BEGIN
             END IF;
         ELSE
             outcome := 'queued';
-            -- A place need not wait for the disk: whoever loses one in a crash finds out and takes a new one. A hand-over on
+            -- A place need not wait for the disk: a waiter that loses one in a crash finds out and takes a new one. A hand-over on
             -- the way here is confirmed by a commit that waits.
             PERFORM set_config('synchronous_commit', 'off', true);
             IF c.ticket IS NULL THEN

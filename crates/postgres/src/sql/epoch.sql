@@ -57,7 +57,7 @@ BEGIN
     END IF;
 END $$;
 
--- A row that goes leaves its fence behind, whoever deletes it, and its holder is told (L4). Its waiters claim again.
+-- Each deleted row leaves its fence behind, and its holder is told (L4). Its waiters claim again.
 CREATE OR REPLACE FUNCTION fencepost.leave_fence() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     c fencepost.claims;

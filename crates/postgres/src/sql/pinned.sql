@@ -1,4 +1,4 @@
--- What the functions mean is said by the server's own catalog, whoever calls them. A role that may create something in a schema
+-- The functions find their names in the server's own catalog, for every caller. A role that may create something in a schema
 -- of the caller's search_path, such as `public`, could else make an operator or a function that fits an expression here better
 -- than the server's own, and it would run in our place with the caller's rights.
 --

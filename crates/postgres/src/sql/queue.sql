@@ -1,4 +1,4 @@
--- A lock's queue. Whoever calls these has the lock's row locked.
+-- A lock's queue. The caller of each function has locked the lock's row.
 --
 -- What looks into a table is PL/pgSQL, whose plans are kept: a function in SQL that does is planned anew in each transaction.
 -- One in SQL without a look becomes part of the expression that calls it.
@@ -45,9 +45,9 @@ BEGIN
     );
 END $$;
 
--- For how many milliseconds the first lease that ends lasts yet; null for sessions, and for nobody. Of one that lasts longer than its
--- TTL, since somebody made it endless or the clock went back: none, if it is held alone, since whoever settles it finds it so and cuts
--- it down (see `locked_row`), and whoever were told of its present end would come no earlier; else its TTL.
+-- The milliseconds until the first lease ends; null for sessions, and if nobody holds. A lease can last longer than its TTL, if
+-- somebody made it endless or the clock went back. Then the answer is its TTL. For an exclusive lease it is 0, so that a waiter asks
+-- at once and `locked_row` shortens the lease.
 CREATE OR REPLACE FUNCTION fencepost.left_of(l fencepost.locks) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     ends timestamptz;
@@ -242,7 +242,7 @@ BEGIN
     RETURN l;
 END $$;
 
--- Takes a lock from whoever holds it alone, and hands it on or leaves it free.
+-- Takes a lock from its exclusive holder, and hands it on or leaves it free.
 CREATE OR REPLACE FUNCTION fencepost.pass_on(l fencepost.locks) RETURNS fencepost.locks LANGUAGE plpgsql AS $$
 BEGIN
     l.owner := NULL; -- in the row it is overwritten by the next grant

@@ -42,7 +42,7 @@ BEGIN
     RETURN fencepost.claim_several(a_namespace, a_names, a_owner, a_ttl, a_claimant, a_client, a_in_session);
 END $$;
 
--- The same, whoever holds or waits: one claim after the other, and all of them undone with the first that is not granted.
+-- The same for locks in any state. It makes one claim after the other, and undoes all if one is not granted.
 CREATE OR REPLACE FUNCTION fencepost.claim_several(
     a_namespace text, a_names text[], a_owner bytea, a_ttl bigint, a_claimant text, a_client integer, a_in_session boolean
 ) RETURNS jsonb LANGUAGE plpgsql AS $$

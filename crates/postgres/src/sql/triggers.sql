@@ -1,4 +1,4 @@
--- What happens whoever deletes: fences and versions go on rising (F4).
+-- Triggers that keep fences and versions rising after a row is deleted (F4).
 
 CREATE TRIGGER leave_fence AFTER DELETE ON fencepost.locks
     FOR EACH ROW EXECUTE FUNCTION fencepost.leave_fence();

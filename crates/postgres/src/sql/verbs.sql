@@ -167,7 +167,7 @@ BEGIN
     RETURN fencepost.give_back(a_namespace, a_name, a_owner);
 END $$;
 
--- The same, whoever holds or waits.
+-- The same for a lock in any state.
 CREATE OR REPLACE FUNCTION fencepost.give_back(a_namespace text, a_name text, a_owner bytea) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     l    fencepost.locks;

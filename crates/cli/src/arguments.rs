@@ -1,25 +1,20 @@
 //! The command line: one definition for each flag feeds the help, the man page and the completions.
 
 mod advising;
+mod default_store;
+mod errors;
 mod running;
 pub(crate) mod values;
 
-use std::{
-    ffi::OsString,
-    os::unix::ffi::OsStrExt,
-    path::{Path, PathBuf},
-};
+use std::ffi::OsString;
 
-use clap::{
-    Args, Parser, Subcommand,
-    error::{ContextKind, ContextValue, ErrorKind},
-};
-use fencepost::{Fence, LockName, Namespace, Ttl, lock::Owner, memory, registry, url::StoreUrl};
-use fencepost_core::invisible;
+use clap::{Args, Parser, Subcommand};
+use fencepost::{Fence, LockName, Namespace, Ttl, lock::Owner, memory, registry};
 
 use self::values::{fence, name, namespace, owner, ttl};
 pub(crate) use self::{
     advising::Advise,
+    errors::{NotRun, asks_for_json},
     running::{Elect, Guarded, Once, Run, Taking, Wanted},
     values::Priority,
 };
@@ -298,14 +293,14 @@ impl Arguments {
     ///
     /// # Errors
     /// A text for stdout when help or the version was asked for, else one line that says what is wrong.
-    pub(crate) fn read() -> Result<Self, Refusal> {
+    pub(crate) fn read() -> Result<Self, NotRun> {
         let arguments: Vec<_> = std::env::args_os().collect();
         let mut arguments = Self::try_parse_from(&arguments)
             .or_else(|error| {
                 let marked = names_between_dashes(arguments).map(Self::try_parse_from);
                 marked.and_then(Result::ok).ok_or(error)
             })
-            .map_err(|error| Refusal::of(&error))?;
+            .map_err(|error| NotRun::of(&error))?;
         let refusal = match &mut arguments.verb {
             Verb::Run(run) => {
                 run.wanted.sort();
@@ -319,7 +314,7 @@ impl Arguments {
             }
             _ => None,
         };
-        refusal.map_or(Ok(arguments), |line| Err(Refusal::Wrong(line)))
+        refusal.map_or(Ok(arguments), |line| Err(NotRun::Wrong(line)))
     }
 }
 
@@ -338,159 +333,4 @@ fn names_between_dashes(mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     }
     arguments.remove(first);
     Some(arguments)
-}
-
-impl Global {
-    /// The store's URL, if one was said.
-    pub(crate) fn stated_store(&self) -> Option<&str> {
-        self.store.as_deref()
-    }
-
-    /// The store's URL: as said, or a directory in the user's state directory.
-    pub(crate) fn store(&self) -> Result<String, String> {
-        match &self.store {
-            // Most often a variable that somebody thought was set. The default would exclude nobody elsewhere.
-            Some(url) if url.is_empty() => {
-                return Err(
-                    "the store URL is empty; set --store or FENCEPOST_STORE to a URL, or remove both to use the \
-                     default directory"
-                        .into(),
-                );
-            }
-            Some(url) => return Ok(url.clone()),
-            None => {}
-        }
-        let stated = |variable| {
-            let path = std::env::var_os(variable);
-            match path.as_ref().and_then(|path| invisible::end_of(&path.to_string_lossy())) {
-                Some(end) => {
-                    Err(format!("{variable} {end}, so other processes would use another default store; remove it"))
-                }
-                None => Ok(path.map(PathBuf::from)),
-            }
-        };
-        let state = stated("XDG_STATE_HOME")?.filter(|state| state.is_absolute());
-        let home = if state.is_some() { None } else { stated("HOME")? };
-        default_store(state, home).ok_or_else(|| {
-            "there is no default store, because neither HOME nor XDG_STATE_HOME is set; name a store with --store or \
-             FENCEPOST_STORE"
-                .into()
-        })
-    }
-
-    /// Why a lock may be held although nobody holds it in this store: the user may mean another one.
-    pub(crate) fn doubt(&self) -> Option<String> {
-        let url = StoreUrl::parse(&self.store().ok()?).ok().filter(|url| url.scheme() == "file")?;
-        let directory = Path::new(url.path());
-        if !directory.exists() {
-            return Some(format!("{} does not exist, so no lock was ever acquired there", directory.display()));
-        }
-        let by_default = || format!("without --store, fencepost looks in {}", directory.display());
-        self.store.is_none().then(by_default)
-    }
-}
-
-/// A directory in the user's state directory; `None` when neither variable names a whole path.
-fn default_store(state: Option<PathBuf>, home: Option<PathBuf>) -> Option<String> {
-    const KEPT: &percent_encoding::AsciiSet =
-        &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
-    let state = state.filter(|state| state.is_absolute());
-    let state = state.or_else(|| Some(home.filter(|home| home.is_absolute())?.join(".local/state")))?;
-    // With single slashes: a user without a home has `/`, and two slashes at the beginning of a URL's path name a host.
-    let directory: PathBuf = state.join("fencepost").components().collect();
-    Some(format!("file:{}", percent_encoding::percent_encode(directory.as_os_str().as_bytes(), KEPT)))
-}
-
-/// Whether JSON was asked for, in a command line that cannot be understood.
-pub(crate) fn asks_for_json() -> bool {
-    std::env::args_os().skip(1).take_while(|argument| argument != "--").any(|argument| argument == "--json")
-}
-
-/// Why a command line is not carried out.
-#[derive(Debug)]
-pub(crate) enum Refusal {
-    /// Help or the version was asked for.
-    Told(String),
-    /// It is wrong.
-    Wrong(String),
-}
-
-impl Refusal {
-    fn of(error: &clap::Error) -> Self {
-        let text = without_owner_value(error);
-        match error.kind() {
-            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Refusal::Told(text),
-            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                Refusal::Wrong("the command line has no verb; see `fencepost --help`".into())
-            }
-            _ => {
-                if let Some(verb) = left_out(error) {
-                    let said = format!(
-                        "this build does not include `{verb}`; in a clone, `cargo install --path crates/cli` builds all verbs"
-                    );
-                    return Refusal::Wrong(said);
-                }
-                // The first paragraph says what is wrong, at times over several lines; the rest is usage.
-                let said = text.strip_prefix("error: ").unwrap_or(&text);
-                let said: Vec<_> = said.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
-                let similar = text
-                    .lines()
-                    .filter_map(|line| line.trim().strip_prefix("tip: "))
-                    .find(|tip| tip.contains("similar"));
-                let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
-                // What follows NAME is a second name, or no argument at all.
-                let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
-                let behind = if text.contains("<COMMAND>") && said.iter().any(is_about_it) {
-                    "; write the lock's name, then `--`, then the command"
-                } else {
-                    ""
-                };
-                let verb = verb_of(&text).map(|verb| format!("{verb} ")).unwrap_or_default();
-                Refusal::Wrong(format!("{}{similar}{behind}; see `fencepost {verb}--help`", said.join(" ")))
-            }
-        }
-    }
-}
-
-/// The text of an error. A value that is not one owner value can still contain one, and that is enough to release a lock.
-fn without_owner_value(error: &clap::Error) -> String {
-    match (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue)) {
-        (Some(flag), Some(value)) if flag.to_string().starts_with("--owner") => {
-            error.to_string().replace(&format!(" '{value}'"), "")
-        }
-        _ => error.to_string(),
-    }
-}
-
-/// The verb whose usage an error shows.
-fn verb_of(text: &str) -> Option<&str> {
-    let usage = text.lines().find_map(|line| line.strip_prefix("Usage: fencepost "))?;
-    usage.split(' ').next().filter(|word| word.starts_with(|first: char| first.is_ascii_lowercase()))
-}
-
-/// The verb that was asked for, where this build was made without it.
-fn left_out(error: &clap::Error) -> Option<&'static str> {
-    const OPTIONAL: [&str; 5] = ["bench", "fence-table", "lab", "migrate", "serve"];
-    let Some(ContextValue::String(verb)) = error.get(ContextKind::InvalidSubcommand) else { return None };
-    OPTIONAL.into_iter().find(|optional| optional == verb)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Containers give `/` to users without a home.
-    #[test]
-    fn the_default_store_is_a_directory_whatever_the_home_is() {
-        let store = |state: Option<&str>, home: &str| default_store(state.map(PathBuf::from), Some(home.into()));
-        for (state, home, url) in [
-            (None, "/", "file:/.local/state/fencepost"),
-            (None, "//home/ada/", "file:/home/ada/.local/state/fencepost"),
-            (Some("/"), "/home/ada", "file:/fencepost"),
-            (Some("relative"), "/a b", "file:/a%20b/.local/state/fencepost"),
-        ] {
-            assert_eq!(store(state, home).as_deref(), Some(url));
-        }
-        assert_eq!(store(None, "relative"), None);
-    }
 }

@@ -46,7 +46,7 @@ use rustix::{
 };
 
 use crate::{
-    arguments::{Arguments, Refusal, Verb},
+    arguments::{Arguments, NotRun, Verb},
     exit::Ending,
 };
 
@@ -63,8 +63,8 @@ fn main() {
             let quiet = quiet || (ending.usual && !says_all);
             (ending, json, quiet)
         }
-        Err(Refusal::Told(text)) => (print(&text), false, false),
-        Err(Refusal::Wrong(line)) => (Ending::usage(line), arguments::asks_for_json(), false),
+        Err(NotRun::Told(text)) => (print(&text), false, false),
+        Err(NotRun::Wrong(line)) => (Ending::usage(line), arguments::asks_for_json(), false),
     };
     let code = ending.tell(json, quiet);
     if ending.by_interrupt_key {

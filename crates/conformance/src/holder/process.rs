@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{FAILED, Order, Report};
 use crate::{
-    crowd, repeats,
+    crowd, once_log,
     resource::{self, Ledger},
 };
 

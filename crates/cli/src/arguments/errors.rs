@@ -1,0 +1,77 @@
+//! Turns the errors of clap into one line that says what is wrong.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+/// Whether JSON was asked for, in a command line that cannot be understood.
+pub(crate) fn asks_for_json() -> bool {
+    std::env::args_os().skip(1).take_while(|argument| argument != "--").any(|argument| argument == "--json")
+}
+
+/// Why a command line is not carried out.
+#[derive(Debug)]
+pub(crate) enum NotRun {
+    /// Help or the version was asked for.
+    Told(String),
+    /// It is wrong.
+    Wrong(String),
+}
+
+impl NotRun {
+    pub(super) fn of(error: &clap::Error) -> Self {
+        let text = without_owner_value(error);
+        match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => NotRun::Told(text),
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                NotRun::Wrong("the command line has no verb; see `fencepost --help`".into())
+            }
+            _ => {
+                if let Some(verb) = left_out(error) {
+                    let said = format!(
+                        "this build does not include `{verb}`; in a clone, `cargo install --path crates/cli` builds all verbs"
+                    );
+                    return NotRun::Wrong(said);
+                }
+                // The first paragraph says what is wrong, at times over several lines; the rest is usage.
+                let said = text.strip_prefix("error: ").unwrap_or(&text);
+                let said: Vec<_> = said.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
+                let similar = text
+                    .lines()
+                    .filter_map(|line| line.trim().strip_prefix("tip: "))
+                    .find(|tip| tip.contains("similar"));
+                let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
+                // What follows NAME is a second name, or no argument at all.
+                let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
+                let behind = if text.contains("<COMMAND>") && said.iter().any(is_about_it) {
+                    "; write the lock's name, then `--`, then the command"
+                } else {
+                    ""
+                };
+                let verb = verb_of(&text).map(|verb| format!("{verb} ")).unwrap_or_default();
+                NotRun::Wrong(format!("{}{similar}{behind}; see `fencepost {verb}--help`", said.join(" ")))
+            }
+        }
+    }
+}
+
+/// The text of an error. A value that is not one owner value can still contain one, and that is enough to release a lock.
+fn without_owner_value(error: &clap::Error) -> String {
+    match (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue)) {
+        (Some(flag), Some(value)) if flag.to_string().starts_with("--owner") => {
+            error.to_string().replace(&format!(" '{value}'"), "")
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// The verb whose usage an error shows.
+fn verb_of(text: &str) -> Option<&str> {
+    let usage = text.lines().find_map(|line| line.strip_prefix("Usage: fencepost "))?;
+    usage.split(' ').next().filter(|word| word.starts_with(|first: char| first.is_ascii_lowercase()))
+}
+
+/// The verb that was asked for, where this build was made without it.
+fn left_out(error: &clap::Error) -> Option<&'static str> {
+    const OPTIONAL: [&str; 5] = ["bench", "fence-table", "lab", "migrate", "serve"];
+    let Some(ContextValue::String(verb)) = error.get(ContextKind::InvalidSubcommand) else { return None };
+    OPTIONAL.into_iter().find(|optional| optional == verb)
+}

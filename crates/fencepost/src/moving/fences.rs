@@ -1,0 +1,142 @@
+//! Keeps fences rising while they change from the old store to the new one.
+//!
+//! # Design
+//!
+//! **Fences change stores between two steps in which all clients hold both locks.** The fences of etcd and ZooKeeper are
+//! revisions, which nobody can raise to those of another store. So one step with both stores is not enough: its fences would
+//! be too high for clients of the step before, or too low for those of the step after. The first client of step 3 leaves a mark
+//! in the old store. Clients of step 2 look for it while they hold the lock there, and then use the fences of the new store too. Rejected: a number in the URL that is added to each fence, since somebody would forget it.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use fencepost_core::{
+    capabilities::FenceSource,
+    cells::{Change, Expected},
+    claim::{Claim, Grant, Mode},
+    clock,
+    error::{Error, ErrorKind, Operation},
+    fence::{Fence, clock::issued_at},
+    limits::Ttl,
+    name::LockName,
+    store::Store,
+};
+
+use super::{MovingStore, Step, end_of};
+
+/// The cell of the old store that says that fences come from the new one.
+const MARK: &str = "moving/fences";
+
+/// How long the mark stays after the last client of step 3 was started. So it is gone if somebody uses the old store again.
+const MARKED_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The new store's fences begin at a multiple of this number, and at least this number above those of the old store. No lock is
+/// granted so much more often than another one, so this is above the fences of all locks.
+const AHEAD: u64 = 1 << 40;
+
+/// If the new store's clock is behind the old one's by no more than this, a claim waits until it has caught up.
+const CLOCKS_APART: Duration = Duration::from_secs(1);
+
+impl MovingStore {
+    pub(super) fn is_fenced(&self) -> bool {
+        matches!(self.capabilities.fence, FenceSource::Issued(_))
+    }
+
+    /// The grant of a client that has the lock in both stores. If the answer is `None`, the client must take it in the new store
+    /// again.
+    pub(super) async fn unite(&self, claim: &Claim, first: &Grant, second: Grant) -> Result<Option<Grant>, Error> {
+        let too_low = match (first.fence, second.fence) {
+            (Some(old), Some(new)) if new <= old && claim.holding.wants()[0].mode != Mode::Shared => Some((old, new)),
+            _ => None,
+        };
+        let fence = if !self.is_fenced() {
+            None
+        } else if self.step == Step::Two && !self.switched.load(Relaxed) {
+            if let Some((old, new)) = too_low {
+                tracing::warn!("step 3 of the move would fail: {}", self.too_low(claim, old, new));
+            }
+            first.fence
+        } else if let Some((old, new)) = too_low {
+            self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
+            clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
+            return Ok(None);
+        } else {
+            self.switch().await?;
+            // A reader carries the fence of the last writer, which may have had it from the old store.
+            first.fence.max(second.fence)
+        };
+        let (first_end, second_end) = (end_of(first.counted_from, first.ttl), end_of(second.counted_from, second.ttl));
+        let lasting = if first_end < second_end { first.clone() } else { second };
+        Ok(Some(Grant { fence, ..lasting }))
+    }
+
+    /// Tells the clients of step 2 that fences come from the new store, while this client still has the lock in the old one.
+    async fn switch(&self) -> Result<(), Error> {
+        if !self.switched.load(Relaxed) {
+            mark(&*self.old, true).await?;
+            // Left by an earlier move in the other direction.
+            mark(&*self.new, false).await?;
+            self.switched.store(true, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Before the client takes the lock in the new store: finds out whose fences count, and raises those of the new store above
+    /// `fence`, which the old one has issued.
+    pub(super) async fn prepare(&self, fence: Option<Fence>) -> Result<(), Error> {
+        // A pair without fences raises them too, for step 4.
+        if self.is_fenced() && self.step == Step::Two {
+            self.fences_come_from_new().await?;
+        }
+        let Some(fence) = fence.map(Fence::get).filter(|fence| *fence >= self.floor.load(Relaxed)) else {
+            return Ok(());
+        };
+        let Some(floor) = Fence::new((fence / AHEAD + 2) * AHEAD) else {
+            return Ok(()); // the last fences that there are
+        };
+        match self.new.raise_fences(floor).await {
+            Ok(()) => self.floor.store(floor.get(), Relaxed),
+            // The store has numbers of its own, which `unite` compares at each grant.
+            Err(error) if error.kind() == ErrorKind::Unsupported => self.floor.store(u64::MAX, Relaxed),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn fences_come_from_new(&self) -> Result<bool, Error> {
+        if !self.switched.load(Relaxed)
+            && let Some(cells) = self.old.cells()
+            && cells.read(&LockName::new(MARK)?).await?.is_some()
+        {
+            self.switched.store(true, Relaxed);
+        }
+        Ok(self.switched.load(Relaxed))
+    }
+
+    fn too_low(&self, claim: &Claim, old: Fence, new: Fence) -> Error {
+        let (old_store, new_store) = (self.old.capabilities().store, self.new.capabilities().store);
+        let said = format!("{new_store} issued the fence {new}, which is not above the fence {old} from {old_store}");
+        Error::new(ErrorKind::Misconfigured, Operation::Claim, said)
+            .not_applied()
+            .on_lock(claim.name())
+            .in_store(new_store)
+            .advise("if resources check fences, raise those of the new store first, as docs/moving.md says")
+    }
+}
+
+/// Sets or removes the mark that clients of this store use the fences of another one.
+async fn mark(store: &dyn Store, set: bool) -> Result<(), Error> {
+    let (Some(cells), key) = (store.cells(), LockName::new(MARK)?) else { return Ok(()) };
+    let change = match cells.read(&key).await? {
+        found if set => Change::write(key, Expected::as_read(found.as_ref()), *b"new")?.expiring(Ttl::new(MARKED_FOR)?),
+        Some(found) => Change::remove(key, found.version)?,
+        None => return Ok(()),
+    };
+    // If another client was faster, it has done the same.
+    cells.change(&change).await.map(drop)
+}
+
+/// How long to wait until the clock of the new store has passed the fence of the old one. `None` if that does not help.
+fn lag(old: Fence, new: Fence) -> Option<Duration> {
+    let behind = Duration::from_micros(issued_at(old)?.checked_sub(issued_at(new)?)?);
+    (behind <= CLOCKS_APART).then(|| behind + Duration::from_millis(1))
+}

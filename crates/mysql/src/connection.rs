@@ -23,6 +23,8 @@ use crate::{
 
 /// How long a client in `mode=session` keeps a connection that does not answer, since its grants end with it.
 const SESSION_SILENCE: Duration = Duration::from_secs(15);
+/// The longest that a client with leases keeps one. Its server may be gone for good.
+const LONGEST_SILENCE: Duration = Duration::from_secs(60);
 /// How often a client that only reads asks whether the server takes writes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -48,24 +50,24 @@ impl Connection {
             let addresses = settings.addresses().into_iter().enumerate();
             addresses.map(|(place, address)| Ok((address, settings.options(place)?))).collect::<Result<_, Error>>()
         };
-        let silence = match config.mode {
-            Mode::Lease => config.timeout,
-            Mode::Session => config.timeout.max(SESSION_SILENCE),
+        let (usual, longest) = match config.mode {
+            Mode::Lease => (config.timeout, LONGEST_SILENCE),
+            Mode::Session => (config.timeout.max(SESSION_SILENCE), SESSION_SILENCE),
         };
         Ok(Self {
             servers: tls::follow(files.ca, files.client, servers)?,
             mode: config.mode,
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
-            silence: Arc::new(Silence::new(silence)),
+            silence: Arc::new(Silence::new(usual, longest.max(usual))),
             primary: Primary::new(clock.clone()),
             checked: Mutex::new(clock.now()),
             clock,
         })
     }
 
-    /// Sends a statement. If the connection breaks or the server refuses writes, it sends the statement once more on a new
-    /// connection, so that a restart or a failover is no error. Only for statements that can be repeated.
+    /// Sends a statement. If the connection breaks or the server refuses writes, it sends the statement once more,
+    /// so that a restart or a failover is no error. Only for statements that can be repeated.
     pub(crate) async fn call(&self, text: String) -> Result<Answer, Failure> {
         match self.send(&text, Delivery::Repeatable).await {
             Err(first) if matches!(first.cause, Cause::Broken | Cause::ReadOnly) => {

@@ -106,9 +106,16 @@ pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Failure {
     }
 }
 
+const LOGIN_ADVICE: &str = "give the user a password by caching_sha2_password or mysql_native_password";
+
 fn other_login(address: &str, plugin: &str) -> Failure {
     Failure::misconfigured(format!("{address} wants a login by {plugin:?}, which this client does not support"))
-        .advise("give the user a password by caching_sha2_password, mysql_native_password, ed25519 or parsec")
+        .advise(LOGIN_ADVICE)
+}
+
+pub(crate) fn driver_panicked(address: &str) -> Failure {
+    Failure::misconfigured(format!("the driver failed in the login at {address}, as it does with ed25519 and parsec"))
+        .advise(LOGIN_ADVICE)
 }
 
 /// A statement failed.

@@ -5,9 +5,13 @@
 //!
 //! **The task marks a renewal, not the statement.** A renewal reads and replaces records by the core's functions, as a claim does.
 //! Rejected: a parameter through all of them, which only this store needs.
+//!
+//! **The client catches a panic of the driver's login.** The driver panics when MariaDB asks for `ed25519` or `parsec`. Rejected: the
+//! driver's features for these. It drops a last byte of 0 from the server's random challenge, so one login in 256 would fail.
 
 use std::{
     net::IpAddr,
+    panic::AssertUnwindSafe,
     sync::{
         Arc,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
@@ -16,6 +20,7 @@ use std::{
 };
 
 use fencepost_core::{addresses::first_to_answer, clock::Clock, primary, task};
+use futures_util::FutureExt;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
 
@@ -81,22 +86,37 @@ pub(crate) struct Answer {
 }
 
 /// How long the connections of a client may be silent.
+///
+/// While commits wait for a replica, each connection that the client gives up stays open in the server. So after five of them, a change
+/// gets twice as long each time.
 #[derive(Debug)]
 pub(crate) struct Silence {
-    timeout: Duration,
+    usual: Duration,
+    longest: Duration,
     /// How many changes got no answer since the last one that was applied.
     unanswered: AtomicU32,
 }
 
 impl Silence {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout, unanswered: AtomicU32::new(0) }
+    pub(crate) fn new(usual: Duration, longest: Duration) -> Self {
+        Self { usual, longest, unanswered: AtomicU32::new(0) }
     }
 
-    /// While commits wait for a replica, each connection that the client gives up stays open in the server. So after five, it gives
-    /// them up ever more slowly.
-    fn limit(&self) -> Duration {
-        self.timeout.saturating_mul(1 << self.unanswered.load(Relaxed).saturating_sub(4).min(16))
+    async fn limit(
+        &self,
+        is_change: bool,
+        exchange: impl Future<Output = Result<Answer, Failure>>,
+    ) -> Result<Answer, Failure> {
+        let doublings = if is_change { self.unanswered.load(Relaxed).saturating_sub(4) } else { 0 };
+        let limit = self.usual.saturating_mul(2_u32.saturating_pow(doublings)).min(self.longest);
+        let Ok(outcome) = tokio::time::timeout(limit, exchange).await else {
+            self.unanswered.fetch_add(is_change.into(), Relaxed);
+            return Err(failure::no_answer());
+        };
+        if outcome.as_ref().is_ok_and(|answer| answer.changed > 0) {
+            self.unanswered.store(0, Relaxed);
+        }
+        outcome
     }
 }
 
@@ -113,7 +133,8 @@ impl Session {
         let log_in = |address: Option<IpAddr>| {
             Conn::new(OptsBuilder::from_opts(options.clone()).resolved_ips(address.map(|address| vec![address])))
         };
-        let mut connection = first_to_answer(options.ip_or_hostname(), limit, log_in).await.map_err(failed)?;
+        let logged_in = AssertUnwindSafe(first_to_answer(options.ip_or_hostname(), limit, log_in)).catch_unwind().await;
+        let mut connection = logged_in.map_err(|_| failure::driver_panicked(address))?.map_err(failed)?;
         connection.query_drop(SETTINGS).await.map_err(failed)?;
         // A user with all rights could write to a replica, and nobody else would see the lock.
         let row: Option<Row> = connection.query_first("SELECT @@global.read_only").await.map_err(failed)?;
@@ -230,7 +251,7 @@ async fn drive(
             continue; // the caller has gone before it was sent
         }
         let idle = clock.now().since(used) > IDLE;
-        let is_change = !text.starts_with("SELECT");
+        let is_change = ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| text.starts_with(verb));
         let exchange = async {
             if delivery == Delivery::Once && idle && connection.ping().await.is_err() {
                 return Err(failure::broken_before());
@@ -243,13 +264,7 @@ async fn drive(
             })
         };
         // Without an answer in time, the connection is of no use: a firewall that forgot it drops packets silently.
-        let outcome = tokio::time::timeout(silence.limit(), exchange).await.unwrap_or_else(|_| {
-            silence.unanswered.fetch_add(is_change.into(), Relaxed);
-            Err(failure::no_answer())
-        });
-        if outcome.as_ref().is_ok_and(|answer| answer.changed > 0) {
-            silence.unanswered.store(0, Relaxed);
-        }
+        let outcome = silence.limit(is_change, exchange).await;
         let is_broken = matches!(&outcome, Err(failure) if failure.cause == Cause::Broken);
         if is_broken {
             queue.close(); // before the caller knows, so that it finds the connection closed

@@ -353,34 +353,32 @@ async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
         .sql("SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'INSERT%' OR info LIKE 'UPDATE%'");
     assert!((1..=12).contains(&waiting[0].parse().unwrap()), "{waiting:?}");
     server.sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF");
-    answers_again(&store).await;
-    take(&store, "x", TTL).await;
+    let again = claim("x", TTL);
+    let is_granted = async || matches!(store.claim(&again, Patience::Once).await, Ok(Claimed::Granted(_)));
+    eventually(SOON, "the client takes locks again", is_granted).await;
 }
 
-/// Debian's server without its extras lacks these plugins. So a script plays the first steps of the login, and then refuses it.
+/// Debian's server without its extras lacks these plugins. So a script plays the first steps of the login.
 #[tokio::test(flavor = "multi_thread")]
-async fn c4_each_kind_of_login_ends_with_an_answer() {
+async fn c4_a_login_that_the_client_lacks_is_refused_with_advice() {
     use std::io::{Read, Write};
 
     let greeting = b"\x0a11.8.0-MariaDB\0\x01\0\0\x0012345678\0\x08\x82\x2d\x02\0\x08\0\x15\0\0\0\0\0\0\0\0\0\0\
         123456789012\0mysql_native_password\0";
-    for (plugin, kind) in [
-        ("client_ed25519", ErrorKind::PermissionDenied),
-        ("mysql_clear_password", ErrorKind::Misconfigured),
-        ("dialog", ErrorKind::Misconfigured),
-    ] {
+    for plugin in ["client_ed25519", "parsec", "mysql_clear_password", "dialog"] {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("mysql://app:hunter2@{}/test", listener.local_addr().unwrap());
         let switch = [b"\xfe", plugin.as_bytes(), b"\0", &[7; 32]].concat();
         std::thread::spawn(move || {
             let (mut client, _) = listener.accept()?;
-            for (number, packet) in [(0, &greeting[..]), (2, &switch), (4, b"\xff\x15\x04#28000Access denied")] {
+            for (number, packet) in [(0, &greeting[..]), (2, &switch), (4, b"\x01P\0the salt of parsec")] {
                 client.write_all(&[&[packet.len() as u8, 0, 0, number], packet].concat())?;
                 _ = client.read(&mut [0; 1024])?;
             }
             std::io::Result::Ok(())
         });
         let error = open(&url).await.unwrap_err();
-        assert_eq!(error.kind(), kind, "{plugin}: {error}");
+        assert_eq!(error.kind(), ErrorKind::Misconfigured, "{plugin}: {error}");
+        assert!(error.to_string().contains("caching_sha2_password"), "{plugin}: {error}");
     }
 }

@@ -2,25 +2,29 @@
 //!
 //! # Design
 //!
-//! **The next attempt begins beside the last one, and late.** A slow server keeps the whole time limit. MySQL blocks a host that
-//! breaks off too many handshakes, so an attempt that is only slow should seldom get a rival. Rejected: a part of the limit for each
-//! address; the 250 ms that browsers wait.
+//! **The next attempt begins beside the last one.** So a slow server keeps its time limit. Rejected: a part of the limit for each address.
 
 use std::{
     error::Error,
     future::poll_fn,
     io, iter,
-    net::{IpAddr, ToSocketAddrs},
-    pin::Pin,
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
+    pin::{Pin, pin},
     task::Poll,
     time::Duration,
 };
+
+use tokio::time::sleep;
+
+/// How long an attempt runs before the next one begins. Browsers wait 250 ms. But MySQL blocks a host that breaks off too many
+/// handshakes, so a distant server should get no rival.
+const HEAD_START: Duration = Duration::from_millis(750);
 
 /// Calls `connect` with one address of `host` after the other, so that each has its turn within `limit`, and returns the first
 /// connection. `connect` gets `None` if it must use the host as it is: an address, or a name that has none.
 ///
 /// # Errors
-/// The first refusal of a server, or else the last error of the network.
+/// The first refusal of a server, or else the last error of the network. It is the caller who ends a wait in which all are silent.
 ///
 /// # Cancel safety
 /// As `connect`.
@@ -41,12 +45,11 @@ async fn resolve(host: &str) -> Vec<IpAddr> {
     if host.contains(':') || host.parse::<IpAddr>().is_ok() {
         return Vec::new();
     }
+    // `IpAddr` has no room for the interface of a link-local address.
+    let has_interface = |address: &SocketAddr| matches!(address, SocketAddr::V6(address) if address.scope_id() != 0);
     let name = (host.to_owned(), 0);
     match tokio::task::spawn_blocking(move || name.to_socket_addrs()).await {
-        // `IpAddr` has no room for the interface of a link-local address.
-        Ok(Ok(found)) if !found.as_slice().iter().any(|one| one.to_string().contains('%')) => {
-            found.map(|one| one.ip()).collect()
-        }
+        Ok(Ok(found)) if !found.as_slice().iter().any(has_interface) => found.map(|address| address.ip()).collect(),
         _ => Vec::new(),
     }
 }
@@ -57,20 +60,22 @@ async fn race<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
     limit: Duration,
     connect: impl Fn(IpAddr) -> F,
 ) -> Result<T, E> {
-    let head_start = limit / (addresses.len() as u32 + 1);
-    let (mut untried, mut attempts, mut failure) = (addresses.iter(), Vec::new(), None);
+    let head_start = HEAD_START.min(limit / (addresses.len() as u32 + 1));
+    let (mut untried, mut attempts, mut refusal) = (addresses.iter(), Vec::new(), None);
+    // The caller's own error for `limit` would hide a refusal.
+    let mut nearly_over = pin!(sleep(limit - limit / 10));
     loop {
         attempts.extend(untried.next().map(|&address| Box::pin(connect(address))));
-        let has_waited_enough = match tokio::time::timeout(head_start, next_end(&mut attempts)).await {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(error)) => {
-                failure = failure.filter(is_refusal).or(Some(error));
-                attempts.is_empty()
-            }
-            Err(_) => failure.as_ref().is_some_and(is_refusal),
-        };
-        if let Some(failure) = failure.take_if(|_| has_waited_enough && untried.len() == 0) {
-            return Err(failure);
+        tokio::select! {
+            biased;
+            outcome = next_end(&mut attempts) => match outcome {
+                Ok(connection) => return Ok(connection),
+                Err(error) if attempts.is_empty() && untried.len() == 0 => return Err(refusal.unwrap_or(error)),
+                Err(error) if refusal.is_none() && is_refusal(&error) => refusal = Some(error),
+                Err(_) => {}
+            },
+            () = sleep(head_start), if untried.len() > 0 => {}
+            () = &mut nearly_over, if refusal.is_some() => return Err(refusal.expect("this branch has one")),
         }
     }
 }
@@ -101,13 +106,13 @@ mod tests {
 
     /// Each letter is an address: `y` answers, `l` answers late, `s` is silent, `n` has no route, `r` refuses the login.
     async fn outcome(servers: &str) -> String {
-        let limit = Duration::from_millis(300);
+        let limit = Duration::from_secs(5);
         let addresses: Vec<_> = servers.bytes().map(|letter| IpAddr::from([0, 0, 0, letter])).collect();
         let connect = async |address: IpAddr| match address {
             IpAddr::V4(address) => match address.octets()[3] {
                 b'y' => Ok(()),
                 b'l' => {
-                    tokio::time::sleep(limit).await;
+                    sleep(limit * 7 / 10).await;
                     Ok(())
                 }
                 b'n' => Err(io::Error::from_raw_os_error(101)),
@@ -116,20 +121,20 @@ mod tests {
             },
             IpAddr::V6(_) => unreachable!(),
         };
-        match race(&addresses, limit, connect).await {
+        match tokio::time::timeout(limit, race(&addresses, limit, connect)).await.expect(servers) {
             Ok(()) => "connected".to_owned(),
             Err(error) => error.raw_os_error().map_or(error.to_string(), |_| "no route".to_owned()),
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_address_that_answers_is_enough() {
-        for servers in ["y", "sy", "ny", "ry", "snsy", "ls", "ln"] {
+        for servers in ["y", "sy", "ny", "ry", "ssssssssy", "ls", "ln", "lr", "rl"] {
             assert_eq!(outcome(servers).await, "connected", "{servers}");
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn c4_a_refusal_counts_more_than_silence_and_a_missing_route() {
         for servers in ["r", "rn", "nr", "rs", "sr"] {
             assert_eq!(outcome(servers).await, "refused", "{servers}");

@@ -18,6 +18,9 @@ use crate::{
     single_flight::SingleFlight,
 };
 
+/// If a server takes longer to accept the client, and the caller gives up, the next caller begins with the next server.
+const SILENT_AFTER: Duration = Duration::from_millis(100);
+
 /// A store's connection to one server.
 pub trait Session {
     /// The causes of the store's failures.
@@ -126,7 +129,7 @@ impl<S: Session> Primary<S> {
     /// The failure that tells the user most.
     ///
     /// # Cancel safety
-    /// As `connect`. The next call begins with the next server, so callers with a short time limit get past a silent one.
+    /// As `connect`. Callers with a short time limit still get past a silent server, one call after the other.
     pub async fn dial<F>(
         &self,
         count: usize,
@@ -139,9 +142,15 @@ impl<S: Session> Primary<S> {
         let first = self.last.load(Relaxed);
         let (mut worst, mut read_only) = (None::<Failed<S>>, None);
         for server in (0..count).map(|step| (first + step) % count) {
-            let unless_it_ends = PassOver { last: &self.last, server };
-            let outcome = connect(server, limit / count as u32).await;
-            std::mem::forget(unless_it_ends);
+            let note_silence = async {
+                tokio::time::sleep(SILENT_AFTER).await;
+                self.last.store(server + 1, Relaxed);
+                std::future::pending().await
+            };
+            let outcome = tokio::select! {
+                outcome = connect(server, limit / count as u32) => outcome,
+                never = note_silence => never,
+            };
             match outcome {
                 Ok(session) if session.is_read_only() => read_only = Some(session),
                 Ok(session) => {
@@ -170,18 +179,6 @@ impl<S: Session> Primary<S> {
             failure.kind = ErrorKind::Unavailable;
         }
         failure
-    }
-}
-
-/// Makes the next call begin behind `server`, when it is dropped.
-struct PassOver<'a> {
-    last: &'a AtomicUsize,
-    server: usize,
-}
-
-impl Drop for PassOver<'_> {
-    fn drop(&mut self) {
-        self.last.store(self.server + 1, Relaxed);
     }
 }
 
@@ -223,13 +220,14 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn c1_callers_that_give_up_get_past_a_silent_server() {
         let primary = Primary::new(Arc::new(ManualClock::new()));
         let connect = async |server, _| if server == 0 { std::future::pending().await } else { Ok(To(server)) };
-        let dial = || tokio::time::timeout(Duration::from_millis(1), primary.dial(3, Duration::MAX, connect));
-        assert!(dial().await.is_err());
-        assert_eq!(dial().await.unwrap().unwrap().0, 1);
-        assert_eq!(dial().await.unwrap().unwrap().0, 1, "and stay there");
+        let dial = |limit| tokio::time::timeout(limit, primary.dial(3, Duration::MAX, connect));
+        assert!(dial(SILENT_AFTER / 2).await.is_err());
+        assert!(dial(SILENT_AFTER * 2).await.is_err(), "the first call was too short to tell");
+        assert_eq!(dial(SILENT_AFTER).await.unwrap().unwrap().0, 1);
+        assert_eq!(dial(SILENT_AFTER).await.unwrap().unwrap().0, 1, "and stay there");
     }
 }

@@ -129,7 +129,7 @@ impl Servers {
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
         let (host, port) = &self.0.addresses[server];
-        // Without the greeting: the session moves to each server that gets one.
+        // Only the TCP connections race, since a greeting would move the session to its server.
         let connect = |address| async move {
             match address {
                 Some(address) => TcpStream::connect((address, *port)).await,

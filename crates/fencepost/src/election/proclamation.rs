@@ -17,6 +17,9 @@ use crate::{
     lease::Lease,
 };
 
+/// A write that the client has given up can arrive so much later.
+const LATE_WRITE: Duration = Duration::from_millis(100);
+
 /// The leader's word in the cell of its election.
 #[derive(Debug)]
 pub(super) struct Proclamation {
@@ -24,6 +27,8 @@ pub(super) struct Proclamation {
     leader: Leader,
     /// Whether the term is the fence. Without one, a deposed leader can count a higher term, so that proves no loss.
     is_fenced: bool,
+    /// Whether the store has confirmed a write of it.
+    was_published: bool,
     /// Whether it was withdrawn, or a leader with a higher fence has replaced it.
     ended: bool,
 }
@@ -47,7 +52,7 @@ impl Proclamation {
             None => next_term(&term_counter).await?,
         };
         let is_fenced = lease.issued_fence().is_some();
-        Ok(Self { cell, leader: Leader { term, claimant, word }, is_fenced, ended: false })
+        Ok(Self { cell, leader: Leader { term, claimant, word }, is_fenced, was_published: false, ended: false })
     }
 
     /// Writes `word`, or the present word again if it is `None`. Fails if a later leader has written one.
@@ -71,7 +76,7 @@ impl Proclamation {
                 Err(newer) => found = newer,
             }
         }
-        self.leader = leader;
+        (self.leader, self.was_published) = (leader, true);
         Ok(())
     }
 
@@ -105,27 +110,36 @@ pub(super) async fn keep_published(
     clock: Arc<dyn Clock>,
     proclamation: Arc<Mutex<Proclamation>>,
     state: Arc<LeaseState>,
-    mut resigned: oneshot::Receiver<()>,
+    resigned: oneshot::Receiver<()>,
     pause: Duration,
 ) {
-    loop {
-        tokio::select! {
-            _ = &mut resigned => break,
-            _ = state.lost() => break,
-            () = clock::sleep(&*clock, pause) => {}
+    let publishing = async {
+        loop {
+            clock::sleep(&*clock, pause).await;
+            let mut proclamation = proclamation.lock().await;
+            if proclamation.ended {
+                return;
+            }
+            if let Err(error) = proclamation.publish(None).await {
+                tracing::debug!(%error, "the leader's word could not be published again");
+            }
         }
-        let mut proclamation = proclamation.lock().await;
-        if proclamation.ended {
-            return;
-        }
-        if let Err(error) = proclamation.publish(None).await {
-            tracing::debug!(%error, "the leader's word could not be published again");
-        }
+    };
+    tokio::select! {
+        biased;
+        _ = resigned => {}
+        _ = state.lost() => {}
+        () = publishing => {}
     }
     let mut proclamation = proclamation.lock().await;
-    if !proclamation.ended
-        && let Err(error) = proclamation.withdraw().await
-    {
+    if proclamation.ended {
+        return;
+    }
+    // The removal would stop a late write that replaces our own word, but not the first one.
+    if !proclamation.was_published {
+        clock::sleep(&*clock, LATE_WRITE).await;
+    }
+    if let Err(error) = proclamation.withdraw().await {
         tracing::debug!(%error, "the word of a former leader could not be removed; it expires after its TTL");
     }
 }

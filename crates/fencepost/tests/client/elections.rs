@@ -1,16 +1,19 @@
 use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use fencepost::{
     ErrorKind, LockName, Locks,
-    clock::BootClock,
+    clock::{BootClock, ManualClock},
     store::cells::{Change, Expected},
 };
 use fencepost_servers::RedisServer;
 
-use crate::faults::{Call, Fate, Faulty, settle};
+use crate::faults::{Call, Fate, Faulty, pass, settle};
 
 #[tokio::test]
 async fn a_candidate_asks_again_who_else_waits() {
@@ -23,20 +26,28 @@ async fn a_candidate_asks_again_who_else_waits() {
     assert!(election.campaign("me").priority(1).acquire().await.unwrap().acquired().is_some());
 }
 
+/// Its write arrives after it has given up.
 #[tokio::test]
 async fn c1_a_candidate_that_gives_up_leaves_no_word() {
+    let (clock, (sent, on_its_way)) = (ManualClock::new(), std::sync::mpsc::channel());
     let written = AtomicBool::new(false);
-    let faulty = Faulty::new("election-cancelled", BootClock::shared(), move |call| match call {
-        Call::Change(_) if !written.swap(true, Relaxed) => Fate::Unanswered,
+    let faulty = Faulty::new("election-cancelled", Arc::new(clock.clone()), move |call| match call {
+        Call::Change(change) if !written.swap(true, Relaxed) => {
+            sent.send(change.clone()).unwrap();
+            Fate::Refused(ErrorKind::Unavailable)
+        }
         _ => Fate::Answered,
     });
-    let locks = faulty.await.locks(BootClock::shared());
+    let locks = faulty.await.locks(Arc::new(clock.clone()));
     let (cells, key) = (locks.store().cells().unwrap(), LockName::new("election/boss").unwrap());
     tokio::select! {
         _ = locks.election("boss").unwrap().campaign("me").acquire() => panic!("the store has not answered yet"),
-        () = settle() => assert!(cells.read(&key).await.unwrap().is_some()),
+        () = settle() => {}
     }
     settle().await;
+    cells.change(&on_its_way.try_recv().unwrap()).await.unwrap();
+    assert!(cells.read(&key).await.unwrap().is_some());
+    pass(&clock, Duration::from_secs(1)).await;
     assert!(cells.read(&key).await.unwrap().is_none());
 }
 

@@ -26,6 +26,9 @@ use crate::{
 /// earlier.
 const LOSING_AT: u32 = 4;
 
+/// A store that is well answers a try within this time, so a shorter `wait` does not cut one short.
+const SLOW_ANSWER: Duration = Duration::from_secs(1);
+
 /// An event for a client that holds or waits.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its description is used")]
@@ -178,7 +181,7 @@ pub(crate) async fn first_try<L>(
         Wait::AtMost(span) => tokio::select! {
             biased;
             first = once => first?,
-            () = clock.sleep_until(began.after(span)) => {
+            () = clock.sleep_until(began.after(span.max(SLOW_ANSWER))) => {
                 return Err(Problem::new(problem::UNAVAILABLE, "the store did not answer within the waiting time"));
             }
         },
@@ -189,7 +192,7 @@ pub(crate) async fn first_try<L>(
     match (first, wait.left_after(took)) {
         (Attempt::Busy(busy), _) if wait == Wait::Once => Err(Problem::busy(name.as_str(), &busy)),
         // The store could not answer in the rest of the time, and a busy lock would look like an outage. A single try is not cut short.
-        (first, Wait::AtMost(left)) if left < 2 * took => Ok((first, Wait::Once)),
+        (first, Wait::AtMost(left)) if left < SLOW_ANSWER.min(2 * took) => Ok((first, Wait::Once)),
         (first, left) => Ok((first, left)),
     }
 }

@@ -212,3 +212,11 @@ fn t3_the_waiting_time_also_ends_the_first_try() {
     }
     redis.thaw();
 }
+
+#[test]
+fn t3_a_short_waiting_time_does_not_fail_on_a_store_that_answers() {
+    let redis = RedisServer::start();
+    let world = World::on(&redis.url());
+    redis.cli(&["CLIENT", "PAUSE", "100"]);
+    world.listen("POST", "/v1/elections/b/lead?wait=1ms").expect("held");
+}

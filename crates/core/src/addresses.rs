@@ -21,23 +21,25 @@ use tokio::time::sleep;
 const HEAD_START: Duration = Duration::from_millis(750);
 
 /// Calls `connect` with one address of `host` after the other, so that each has its turn within `limit`, and returns the first
-/// connection. `connect` gets `None` if it must use the host as it is: an address, or a name that has none.
+/// connection. `connect` gets `None` if it must use the host as it is: an address, or a name that has none. `is_refusal` says
+/// whether a server has caused an error, as [`comes_from_server`] does.
 ///
 /// # Errors
 /// The first refusal of a server, or else the last error of the network. It is the caller who ends a wait in which all are silent.
 ///
 /// # Cancel safety
 /// As `connect`.
-pub async fn first_to_answer<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
+pub async fn first_to_answer<T, E, F: Future<Output = Result<T, E>>>(
     host: &str,
     limit: Duration,
+    is_refusal: fn(&E) -> bool,
     connect: impl Fn(Option<IpAddr>) -> F,
 ) -> Result<T, E> {
     let addresses = resolve(host).await;
     if addresses.is_empty() {
         return connect(None).await;
     }
-    race(&addresses, limit, |address| connect(Some(address))).await
+    race(&addresses, limit, is_refusal, |address| connect(Some(address))).await
 }
 
 async fn resolve(host: &str) -> Vec<IpAddr> {
@@ -55,9 +57,10 @@ async fn resolve(host: &str) -> Vec<IpAddr> {
 }
 
 /// `addresses` must not be empty.
-async fn race<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
+async fn race<T, E, F: Future<Output = Result<T, E>>>(
     addresses: &[IpAddr],
     limit: Duration,
+    is_refusal: fn(&E) -> bool,
     connect: impl Fn(IpAddr) -> F,
 ) -> Result<T, E> {
     let head_start = HEAD_START.min(limit / (addresses.len() as u32 + 1));
@@ -94,8 +97,8 @@ async fn next_end<F: Future>(attempts: &mut Vec<Pin<Box<F>>>) -> F::Output {
     .await
 }
 
-/// Whether a server has answered. Otherwise the error comes from the operating system.
-fn is_refusal<E: Error + 'static>(error: &E) -> bool {
+/// Whether no cause of a driver's error comes from the operating system.
+pub fn comes_from_server<E: Error + 'static>(error: &E) -> bool {
     let mut causes = iter::successors(Some::<&dyn Error>(error), |cause| (*cause).source());
     !causes.any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|cause| cause.raw_os_error().is_some()))
 }
@@ -121,7 +124,7 @@ mod tests {
             },
             IpAddr::V6(_) => unreachable!(),
         };
-        match tokio::time::timeout(limit, race(&addresses, limit, connect)).await.expect(servers) {
+        match tokio::time::timeout(limit, race(&addresses, limit, comes_from_server, connect)).await.expect(servers) {
             Ok(()) => "connected".to_owned(),
             Err(error) => error.raw_os_error().map_or(error.to_string(), |_| "no route".to_owned()),
         }

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    net::IpAddr,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -92,7 +93,9 @@ impl Servers {
             let (host, port) = &self.0.addresses[place % count];
             let address = settings::address(host, *port);
             let limit = limit.min(self.0.connect_timeout);
-            let attempt = self.connect_to(place % count, &address, wanted, limit, clock);
+            let is_refusal = |rejection: &Rejection| matches!(rejection, Rejection::Misconfigured(_));
+            let connect = |ip| self.connect_to(place % count, &address, ip, wanted, clock);
+            let attempt = first_to_answer(host, limit, is_refusal, connect);
             match tokio::time::timeout(limit, attempt).await {
                 Ok(Ok(greeted)) => {
                     self.0.next.store(place % count, Relaxed);
@@ -124,19 +127,16 @@ impl Servers {
         &self,
         server: usize,
         address: &str,
+        ip: Option<IpAddr>,
         wanted: WantedSession<'_>,
-        limit: Duration,
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
         let (host, port) = &self.0.addresses[server];
-        // Only the TCP connections race, since a greeting would move the session to its server.
-        let connect = |address| async move {
-            match address {
-                Some(address) => TcpStream::connect((address, *port)).await,
-                None => TcpStream::connect((host.as_str(), *port)).await,
-            }
+        let stream = match ip {
+            Some(ip) => TcpStream::connect((ip, *port)).await,
+            None => TcpStream::connect((host.as_str(), *port)).await,
         };
-        let stream = first_to_answer(host, limit, connect).await.map_err(|error| match error.kind() {
+        let stream = stream.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionRefused => Rejection::Unavailable("refuses connections".to_owned()),
             _ => Rejection::Unavailable(format!("cannot be reached: {error}")),
         })?;

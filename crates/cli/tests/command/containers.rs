@@ -1,6 +1,6 @@
 //! In a pid namespace of its own, as in a container.
 
-use std::net::{Ipv6Addr, TcpListener, TcpStream};
+use std::net::{Ipv6Addr, TcpListener};
 
 use fencepost_servers::{MysqlServer, PostgresServer, ZooKeeperServer};
 
@@ -79,14 +79,16 @@ fn a_result_is_kept_for_a_process_in_another_time_namespace() {
     assert_eq!((finished.code, said), (0, vec!["ran", "aged", "ran"]), "{}", finished.stderr);
 }
 
-/// As on a host whose route for IPv6 is broken. The resolver puts `::1` first, and a full backlog drops each new connection there.
+/// As on a host whose route for IPv6 is broken. The resolver puts `::1` first. The first connection there hears nothing, as from a frozen
+/// server, and fills the backlog, so that the next one is dropped.
 #[test]
 fn a_host_name_leads_past_an_address_that_is_silent() {
     let (postgres, mysql, zookeeper) = (PostgresServer::start(), MysqlServer::start(), ZooKeeperServer::start());
     assert_eq!(World::on(postgres.url("postgres")).finish(&["migrate"]).code, 0);
     let hosts = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&hosts, "::1 locks.test\n127.0.0.1 locks.test\n").unwrap();
-    let script = format!("mount --bind {} /etc/hosts && exec $FENCEPOST run a -- true", hosts.path().display());
+    let script =
+        format!("mount --bind {} /etc/hosts && $FENCEPOST ls && $FENCEPOST run a -- true", hosts.path().display());
     for (url, server) in [
         (postgres.url("postgres"), postgres.address()),
         (mysql.url(), mysql.address()),
@@ -96,7 +98,6 @@ fn a_host_name_leads_past_an_address_that_is_silent() {
             return eprintln!("passed over: no IPv6 here");
         };
         rustix::net::listen(&silent, 0).unwrap();
-        let _fills_the_backlog = TcpStream::connect(silent.local_addr().unwrap()).unwrap();
         let world = World::on(url.replace("127.0.0.1", "locks.test"));
         let Some(finished) = as_process_1(&world, &["sh", "-c", &script]) else { return };
         assert_eq!(finished.code, 0, "{url}: {}", finished.stderr);

@@ -38,6 +38,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claimant, Holding, LossReason, Release},
+    clock::Clock,
     error::Error,
     limits::Wait,
     name::LockName,
@@ -61,6 +62,9 @@ const PRIORITY: &str = "priority";
 
 /// How often a candidate lets another one of higher priority go first. After that it leads, because the other one may be paused.
 const MAX_YIELDS: u32 = 8;
+
+/// How long the removal of its word may delay the release of a leader that resigns.
+const WITHDRAW_WITHIN: Duration = Duration::from_secs(1);
 
 /// An election. Made by [`Locks::election`](crate::Locks::election).
 ///
@@ -188,7 +192,7 @@ impl<P: Purpose> Campaign<P> {
             keep_published(client.clock.clone(), proclamation.clone(), lease.state(), resigned, self.options.ttl / 3);
         // Before the first word, so that it is withdrawn if the caller gives up meanwhile (C1).
         client.cleaner.run(publishing);
-        let leadership = Leadership { lease, term, proclamation, _leading: leading };
+        let leadership = Leadership { lease, term, proclamation, clock: client.clock.clone(), _leading: leading };
         leadership.publish(None).await?;
         Ok(leadership)
     }
@@ -208,6 +212,7 @@ pub struct Leadership<P> {
     lease: Lease<P, Exclusive>,
     term: u64,
     proclamation: Arc<Mutex<Proclamation>>,
+    clock: Arc<dyn Clock>,
     /// Its drop ends [`keep_published`].
     _leading: oneshot::Sender<()>,
 }
@@ -267,9 +272,11 @@ impl<P: Purpose> Leadership<P> {
     /// # Cancel safety
     /// If you drop the future, the client goes on in the background.
     pub async fn resign(mut self) -> Result<Release, Error> {
-        let gone = self.proclamation.lock().await.withdraw().await;
-        if let Err(error) = gone {
-            tracing::debug!(%error, "the word of a leader that resigned stays until its TTL");
+        let withdrawing = async { self.proclamation.lock().await.withdraw().await };
+        // If it fails or takes longer, `keep_published` removes the word.
+        tokio::select! {
+            _ = withdrawing => {}
+            () = self.clock.sleep_until(self.clock.now().after(WITHDRAW_WITHIN)) => {}
         }
         self.lease.release().await
     }

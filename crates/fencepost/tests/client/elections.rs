@@ -68,3 +68,18 @@ async fn a_leader_without_a_fence_speaks_again_when_a_word_of_a_higher_term_has_
     cells.change(&Change::remove(key, version).unwrap()).await.unwrap();
     leadership.proclaim("still me").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_word_that_cannot_be_removed_does_not_hold_up_the_release() {
+    let clock = ManualClock::new();
+    let faulty = Faulty::new("election-resigning", Arc::new(clock.clone()), |call| match call {
+        Call::Change(change) if change.value.is_none() => Fate::AnsweredAfter(Box::pin(std::future::pending())),
+        _ => Fate::Answered,
+    });
+    let election = faulty.await.locks(Arc::new(clock.clone())).election("boss").unwrap();
+    let leadership = election.campaign("me").acquire().await.unwrap().acquired().unwrap();
+    let resigning = tokio::spawn(leadership.resign());
+    pass(&clock, Duration::from_secs(2)).await;
+    assert!(resigning.is_finished());
+    resigning.await.unwrap().unwrap();
+}

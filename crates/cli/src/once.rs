@@ -164,7 +164,11 @@ impl Asked<'_> {
                 return ending;
             }
         };
-        match guard.keep(&Printed { exit_code: result, stdout: Stdout::of(output.kept) }).await {
+        let printed = Printed { exit_code: result, stdout: Stdout::of(output.kept) };
+        let Some(kept) = self.until_second_signal(guard.keep(&printed)).await else {
+            return ending.adding("the result may not be stored, so a later call may run the command again");
+        };
+        match kept {
             Ok(()) => ending,
             Err(NotKept::Unfit(_)) => ending.adding(format!(
                 "the store keeps no output of more than {} KiB, so later calls with this key return 65",
@@ -172,6 +176,18 @@ impl Asked<'_> {
             )),
             Err(why) => ending.adding(why),
         }
+    }
+
+    /// A service manager sends one signal and waits, and the work would be done again without its result. A person sends another one.
+    async fn until_second_signal<T>(&self, storing: impl Future<Output = T>) -> Option<T> {
+        let mut storing = pin!(storing);
+        if let Ok(stored) = self.supervisor.unless_interrupted(&mut storing).await {
+            return Some(stored);
+        }
+        if !self.supervisor.job.global.quiet {
+            exit::say("the command's result is not stored yet; another signal ends the wait for the store");
+        }
+        self.supervisor.unless_interrupted(storing).await.ok()
     }
 
     /// Copies the output concurrently: the guardian must get renewals, losses and signals even if nobody reads stdout.

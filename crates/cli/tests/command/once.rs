@@ -191,3 +191,17 @@ fn all_output_reaches_a_slow_reader_of_a_non_blocking_pipe() {
     assert_eq!(std::io::read_to_string(reader).unwrap().len(), 200_000);
     assert!(once.wait().unwrap().success());
 }
+
+#[test]
+fn the_second_signal_ends_the_wait_to_store_a_result() {
+    let (server, _) = World::on_redis(&[]);
+    let world = World::on(format!("{}?timeout=1m", server.url()));
+    let mut running = once(&world, &["--ttl", "5m"], "a", &format!("kill -STOP {}; echo $$", server.pid().unwrap()));
+    assert!(ends_within(running.line_pid(), LONG));
+    std::thread::sleep(std::time::Duration::from_secs(2)); // until `fencepost` knows of that end
+    running.signal(Signal::TERM);
+    assert!(running.next_error().contains("another signal ends the wait"));
+    running.signal(Signal::TERM);
+    assert!(ends_within(running.pid(), std::time::Duration::from_secs(20)), "it would try for a minute");
+    assert_eq!(running.ended().code, 0);
+}

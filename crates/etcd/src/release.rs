@@ -176,7 +176,7 @@ async fn remove_overdue(client: &Client, leaving: &Leaving) {
     let (session, overdue) = (&leaving.session, client.clock.now().since(leaving.since));
     if overdue >= session.granted().1 && !session.is_lost() {
         tracing::warn!(
-            ?failure,
+            failure = failure.message(),
             "the client could not release a lock for a whole TTL, and now ends its session with all leases in it"
         );
         client.sessions.lose(session);

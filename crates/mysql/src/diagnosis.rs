@@ -123,7 +123,11 @@ impl Server {
         let lost = "a replica that is promoted may lack a grant: then two clients hold the lock, the later one with a higher fence";
         if !enabled && connected == 0 {
             found
-        } else if !enabled || waits_for == 0 {
+        } else if enabled && waits_for == 0 {
+            found
+                .matters(Severity::Efficiency, format!("no replica confirms commits. Either they hang, or {lost}"))
+                .change("start a replica, and turn on semi-synchronous replication there")
+        } else if !enabled {
             found
                 .matters(Severity::Efficiency, lost)
                 .change("turn on semi-synchronous replication on the primary and at least one replica")

@@ -9,7 +9,7 @@ use std::{
 use clap::Args;
 use fencepost::{LockName, Ttl, claim::Mode, semaphore::MAX_PERMITS};
 
-use super::values::{PRIORITY, Priority, key, label, name, positive_span, priority, span, ttl, word};
+use super::values::{PRIORITY, Priority, key, label, name, positive_span, priority, retention, span, ttl, word};
 use crate::{exit, guardian::plan::OnLost};
 
 /// The most locks of one `run`: their names fit into one variable of the environment, which takes 128 KiB, and their
@@ -155,7 +155,7 @@ pub(crate) struct Once {
     #[arg(value_parser = key)]
     pub(crate) key: LockName,
     /// How long the store keeps the output and the exit code after the command's end
-    #[arg(long, value_name = "SPAN", value_parser = ttl, default_value = "24h")]
+    #[arg(long, value_name = "SPAN", value_parser = retention, default_value = "24h")]
     pub(crate) keep: Ttl,
     /// Compare this text between calls, instead of the command and its arguments; a call with another text returns 65
     #[arg(long, value_name = "TEXT")]

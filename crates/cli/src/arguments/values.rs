@@ -41,6 +41,10 @@ pub(super) fn ttl(text: &str) -> Result<Ttl, String> {
     Ttl::new(span(text)?).map_err(|error| error.to_string())
 }
 
+pub(super) fn retention(text: &str) -> Result<Ttl, String> {
+    Ttl::new(span(text)?).map_err(|_| "a result can be kept for 10 ms to 365 days".into())
+}
+
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
     parse_span(text).ok_or_else(|| "a time span must be a number with a unit, such as 150ms, 30s, 1m30s or 2h".into())
 }

@@ -151,16 +151,16 @@ pub fn password_from(path: String) -> Result<String, Error> {
 /// As for [`password_from`].
 pub fn secret_from(what: &str, path: String) -> Result<String, Error> {
     let text = String::from_utf8(read(&format!("{what}_file"), Path::new(&path))?);
-    secret_in(what, &text.map_err(|_| invalid(format!("the {what} file is not UTF-8")))?)
+    secret_in(what, &path, &text.map_err(|_| invalid(format!("the {what} file {path} is not UTF-8")))?)
 }
 
-fn secret_in(what: &str, text: &str) -> Result<String, Error> {
+fn secret_in(what: &str, path: &str, text: &str) -> Result<String, Error> {
     // Editors on Windows begin a file with a byte order mark.
     match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-        "" => Err(invalid(format!("the {what} file is empty"))),
+        "" => Err(invalid(format!("the {what} file {path} is empty"))),
         secret => match invisible::end_of(secret) {
             None => Ok(secret.to_owned()),
-            Some(end) => Err(invalid(format!("the {what} file {end}")).advise(format!(
+            Some(end) => Err(invalid(format!("the {what} file {path} {end}")).advise(format!(
                 "remove this character; if the {what} really ends with it, write the {what} into the URL, percent-encoded"
             ))),
         },
@@ -179,7 +179,7 @@ pub fn client_certificate(url: &mut StoreUrl) -> Result<Option<(PathBuf, PathBuf
     }
 }
 
-/// Advice for a certificate that OpenSSL accepts and this client does not. `None` for every other reason in `refusal`.
+/// Advice for a certificate that is refused although its authority is trusted. `None` for every other reason in `refusal`.
 pub fn certificate_advice(refusal: &str) -> Option<&'static str> {
     let reasons = [
         (
@@ -189,6 +189,10 @@ pub fn certificate_advice(refusal: &str) -> Option<&'static str> {
         (
             "UnsupportedCertVersion",
             "the certificate has version 1 of X.509; sign it again with an extension such as `subjectAltName`, which makes it version 3",
+        ),
+        (
+            "not valid for name",
+            "write a name into the URL that the certificate has, or add this one to its `subjectAltName`",
         ),
     ];
     reasons.into_iter().find(|(reason, _)| refusal.contains(reason)).map(|(_, advice)| advice)
@@ -213,10 +217,10 @@ mod tests {
 
     #[test]
     fn a_password_file_may_end_with_line_breaks_and_with_nothing_else_that_nobody_sees() {
-        assert_eq!(secret_in("password", "hunter2\r\n").unwrap(), "hunter2");
-        assert_eq!(secret_in("password", "\u{feff}hunter2").unwrap(), "hunter2");
+        assert_eq!(secret_in("password", "/p", "hunter2\r\n").unwrap(), "hunter2");
+        assert_eq!(secret_in("password", "/p", "\u{feff}hunter2").unwrap(), "hunter2");
         for (text, said) in [("hunter2 \n", "ends with a space"), ("hunter2\t", "ends with a tab")] {
-            let error = secret_in("password", text).unwrap_err().to_string();
+            let error = secret_in("password", "/p", text).unwrap_err().to_string();
             assert!(error.contains(said) && !error.contains("hunter2"), "{error}");
         }
     }

@@ -14,59 +14,57 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep};
 
 /// How long an attempt runs before the next one begins. Browsers wait 250 ms. But MySQL blocks a host that breaks off too many
 /// handshakes, so a distant server should get no rival.
 const HEAD_START: Duration = Duration::from_millis(750);
 
 /// Calls `connect` with one address of `host` after the other, so that each has its turn within `limit`, and returns the first
-/// connection. `connect` gets `None` if it must use the host as it is: an address, or a name that has none. `is_refusal` says
-/// whether a server has caused an error, as [`comes_from_server`] does.
+/// connection. The addresses are those of [`resolve`].
 ///
 /// # Errors
 /// The first refusal of a server, or else the last error of the network. It is the caller who ends a wait in which all are silent.
 ///
 /// # Cancel safety
 /// As `connect`.
-pub async fn first_to_answer<T, E, F: Future<Output = Result<T, E>>>(
+pub async fn first_to_answer<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
     host: &str,
     limit: Duration,
-    is_refusal: fn(&E) -> bool,
     connect: impl Fn(Option<IpAddr>) -> F,
 ) -> Result<T, E> {
-    let addresses = resolve(host).await;
-    if addresses.is_empty() {
-        return connect(None).await;
-    }
-    race(&addresses, limit, is_refusal, |address| connect(Some(address))).await
+    // The caller's own error for `limit` would hide a refusal.
+    let nearly_over = sleep(limit - limit / 10);
+    race(&resolve(host).await, limit, nearly_over, connect).await
 }
 
-async fn resolve(host: &str) -> Vec<IpAddr> {
+/// The addresses of `host`, or one `None` if the caller must use the host as it is: an address, or a name that has none.
+pub async fn resolve(host: &str) -> Vec<Option<IpAddr>> {
     // Only an address of IPv6 has a colon.
     if host.contains(':') || host.parse::<IpAddr>().is_ok() {
-        return Vec::new();
+        return vec![None];
     }
     // `IpAddr` has no room for the interface of a link-local address.
     let has_interface = |address: &SocketAddr| matches!(address, SocketAddr::V6(address) if address.scope_id() != 0);
     let name = (host.to_owned(), 0);
     match tokio::task::spawn_blocking(move || name.to_socket_addrs()).await {
-        Ok(Ok(found)) if !found.as_slice().iter().any(has_interface) => found.map(|address| address.ip()).collect(),
-        _ => Vec::new(),
+        Ok(Ok(found)) if found.len() > 0 && !found.as_slice().iter().any(has_interface) => {
+            found.map(|address| Some(address.ip())).collect()
+        }
+        _ => vec![None],
     }
 }
 
 /// `addresses` must not be empty.
-async fn race<T, E, F: Future<Output = Result<T, E>>>(
-    addresses: &[IpAddr],
+async fn race<A: Copy, T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
+    addresses: &[A],
     limit: Duration,
-    is_refusal: fn(&E) -> bool,
-    connect: impl Fn(IpAddr) -> F,
+    nearly_over: Sleep,
+    connect: impl Fn(A) -> F,
 ) -> Result<T, E> {
     let head_start = HEAD_START.min(limit / (addresses.len() as u32 + 1));
     let (mut untried, mut attempts, mut refusal) = (addresses.iter(), Vec::new(), None);
-    // The caller's own error for `limit` would hide a refusal.
-    let mut nearly_over = pin!(sleep(limit - limit / 10));
+    let mut nearly_over = pin!(nearly_over);
     loop {
         attempts.extend(untried.next().map(|&address| Box::pin(connect(address))));
         tokio::select! {
@@ -97,8 +95,8 @@ async fn next_end<F: Future>(attempts: &mut Vec<Pin<Box<F>>>) -> F::Output {
     .await
 }
 
-/// Whether no cause of a driver's error comes from the operating system.
-pub fn comes_from_server<E: Error + 'static>(error: &E) -> bool {
+/// Whether a server has answered. Otherwise the error comes from the operating system.
+fn is_refusal<E: Error + 'static>(error: &E) -> bool {
     let mut causes = iter::successors(Some::<&dyn Error>(error), |cause| (*cause).source());
     !causes.any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|cause| cause.raw_os_error().is_some()))
 }
@@ -110,21 +108,18 @@ mod tests {
     /// Each letter is an address: `y` answers, `l` answers late, `s` is silent, `n` has no route, `r` refuses the login.
     async fn outcome(servers: &str) -> String {
         let limit = Duration::from_secs(5);
-        let addresses: Vec<_> = servers.bytes().map(|letter| IpAddr::from([0, 0, 0, letter])).collect();
-        let connect = async |address: IpAddr| match address {
-            IpAddr::V4(address) => match address.octets()[3] {
-                b'y' => Ok(()),
-                b'l' => {
-                    sleep(limit * 7 / 10).await;
-                    Ok(())
-                }
-                b'n' => Err(io::Error::from_raw_os_error(101)),
-                b'r' => Err(io::Error::other("refused")),
-                _ => std::future::pending().await,
-            },
-            IpAddr::V6(_) => unreachable!(),
+        let connect = async |server: u8| match server {
+            b'y' => Ok(()),
+            b'l' => {
+                sleep(limit * 7 / 10).await;
+                Ok(())
+            }
+            b'n' => Err(io::Error::from_raw_os_error(101)),
+            b'r' => Err(io::Error::other("refused")),
+            _ => std::future::pending().await,
         };
-        match tokio::time::timeout(limit, race(&addresses, limit, comes_from_server, connect)).await.expect(servers) {
+        let racing = race(servers.as_bytes(), limit, sleep(limit * 9 / 10), connect);
+        match tokio::time::timeout(limit, racing).await.expect(servers) {
             Ok(()) => "connected".to_owned(),
             Err(error) => error.raw_os_error().map_or(error.to_string(), |_| "no route".to_owned()),
         }

@@ -19,11 +19,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{
-    addresses::{comes_from_server, first_to_answer},
-    clock::Clock,
-    primary, task,
-};
+use fencepost_core::{addresses::first_to_answer, clock::Clock, primary, task};
 use futures_util::FutureExt;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
@@ -137,8 +133,7 @@ impl Session {
         let log_in = |address: Option<IpAddr>| {
             Conn::new(OptsBuilder::from_opts(options.clone()).resolved_ips(address.map(|address| vec![address])))
         };
-        let logging_in = first_to_answer(options.ip_or_hostname(), limit, comes_from_server, log_in);
-        let logged_in = AssertUnwindSafe(logging_in).catch_unwind().await;
+        let logged_in = AssertUnwindSafe(first_to_answer(options.ip_or_hostname(), limit, log_in)).catch_unwind().await;
         let mut connection = logged_in.map_err(|_| failure::driver_panicked(address))?.map_err(failed)?;
         connection.query_drop(SETTINGS).await.map_err(failed)?;
         // A user with all rights could write to a replica, and nobody else would see the lock.

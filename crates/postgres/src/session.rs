@@ -21,12 +21,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{
-    addresses::{comes_from_server, first_to_answer},
-    backoff::Backoff,
-    store::BoxFuture,
-    task,
-};
+use fencepost_core::{addresses::first_to_answer, backoff::Backoff, store::BoxFuture, task};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{OnceCell, mpsc},
@@ -122,7 +117,7 @@ impl Session {
                 }
             };
             let client = match host {
-                Host::Tcp(name, _) => first_to_answer(name, limit, comes_from_server, log_in).await,
+                Host::Tcp(name, _) => first_to_answer(name, limit, log_in).await,
                 Host::Socket(..) => log_in(None).await,
             };
             let client = client.map_err(|error| failure::connecting(&error, &host.to_string()))?;

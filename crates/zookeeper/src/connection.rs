@@ -1,4 +1,9 @@
 //! Connections to the servers of the ensemble.
+//!
+//! # Design
+//!
+//! **The client tries the addresses of a name one after the other.** Rejected: beside each other, since a session moves to the server
+//! that gets its last greeting, and that may not be the first one to answer.
 
 use std::{
     io,
@@ -11,7 +16,7 @@ use std::{
 };
 
 use fencepost_core::{
-    addresses::first_to_answer,
+    addresses::resolve,
     clock::{Clock, Sent},
     error::Error,
     files::Files,
@@ -22,6 +27,7 @@ use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf},
     net::TcpStream,
+    time::timeout,
 };
 use tokio_rustls::TlsConnector;
 
@@ -92,18 +98,13 @@ impl Servers {
         for place in first..first + count {
             let (host, port) = &self.0.addresses[place % count];
             let address = settings::address(host, *port);
-            let limit = limit.min(self.0.connect_timeout);
-            let is_refusal = |rejection: &Rejection| matches!(rejection, Rejection::Misconfigured(_));
-            let connect = |ip| self.connect_to(place % count, &address, ip, wanted, clock);
-            let attempt = first_to_answer(host, limit, is_refusal, connect);
-            match tokio::time::timeout(limit, attempt).await {
-                Ok(Ok(greeted)) => {
+            match self.connect_by_name(place % count, wanted, limit.min(self.0.connect_timeout), clock).await {
+                Ok(greeted) => {
                     self.0.next.store(place % count, Relaxed);
                     return Ok(greeted);
                 }
-                Ok(Err(Rejection::Misconfigured(failure))) => misconfigured.push(failure),
-                Ok(Err(Rejection::Unavailable(why))) => said.push(format!("{address} {why}")),
-                Err(_) => said.push(format!("{address} did not answer within {limit:?}")),
+                Err(Rejection::Misconfigured(failure)) => misconfigured.push(failure),
+                Err(Rejection::Unreachable(why) | Rejection::Unavailable(why)) => said.push(format!("{address} {why}")),
             }
             self.0.next.store((place + 1) % count, Relaxed);
         }
@@ -123,22 +124,42 @@ impl Servers {
         let _ = self.0.next.compare_exchange(failed.server, next, Relaxed, Relaxed); // or another session has done so
     }
 
+    /// Tries each address of a server's name for `limit`.
+    async fn connect_by_name(
+        &self,
+        server: usize,
+        wanted: WantedSession<'_>,
+        limit: Duration,
+        clock: &dyn Clock,
+    ) -> Result<Greeted, Rejection> {
+        let silent = || Rejection::Unavailable(format!("did not answer within {limit:?}"));
+        let mut rejections = Vec::new();
+        for ip in timeout(limit, resolve(&self.0.addresses[server].0)).await.unwrap_or_default() {
+            match timeout(limit, self.connect_to(server, ip, wanted, clock)).await {
+                Ok(Ok(greeted)) => return Ok(greeted),
+                Ok(Err(rejection)) => rejections.push(rejection),
+                Err(_) => rejections.push(silent()),
+            }
+        }
+        Err(rejections.into_iter().max_by_key(Rejection::weight).unwrap_or_else(silent))
+    }
+
     async fn connect_to(
         &self,
         server: usize,
-        address: &str,
         ip: Option<IpAddr>,
         wanted: WantedSession<'_>,
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
         let (host, port) = &self.0.addresses[server];
+        let address = &settings::address(host, *port);
         let stream = match ip {
             Some(ip) => TcpStream::connect((ip, *port)).await,
             None => TcpStream::connect((host.as_str(), *port)).await,
         };
         let stream = stream.map_err(|error| match error.kind() {
-            io::ErrorKind::ConnectionRefused => Rejection::Unavailable("refuses connections".to_owned()),
-            _ => Rejection::Unavailable(format!("cannot be reached: {error}")),
+            io::ErrorKind::ConnectionRefused => Rejection::Unreachable("refuses connections".to_owned()),
+            _ => Rejection::Unreachable(format!("cannot be reached: {error}")),
         })?;
         let _ = stream.set_nodelay(true);
         let mut connection = Connection::over(
@@ -189,10 +210,23 @@ impl Servers {
 }
 
 enum Rejection {
+    /// Nothing listens there, or no route leads there.
+    Unreachable(String),
     /// The server may accept the client later.
     Unavailable(String),
     /// Somebody must change a setting. The other servers may be set up rightly.
     Misconfigured(Failure),
+}
+
+impl Rejection {
+    /// How much it tells the user.
+    fn weight(&self) -> u8 {
+        match self {
+            Self::Unreachable(_) => 0,
+            Self::Unavailable(_) => 1,
+            Self::Misconfigured(_) => 2,
+        }
+    }
 }
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

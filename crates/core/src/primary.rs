@@ -11,14 +11,14 @@ use std::{
 };
 
 use crate::{
-    clock::Clock,
+    clock::{Clock, Moment},
     error::ErrorKind,
     failure::{Cause, Failure},
     mutex::Mutex,
     single_flight::SingleFlight,
 };
 
-/// If a server takes longer to accept the client, and the caller gives up, the next caller begins with the next server.
+/// A caller that gives up sooner has learnt nothing about the server.
 const SILENT_AFTER: Duration = Duration::from_millis(100);
 
 /// A store's connection to one server.
@@ -46,6 +46,7 @@ pub struct Primary<S: Session> {
     /// The last server that took writes.
     last: AtomicUsize,
     took_writes: AtomicBool,
+    clock: Arc<dyn Clock>,
 }
 
 #[derive(Debug)]
@@ -59,9 +60,10 @@ impl<S: Session> Primary<S> {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             current: Mutex::new(Current { session: None, closed: false }),
-            connecting: SingleFlight::reconnecting(clock),
+            connecting: SingleFlight::reconnecting(clock.clone()),
             last: AtomicUsize::new(0),
             took_writes: AtomicBool::new(false),
+            clock,
         }
     }
 
@@ -129,7 +131,7 @@ impl<S: Session> Primary<S> {
     /// The failure that tells the user most.
     ///
     /// # Cancel safety
-    /// As `connect`. Callers with a short time limit still get past a silent server, one call after the other.
+    /// As `connect`. If the caller gives up on a server after 100 ms or more, the next call begins with the next server.
     pub async fn dial<F>(
         &self,
         count: usize,
@@ -142,15 +144,9 @@ impl<S: Session> Primary<S> {
         let first = self.last.load(Relaxed);
         let (mut worst, mut read_only) = (None::<Failed<S>>, None);
         for server in (0..count).map(|step| (first + step) % count) {
-            let note_silence = async {
-                tokio::time::sleep(SILENT_AFTER).await;
-                self.last.store(server + 1, Relaxed);
-                std::future::pending().await
-            };
-            let outcome = tokio::select! {
-                outcome = connect(server, limit / count as u32) => outcome,
-                never = note_silence => never,
-            };
+            let attempt = Attempt { primary: self, server, began: self.clock.now() };
+            let outcome = connect(server, limit / count as u32).await;
+            attempt.finish();
             match outcome {
                 Ok(session) if session.is_read_only() => read_only = Some(session),
                 Ok(session) => {
@@ -179,6 +175,27 @@ impl<S: Session> Primary<S> {
             failure.kind = ErrorKind::Unavailable;
         }
         failure
+    }
+}
+
+/// An attempt to connect. If it is dropped on a silent server, the next one begins behind that server.
+struct Attempt<'a, S: Session> {
+    primary: &'a Primary<S>,
+    server: usize,
+    began: Moment,
+}
+
+impl<S: Session> Attempt<'_, S> {
+    fn finish(self) {
+        std::mem::forget(self);
+    }
+}
+
+impl<S: Session> Drop for Attempt<'_, S> {
+    fn drop(&mut self) {
+        if self.primary.clock.now().since(self.began) >= SILENT_AFTER {
+            self.primary.last.store(self.server + 1, Relaxed);
+        }
     }
 }
 
@@ -220,14 +237,21 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn c1_callers_that_give_up_get_past_a_silent_server() {
-        let primary = Primary::new(Arc::new(ManualClock::new()));
+        let clock = ManualClock::new();
+        let primary = Primary::new(Arc::new(clock.clone()));
         let connect = async |server, _| if server == 0 { std::future::pending().await } else { Ok(To(server)) };
-        let dial = |limit| tokio::time::timeout(limit, primary.dial(3, Duration::MAX, connect));
-        assert!(dial(SILENT_AFTER / 2).await.is_err());
-        assert!(dial(SILENT_AFTER * 2).await.is_err(), "the first call was too short to tell");
-        assert_eq!(dial(SILENT_AFTER).await.unwrap().unwrap().0, 1);
-        assert_eq!(dial(SILENT_AFTER).await.unwrap().unwrap().0, 1, "and stay there");
+        let dial_for = async |span| {
+            tokio::select! {
+                biased;
+                session = primary.dial(3, Duration::MAX, connect) => Some(session.unwrap().0),
+                () = async { clock.advance(span) } => None,
+            }
+        };
+        assert_eq!(dial_for(SILENT_AFTER / 2).await, None);
+        assert_eq!(dial_for(SILENT_AFTER).await, None, "the first call was too short to tell");
+        assert_eq!(dial_for(SILENT_AFTER).await, Some(1));
+        assert_eq!(dial_for(SILENT_AFTER).await, Some(1), "and stay there");
     }
 }

@@ -192,9 +192,9 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
         }
     }
 
-    /// Removes the value with this version, if it is still there.
-    pub(crate) async fn remove(&self, version: Version) -> Result<(), Error> {
-        self.set(Expected::Version(version), None).await.map(drop)
+    /// Removes the value with this version. Answers whether it was still there.
+    pub(crate) async fn remove(&self, version: Version) -> Result<bool, Error> {
+        Ok(matches!(self.set(Expected::Version(version), None).await?, Changed::Done(_)))
     }
 
     async fn set(&self, expected: Expected, value: Option<&T>) -> Result<Changed, Error> {

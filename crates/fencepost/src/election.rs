@@ -34,7 +34,7 @@
 
 mod proclamation;
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claimant, Holding, LossReason, Release},
@@ -44,6 +44,10 @@ use fencepost_core::{
     name::LockName,
     owner::Owner,
     purpose::{Decided, Purpose},
+};
+use futures_util::{
+    FutureExt,
+    future::{maybe_done, try_join},
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, oneshot};
@@ -272,13 +276,14 @@ impl<P: Purpose> Leadership<P> {
     /// # Cancel safety
     /// If you drop the future, the client goes on in the background.
     pub async fn resign(mut self) -> Result<Release, Error> {
-        let withdrawing = async { self.proclamation.lock().await.withdraw().await };
-        // If it fails or takes longer, `keep_published` removes the word.
+        // If it fails or is dropped, `keep_published` removes the word.
+        let mut withdrawing = pin!(maybe_done(async { _ = self.proclamation.lock().await.withdraw().await }));
         tokio::select! {
-            _ = withdrawing => {}
+            () = &mut withdrawing => {}
             () = self.clock.sleep_until(self.clock.now().after(WITHDRAW_WITHIN)) => {}
         }
-        self.lease.release().await
+        let ((), release) = try_join(withdrawing.map(Ok), self.lease.release()).await?;
+        Ok(release)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
     lease::Lease,
 };
 
-/// A write that the client has given up can arrive so much later.
+/// How late a write can arrive after the client gave it up.
 const LATE_WRITE: Duration = Duration::from_millis(100);
 
 /// The leader's word in the cell of its election.
@@ -83,11 +83,14 @@ impl Proclamation {
     /// Removes the word, unless a later leader has replaced it.
     pub(super) async fn withdraw(&mut self) -> Result<(), Error> {
         let cell = self.cell.while_closing();
-        let found = cell.fetch().await?;
-        if let (Some(leader), Some(version)) = (&found.value, found.seen.version())
-            && leader.term == self.leader.term
-        {
-            cell.remove(version).await?;
+        // A write that the client gave up can come between the read and the removal.
+        loop {
+            let found = cell.fetch().await?;
+            let is_ours = found.value.is_some_and(|leader| leader.term == self.leader.term);
+            match found.seen.version().filter(|_| is_ours) {
+                Some(version) if !cell.remove(version).await? => {}
+                _ => break,
+            }
         }
         self.ended = true; // not earlier: if this future is dropped, `keep_published` withdraws the word
         Ok(())

@@ -106,6 +106,6 @@ impl Turn {
     /// # Cancel safety
     /// If you drop the future, the turn may be given back or not.
     pub async fn give_back(self) -> Result<(), Error> {
-        self.cell.remove(self.version).await
+        self.cell.remove(self.version).await.map(drop)
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use fencepost::{
     ErrorKind, LockName, Locks,
-    clock::{BootClock, ManualClock},
+    clock::{BootClock, Clock, ManualClock},
     store::cells::{Change, Expected},
 };
 use fencepost_servers::RedisServer;
@@ -70,16 +70,20 @@ async fn a_leader_without_a_fence_speaks_again_when_a_word_of_a_higher_term_has_
 }
 
 #[tokio::test]
-async fn a_word_that_cannot_be_removed_does_not_hold_up_the_release() {
+async fn a_slow_removal_of_the_word_delays_the_release_by_a_second_and_is_awaited() {
     let clock = ManualClock::new();
-    let faulty = Faulty::new("election-resigning", Arc::new(clock.clone()), |call| match call {
-        Call::Change(change) if change.value.is_none() => Fate::AnsweredAfter(Box::pin(std::future::pending())),
+    let timer = clock.clone();
+    let faulty = Faulty::new("election-resigning", Arc::new(clock.clone()), move |call| match call {
+        Call::Change(change) if change.value.is_none() => {
+            Fate::AnsweredAfter(timer.sleep_until(timer.now().after(Duration::from_secs(3))))
+        }
         _ => Fate::Answered,
     });
-    let election = faulty.await.locks(Arc::new(clock.clone())).election("boss").unwrap();
-    let leadership = election.campaign("me").acquire().await.unwrap().acquired().unwrap();
+    let locks = faulty.await.locks(Arc::new(clock.clone()));
+    let leadership = locks.election("boss").unwrap().campaign("me").acquire().await.unwrap().acquired().unwrap();
     let resigning = tokio::spawn(leadership.resign());
     pass(&clock, Duration::from_secs(2)).await;
-    assert!(resigning.is_finished());
+    assert!(locks.store().inspect(None).await.unwrap().is_empty() && !resigning.is_finished());
+    pass(&clock, Duration::from_secs(2)).await;
     resigning.await.unwrap().unwrap();
 }

@@ -178,14 +178,14 @@ impl Asked<'_> {
         }
     }
 
-    /// A service manager sends one signal and waits, and the work would be done again without its result. A person sends another one.
+    /// Waits for `storing` until the second signal. A service manager sends only one, and the result would be lost.
     async fn until_second_signal<T>(&self, storing: impl Future<Output = T>) -> Option<T> {
         let mut storing = pin!(storing);
         if let Ok(stored) = self.supervisor.unless_interrupted(&mut storing).await {
             return Some(stored);
         }
         if !self.supervisor.job.global.quiet {
-            exit::say("the command's result is not stored yet; another signal ends the wait for the store");
+            exit::say("the command's result may not be stored yet; another signal ends the wait for the store");
         }
         self.supervisor.unless_interrupted(storing).await.ok()
     }

@@ -26,7 +26,7 @@ use crate::{
 /// earlier.
 const LOSING_AT: u32 = 4;
 
-/// A store that is well answers a try within this time, so a shorter `wait` does not cut one short.
+/// The first try gets at least this long, even if `wait` is shorter.
 const SLOW_ANSWER: Duration = Duration::from_secs(1);
 
 /// An event for a client that holds or waits.

@@ -33,10 +33,10 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     let unknown_authority = format!("{url}?cert={}&key={}", at("client.pem"), at("client.key"));
     let no_certificate = format!("{url}?ca={}", at("ca.pem"));
     let other_name = format!("{full}&server_name=other.example");
-    for wrong in [unknown_authority, other_name] {
+    for (wrong, helps) in [(unknown_authority, "`ca`"), (other_name, "`subjectAltName`")] {
         let error = within(limit, "the refusal", open(&wrong)).await.unwrap_err();
         assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No), "{wrong}: {error}");
-        assert!(error.advice().is_some_and(|advice| advice.contains("`ca`")), "{error}");
+        assert!(error.advice().is_some_and(|advice| advice.contains(helps)), "{error}");
     }
     // In TLS 1.3 the server refuses after the handshake, and its reason arrives or does not.
     let error = within(limit, "the refusal", open(&no_certificate)).await.unwrap_err();

@@ -144,9 +144,9 @@ impl<S: Session> Primary<S> {
         let first = self.last.load(Relaxed);
         let (mut worst, mut read_only) = (None::<Failed<S>>, None);
         for server in (0..count).map(|step| (first + step) % count) {
-            let attempt = Attempt { primary: self, server, began: self.clock.now() };
+            let dialling = Dialling { primary: self, server, began: self.clock.now() };
             let outcome = connect(server, limit / count as u32).await;
-            attempt.finish();
+            dialling.finish();
             match outcome {
                 Ok(session) if session.is_read_only() => read_only = Some(session),
                 Ok(session) => {
@@ -179,19 +179,19 @@ impl<S: Session> Primary<S> {
 }
 
 /// An attempt to connect. If it is dropped on a silent server, the next one begins behind that server.
-struct Attempt<'a, S: Session> {
+struct Dialling<'a, S: Session> {
     primary: &'a Primary<S>,
     server: usize,
     began: Moment,
 }
 
-impl<S: Session> Attempt<'_, S> {
+impl<S: Session> Dialling<'_, S> {
     fn finish(self) {
         std::mem::forget(self);
     }
 }
 
-impl<S: Session> Drop for Attempt<'_, S> {
+impl<S: Session> Drop for Dialling<'_, S> {
     fn drop(&mut self) {
         if self.primary.clock.now().since(self.began) >= SILENT_AFTER {
             self.primary.last.store(self.server + 1, Relaxed);

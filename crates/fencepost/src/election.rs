@@ -38,7 +38,7 @@ use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claimant, Holding, LossReason, Release},
-    clock::Clock,
+    clock,
     error::Error,
     limits::Wait,
     name::LockName,
@@ -196,7 +196,7 @@ impl<P: Purpose> Campaign<P> {
             keep_published(client.clock.clone(), proclamation.clone(), lease.state(), resigned, self.options.ttl / 3);
         // Before the first word, so that it is withdrawn if the caller gives up meanwhile (C1).
         client.cleaner.run(publishing);
-        let leadership = Leadership { lease, term, proclamation, clock: client.clock.clone(), _leading: leading };
+        let leadership = Leadership { lease, term, proclamation, _leading: leading };
         leadership.publish(None).await?;
         Ok(leadership)
     }
@@ -216,7 +216,6 @@ pub struct Leadership<P> {
     lease: Lease<P, Exclusive>,
     term: u64,
     proclamation: Arc<Mutex<Proclamation>>,
-    clock: Arc<dyn Clock>,
     /// Its drop ends [`keep_published`].
     _leading: oneshot::Sender<()>,
 }
@@ -280,7 +279,7 @@ impl<P: Purpose> Leadership<P> {
         let mut withdrawing = pin!(maybe_done(async { _ = self.proclamation.lock().await.withdraw().await }));
         tokio::select! {
             () = &mut withdrawing => {}
-            () = self.clock.sleep_until(self.clock.now().after(WITHDRAW_WITHIN)) => {}
+            () = clock::sleep(self.lease.clock(), WITHDRAW_WITHIN) => {}
         }
         let ((), release) = try_join(withdrawing.map(Ok), self.lease.release()).await?;
         Ok(release)

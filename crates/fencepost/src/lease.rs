@@ -160,6 +160,10 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         self.held.state.clone()
     }
 
+    pub(crate) fn clock(&self) -> &dyn clock::Clock {
+        &*self.held.client.clock
+    }
+
     /// Keeps `role` alive as long as this lease.
     pub(crate) fn in_role(mut self, role: Role) -> Self {
         self.role = Some(Box::new(role));

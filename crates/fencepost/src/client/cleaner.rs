@@ -24,8 +24,8 @@ use tokio::{
     sync::{Mutex, Notify, Semaphore},
 };
 
-/// The pause before a second release. A claim that the store received after the first release is applied by then.
-const SECOND_RELEASE_AFTER: Duration = Duration::from_millis(100);
+/// How long the client lets a request that it has given up arrive, before it undoes that request.
+pub(crate) const LATE_REQUEST: Duration = Duration::from_millis(100);
 
 /// The cleaner tries for this long at least. A place in a queue can outlast a short TTL while the client has other waiters.
 const MIN_PATIENCE: Duration = Duration::from_secs(30);
@@ -141,7 +141,7 @@ impl Inner {
                 return;
             }
             last_request = LastRequest::Answered;
-            clock::sleep(&*self.clock, SECOND_RELEASE_AFTER).await;
+            clock::sleep(&*self.clock, LATE_REQUEST).await;
         }
     }
 }

@@ -13,12 +13,9 @@ use tokio::sync::{Mutex, oneshot};
 use super::Leader;
 use crate::{
     cell::{Cell, Edit, Update},
-    client::watchdog::LeaseState,
+    client::{cleaner::LATE_REQUEST, watchdog::LeaseState},
     lease::Lease,
 };
-
-/// How late a write can arrive after the client gave it up.
-const LATE_WRITE: Duration = Duration::from_millis(100);
 
 /// The leader's word in the cell of its election.
 #[derive(Debug)]
@@ -140,7 +137,7 @@ pub(super) async fn keep_published(
     }
     // The removal would stop a late write that replaces our own word, but not the first one.
     if !proclamation.was_published {
-        clock::sleep(&*clock, LATE_WRITE).await;
+        clock::sleep(&*clock, LATE_REQUEST).await;
     }
     if let Err(error) = proclamation.withdraw().await {
         tracing::debug!(%error, "the word of a former leader could not be removed; it expires after its TTL");

@@ -5,9 +5,10 @@
 //! **The client tries the addresses of a name one after the other.** Rejected: beside each other, since a session moves to the server
 //! that gets its last greeting, and that may not be the first one to answer.
 
+mod host;
+
 use std::{
     io,
-    net::IpAddr,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -21,7 +22,6 @@ use fencepost_core::{
     error::Error,
     files::Files,
     tls,
-    url::settings,
 };
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
@@ -36,6 +36,7 @@ use crate::{
     failure::{self, Failure},
     wire::{Answer, Greeting, LONGEST_FRAME, Reader, hello, login},
 };
+use host::{Address, Host, Rejection};
 
 /// The size of a greeting in bytes. Its last field can be missing.
 const GREETING: std::ops::RangeInclusive<usize> = 20..=64;
@@ -44,12 +45,12 @@ const GREETING: std::ops::RangeInclusive<usize> = 20..=64;
 pub(crate) struct Servers(Arc<Ensemble>);
 
 struct Ensemble {
-    addresses: Vec<(String, u16)>,
+    hosts: Vec<Host>,
     /// `USER:PASSWORD`.
     login: Option<String>,
     tls: Option<Files<ClientConfig>>,
     connect_timeout: Duration,
-    /// The server to try first.
+    /// The host to try first.
     next: AtomicUsize,
 }
 
@@ -75,7 +76,7 @@ pub(crate) struct Greeted {
 impl Servers {
     pub(crate) fn new(config: &ZooKeeperConfig) -> Result<Self, Error> {
         Ok(Self(Arc::new(Ensemble {
-            addresses: config.servers.clone(),
+            hosts: config.servers.iter().map(|(name, port)| Host::new(name, *port)).collect(),
             login: config.login.as_ref().map(|(user, password)| format!("{user}:{password}")),
             tls: config.tls.clone().map(tls_settings).transpose()?,
             connect_timeout: config.connect_timeout,
@@ -92,12 +93,11 @@ impl Servers {
         limit: Duration,
         clock: &dyn Clock,
     ) -> Result<Greeted, Failure> {
-        let count = self.0.addresses.len();
+        let count = self.0.hosts.len();
         let first = self.0.next.load(Relaxed);
         let (mut said, mut misconfigured) = (Vec::new(), Vec::new());
         for place in first..first + count {
-            let (host, port) = &self.0.addresses[place % count];
-            let address = settings::address(host, *port);
+            let address = self.0.hosts[place % count].written();
             match self.connect_by_name(place % count, wanted, limit.min(self.0.connect_timeout), clock).await {
                 Ok(greeted) => {
                     self.0.next.store(place % count, Relaxed);
@@ -120,42 +120,49 @@ impl Servers {
 
     /// Makes the server of a connection that has failed the last one to try. If it is frozen, a try takes as long as a short session has left.
     pub(crate) fn pass_over(&self, failed: &Connection) {
-        let next = (failed.server + 1) % self.0.addresses.len();
-        let _ = self.0.next.compare_exchange(failed.server, next, Relaxed, Relaxed); // or another session has done so
+        self.0.hosts[failed.host].pass_over(failed.address);
+        let next = (failed.host + 1) % self.0.hosts.len();
+        let _ = self.0.next.compare_exchange(failed.host, next, Relaxed, Relaxed); // or another session has done so
     }
 
-    /// Tries each address of a server's name for `limit`.
+    /// Tries each address of a host for `limit`.
     async fn connect_by_name(
         &self,
-        server: usize,
+        place: usize,
         wanted: WantedSession<'_>,
         limit: Duration,
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
         let silent = || Rejection::Unavailable(format!("did not answer within {limit:?}"));
-        let mut rejections = Vec::new();
-        for ip in timeout(limit, resolve(&self.0.addresses[server].0)).await.unwrap_or_default() {
-            match timeout(limit, self.connect_to(server, ip, wanted, clock)).await {
-                Ok(Ok(greeted)) => return Ok(greeted),
+        let (host, mut rejections) = (&self.0.hosts[place], Vec::new());
+        let addresses = timeout(limit, resolve(&host.name)).await.map_err(|_| silent())?;
+        for ip in host.in_order(addresses) {
+            // Before the try, since a caller can give up on a silent address.
+            host.pass_over(ip);
+            match timeout(limit, self.connect_to(place, ip, wanted, clock)).await {
+                Ok(Ok(greeted)) => {
+                    host.has_answered(ip);
+                    return Ok(greeted);
+                }
                 Ok(Err(rejection)) => rejections.push(rejection),
                 Err(_) => rejections.push(silent()),
             }
         }
-        Err(rejections.into_iter().max_by_key(Rejection::weight).unwrap_or_else(silent))
+        Err(Rejection::of_host(rejections).unwrap_or_else(silent))
     }
 
     async fn connect_to(
         &self,
-        server: usize,
-        ip: Option<IpAddr>,
+        place: usize,
+        ip: Address,
         wanted: WantedSession<'_>,
         clock: &dyn Clock,
     ) -> Result<Greeted, Rejection> {
-        let (host, port) = &self.0.addresses[server];
-        let address = &settings::address(host, *port);
+        let host = &self.0.hosts[place];
+        let address = &host.written();
         let stream = match ip {
-            Some(ip) => TcpStream::connect((ip, *port)).await,
-            None => TcpStream::connect((host.as_str(), *port)).await,
+            Some(ip) => TcpStream::connect((ip, host.port)).await,
+            None => TcpStream::connect((host.name.as_str(), host.port)).await,
         };
         let stream = stream.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionRefused => Rejection::Unreachable("refuses connections".to_owned()),
@@ -163,11 +170,12 @@ impl Servers {
         })?;
         let _ = stream.set_nodelay(true);
         let mut connection = Connection::over(
-            server,
+            place,
+            ip,
             match &self.0.tls {
                 None => Box::new(stream),
                 Some(tls) => {
-                    let name = ServerName::try_from(host.to_owned())
+                    let name = ServerName::try_from(host.name.clone())
                         .map_err(|_| Rejection::Unavailable("has no valid host name".into()))?;
                     let secured = TlsConnector::from(tls.newest()).connect(name, stream).await;
                     Box::new(secured.map_err(|error| match error.kind() {
@@ -209,26 +217,6 @@ impl Servers {
     }
 }
 
-enum Rejection {
-    /// Nothing listens there, or no route leads there.
-    Unreachable(String),
-    /// The server may accept the client later.
-    Unavailable(String),
-    /// Somebody must change a setting. The other servers may be set up rightly.
-    Misconfigured(Failure),
-}
-
-impl Rejection {
-    /// How much it tells the user.
-    fn weight(&self) -> u8 {
-        match self {
-            Self::Unreachable(_) => 0,
-            Self::Unavailable(_) => 1,
-            Self::Misconfigured(_) => 2,
-        }
-    }
-}
-
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
@@ -236,8 +224,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub(crate) struct Connection {
     pub(crate) frames: Frames,
     pub(crate) writer: WriteHalf<Box<dyn Stream>>,
-    /// Its server's place among the addresses.
-    server: usize,
+    /// The place of its host among those of the URL.
+    host: usize,
+    address: Address,
 }
 
 /// The frames that arrive.
@@ -253,9 +242,9 @@ pub(crate) struct Frames {
 pub(crate) struct Garbled;
 
 impl Connection {
-    fn over(server: usize, stream: Box<dyn Stream>) -> Self {
+    fn over(host: usize, address: Address, stream: Box<dyn Stream>) -> Self {
         let (reader, writer) = tokio::io::split(stream);
-        Self { frames: Frames { reader, received: Vec::with_capacity(4096), used: 0 }, writer, server }
+        Self { frames: Frames { reader, received: Vec::with_capacity(4096), used: 0 }, writer, host, address }
     }
 }
 

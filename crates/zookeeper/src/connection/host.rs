@@ -1,0 +1,126 @@
+//! A host of the URL. Its name can stand for several servers, so the client remembers which of its addresses have failed.
+
+use std::{
+    net::IpAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use fencepost_core::url::settings;
+
+use crate::failure::Failure;
+
+/// One of [`resolve`](fencepost_core::addresses::resolve).
+pub(super) type Address = Option<IpAddr>;
+
+pub(super) struct Host {
+    pub(super) name: String,
+    pub(super) port: u16,
+    /// The latest failure is last. These are no places in the resolver's answer, which can have another order each time.
+    failed: Mutex<Vec<Address>>,
+}
+
+impl Host {
+    pub(super) fn new(name: &str, port: u16) -> Self {
+        Self { name: name.to_owned(), port, failed: Mutex::default() }
+    }
+
+    /// Its name and port, for messages.
+    pub(super) fn written(&self) -> String {
+        settings::address(&self.name, self.port)
+    }
+
+    /// Puts the addresses that the name has now in the order in which to try them.
+    pub(super) fn in_order(&self, mut addresses: Vec<Address>) -> Vec<Address> {
+        let mut failed = self.failed();
+        failed.retain(|address| addresses.contains(address));
+        addresses.sort_by_key(|address| failed.iter().position(|failed| failed == address));
+        addresses
+    }
+
+    /// Makes an address the last one to try.
+    pub(super) fn pass_over(&self, address: Address) {
+        let mut failed = self.failed();
+        failed.retain(|failed| *failed != address);
+        failed.push(address);
+    }
+
+    /// Takes back [`Host::pass_over`].
+    pub(super) fn has_answered(&self, address: Address) {
+        self.failed().retain(|failed| *failed != address);
+    }
+
+    fn failed(&self) -> MutexGuard<'_, Vec<Address>> {
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Why a server did not accept the client.
+pub(super) enum Rejection {
+    /// Nothing listens there, or no route leads there.
+    Unreachable(String),
+    /// The server may accept the client later.
+    Unavailable(String),
+    /// Somebody must change a setting. The other servers may be set up rightly.
+    Misconfigured(Failure),
+}
+
+impl Rejection {
+    /// What to report for a host, from the rejections of its addresses. An address at which nothing listens says least. A few wrong
+    /// settings do not make it final: the other servers may be in an election.
+    pub(super) fn of_host(rejections: Vec<Self>) -> Option<Self> {
+        let (mut unreachable, mut unavailable, mut misconfigured) = (None, Vec::new(), Vec::new());
+        for rejection in rejections {
+            match rejection {
+                Self::Unreachable(_) => unreachable = Some(rejection),
+                Self::Unavailable(why) => unavailable.push(why),
+                Self::Misconfigured(failure) => misconfigured.push(failure),
+            }
+        }
+        if misconfigured.len() > unavailable.len() {
+            return misconfigured.pop().map(Self::Misconfigured);
+        }
+        match (unavailable.pop(), misconfigured.pop()) {
+            (Some(why), Some(failure)) => Some(Self::Unavailable(format!("{why}; {}", failure.message()))),
+            (why, _) => why.map(Self::Unavailable).or(unreachable),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn l2_the_address_that_failed_last_is_tried_last() {
+        let [a, b, c] = [1, 2, 3].map(|last| Some(IpAddr::from([127, 0, 0, last])));
+        let host = Host::new("servers", 2181);
+        host.pass_over(b);
+        host.pass_over(a);
+        assert_eq!(host.in_order(vec![a, b, c]), [c, b, a]);
+        assert_eq!(host.in_order(vec![b, c, a]), [c, b, a]);
+        host.has_answered(a);
+        assert_eq!(host.in_order(vec![a, b, c]), [a, c, b]);
+        assert_eq!(host.in_order(vec![a, c]), [a, c]);
+        assert!(host.failed().is_empty(), "the name no longer has that address");
+    }
+
+    #[test]
+    fn c2_one_wrong_server_of_a_name_does_not_make_an_outage_final() {
+        let reported = |addresses: &str| {
+            let rejections = addresses.split(' ').map(|word| match word {
+                "refused" => Rejection::Unreachable(word.to_owned()),
+                "electing" => Rejection::Unavailable(word.to_owned()),
+                _ => Rejection::Misconfigured(Failure::misconfigured(word.to_owned())),
+            });
+            match Rejection::of_host(rejections.collect()).unwrap() {
+                Rejection::Unreachable(why) | Rejection::Unavailable(why) => why,
+                Rejection::Misconfigured(failure) => format!("final: {}", failure.message()),
+            }
+        };
+        assert_eq!(reported("electing wrong electing"), "electing; wrong");
+        assert_eq!(reported("wrong electing wrong"), "final: wrong");
+        assert_eq!(reported("wrong refused"), "final: wrong");
+        assert_eq!(reported("electing refused"), "electing");
+        assert_eq!(reported("refused"), "refused");
+    }
+}

@@ -178,7 +178,7 @@ impl<S: Session> Primary<S> {
     }
 }
 
-/// An attempt to connect. If it is dropped on a silent server, the next one begins behind that server.
+/// An attempt to connect. If it is dropped, the next one begins with its server, or behind it if that server was silent.
 struct Dialling<'a, S: Session> {
     primary: &'a Primary<S>,
     server: usize,
@@ -193,9 +193,8 @@ impl<S: Session> Dialling<'_, S> {
 
 impl<S: Session> Drop for Dialling<'_, S> {
     fn drop(&mut self) {
-        if self.primary.clock.now().since(self.began) >= SILENT_AFTER {
-            self.primary.last.store(self.server + 1, Relaxed);
-        }
+        let is_silent = self.primary.clock.now().since(self.began) >= SILENT_AFTER;
+        self.primary.last.store(self.server + usize::from(is_silent), Relaxed);
     }
 }
 
@@ -253,5 +252,23 @@ mod tests {
         assert_eq!(dial_for(SILENT_AFTER).await, None, "the first call was too short to tell");
         assert_eq!(dial_for(SILENT_AFTER).await, Some(1));
         assert_eq!(dial_for(SILENT_AFTER).await, Some(1), "and stay there");
+    }
+
+    #[tokio::test]
+    async fn c1_a_caller_that_gives_up_does_not_go_back_to_a_server_that_has_failed() {
+        let primary = Primary::<To>::new(Arc::new(ManualClock::new()));
+        let tried = std::cell::RefCell::new(Vec::new());
+        let connect = async |server, _| {
+            tried.borrow_mut().push(server);
+            if server == 0 { Err(Failure::unavailable("silent")) } else { std::future::pending().await }
+        };
+        for _ in 0..2 {
+            tokio::select! {
+                biased;
+                _ = primary.dial(2, Duration::MAX, connect) => panic!("no server answers"),
+                () = async {} => {}
+            }
+        }
+        assert_eq!(*tried.borrow(), [0, 1, 1]);
     }
 }

@@ -266,6 +266,8 @@ async fn pass(
                     tokio::spawn(again(server, buffer[..length].to_vec(), delay));
                     Duration::ZERO
                 }
+                // The relay may read these bytes before it hears of the cut.
+                (Condition::Cut, _) => return,
                 // What is lost on a connection stays lost: bytes after a gap would be another protocol.
                 (now, direction) if now.loses(direction) => return std::future::pending().await,
                 _ => Duration::ZERO,
@@ -356,5 +358,22 @@ mod tests {
         assert!(heard.is_err(), "{heard:?}");
         network.set(Condition::Cut);
         connection.read_u8().await.expect_err("it is broken");
+    }
+
+    #[tokio::test]
+    async fn a_cut_lets_no_reply_through_that_waits_at_the_relay() {
+        let server = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
+        let network = Network::before(server.local_addr().expect("an address")).await.expect("a port");
+        // The relay looks at its connections and at its condition in a random order.
+        for _ in 0..100 {
+            network.set(Condition::LostReplies);
+            let mut client = TcpStream::connect(network.address).await.expect("a connection");
+            let (mut connection, _) = server.accept().await.expect("a connection");
+            client.write_all(b"x").await.expect("it is open");
+            connection.read_u8().await.expect("it passes");
+            connection.write_all(b"y").await.expect("it is open");
+            network.set(Condition::Cut);
+            client.read_u8().await.expect_err("no reply");
+        }
     }
 }

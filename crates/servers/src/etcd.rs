@@ -19,7 +19,7 @@ use crate::{
     lan::Place,
     log,
     network::Condition,
-    patience::looks,
+    patience::pauses,
     process::{Process, started},
     wall_clock::WallClock,
 };
@@ -227,11 +227,11 @@ impl EtcdCluster {
 
     /// Waits for a leader.
     pub fn wait_for_leader(&self) -> usize {
-        for _ in looks(500) {
+        for pause in pauses(Duration::from_secs(30)) {
             if let Some(leader) = self.leader() {
                 return leader;
             }
-            thread::sleep(Duration::from_millis(20));
+            thread::sleep(pause);
         }
         panic!("the cluster has no leader")
     }

@@ -1,6 +1,7 @@
 //! Servers take their time to start and to agree. A process that was asked to end does not wait for them any more.
 
 use std::{
+    iter,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::Duration,
@@ -23,14 +24,26 @@ pub fn looks(count: usize) -> impl Iterator<Item = usize> {
     (0..count).take_while(|_| !given_up())
 }
 
+/// The pauses between looks, `limit` in all. They grow with the wait: a look costs a starting server a connection or a process,
+/// and on a busy machine these make it slower still.
+pub(crate) fn pauses(limit: Duration) -> impl Iterator<Item = Duration> {
+    let mut waited = Duration::ZERO;
+    let pauses = iter::from_fn(move || {
+        let pause = (waited / 4).clamp(Duration::from_millis(10), Duration::from_millis(100));
+        waited += pause;
+        (waited <= limit).then_some(pause)
+    });
+    pauses.take_while(|_| !given_up())
+}
+
 /// Waits for what nothing announces, such as the agreement of several servers.
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    for _ in looks(1500) {
+    for pause in pauses(Duration::from_secs(30)) {
         if is_so() {
             return;
         }
-        thread::sleep(Duration::from_millis(20));
+        thread::sleep(pause);
     }
     panic!("not within 30 s: {what}")
 }

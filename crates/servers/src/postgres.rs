@@ -20,7 +20,7 @@ use crate::{
     in_memory,
     lan::Place,
     log,
-    patience::looks,
+    patience::pauses,
     process::{Process, started},
     small_disk::SmallDisk,
     templates::Templates,
@@ -287,12 +287,12 @@ impl PostgresServer {
 
     /// Waits for a condition that nothing announces.
     pub fn wait_for(&self, condition: &str) {
-        for _ in looks(1000) {
+        for pause in pauses(Duration::from_secs(30)) {
             let answer = self.try_sql("postgres", condition);
             if answer.is_ok_and(|rows| rows.first().and_then(|row| row[0].as_deref()) == Some("t")) {
                 return;
             }
-            thread::sleep(Duration::from_millis(10));
+            thread::sleep(pause);
         }
         panic!("{condition} did not come true: {}", self.log());
     }

@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::{lan::Place, log, patience::looks, wall_clock::WallClock};
+use crate::{lan::Place, log, patience::pauses, wall_clock::WallClock};
 
 /// Starts servers until some come up. Between looking for a free port and binding it, another server may take the port.
 pub(crate) fn started<S>(program: &str, start: impl FnMut(u32) -> Option<S>) -> S {
@@ -72,7 +72,7 @@ impl Process {
 
     /// Waits until `is_up` says so of the process with this id. A process that does not come up is ended.
     pub(crate) fn comes_up(&self, is_up: impl Fn(u32) -> bool) -> bool {
-        for _ in looks(1500) {
+        for pause in pauses(Duration::from_secs(30)) {
             let Some(pid) = self.id() else { return false };
             if is_up(pid) {
                 return true;
@@ -80,7 +80,7 @@ impl Process {
             if self.child().as_mut().is_none_or(|child| child.try_wait().is_ok_and(|ended| ended.is_some())) {
                 break;
             }
-            thread::sleep(Duration::from_millis(10));
+            thread::sleep(pause);
         }
         self.kill();
         false

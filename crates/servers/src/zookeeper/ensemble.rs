@@ -3,7 +3,7 @@ use std::{collections::HashMap, net::SocketAddr, time::Duration};
 use crate::{
     lan::Place,
     network::{Condition, Network},
-    patience::looks,
+    patience::pauses,
     process::Process,
     zookeeper::ZooKeeperServer,
 };
@@ -84,12 +84,12 @@ impl ZooKeeperEnsemble {
 
     /// Which server leads, once one does.
     pub async fn leader(&self) -> usize {
-        for _ in looks(3000) {
+        for pause in pauses(Duration::from_secs(60)) {
             let leads = |server: &ZooKeeperServer| server.mode().as_deref() == Some("leader");
             if let Some(leader) = self.servers.iter().position(|server| server.pid().is_some() && leads(server)) {
                 return leader;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(pause).await;
         }
         panic!("no server of ZooKeeper leads")
     }

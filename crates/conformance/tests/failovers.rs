@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost::{Acquired, Locks, registry::open_store};
+use fencepost::{Acquired, Correctness, Locks, registry::open_store};
 use fencepost_conformance::{
     Proof,
     crowd::{Crowd, Served},
@@ -97,8 +97,12 @@ fn f1_sentinel_no_update_is_lost_through_crashes() {
     let (added, refused) = runtime.expect("a runtime").block_on(async {
         let set = SentinelSet::start();
         let (url, trouble) = (format!("{}?fence=clock", set.url()), Arc::new(Trouble::default()));
-        let clients = (0..8).map(|_| tokio::spawn(add(url.clone(), file.path().to_owned(), trouble.clone())));
-        let clients: Vec<_> = clients.collect();
+        // All open the store before the first crash.
+        let mut clients = Vec::new();
+        for _ in 0..8 {
+            let locks = Locks::open(&url).await.expect("the store opens").fenced().expect("it has fences");
+            clients.push(tokio::spawn(add(locks, file.path().to_owned(), trouble.clone())));
+        }
         for _ in 0..crashes {
             set.replicas().for_each(|replica| drop(replica.command(&["CLIENT", "PAUSE", "60000", "WRITE"])));
             trouble.wanted.store(true, Relaxed);
@@ -151,8 +155,7 @@ struct Trouble {
 }
 
 /// Adds one until the end. Returns how many additions the resource accepted and refused.
-async fn add(url: String, path: PathBuf, trouble: Arc<Trouble>) -> (u64, u64) {
-    let locks = Locks::open(&url).await.expect("the store opens").fenced().expect("it has fences");
+async fn add(locks: Locks<Correctness>, path: PathBuf, trouble: Arc<Trouble>) -> (u64, u64) {
     let (ledger, mut added, mut refused) = (Ledger::at(&path), 0, 0);
     while !trouble.ended.load(Relaxed) {
         // Asked for before the claim, so that no replica has the grant.

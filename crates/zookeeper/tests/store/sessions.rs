@@ -127,12 +127,19 @@ async fn t1_belief_ends_before_the_lock_passes_on() {
         })
         .await;
         queued(&other, &waiter).await;
-        // Whatever of a heartbeat is under way by then.
-        tokio::time::sleep(ms(300 + 90 * rounds)).await;
-        let renewal = renewed(&store, &holder).await;
-        network.set(if rounds % 2 == 0 { Condition::Silence } else { Condition::LostReplies });
-        within(SOON * 2, "the lock passes on", other.turn(&waiter)).await.unwrap();
-        let passed_on = BootClock.now();
+        let silencing = async {
+            // Whatever of a heartbeat is under way by then.
+            tokio::time::sleep(ms(300 + 90 * rounds)).await;
+            let renewal = renewed(&store, &holder).await;
+            network.set(if rounds % 2 == 0 { Condition::Silence } else { Condition::LostReplies });
+            renewal
+        };
+        // From the start, since the store removes a waiter that does not come for 2 s.
+        let waiting = async {
+            within(SOON * 4, "the lock passes on", other.turn(&waiter)).await.unwrap();
+            BootClock.now()
+        };
+        let (renewal, passed_on) = tokio::join!(silencing, waiting);
         other.release(&waiter.holding).await.unwrap();
         // Lost when the machine stood still for longer than the session lasts.
         let Some((counted_from, ttl)) = renewal else { continue };

@@ -54,25 +54,27 @@ pub async fn f1_fences_rise_in_the_order_of_holding(site: &dyn Site) -> Verdict 
     Ok(())
 }
 
-/// Eight processes, two hundred grants each; two are killed and replaced on the way.
+/// Ten processes take one lock in turns, and two of them are killed on the way.
 /// Source: etcd (header revision under contention); pglock.
 pub async fn f1_fences_rise_across_processes_and_kills(site: &dyn Site) -> Verdict {
     issues_fences(site)?;
     site.apart()?;
     let log = tempfile::NamedTempFile::new().expect("a file");
     let lines = || std::fs::read(log.path()).expect("the log").iter().filter(|byte| **byte == b'\n').count();
-    let each = 2 * site.crowd();
-    let mut doomed = Vec::new();
+    let each = 40;
+    // All are started first, so that all contend when the kills come.
+    let mut holders = Vec::new();
+    for _ in 0..10 {
+        holders.push(Holder::start(site).await);
+    }
+    let mut doomed = holders.split_off(8);
+    for holder in &mut doomed {
+        holder.start_logging("x", u64::MAX, log.path()).await; // until it is killed
+    }
     let mut live = JoinSet::new();
-    for number in 0..10 {
-        let mut holder = Holder::start(site).await;
-        if number < 2 {
-            holder.start_logging("x", u64::MAX, log.path()).await; // until it is killed
-            doomed.push(holder);
-        } else {
-            let path = log.path().to_owned();
-            live.spawn(async move { holder.log_fences("x", each, &path).await });
-        }
+    for mut holder in holders {
+        let path = log.path().to_owned();
+        live.spawn(async move { holder.log_fences("x", each, &path).await });
     }
     for holder in doomed {
         let before = lines();

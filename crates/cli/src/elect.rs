@@ -91,11 +91,16 @@ impl Candidate<'_> {
             pause = if let How::Failed = how { (pause * 2).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
             // Spread, so that candidates that fail alike do not keep step.
             let span = span.mul_f64(fastrand::f64().mul_add(0.25, 0.75));
-            self.report.say(&match span {
-                Duration::ZERO => format!("{said}; this process is a candidate again"),
-                span => format!("{said}; this process is a candidate again in {}", display::span(span)),
-            });
-            if let Err(interrupted) = self.supervisor.unless_interrupted(clock::sleep(&BootClock, span)).await {
+            let pausing = async {
+                // A signal that came during the release ends the candidacy before it is announced.
+                tokio::task::yield_now().await;
+                self.report.say(&match span {
+                    Duration::ZERO => format!("{said}; this process is a candidate again"),
+                    span => format!("{said}; this process is a candidate again in {}", display::span(span)),
+                });
+                clock::sleep(&BootClock, span).await;
+            };
+            if let Err(interrupted) = self.supervisor.unless_interrupted(pausing).await {
                 // A claim that failed may have left something in the store.
                 waiting_time.part(locks.close()).await;
                 return Err(interrupted);

@@ -49,7 +49,7 @@ fn another_command_or_payload_under_the_same_key_is_refused() {
     assert_eq!(once(&world, &["--wait", "0s"], "c", "echo two").ended().code, 65);
     let busy = once(&world, &["--wait", "0s"], "c", &waiting).ended();
     assert_eq!(busy.code, 75);
-    assert!(busy.stderr.contains("is doing this work now"), "{}", busy.stderr);
+    assert!(busy.stderr.contains("is doing this work now") && !busy.stderr.contains("payload="), "{}", busy.stderr);
     std::fs::write(go, "").unwrap();
     assert_eq!(running.ended().code, 0);
 }

@@ -7,6 +7,9 @@ use fencepost_core::{
     error::Error,
 };
 
+/// The label of the lease with the fingerprint, for clients that ask during the work.
+pub(super) const PAYLOAD: &str = "payload";
+
 /// The outcome of [`Once::run`](super::Once::run).
 #[derive(Debug)]
 pub enum Ran<T, E> {
@@ -84,7 +87,11 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::InProgress(busy) => match &busy.holder {
-                Some(holder) => write!(f, "{} is doing this work now; try again later", holder.claimant),
+                Some(holder) => {
+                    let mut worker = holder.claimant.clone();
+                    worker.labels.retain(|(key, _)| key != PAYLOAD); // a hash tells people nothing
+                    write!(f, "{worker} is doing this work now; try again later")
+                }
                 None => f.write_str("another client is doing this work now; try again later"),
             },
             Refusal::OtherPayload => f.write_str("another request has used this key; use a new key for a new request"),

@@ -41,7 +41,9 @@ impl NotRun {
                 let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
                 // What follows NAME is a second name, or no argument at all.
                 let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
-                let behind = if text.contains("<COMMAND>") && said.iter().any(is_about_it) {
+                let behind = if is_negative_number(error) {
+                    "; a time or a count cannot be negative"
+                } else if text.contains("<COMMAND>") && said.iter().any(is_about_it) {
                     "; write the lock's name, then `--`, then the command"
                 } else {
                     ""
@@ -51,6 +53,12 @@ impl NotRun {
             }
         }
     }
+}
+
+/// Whether the parser took the beginning of a value such as `-1s` for an option.
+fn is_negative_number(error: &clap::Error) -> bool {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    argument.strip_prefix('-').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
 }
 
 /// The text of an error. A value that is not one owner value can still contain one, and that is enough to release a lock.

@@ -92,7 +92,8 @@ fn bad_input_gets_one_line_and_64() {
 fn a_slip_is_told_what_would_be_right() {
     let world = World::new();
     let from_windows = format!("{}\r", world.store);
-    let slips: [(&[&str], &[&str]); 4] = [
+    let slips: [(&[&str], &[&str]); 5] = [
+        (&["run", "--wait", "-1s", "a", "--", "true"], &["cannot be negative"]),
         (&["run", "a", "true"], &["then `--`, then the command", "see `fencepost run --help`"]),
         (&["run", "--wiat", "0s", "a", "--", "true"], &["'--wait'", "see `fencepost run --help`"]),
         (&["rum", "a", "--", "true"], &["'run'", "see `fencepost --help`"]),

@@ -91,7 +91,8 @@ pub(crate) fn connecting(error: &mysql_async::Error, address: &str) -> Failure {
             Failure::nothing_listens(address)
         }
         other => {
-            let text = chain(other);
+            // The driver says "Input/output error" twice before the cause.
+            let text = if let Error::Io(IoError::Io(cause)) = other { chain(cause) } else { chain(other) };
             // TLS reports some of its failures as failures to read.
             let is_tls = matches!(other, Error::Io(IoError::Tls(_)))
                 || ["invalid peer certificate", "received fatal alert"].iter().any(|part| text.contains(part));

@@ -152,6 +152,13 @@ async fn the_client_leaves_a_server_that_refuses_its_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn c4_a_server_whose_engine_is_read_only_is_a_wrong_setting() {
+    let server = MysqlServer::start_with(&["innodb-read-only=ON"]);
+    let error = open(&server.url()).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Misconfigured && error.to_string().contains("is read-only"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tls_checks_the_server() {
     let files = Certificates::make(&[], "root");
     files.give_to_all();

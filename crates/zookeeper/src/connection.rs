@@ -137,11 +137,10 @@ impl Servers {
         let (host, mut rejections) = (&self.0.hosts[place], Vec::new());
         let addresses = timeout(limit, resolve(&host.name)).await.map_err(|_| silent())?;
         for ip in host.in_order(addresses) {
-            // Before the try, since a caller can give up on a silent address.
-            host.pass_over(ip);
+            let this_try = host.try_at(ip);
             match timeout(limit, self.connect_to(place, ip, wanted, clock)).await {
                 Ok(Ok(greeted)) => {
-                    host.has_answered(ip);
+                    this_try.succeeded();
                     return Ok(greeted);
                 }
                 Ok(Err(rejection)) => rejections.push(rejection),

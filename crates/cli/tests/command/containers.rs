@@ -1,8 +1,11 @@
 //! In a pid namespace of its own, as in a container.
 
-use std::net::{Ipv6Addr, TcpListener};
+use std::{
+    net::{Ipv6Addr, TcpListener},
+    time::Duration,
+};
 
-use fencepost_servers::{MysqlServer, PostgresServer, ZooKeeperServer};
+use fencepost_servers::{Condition, MysqlServer, Network, PostgresServer, ZooKeeperServer};
 
 use crate::world::{Finished, World, finish};
 
@@ -102,4 +105,34 @@ fn a_host_name_leads_past_an_address_that_is_silent() {
         let Some(finished) = as_process_1(&world, &["sh", "-c", &script]) else { return };
         assert_eq!(finished.code, 0, "{url}: {}", finished.stderr);
     }
+}
+
+/// A try at a frozen server takes as long as a short session has left.
+#[tokio::test]
+async fn a_session_of_zookeeper_goes_on_at_another_address_of_its_host() {
+    let server = ZooKeeperServer::start();
+    let Ok(first) = Network::before_all_at(Ipv6Addr::LOCALHOST.into(), &[server.address()]).await else {
+        return eprintln!("passed over: no IPv6 here");
+    };
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("hosts"), "::1 locks.test\n127.0.0.1 locks.test\n").unwrap();
+    // The client sets a watch shortly after the grant, and then sends nothing for minutes.
+    let work = "sleep 1; touch held; until [ -e broken ]; do sleep 0.05; done";
+    let script = format!(
+        "cd {} && mount --bind hosts /etc/hosts && $FENCEPOST run --ttl 10m a -- sh -c '{work}'",
+        folder.path().display()
+    );
+    let world = World::on(server.url().replace("127.0.0.1", "locks.test"));
+    let running = tokio::task::spawn_blocking(move || as_process_1(&world, &["sh", "-c", &script]));
+    while !folder.path().join("held").exists() && !running.is_finished() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let arrived = first.arrived();
+    first.set(Condition::LostReplies);
+    first.break_connections();
+    std::fs::write(folder.path().join("broken"), "").unwrap();
+    let Some(finished) = running.await.unwrap() else { return };
+    assert_eq!(finished.code, 0, "{}", finished.stderr);
+    assert!(arrived > 0, "the session began at the first address");
+    assert_eq!(first.arrived(), arrived, "the client has greeted the failed address again");
 }

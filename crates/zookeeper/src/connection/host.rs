@@ -1,21 +1,18 @@
 //! A host of the URL. Its name can stand for several servers, so the client remembers which of its addresses have failed.
 
-use std::{
-    net::IpAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::net::IpAddr;
 
-use fencepost_core::url::settings;
+use fencepost_core::{mutex::Mutex, url::settings};
 
 use crate::failure::Failure;
 
-/// One of [`resolve`](fencepost_core::addresses::resolve).
+/// An IP address, or `None` to connect by name.
 pub(super) type Address = Option<IpAddr>;
 
 pub(super) struct Host {
     pub(super) name: String,
     pub(super) port: u16,
-    /// The latest failure is last. These are no places in the resolver's answer, which can have another order each time.
+    /// The latest failure is last. Addresses, not indexes: the resolver's order can change.
     failed: Mutex<Vec<Address>>,
 }
 
@@ -31,7 +28,7 @@ impl Host {
 
     /// Puts the addresses that the name has now in the order in which to try them.
     pub(super) fn in_order(&self, mut addresses: Vec<Address>) -> Vec<Address> {
-        let mut failed = self.failed();
+        let mut failed = self.failed.lock();
         failed.retain(|address| addresses.contains(address));
         addresses.sort_by_key(|address| failed.iter().position(|failed| failed == address));
         addresses
@@ -39,18 +36,36 @@ impl Host {
 
     /// Makes an address the last one to try.
     pub(super) fn pass_over(&self, address: Address) {
-        let mut failed = self.failed();
+        let mut failed = self.failed.lock();
         failed.retain(|failed| *failed != address);
         failed.push(address);
     }
 
-    /// Takes back [`Host::pass_over`].
-    pub(super) fn has_answered(&self, address: Address) {
-        self.failed().retain(|failed| *failed != address);
+    /// Begins a try at an address.
+    pub(super) fn try_at(&self, address: Address) -> Try<'_> {
+        Try { host: self, address, has_succeeded: false }
     }
+}
 
-    fn failed(&self) -> MutexGuard<'_, Vec<Address>> {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+/// Passes over its address unless it succeeds. So a silent address counts as failed also when the caller gives up on it.
+pub(super) struct Try<'a> {
+    host: &'a Host,
+    address: Address,
+    has_succeeded: bool,
+}
+
+impl Try<'_> {
+    pub(super) fn succeeded(mut self) {
+        self.has_succeeded = true;
+    }
+}
+
+impl Drop for Try<'_> {
+    fn drop(&mut self) {
+        match self.has_succeeded {
+            true => self.host.failed.lock().retain(|failed| *failed != self.address),
+            false => self.host.pass_over(self.address),
+        }
     }
 }
 
@@ -95,13 +110,16 @@ mod tests {
         let [a, b, c] = [1, 2, 3].map(|last| Some(IpAddr::from([127, 0, 0, last])));
         let host = Host::new("servers", 2181);
         host.pass_over(b);
-        host.pass_over(a);
+        drop(host.try_at(a));
         assert_eq!(host.in_order(vec![a, b, c]), [c, b, a]);
         assert_eq!(host.in_order(vec![b, c, a]), [c, b, a]);
-        host.has_answered(a);
+        let running = host.try_at(c);
+        assert_eq!(host.in_order(vec![a, b, c]), [c, b, a], "another session follows a try that still runs");
+        running.succeeded();
+        host.try_at(a).succeeded();
         assert_eq!(host.in_order(vec![a, b, c]), [a, c, b]);
         assert_eq!(host.in_order(vec![a, c]), [a, c]);
-        assert!(host.failed().is_empty(), "the name no longer has that address");
+        assert!(host.failed.lock().is_empty(), "the name no longer has that address");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::{env, fmt::Write, fs, path::Path};
 const BEYOND_THE_NAMESPACE: &[&str] = &[
     "site.server()",
     "site.crowd()",
+    "start_logging",
     "site.forbidden_url()",
     "Namespace::new",
     "CutMessages",

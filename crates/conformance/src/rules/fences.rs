@@ -89,7 +89,9 @@ pub async fn f1_fences_rise_across_processes_and_kills(site: &dyn Site) -> Verdi
             Err(_) => assert!(lines() > before, "grants go on"),
         }
     }
-    assert!(resource::assert_rising(log.path()) >= 8 * each as usize);
+    // On a quick store, all the others can be done before the last kill.
+    Holder::start(site).await.log_fences("x", 1, log.path()).await;
+    assert!(resource::assert_rising(log.path()) > 8 * each as usize);
     Ok(())
 }
 

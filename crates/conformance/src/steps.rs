@@ -154,7 +154,7 @@ pub(crate) async fn nothing_left(site: &dyn Site, limit: Duration) {
             return;
         }
         assert!(now() < until, "after {limit:?} there is still {left:?}");
-        tokio::time::sleep(ms(20)).await;
+        tokio::time::sleep(ms(50)).await;
     }
 }
 

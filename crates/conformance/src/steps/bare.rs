@@ -129,11 +129,12 @@ pub(crate) async fn answers_again(store: &Arc<impl Store + ?Sized>) {
     eventually(Duration::from_secs(30), "the store answers again", async || store.inspect(None).await.is_ok()).await;
 }
 
-/// Waits for a condition that nothing announces.
+/// Waits for a condition that nothing announces. The pauses grow, since a look can cost a server a process.
 pub(crate) async fn eventually(limit: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let until = now().after(limit);
+    let began = now();
     while !condition().await {
-        assert!(now() < until, "within {limit:?}: {what}");
-        tokio::time::sleep(ms(10)).await;
+        let waited = now().since(began);
+        assert!(waited < limit, "within {limit:?}: {what}");
+        tokio::time::sleep((waited / 8).clamp(ms(10), ms(50))).await;
     }
 }

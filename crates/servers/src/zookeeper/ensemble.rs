@@ -120,13 +120,12 @@ impl ZooKeeperEnsemble {
 
     /// Whether every server serves by then.
     pub async fn serves_within(&self, limit: Duration) -> bool {
-        let step = Duration::from_millis(20);
-        for _ in 0..limit.as_millis() / step.as_millis() {
+        for pause in pauses(limit) {
             if self.servers.iter().all(|server| server.mode().is_some()) {
                 return true;
             }
             // The networks between the servers are relayed meanwhile.
-            tokio::time::sleep(step).await;
+            tokio::time::sleep(pause).await;
         }
         false
     }

@@ -33,7 +33,7 @@ lint_while_building() {
     export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
 }
 
-# As MALLOC_CONF, this saves the compiler two thirds of its page faults. Redis reads that variable too, so only builds get it.
+# A value for MALLOC_CONF. It saves the compiler two thirds of its page faults. Redis reads that variable too, so only builds get it.
 export HUGE_PAGES=thp:always,metadata_thp:always
 
 # Compilers, servers and tests each tell a full disk in their own words, and often far from the end.

@@ -92,7 +92,7 @@ impl Candidate<'_> {
             // Spread, so that candidates that fail alike do not keep step.
             let span = span.mul_f64(fastrand::f64().mul_add(0.25, 0.75));
             let pausing = async {
-                // A signal that came during the release ends the candidacy before it is announced.
+                // `unless_interrupted` polls this first. It must see a signal that came during the release before the announcement.
                 tokio::task::yield_now().await;
                 self.report.say(&match span {
                     Duration::ZERO => format!("{said}; this process is a candidate again"),

@@ -43,8 +43,8 @@ type Failed<S> = Failure<<S as Session>::Cause>;
 pub struct Primary<S: Session> {
     current: Mutex<Current<S>>,
     connecting: SingleFlight<Failed<S>>,
-    /// The last server that took writes.
-    last: AtomicUsize,
+    /// The server to try first.
+    first: AtomicUsize,
     took_writes: AtomicBool,
     clock: Arc<dyn Clock>,
 }
@@ -61,7 +61,7 @@ impl<S: Session> Primary<S> {
         Self {
             current: Mutex::new(Current { session: None, closed: false }),
             connecting: SingleFlight::reconnecting(clock.clone()),
-            last: AtomicUsize::new(0),
+            first: AtomicUsize::new(0),
             took_writes: AtomicBool::new(false),
             clock,
         }
@@ -116,7 +116,7 @@ impl<S: Session> Primary<S> {
 
     /// Gives a session up because its server refuses to write. The next one begins with the next server.
     pub fn move_on(&self, session: &Arc<S>) {
-        self.forget(session, |_| _ = self.last.fetch_add(1, Relaxed));
+        self.forget(session, |_| _ = self.first.fetch_add(1, Relaxed));
     }
 
     /// Drops the session, and makes no new one.
@@ -124,14 +124,15 @@ impl<S: Session> Primary<S> {
         *self.current.lock() = Current { session: None, closed: true };
     }
 
-    /// Connects to the first of `count` servers that takes writes, and begins with the last one that did. `connect` gets the number of a
+    /// Connects to the first of `count` servers that takes writes, and begins with the one that did so last. `connect` gets the number of a
     /// server and its part of the time `limit`. A read-only session serves if there is no other, since a listing needs no writes.
     ///
     /// # Errors
     /// The failure that tells the user most.
     ///
     /// # Cancel safety
-    /// As `connect`. If the caller gives up on a server after 100 ms or more, the next call begins with the next server.
+    /// As `connect`. If the caller gives up on a server after 100 ms or more, the next call begins with the next server; if it gives up
+    /// sooner, with the same one.
     pub async fn dial<F>(
         &self,
         count: usize,
@@ -141,7 +142,7 @@ impl<S: Session> Primary<S> {
     where
         F: Future<Output = Result<S, Failed<S>>>,
     {
-        let first = self.last.load(Relaxed);
+        let first = self.first.load(Relaxed);
         let (mut worst, mut read_only) = (None::<Failed<S>>, None);
         for server in (0..count).map(|step| (first + step) % count) {
             let dialling = Dialling { primary: self, server, began: self.clock.now() };
@@ -150,7 +151,7 @@ impl<S: Session> Primary<S> {
             match outcome {
                 Ok(session) if session.is_read_only() => read_only = Some(session),
                 Ok(session) => {
-                    self.last.store(server, Relaxed);
+                    self.first.store(server, Relaxed);
                     self.took_writes.store(true, Relaxed);
                     return Ok(session);
                 }
@@ -178,7 +179,7 @@ impl<S: Session> Primary<S> {
     }
 }
 
-/// An attempt to connect. If it is dropped, the next one begins with its server, or behind it if that server was silent.
+/// An attempt to connect. If it is dropped, the next attempt begins with the same server, or with the next one if that was silent.
 struct Dialling<'a, S: Session> {
     primary: &'a Primary<S>,
     server: usize,
@@ -194,7 +195,7 @@ impl<S: Session> Dialling<'_, S> {
 impl<S: Session> Drop for Dialling<'_, S> {
     fn drop(&mut self) {
         let is_silent = self.primary.clock.now().since(self.began) >= SILENT_AFTER;
-        self.primary.last.store(self.server + usize::from(is_silent), Relaxed);
+        self.primary.first.store(self.server + usize::from(is_silent), Relaxed);
     }
 }
 

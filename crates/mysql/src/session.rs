@@ -136,9 +136,9 @@ impl Session {
         let logged_in = AssertUnwindSafe(first_to_answer(options.ip_or_hostname(), limit, log_in)).catch_unwind().await;
         let mut connection = logged_in.map_err(|_| failure::driver_panicked(address))?.map_err(failed)?;
         connection.query_drop(SETTINGS).await.map_err(failed)?;
-        // A user with all rights could write to a replica, and nobody else would see the lock. Some replicas set only the second variable.
-        let is_read_only = "SELECT IF(@@global.innodb_read_only, 1, @@global.read_only)";
-        let row: Option<Row> = connection.query_first(is_read_only).await.map_err(failed)?;
+        // A user with all rights could write to a replica, and nobody else would see the lock. Some replicas set only `innodb_read_only`.
+        let query = "SELECT IF(@@global.innodb_read_only, 1, @@global.read_only)";
+        let row: Option<Row> = connection.query_first(query).await.map_err(failed)?;
         if !takes_writes(&row.ok_or_else(failure::unexpected_answer)?)? {
             return Err(failure::read_only(address));
         }

@@ -150,6 +150,7 @@ fn a_signal_during_the_release_is_followed_by_no_new_candidacy() {
     std::thread::sleep(std::time::Duration::from_millis(300)); // nothing shows that the release has begun
     leader.signal(Signal::TERM);
     server.thaw();
-    let said = leader.ended().stderr;
-    assert!(!said.contains("candidate again"), "{said}");
+    let finished = leader.ended();
+    // With the command's own 137 if the signal came before its end was known.
+    assert!([143, 137].contains(&finished.code) && !finished.stderr.contains("candidate again"), "{}", finished.stderr);
 }

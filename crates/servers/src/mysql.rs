@@ -63,7 +63,7 @@ impl MysqlServer {
             let directory = in_memory("mysql-");
             give_away(directory.path());
             let (data, _templates) = (directory.path().join("data"), Templates::shared());
-            _templates.mysql.copy_to("mysql", &data, install);
+            _templates.mysql.copy_to(&data, install);
             let place = Place::default();
             let (address, process) = (place.free_address(), Process::new(&place, clock));
             let server = Self { address, settings: settings.clone(), process, data, _templates, directory };

@@ -314,7 +314,7 @@ fn unprivileged(executable: &str) -> Command {
 
 /// Data like those of every other server that begins so.
 fn copied(data: &Path) {
-    Templates::shared().postgres.copy_to("postgres", data, initialized);
+    Templates::shared().postgres.copy_to(data, initialized);
 }
 
 /// Data like no other server's.

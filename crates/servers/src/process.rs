@@ -106,14 +106,6 @@ impl Process {
         let _ = child.wait();
     }
 
-    /// Asks it to end, and waits until it has.
-    pub(crate) fn shut_down(&self) {
-        self.signal(Signal::TERM);
-        if let Some(mut child) = self.child().take() {
-            let _ = child.wait();
-        }
-    }
-
     /// Sends a signal to the first process.
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = self.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).expect("the server runs");

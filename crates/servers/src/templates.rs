@@ -1,13 +1,10 @@
 //! The data that new database servers begin with. To make them takes a second of a processor, and to copy them a tenth.
 
 use std::{
-    env,
-    fs::{self, File},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, OnceLock},
 };
 
-use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
 use crate::{
@@ -37,33 +34,13 @@ pub(crate) struct Template(OnceLock<TempDir>);
 
 impl Template {
     /// `make` writes the data, when the first server needs them.
-    pub(crate) fn copy_to(&self, name: &str, data: &Path, make: impl Fn(&Path)) {
-        let template = of_the_run(name, &make).unwrap_or_else(|| {
-            let folder = self.0.get_or_init(|| {
-                let folder = in_memory("templates-");
-                give_away(folder.path());
-                make(&folder.path().join(name));
-                folder
-            });
-            folder.path().join(name)
+    pub(crate) fn copy_to(&self, data: &Path, make: impl FnOnce(&Path)) {
+        let template = self.0.get_or_init(|| {
+            let template = in_memory("templates-");
+            give_away(template.path());
+            make(&template.path().join("data"));
+            template
         });
-        run(unprivileged_program("cp").arg("-a").arg(template).arg(data));
+        run(unprivileged_program("cp").arg("-a").arg(template.path().join("data")).arg(data));
     }
-}
-
-/// A template that all test programs of a run share, if `scripts/run-tests` has given them a folder. The first one calls `make`.
-pub(crate) fn of_the_run(name: &str, make: impl FnOnce(&Path)) -> Option<PathBuf> {
-    let folder = PathBuf::from(env::var_os("FENCEPOST_TEMPLATES")?);
-    let template = folder.join(name);
-    let lock = File::create(template.with_extension("lock")).ok()?;
-    flock(&lock, FlockOperation::LockExclusive).ok()?;
-    if !template.exists() {
-        // A program that is killed must not leave half of it.
-        let drafts = tempfile::tempdir_in(&folder).ok()?;
-        let draft = drafts.path().join(name);
-        give_away(drafts.path());
-        make(&draft);
-        fs::rename(draft, &template).ok()?;
-    }
-    Some(template)
 }

@@ -7,9 +7,9 @@ use std::{
     fmt::Write as _,
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -28,7 +28,7 @@ use crate::{
     restore,
     shared::Shared,
     small_disk::SmallDisk,
-    snapshot, templates,
+    snapshot,
     wall_clock::WallClock,
 };
 
@@ -223,25 +223,11 @@ impl ZooKeeperServer {
     }
 
     fn spawn(&self) {
-        static LOADED: OnceLock<Option<PathBuf>> = OnceLock::new();
-        let loaded = LOADED.get_or_init(|| templates::of_the_run("zookeeper", Self::archive_classes));
-        self.spawn_with(loaded.as_ref().map(|archive| format!("-XX:SharedArchiveFile={}", archive.display())));
-    }
-
-    /// Has a server write down the classes that it has loaded. With that archive, a start takes a quarter less.
-    fn archive_classes(archive: &Path) {
-        let server = Self::prepared(Process::default(), &[]);
-        server.spawn_with(Some(format!("-XX:ArchiveClassesAtExit={}", archive.display())));
-        if server.answers_soon() {
-            let _ = server.admin().create("/loaded", b"");
-            server.process.shut_down();
-        }
-    }
-
-    fn spawn_with(&self, option: Option<String>) {
-        let jars = CLASSES.map(|class| format!("{JARS}/{class}.jar"));
-        for jar in &jars {
-            assert!(Path::new(jar).exists(), "{jar} is missing: install the package zookeeper");
+        let mut classes = String::new();
+        for class in CLASSES {
+            let jar = format!("{JARS}/{class}.jar");
+            assert!(Path::new(&jar).exists(), "{jar} is missing: install the package zookeeper");
+            let _ = write!(classes, "{jar}:");
         }
         let mut java = Command::new("java");
         java
@@ -253,8 +239,7 @@ impl ZooKeeperServer {
             .args(["-Dzookeeper.forceSync=no", "-Dzookeeper.preAllocSize=64"])
             // An election waits neither for a server that does not answer nor for a vote that went astray.
             .args(["-Dzookeeper.cnxTimeout=500", "-Dzookeeper.fastleader.maxNotificationInterval=400"])
-            .args(option)
-            .args(["-cp", &jars.join(":"), "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
+            .args(["-cp", &classes, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
             .arg(self.directory.path().join("zoo.cfg"));
         self.process.start(&mut java, self.directory.path(), "default-jre-headless");
     }

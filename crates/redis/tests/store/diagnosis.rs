@@ -194,13 +194,14 @@ async fn the_servers_of_redlock_are_told() {
     let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
     let hosts: Vec<_> = servers.iter().map(|server| server.address().to_string()).collect();
     servers[1].cli(&["CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru"]);
-    let store = redlock::open(&format!("redlock://{}?restart_guard=0", hosts.join(","))).await.unwrap();
+    let store = redlock::open(&format!("redlock://{}?{}", hosts.join(","), redlock::HEALTHY)).await.unwrap();
     let found = Findings::of(store.clone()).await;
     found.says("servers", Severity::Ok, "3 servers");
     found.says("restart-guard", Severity::Risk, "can grant a held lock again");
     found.says("eviction", Severity::Risk, "evicts keys");
     assert_eq!(found.of_check("eviction").server.as_ref(), Some(&hosts[1]));
-    let guarded = redlock::open(&format!("redlock://{}?restart_guard=1h", hosts.join(","))).await.unwrap();
+    let guarded =
+        redlock::open(&format!("redlock://{}?node_timeout=1s&restart_guard=1h", hosts.join(","))).await.unwrap();
     Findings::of(guarded).await.says("restart-guard", Severity::Risk, "counts again in");
     servers[0].kill();
     eventually(SOON, "it is gone", || servers[0].pid().is_none()).await;

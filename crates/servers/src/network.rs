@@ -372,6 +372,7 @@ mod tests {
             client.write_all(b"x").await.expect("it is open");
             connection.read_u8().await.expect("it passes");
             connection.write_all(b"y").await.expect("it is open");
+            tokio::task::yield_now().await; // the runtime notices the reply, and goes on with this test first
             network.set(Condition::Cut);
             client.read_u8().await.expect_err("no reply");
         }

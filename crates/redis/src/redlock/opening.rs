@@ -17,7 +17,13 @@ use crate::{diagnosis::opening::check_server, failure::Failure};
 /// Fails without a quorum of servers, and warns if servers are missing or do not vote yet.
 pub(super) async fn check_servers(nodes: &[Arc<Node>], config: &RedlockConfig, spare: usize) -> Result<(), Error> {
     let within = config.nodes.first().map_or(Duration::ZERO, |server| server.connect_timeout.saturating_mul(2));
-    let checked = join_all(nodes.iter().map(|node| check_node(node, within))).await;
+    let mut checked = join_all(nodes.iter().map(|node| check_node(node, within))).await;
+    // `node_timeout` is so short that one stall of this process makes all servers seem away.
+    let away = nodes.iter().zip(&mut checked).filter(|(_, checked)| checked.as_ref().is_err_and(is_away));
+    let away: Vec<_> = away.collect();
+    if away.len() > spare {
+        join_all(away.into_iter().map(async |(node, checked)| *checked = check_node(node, within).await)).await;
+    }
     assess(nodes, checked, spare)?;
     let longest = config.restart_guard.span(Ttl::DEFAULT.get());
     let young: Vec<_> = nodes.iter().filter_map(|node| node.restarted_recently(longest)).collect();
@@ -43,11 +49,15 @@ async fn check_node(node: &Node, within: Duration) -> Result<(), Failure> {
     })
 }
 
+fn is_away(failure: &Failure) -> bool {
+    failure.kind == ErrorKind::Unavailable
+}
+
 /// Only a server that does not answer may be missing. Any other failure must be repaired.
 fn assess(nodes: &[Arc<Node>], checked: Vec<Result<(), Failure>>, spare: usize) -> Result<(), Error> {
     let mut away = Vec::new();
     for (node, failure) in nodes.iter().zip(checked).filter_map(|(node, checked)| Some((node, checked.err()?))) {
-        if failure.kind != ErrorKind::Unavailable {
+        if !is_away(&failure) {
             let said = format!("the client cannot use the Redlock server {}", node.address);
             return Err(Error::new(failure.kind, Operation::Open, said)
                 .not_applied()

@@ -215,6 +215,13 @@ async fn c2_a_majority_that_is_away_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_stall_does_not_keep_the_store_from_opening() {
+    let servers = servers(3);
+    servers.iter().for_each(|server| drop(server.command(&["CLIENT", "PAUSE", "3000", "ALL"])));
+    open(&url(&servers, "node_timeout=2s&connect_timeout=5s&restart_guard=0")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn c4_a_server_twice_a_replica_a_node_of_a_cluster_and_a_wrong_password_are_refused() {
     let servers = servers(3);
     let addresses: Vec<_> = servers.iter().map(|server| server.address().to_string()).collect();

@@ -204,6 +204,19 @@ impl Error {
         self
     }
 
+    /// The same error for one more caller. The copy has only the text of the cause.
+    pub(crate) fn copied(&self) -> Self {
+        let Inner { message, advice, lock, source, .. } = &*self.0;
+        let source = source.as_deref().map(|source| chain(source).into());
+        Self(Box::new(Inner {
+            message: message.clone(),
+            advice: advice.clone(),
+            lock: lock.clone(),
+            source,
+            ..*self.0
+        }))
+    }
+
     /// The kind of failure.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind

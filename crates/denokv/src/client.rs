@@ -157,7 +157,10 @@ impl Records for Client {
             return Ok(None);
         };
         let version = Some(Version { of_value: values::version(stamp, &value), bells: stored.bells });
-        // No bell rings for the waiters of this client.
+        // No bell rings for the waiters of this client, also for one whose claim has no answer yet (W1).
+        if to_ring.contains(&self.bell) {
+            self.waiters.note_message();
+        }
         self.waiters.note(name, &Seen { version: version.clone(), record: stored.record, ..*seen });
         if to_ring.contains(&self.bell) {
             self.waiters.came.notify_one(); // an offer ends sooner than the lease before it

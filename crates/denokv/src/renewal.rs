@@ -12,33 +12,40 @@ use futures_util::future::join_all;
 
 use crate::{client::Client, connection::MAX_KEYS, values};
 
+/// One write renews all grants of a lock, since two writes of one value would be in each other's way.
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    let batches = claims.chunks(MAX_KEYS).map(|batch| renew_batch(client, batch));
-    join_all(batches).await.into_iter().flatten().collect()
+    let mut places: Vec<_> = (0..claims.len()).collect();
+    places.sort_by_key(|place| claims[*place].name());
+    let sorted: Vec<_> = places.iter().map(|place| claims[*place].clone()).collect();
+    let locks: Vec<_> = sorted.chunk_by(|a, b| a.name() == b.name()).collect();
+    let answers = join_all(locks.chunks(MAX_KEYS).map(|locks| renew_batch(client, locks))).await;
+    let mut answers: Vec<_> = places.into_iter().zip(answers.into_iter().flatten()).collect();
+    answers.sort_by_key(|(place, _)| *place);
+    answers.into_iter().map(|(_, answer)| answer).collect()
 }
 
-/// If the grants cannot be renewed together, each is renewed by itself, so that it disturbs no other (R1).
-async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    if claims.len() > 1
-        && let Some(counted_from) = renew_together(client, claims).await
+/// If the locks cannot be renewed together, each is renewed by itself, so that it disturbs no other (R1).
+async fn renew_batch(client: &Client, locks: &[&[Arc<Claim>]]) -> Vec<Result<Renewal, Error>> {
+    if locks.len() > 1
+        && let Some(counted_from) = renew_together(client, locks).await
     {
-        return claims.iter().map(|claim| Ok(Renewal::Renewed { counted_from, ttl: claim.ttl.get() })).collect();
+        let claims = locks.iter().copied().flatten();
+        return claims.map(|claim| Ok(Renewal::Renewed { counted_from, ttl: claim.ttl.get() })).collect();
     }
-    join_all(claims.iter().map(|claim| records::renew(client, claim))).await
+    join_all(locks.iter().map(|claims| records::renew(client, claims))).await.into_iter().flatten().collect()
 }
 
-/// Renews all by one read and one write. `None` after any failure, and if one of the locks has a second holder or a waiter.
-async fn renew_together(client: &Client, claims: &[Arc<Claim>]) -> Option<Sent> {
-    let keys: Vec<_> = claims.iter().map(|claim| client.lock_key(claim.name())).collect();
+/// Renews all by one read and one write. `None` after any failure, and if one of the locks has a waiter.
+async fn renew_together(client: &Client, locks: &[&[Arc<Claim>]]) -> Option<Sent> {
+    let keys: Vec<_> = locks.iter().map(|claims| client.lock_key(claims[0].name())).collect();
     let read = client.database.read(keys.iter().map(|key| values::all_parts(key)).collect()).await.ok()?;
     let (mut checks, mut changes) = (Vec::new(), Vec::new());
-    for (place, (claim, key)) in claims.iter().zip(&keys).enumerate() {
+    for (place, (claims, key)) in locks.iter().zip(&keys).enumerate() {
         let mut seen = client.seen(&read, read.ranges.get(place)?, key).ok()?;
-        // The second holder may be in this batch too, and its write would undo this one.
-        if seen.record.holders.len() > 1 || !seen.record.waiters.is_empty() {
+        if !seen.record.waiters.is_empty() {
             return None;
         }
-        seen.record.renew(seen.now, claim).ok()?;
+        claims.iter().try_for_each(|claim| seen.record.renew(seen.now, claim)).ok()?;
         let found = seen.version.map(|version| version.of_value);
         checks.push(values::unchanged(key, found));
         changes.extend(values::written(key, found, Some(&serde_json::to_vec(&seen.record).ok()?)));

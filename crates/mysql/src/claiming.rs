@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    claim::{Claim, Claimed, Grant, Mode, Patience},
+    claim::{Claim, Claimed, Grant, Mode, Patience, Want},
     clock::Sent,
     error::{Error, Operation},
     fence::Fence,
@@ -18,7 +18,7 @@ use crate::{
     statements, waiting,
 };
 
-/// The statement that can grant an exclusive lock by itself.
+/// The statement that can grant a lock by itself.
 #[derive(Clone, Copy)]
 enum Step {
     Take,
@@ -88,27 +88,30 @@ fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
 
 /// Takes or confirms a lock by one statement, if its condition is met.
 async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> Result<Option<Grant>, Error> {
-    if !matches!(claim.holding.wants(), [want] if want.mode == Mode::Exclusive) {
-        return Ok(None);
-    }
-    let statement = match step {
-        Step::Take if client.waiters.is_awaited(claim.name()) => return Ok(None),
-        Step::Take => {
+    let [Want { mode, .. }] = claim.holding.wants() else { return Ok(None) };
+    let statement = match (step, mode) {
+        (Step::Take, Mode::Exclusive) if !client.waiters.is_awaited(claim.name()) => {
             statements::take(&client.namespace, claim, &client.particulars.of(&claim.claimant, statements::json))
         }
         // The offer may name an earlier session, and a late statement must not write one.
-        Step::Confirm if Sign::of(&claim.claimant).is_some() => return Ok(None),
-        Step::Confirm => statements::confirm(&client.namespace, claim),
+        (Step::Confirm, _) if Sign::of(&claim.claimant).is_some() => return Ok(None),
+        (Step::Confirm, Mode::Exclusive) => statements::confirm(&client.namespace, claim),
+        // Many readers get their offers at once, and each must confirm within a second.
+        (Step::Confirm, Mode::Shared) => statements::renew_among_others(&client.namespace, claim),
+        _ => return Ok(None),
     };
     let counted_from = Sent::now(&*client.clock);
     let answer = unless_conflict(client.connection.call(statement).await).map_err(of(claim))?;
     let Some(answer) = answer.filter(|answer| answer.changed > 0) else { return Ok(None) };
-    let fence = Fence::new(answer.number).ok_or_else(failure::unexpected_answer).map_err(of(claim))?;
+    let fence = Fence::new(answer.number); // a reader has none before the first writer (F3)
+    if fence.is_none() && *mode == Mode::Exclusive {
+        return Err(of(claim)(failure::unexpected_answer()));
+    }
     if let Step::Confirm = step {
         client.waiters.remove(claim.owner(), claim.name());
         client.waiters.set_wanted(claim.owner());
     }
-    Ok(Some(Grant::new(counted_from, Some(claim.ttl.get()), Some(fence))))
+    Ok(Some(Grant::new(counted_from, Some(claim.ttl.get()), fence)))
 }
 
 fn of(claim: &Claim) -> impl Fn(Failure) -> Error {

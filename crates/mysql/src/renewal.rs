@@ -18,21 +18,16 @@ use crate::{
 /// Locks renewed by one statement. Their rows stay locked until it ends.
 const BATCH: usize = 250;
 
-/// Renews exclusive grants together, and each other one by itself.
+/// Renews exclusive grants together, and each other one by itself. No statement needs the version of a row, so waiters that come
+/// and go cannot make it fail.
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
     let mut answers = Vec::with_capacity(claims.len());
-    for alike in claims.chunk_by(|a, b| a.ttl == b.ttl && is_alone(a) == is_alone(b)) {
-        if is_alone(&alike[0]) {
-            for batch in alike.chunks(BATCH) {
-                answers.extend(renew_exclusive(client, batch).await);
-            }
-        } else {
-            for claim in alike {
-                answers.push(records::renew(client, claim).await);
-            }
+    for alike in claims.chunk_by(|a, b| a.ttl == b.ttl && is_alone(a) && is_alone(b)) {
+        for batch in alike.chunks(BATCH) {
+            answers.extend(renew_batch(client, batch).await);
         }
     }
-    // A batch does not look at signs, and the server may not know yet that this client has given up a connection.
+    // A statement does not look at signs, and the server may not know yet that this client has given up a connection.
     for (claim, answer) in claims.iter().zip(&mut answers) {
         if client.has_lost_session(claim) {
             *answer = Ok(Renewal::Lost(LossReason::SessionExpired));
@@ -47,10 +42,10 @@ fn is_alone(claim: &Claim) -> bool {
 
 /// One lease that was lost, or whose row somebody has locked, must not disturb the others (R1). To find a lost one, the client halves
 /// the batch: two statements for each lease could take longer than the watchdog waits for all.
-async fn renew_exclusive(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    let part = match renew_batch(client, claims).await {
+async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    let part = match renew_in_one_statement(client, claims).await {
         Ok(Some(renewal)) => return claims.iter().map(|_| Ok(renewal)).collect(),
-        Ok(None) if claims.len() == 1 => return vec![records::renew(client, &claims[0]).await],
+        Ok(None) if claims.len() == 1 => return records::renew(client, claims).await,
         Ok(None) => claims.len().div_ceil(2),
         // Each half with the locked row would wait for it again.
         Err(failure) if failure.cause == Cause::Locked && claims.len() > 1 => 1,
@@ -58,7 +53,7 @@ async fn renew_exclusive(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<R
     };
     let mut answers = Vec::with_capacity(claims.len());
     for some in claims.chunks(part) {
-        answers.extend(Box::pin(renew_exclusive(client, some)).await);
+        answers.extend(Box::pin(renew_batch(client, some)).await);
     }
     answers
 }
@@ -80,12 +75,16 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
     Ok(Some(held.map_or_else(Renewal::Lost, |()| Renewal::Renewed { counted_from: seen.sent, ttl: claim.ttl.get() })))
 }
 
-/// `None` unless all were renewed. The statement needs no version of the row, so waiters that come and go cannot make it fail.
-async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Result<Option<Renewal>, Failure> {
-    let ttl = claims[0].ttl;
-    let mut text = statements::renew(&client.namespace, claims.iter().map(|claim| &**claim), ttl.millis());
+/// `None` unless all were renewed.
+async fn renew_in_one_statement(client: &Client, claims: &[Arc<Claim>]) -> Result<Option<Renewal>, Failure> {
+    let (namespace, ttl) = (&client.namespace, claims[0].ttl);
+    let (mut text, in_no_session) = if is_alone(&claims[0]) {
+        (statements::renew(namespace, claims.iter().map(|claim| &**claim), ttl.millis()), statements::IN_NO_SESSION)
+    } else {
+        (statements::renew_among_others(namespace, &claims[0]), statements::OTHERS_IN_NO_SESSION)
+    };
     if !claims.iter().all(|claim| client.got_in_session(claim)) {
-        text += statements::IN_NO_SESSION; // another client's session may have ended
+        text += in_no_session; // another client's session may have ended
     }
     let counted_from = Sent::now(&*client.clock);
     let answer = unless_conflict(client.connection.call(text).await)?;

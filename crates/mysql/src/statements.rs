@@ -42,6 +42,8 @@ pub(crate) const TABLES: &str = include_str!("sql/tables.sql");
 pub(crate) const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
 const COLUMNS: &str = "version, served, fence, owner, ttl, since, expires_at, claimant, others";
+/// The column `others` as the functions for JSON need it.
+const OTHERS: &str = "CONVERT(others USING utf8mb4)";
 
 /// Two numbers of a row. Both begin with the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
@@ -144,16 +146,15 @@ pub(crate) fn release(namespace: &Namespace, name: &LockName, owner: &Owner) -> 
 /// Releases a lock and offers it to the first waiter, if that one wants it alone and its client is alive: what
 /// [`Record::release`] does, in one statement. So a lock for which many wait passes on without a conflict.
 pub(crate) fn hand_over(namespace: &Namespace, name: &LockName, owner: &Owner) -> String {
-    let others = "CONVERT(others USING utf8mb4)";
-    let next = |part: &str| format!("JSON_UNQUOTE(JSON_EXTRACT({others}, '$.waiters[0].{part}'))");
+    let next = |part: &str| format!("JSON_UNQUOTE(JSON_EXTRACT({OTHERS}, '$.waiters[0].{part}'))");
     let (next_owner, now_ms) = (next("owner"), format!("{NOW} DIV 1000"));
     format!(
         "UPDATE fencepost_locks SET version = version + 1, served = served + 1, \
          fence = (GREATEST((fence >> {TAG_BITS}) + 1, {NOW} DIV {TICK_US}) << {TAG_BITS}) \
          | (CAST(CONV(RIGHT({next_owner}, 16), 16, 10) AS UNSIGNED) % {TAGS}), \
          owner = UNHEX({next_owner}), ttl = {}, since = {now_ms}, expires_at = {now_ms} + LEAST(ttl, {}), \
-         claimant = JSON_EXTRACT({others}, '$.waiters[0].claimant'), \
-         others = IF(JSON_LENGTH({others}, '$.waiters') > 1, JSON_REMOVE({others}, '$.waiters[0]'), NULL) \
+         claimant = JSON_EXTRACT({OTHERS}, '$.waiters[0].claimant'), \
+         others = IF(JSON_LENGTH({OTHERS}, '$.waiters') > 1, JSON_REMOVE({OTHERS}, '$.waiters[0]'), NULL) \
          WHERE {} AND owner = {} AND expires_at > {now_ms} AND {} = 'exclusive' AND {} > {now_ms}",
         next("ttl"),
         CONFIRM_WITHIN.as_millis(),
@@ -176,8 +177,27 @@ pub(crate) fn renew<'a>(namespace: &Namespace, claims: impl Iterator<Item = &'a 
     )
 }
 
+/// Extends the grant of a reader or of permits that has not ended. The row's fence becomes the number of the answer.
+pub(crate) fn renew_among_others(namespace: &Namespace, claim: &Claim) -> String {
+    let (owner, ttl, now_ms) = (claim.owner(), claim.ttl.millis(), format!("{NOW} DIV 1000"));
+    let found = format!("JSON_UNQUOTE(JSON_SEARCH({OTHERS}, 'one', '{owner}', NULL, '$.holders[*].owner'))");
+    let path = |field: &str| format!("REPLACE({found}, 'owner', '{field}')");
+    let number = |field: &str| format!("CAST(JSON_EXTRACT({OTHERS}, {}) AS SIGNED)", path(field));
+    let expires = number("expires");
+    format!(
+        "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), \
+         others = JSON_SET({OTHERS}, {}, GREATEST({expires}, {now_ms} + {ttl})) \
+         WHERE {} AND {} = {ttl} AND {expires} > {now_ms}",
+        path("expires"),
+        at(namespace, claim.name()),
+        number("ttl"),
+    )
+}
+
 /// One more condition for [`renew`]: the holder's record names no session.
 pub(crate) const IN_NO_SESSION: &str = " AND LOCATE('fencepost.session', claimant) = 0";
+/// The same for [`renew_among_others`].
+pub(crate) const OTHERS_IN_NO_SESSION: &str = " AND LOCATE('fencepost.session', others) = 0";
 
 /// Lets a lease last for its TTL from now. A statement that comes late must not undo a later one (T1). So it never shortens the
 /// lease, and a change of the TTL has the row's version as its condition.

@@ -7,13 +7,13 @@
 //! what happens most often, as MySQL does with one statement. Rejected: a store of its own around these two steps, which would
 //! leave no place for such ways.
 
-use std::{future::Future, time::Duration};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use super::{ClaimOutcome, Full, Lines, MAX_CLAIMS, Now, Record};
 use crate::{
     backoff::Backoff,
     claim::{Claim, Claimed, Forced, Grant, Holding, LossReason, Patience, Release, Renewal},
-    clock::{self, Clock, Sent},
+    clock::{self, Clock, Moment, Sent},
     error::{Applied, Error, ErrorKind, Operation},
     fence::Fence,
     name::LockName,
@@ -74,11 +74,15 @@ pub async fn change<R: Records, T: Send>(
     name: &LockName,
     verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
 ) -> Result<(T, Seen<R::Version>), Error> {
-    match change_once(records, name, &verb).await {
+    repeated_if_unclear(|| change_once(records, name, &verb)).await
+}
+
+async fn repeated_if_unclear<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
+    match request().await {
         Err(first) if first.kind() == ErrorKind::Unavailable && first.applied() == Applied::Unknown => {
-            change_once(records, name, &verb).await.map_err(Error::outcome_unknown)
+            request().await.map_err(Error::outcome_unknown)
         }
-        changed => changed,
+        answer => answer,
     }
 }
 
@@ -94,18 +98,29 @@ pub async fn change_once<R: Records, T: Send>(
     if let Some(changed) = try_change(records, name, &verb).await? {
         return Ok(changed);
     }
-    let retries = async {
-        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-        for _ in 0..MAX_CONFLICTS {
-            if let Some(changed) = try_change(records, name, &verb).await? {
-                return Ok(changed);
-            }
-            clock::sleep(records.clock(), backoff.pause()).await;
+    records.lines().in_turn(name, Box::pin(try_until(records, name, &verb, Moment::END))).await
+}
+
+/// Tries again after each conflict, but begins no further try after `until`.
+async fn try_until<R: Records, T: Send>(
+    records: &R,
+    name: &LockName,
+    verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
+    until: Moment,
+) -> Result<(T, Seen<R::Version>), Error> {
+    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+    for _ in 0..MAX_CONFLICTS {
+        if let Some(changed) = try_change(records, name, &verb).await? {
+            return Ok(changed);
         }
-        let said = "too many clients changed the lock at the same time";
-        Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied())
-    };
-    records.lines().in_turn(name, Box::pin(retries)).await
+        let pause = backoff.pause();
+        if records.clock().now().after(pause) >= until {
+            break;
+        }
+        clock::sleep(records.clock(), pause).await;
+    }
+    let said = "too many clients changed the lock at the same time";
+    Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied())
 }
 
 /// `None` if another change came between reading and replacing.
@@ -114,7 +129,7 @@ async fn try_change<R: Records, T: Send>(
     name: &LockName,
     verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
 ) -> Result<Option<(T, Seen<R::Version>)>, Error> {
-    let seen = records.read(name).await?;
+    let seen = repeated_if_unclear(|| records.read(name)).await.map_err(Error::not_applied)?;
     let mut next = seen.record.clone();
     let outcome = verb(&mut next, seen.now).map_err(full::<R>)?;
     if next == seen.record {
@@ -169,13 +184,21 @@ pub async fn claim<R: Records>(
     Ok((claimed, seen))
 }
 
-/// Renews a grant.
+/// Renews grants of one lock by one change. Answers for each of them, in their order.
 ///
-/// # Errors
-/// Those of the store.
-pub async fn renew<R: Records>(records: &R, claim: &Claim) -> Result<Renewal, Error> {
-    let renewed = change(records, claim.name(), |record, now| Ok(record.renew(now, claim))).await;
-    renewed.map(|changed| renewal(claim, changed)).map_err(during::<R>(Operation::Renew, claim.name()))
+/// A renewal does not stand in [line](Lines) behind the client's claims. It gives up after a quarter of the TTL, because the
+/// watchdog waits only for a third, and needs the answers for its other locks too (R1).
+pub async fn renew<R: Records>(records: &R, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    let Some(shortest) = claims.iter().min_by_key(|claim| claim.ttl) else { return Vec::new() };
+    let (name, until) = (shortest.name(), records.clock().now().after(shortest.ttl.get() / 4));
+    let renew_all =
+        |record: &mut Record, now| Ok(claims.iter().map(|claim| record.renew(now, claim)).collect::<Vec<_>>());
+    match repeated_if_unclear(|| try_until(records, name, renew_all, until)).await {
+        Ok((outcomes, seen)) => {
+            claims.iter().zip(outcomes).map(|(claim, outcome)| Ok(renewal(claim, outcome, seen.sent))).collect()
+        }
+        Err(error) => claims.iter().map(|_| Err(during::<R>(Operation::Renew, name)(error.copied()))).collect(),
+    }
 }
 
 /// Turns an exclusive grant into a shared one.
@@ -184,12 +207,13 @@ pub async fn renew<R: Records>(records: &R, claim: &Claim) -> Result<Renewal, Er
 /// Those of the store.
 pub async fn downgrade<R: Records>(records: &R, claim: &Claim) -> Result<Renewal, Error> {
     let downgraded = change(records, claim.name(), |record, now| record.downgrade(now, claim)).await;
-    downgraded.map(|changed| renewal(claim, changed)).map_err(during::<R>(Operation::Renew, claim.name()))
+    let (outcome, seen) = downgraded.map_err(during::<R>(Operation::Renew, claim.name()))?;
+    Ok(renewal(claim, outcome, seen.sent))
 }
 
-fn renewal<V>(claim: &Claim, (outcome, seen): (Result<(), LossReason>, Seen<V>)) -> Renewal {
+fn renewal(claim: &Claim, outcome: Result<(), LossReason>, counted_from: Sent) -> Renewal {
     match outcome {
-        Ok(()) => Renewal::Renewed { counted_from: seen.sent, ttl: claim.ttl.get() },
+        Ok(()) => Renewal::Renewed { counted_from, ttl: claim.ttl.get() },
         Err(reason) => Renewal::Lost(reason),
     }
 }

@@ -2,6 +2,7 @@
 //! store's own.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
 
+mod distance;
 mod proxies;
 mod recipe;
 #[path = "../../../conformance/src/steps/bare.rs"]

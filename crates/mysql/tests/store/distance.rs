@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Mode, Renewal},
+    error::Applied,
     store::Store,
 };
 use fencepost_mysql::MysqlStore;
@@ -11,6 +12,8 @@ use fencepost_servers::{Condition, MysqlServer, Network};
 use futures_util::future::join_all;
 
 use super::*;
+
+const ALONE: Mode = Mode::Exclusive;
 
 async fn far_client(server: &MysqlServer, options: &str) -> (Arc<MysqlStore>, Network) {
     let network = Network::before(server.address()).await.unwrap();
@@ -37,19 +40,54 @@ async fn r1_a_lost_lease_does_not_hold_up_the_others_of_its_batch() {
 async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
     let server = MysqlServer::start();
     let ((far, network), near) = (far_client(&server, "").await, client(&server).await);
-    let held = take(&far, "x", TTL).await;
-    network.set(Condition::SlowReplies(ms(300)));
-    let come_and_go = async {
-        loop {
-            let waiter = claim("x", TTL);
-            queued(&near, &waiter).await;
-            release(&near, &waiter).await;
+    let permit = Mode::Permits { count: 1, of: 1 };
+    for (lock, held, wanted) in [("alone", ALONE, ALONE), ("read", Mode::Shared, ALONE), ("permit", permit, permit)] {
+        let held = claim_as(lock, TTL, held);
+        granted(&far, &held).await;
+        network.set(Condition::SlowReplies(ms(300)));
+        let come_and_go = async {
+            loop {
+                let waiter = claim_as(lock, TTL, wanted);
+                queued(&near, &waiter).await;
+                release(&near, &waiter).await;
+            }
+        };
+        tokio::select! {
+            renewal = within(SOON, lock, renewed(&far, &held)) => assert!(is_renewed(&renewal), "{renewal:?}"),
+            never = come_and_go => never,
         }
-    };
-    tokio::select! {
-        renewal = within(SOON, "an answer", renewed(&far, &held)) => assert!(matches!(renewal, Ok(Renewal::Renewed { .. }))),
-        never = come_and_go => never,
+        network.set(Condition::Fair);
     }
+}
+
+/// If each replaced the row, only one of them would succeed in a round trip, and an offer lasts for a second.
+#[tokio::test(flavor = "multi_thread")]
+async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_writer() {
+    let server = MysqlServer::start();
+    let near = client(&server).await;
+    let (writer, mut readers) = (take(&near, "x", TTL).await, Vec::new());
+    for _ in 0..10 {
+        let (far, network) = far_client(&server, "").await;
+        readers.push((queue(&far, &claim_as("x", TTL, Mode::Shared)).await, network));
+    }
+    let _next_writer = queue(&near, &claim("x", TTL)).await;
+    readers.iter().for_each(|(_, network)| network.set(Condition::SlowReplies(ms(100))));
+    let fence = near.inspect(None).await.unwrap()[0].holders[0].fence;
+    release(&near, &writer).await;
+    for (turn, _network) in readers {
+        assert_eq!(within(SOON, "each reader is in", turn).await.unwrap().unwrap().fence, fence);
+    }
+}
+
+/// The client has sent no write, so it must not doubt whether the store has released the lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_release_whose_read_fails_has_had_no_effect() {
+    let server = MysqlServer::start();
+    let (store, network) = far_client(&server, "timeout=500ms&connect_timeout=500ms").await;
+    let reader = claim_as("x", TTL, Mode::Shared);
+    granted(&store, &reader).await;
+    network.set(Condition::SlowReplies(TTL));
+    assert_eq!(store.release(&reader.holding).await.unwrap_err().applied(), Applied::No);
 }
 
 #[tokio::test(flavor = "multi_thread")]

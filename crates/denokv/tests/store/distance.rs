@@ -1,0 +1,74 @@
+//! A client whose requests take long.
+
+use std::{pin::pin, sync::Arc};
+
+use fencepost_core::{
+    claim::{Mode, Patience},
+    store::Store,
+};
+use fencepost_denokv::DenoKvStore;
+use fencepost_servers::{Condition, DenoKvServer, Network};
+use futures_util::FutureExt;
+
+use super::*;
+
+async fn far_client(server: &DenoKvServer) -> (Arc<DenoKvStore>, Network) {
+    let network = Network::before(server.address()).await.unwrap();
+    (open(&format!("denokv://{}?token={}", network.address, server.token())).await.unwrap(), network)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_the_permits_of_one_client_are_not_in_each_others_way() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let (store, network) = far_client(&server).await;
+    let permit = |number: u32| claim_as(["a", "b"][number as usize % 2], TTL, Mode::Permits { count: 1, of: 50 });
+    let claims: Vec<_> = (0..100).map(permit).collect();
+    for claim in &claims {
+        granted(&store, claim).await;
+    }
+    release(&store, &claims[7]).await;
+    // One after the other, they would take 10 s.
+    network.set(Condition::SlowReplies(ms(100)));
+    let answers = within(SOON, "all are answered", store.renew(&claims)).await;
+    assert_eq!((0..100).filter(|place| !is_renewed(&answers[*place])).collect::<Vec<_>>(), [7]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_a_lock_that_others_change_all_the_time_costs_no_other_lease() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let ((far, network), near) = (far_client(&server).await, open(&server.url()).await.unwrap());
+    let ttl = Duration::from_secs(12);
+    let held = [take(&far, "contended", ttl).await, take(&far, "quiet", ttl).await];
+    network.set(Condition::SlowReplies(ms(200)));
+    let come_and_go = async {
+        loop {
+            let waiter = claim("contended", TTL);
+            queued(&near, &waiter).await;
+            release(&near, &waiter).await;
+        }
+    };
+    tokio::select! {
+        answers = within(ttl / 3, "the watchdog still waits", far.renew(&held)) => assert!(is_renewed(&answers[1])),
+        never = come_and_go => never,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_waiter_whose_turn_comes_before_it_has_read_its_answer_wakes() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let (store, other) = (open(&server.url()).await.unwrap(), open(&server.url()).await.unwrap());
+    // The client's watch is open already, so it does not look at all locks when the waiter comes.
+    take(&other, "y", TTL).await;
+    let _turn = queue(&store, &claim("y", TTL)).await;
+    tokio::time::sleep(ms(500)).await;
+
+    let (holder, waiter) = (take(&store, "x", TTL).await, claim("x", TTL));
+    let mut claiming = pin!(store.claim(&waiter, Patience::Queue));
+    while other.inspect(Some(waiter.name())).await.unwrap()[0].waiters.is_empty() {
+        assert!(claiming.as_mut().now_or_never().is_none());
+        tokio::time::sleep(ms(200)).await;
+    }
+    release(&store, &holder).await;
+    assert!(matches!(claiming.await, Ok(Claimed::Queued(_))));
+    within(SOON, "the turn comes", store.turn(&waiter)).await.unwrap();
+}

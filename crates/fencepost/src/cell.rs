@@ -184,6 +184,11 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
         self.decoded(self.raw.read_to_change().await?)
     }
 
+    /// How long the value that was `seen` still exists. `None` if it does not expire, or has changed.
+    pub(crate) async fn expires_in(&self, seen: Expected) -> Result<Option<Duration>, Error> {
+        Ok(self.raw.read().await?.filter(|cell| seen.matches(Some(cell))).and_then(|cell| cell.expires_in))
+    }
+
     /// Writes `value` if nobody has changed the cell since `found`. Otherwise answers the newer value.
     pub(crate) async fn write(&self, found: &Versioned<T>, value: &T) -> Result<Result<Version, Versioned<T>>, Error> {
         match self.set(found.seen, Some(value)).await? {

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     site::{Site, Verdict},
-    steps::{LONG, SOON, locks_with_cells, ms, now, within},
+    steps::{LONG, SOON, eventually, locks_with_cells, ms, now, within},
 };
 
 /// Whole seconds, which is as fine as some stores count.
@@ -123,5 +123,18 @@ pub async fn a_turn_that_is_given_back_is_due_again(site: &dyn Site) -> Verdict 
     assert_eq!(by.pid, std::process::id());
     turn.give_back().await.expect("given back");
     assert!(matches!(work.claim().await.expect("an answer"), Due::Now(_)));
+    Ok(())
+}
+
+/// Somebody has typed days for minutes, and corrects it.
+pub async fn a_shorter_period_counts_at_once(site: &dyn Site) -> Verdict {
+    let locks = locks_with_cells(site).await?;
+    let is_due = async |period| {
+        let work = locks.once_per("w", period).expect("a period");
+        matches!(work.claim().await.expect("an answer"), Due::Now(_))
+    };
+    assert!(is_due(LONG * 100).await);
+    assert!(!is_due(LONG).await, "that one has not passed either");
+    eventually(SOON, "the work is due", async || is_due(ms(100)).await).await;
     Ok(())
 }

@@ -2,7 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{cells::Version, claim::Claimant, clock::wall_unix_ms, error::Error, limits::Ttl, name::LockName};
+use fencepost_core::{
+    cells::{Expected, Version},
+    claim::Claimant,
+    clock::wall_unix_ms,
+    error::Error,
+    limits::Ttl,
+    name::LockName,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{cell::Cell, client::Client};
@@ -12,6 +19,8 @@ use crate::{cell::Cell, client::Client};
 /// The first client that asks gets the turn. No other client gets one until the period has passed, counted from then on
 /// the store's clock. This is no lock: work that takes longer than the period can overlap with the next turn. If that
 /// matters, take a lock too, as `fencepost run --once-per` does.
+///
+/// If you shorten the period, the new one counts at once. A longer one counts from the next turn on.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -38,6 +47,9 @@ pub struct OncePer {
 struct Taken {
     claimant: Claimant,
     since_unix_ms: u64,
+    /// The period of that client, after which the cell expires. Earlier versions did not store it.
+    #[serde(default)]
+    period_ms: u64,
 }
 
 /// The outcome of [`OncePer::claim`].
@@ -82,16 +94,27 @@ impl OncePer {
     pub async fn claim(&self) -> Result<Due, Error> {
         let mut found = self.cell.fetch().await?;
         loop {
-            if let Some(taken) = found.value {
+            if let Some(taken) = found.value.take()
+                && !self.has_passed_since(&taken, found.seen).await?
+            {
                 return Ok(Due::Later { by: taken.claimant, since_unix_ms: taken.since_unix_ms });
             }
-            let taken =
-                Taken { claimant: (*self.client.claimant).clone(), since_unix_ms: wall_unix_ms(&*self.client.clock) };
+            let taken = Taken {
+                claimant: (*self.client.claimant).clone(),
+                since_unix_ms: wall_unix_ms(&*self.client.clock),
+                period_ms: self.period.as_millis() as u64,
+            };
             match self.cell.write(&found, &taken).await? {
                 Ok(version) => return Ok(Due::Now(Turn { cell: self.cell.clone(), version })),
                 Err(newer) => found = newer,
             }
         }
+    }
+
+    /// Whether this client's period has passed since a turn with a longer one, by the store's clock.
+    async fn has_passed_since(&self, taken: &Taken, seen: Expected) -> Result<bool, Error> {
+        let longer_by = Duration::from_millis(taken.period_ms).saturating_sub(self.period);
+        Ok(!longer_by.is_zero() && self.cell.expires_in(seen).await?.is_some_and(|left| left <= longer_by))
     }
 }
 
@@ -107,5 +130,23 @@ impl Turn {
     /// If you drop the future, the turn may be given back or not.
     pub async fn give_back(self) -> Result<(), Error> {
         self.cell.remove(self.version).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fencepost_core::cells::Change;
+
+    use super::*;
+    use crate::Locks;
+
+    #[tokio::test]
+    async fn a_turn_that_was_stored_without_its_period_lasts_until_it_expires() {
+        let locks = Locks::open("memory:first-period").await.unwrap();
+        let stored = r#"{"claimant":{"host":"h","pid":7,"user":"u"},"since_unix_ms":5}"#;
+        let change = Change::write(LockName::new("period/w").unwrap(), Expected::Absent, stored.as_bytes()).unwrap();
+        locks.store().cells().unwrap().change(&change.expiring(Ttl::DEFAULT)).await.unwrap();
+        let due = locks.once_per("w", Ttl::MIN).unwrap().claim().await.unwrap();
+        assert!(matches!(due, Due::Later { by, since_unix_ms: 5 } if by.pid == 7));
     }
 }

@@ -327,12 +327,15 @@ impl<P: Purpose> Once<P> {
     }
 
     /// Why there is no result while another client does the work. The label of its lease has the fingerprint.
-    fn refusal(&self, busy: Contention) -> Refusal {
+    fn refusal(&self, mut busy: Contention) -> Refusal {
         let theirs = busy.holder.as_ref().and_then(|holder| label(&holder.claimant, PAYLOAD));
-        match (&self.fingerprint, theirs, &busy.holder) {
-            (Some(_), theirs, Some(_)) if theirs != self.fingerprint.as_ref() => Refusal::OtherPayload,
-            _ => Refusal::InProgress(Box::new(busy)),
+        if self.fingerprint.is_some() && busy.holder.is_some() && theirs != self.fingerprint.as_ref() {
+            return Refusal::OtherPayload;
         }
+        if let Some(holder) = &mut busy.holder {
+            holder.claimant.labels.retain(|(key, _)| key != PAYLOAD); // a hash tells people nothing
+        }
+        Refusal::InProgress(Box::new(busy))
     }
 }
 

@@ -87,11 +87,7 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::InProgress(busy) => match &busy.holder {
-                Some(holder) => {
-                    let mut worker = holder.claimant.clone();
-                    worker.labels.retain(|(key, _)| key != PAYLOAD); // a hash tells people nothing
-                    write!(f, "{worker} is doing this work now; try again later")
-                }
+                Some(holder) => write!(f, "{} is doing this work now; try again later", holder.claimant),
                 None => f.write_str("another client is doing this work now; try again later"),
             },
             Refusal::OtherPayload => f.write_str("another request has used this key; use a new key for a new request"),

@@ -90,7 +90,9 @@ fn store_help() -> String {
     format!("URL of the store that keeps the locks: {urls} [default: a directory in the user's state directory]")
 }
 
+// clap builds only the flags of the verb that is called. A doc comment on a group of flags would then replace the verb's help.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Verb {
     /// Run a command while holding a lock, several locks, or permits of a semaphore
     ///
@@ -333,4 +335,24 @@ fn names_between_dashes(mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     }
     arguments.remove(first);
     Some(arguments)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, CommandFactory};
+
+    use super::*;
+
+    fn descriptions(command: &Command) -> Vec<String> {
+        let verbs = command.get_subcommands().filter(|verb| verb.get_name() != "help");
+        let own = format!("{:?} {:?}", command.get_about(), command.get_long_about());
+        [own].into_iter().chain(verbs.flat_map(descriptions)).collect()
+    }
+
+    #[test]
+    fn the_flags_of_a_verb_leave_its_description_alone() {
+        let mut built = Arguments::command();
+        built.build();
+        assert_eq!(descriptions(&built), descriptions(&Arguments::command()));
+    }
 }

@@ -42,6 +42,7 @@ Exit codes:
   128+n  signal n ended `lab`";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Lab {
     /// List the scenarios, and the expected verdict for each store
     ///

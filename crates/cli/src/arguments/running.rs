@@ -16,7 +16,7 @@ use crate::{exit, guardian::plan::OnLost};
 /// descriptors into one message to the guardian, which takes 253.
 const MAX_LOCKS: usize = 250;
 
-/// What is to be held, and how.
+// What is to be held, and how.
 #[derive(Debug, Args)]
 pub(crate) struct Wanted {
     /// The names of the locks; `fencepost` holds all of them or none. For a name that begins with a dash: -- NAME -- COMMAND
@@ -186,7 +186,7 @@ impl Once {
     }
 }
 
-/// How a command is run, whatever is held.
+// How a command is run, whatever is held.
 #[derive(Debug, Args)]
 pub(crate) struct Guarded {
     /// Fail if the store issues no fences
@@ -230,7 +230,7 @@ impl Guarded {
     }
 }
 
-/// How a lock is taken.
+// How a lock is taken.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Taking {
     /// How long the lock stays held if this process dies, on stores with a TTL; 10ms to 365d

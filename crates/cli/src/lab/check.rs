@@ -26,7 +26,7 @@ pub(crate) struct Check {
     limits: Limits,
 }
 
-/// Where a history is from.
+// Where a history is from.
 #[derive(Debug, Args)]
 pub(super) struct Source {
     /// The file with the history; - for stdin
@@ -37,7 +37,7 @@ pub(super) struct Source {
     rest: bool,
 }
 
-/// What is borne.
+// What the checker tolerates.
 #[derive(Debug, Args)]
 struct Limits {
     /// How much too early the store may end a lease: its clock can be coarser or faster

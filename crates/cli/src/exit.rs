@@ -37,8 +37,11 @@ pub(crate) const CODES: [(&str, &str); 13] = [
     ("0", "success; for run, once and elect: the command ended with 0"),
     ("64", "the command line or a value in it is wrong"),
     ("65", "once: the key belongs to another command, or the command's output was too long to keep"),
-    ("69", "the store cannot be reached, or did not answer in time"),
-    ("70", "internal error: a corrupt record or a foreign value in the store, a killed guardian, a full disk"),
+    ("69", "the store cannot be reached, is full, or did not answer in time"),
+    (
+        "70",
+        "internal error: a corrupt record or a foreign value in the store, a killed guardian, no room for the output",
+    ),
     ("75", "another client holds the lock, or --once-per is not due; run, once and elect: see --busy-code"),
     ("76", "the lease is lost; run, once and elect have ended the command, or did not start it"),
     ("77", "the store denied permission"),

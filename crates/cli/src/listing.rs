@@ -59,7 +59,7 @@ pub(crate) fn who(global: &Global, name: &LockName) -> Ending {
         Ok(if global.json {
             print_json(&lock)
         } else if lock.is_free() {
-            free(format!("{name} is free"), doubt)
+            free(format!("{name} is free"), running_once(&locks, name).await.or(doubt))
         } else {
             crate::print(&view::table(&[lock]))
         })
@@ -68,11 +68,14 @@ pub(crate) fn who(global: &Global, name: &LockName) -> Ending {
 
 /// Nobody holds a lock or waits for it.
 fn free(said: String, doubt: Option<String>) -> Ending {
-    let ending = Ending::done().saying(said);
-    match doubt {
-        Some(doubt) => ending.adding(doubt),
-        None => ending,
-    }
+    doubt.into_iter().fold(Ending::done().saying(said), Ending::adding)
+}
+
+/// A hint for a user who means a key of `once`, whose lock has another name.
+async fn running_once(locks: &fencepost::Locks, key: &LockName) -> Option<String> {
+    let lock = key.of_kind("once");
+    let holder = look(locks, &lock).await.ok()?.holders.pop()?;
+    Some(format!("{} does the work of this key under the lock {lock}", display::claimant(&holder.claimant)))
 }
 
 /// What is kept beside the locks. Who may only look at locks is shown those.
@@ -90,6 +93,7 @@ fn allowed<T>(global: &Global, answer: Result<Vec<T>, Error>) -> Result<Vec<T>, 
 
 /// Takes a lock from its holder.
 pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
+    let doubt = global.doubt();
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         let name = &verb.name;
@@ -104,7 +108,10 @@ pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
                 let fence = holder.and_then(|holder| holder.fence).map(|fence| fence.get());
                 Ending { fence, ..Ending::coded("broken", 0).saying(format!("{name} was taken from {from}")) }
             }
-            Forced::NotHeld => Ending::coded("not_held", 0).saying(format!("nobody holds {name}; nothing was changed")),
+            Forced::NotHeld => {
+                let ending = Ending::coded("not_held", 0).saying(format!("nobody holds {name}; nothing was changed"));
+                running_once(&locks, name).await.or(doubt).into_iter().fold(ending, Ending::adding)
+            }
             Forced::OtherFence(fence) => {
                 let held = fence.map_or_else(|| "without a fence".into(), |fence| format!("with fence {fence}"));
                 Ending { fence: fence.map(|fence| fence.get()), ..Ending::coded("other_fence", exit::BUSY) }

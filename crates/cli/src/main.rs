@@ -144,8 +144,8 @@ fn nobody_reads() -> bool {
     poll(&mut watched, Some(&at_once)).is_ok() && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Begins to log to stderr: warnings, with `-v` this program's own steps, and what libraries say only when asked for more. Called in
-/// the process that does the work.
+/// Begins to log to stderr: warnings, on a terminal also why it takes long, with `-v` this program's own steps, and with `-vv` what
+/// libraries say. Called in the process that does the work.
 fn log(global: &arguments::Global) {
     // With `--json`, programs read stderr too.
     log_at(global.verbose, !global.quiet && !global.json);
@@ -160,6 +160,9 @@ fn log_at(verbose: u8, warns: bool) {
     };
     let (what, steps) = match verbose {
         0 if !warns => return,
+        0 if std::io::stderr().is_terminal() => {
+            (Targets::new().with_target("fencepost", LevelFilter::INFO), FmtSpan::NONE)
+        }
         0 => (Targets::new().with_target("fencepost", LevelFilter::WARN), FmtSpan::NONE),
         1 => (Targets::new().with_target("fencepost", LevelFilter::DEBUG), FmtSpan::CLOSE),
         _ => (Targets::new().with_default(LevelFilter::TRACE), FmtSpan::NEW | FmtSpan::CLOSE),

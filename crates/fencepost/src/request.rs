@@ -218,6 +218,9 @@ impl Acquire {
                     if given_up || error.retry() == Retry::AfterChange {
                         return Err(error);
                     }
+                    if !std::mem::replace(&mut outage.is_logged, true) {
+                        tracing::info!("{error}; the client tries again");
+                    }
                     if error.owner_is_spent() {
                         self.change_owner()?;
                     }
@@ -388,11 +391,13 @@ impl Drop for Acquire {
 struct Outage {
     since: Option<Moment>,
     backoff: Backoff,
+    is_logged: bool,
 }
 
 impl Default for Outage {
     fn default() -> Self {
-        Self { since: None, backoff: Backoff::new(Duration::from_millis(20), Duration::from_secs(1)) }
+        let backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        Self { since: None, backoff, is_logged: false }
     }
 }
 

@@ -12,7 +12,12 @@ use rustix::{fs::Access, io::Errno};
 use crate::directory::network_file_system;
 use crate::{
     directory::{Site, file_mode_in, shared_with},
+    failure::Failure,
+    files,
     floor::Floor,
+    keys::LOCK_SUFFIX,
+    lockfile::LockFile,
+    record,
 };
 
 #[cfg(target_os = "linux")]
@@ -74,8 +79,7 @@ fn file_system(there: &Path, by_clock: bool) -> Finding {
 
 fn rights(site: &Site, there: &Path) -> Finding {
     const CHECK: &str = "rights";
-    let refused =
-        |why: String| Finding::ok(CHECK, why).matters(Severity::Unusable, "clients can look at locks, and take none");
+    let refused = |why: String| Finding::ok(CHECK, why).matters(Severity::Unusable, "this user can take no locks");
     match rustix::fs::access(there, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK) {
         Ok(()) => Finding::ok(CHECK, format!("this user may write to {}", there.display())),
         Err(Errno::ROFS) => refused(format!("{} is mounted read-only", there.display())).change("mount it with `rw`"),
@@ -94,7 +98,10 @@ fn files(site: &Site) -> Finding {
     let names = fs::read_dir(&site.path).into_iter().flatten().flatten();
     let closed = names.filter(|file| rustix::fs::access(file.path(), Access::READ_OK | Access::WRITE_OK).is_err());
     match closed.count() {
-        0 => match Floor::open(&site.path, site.boot, file_mode_in(&site.path)).and_then(|floor| floor.check()) {
+        0 => match Floor::open(&site.path, site.boot, file_mode_in(&site.path))
+            .and_then(|floor| floor.check())
+            .and_then(|()| check_locks(&site.path))
+        {
             Ok(()) => Finding::ok(CHECK, "this user may use all files in the directory"),
             Err(failure) => unusable(failure.into_error(Operation::Open, None).to_string()),
         },
@@ -105,6 +112,24 @@ fn files(site: &Site) -> Finding {
             shared_with(&site.path).map(open).into_iter().fold(found, Finding::change)
         }
     }
+}
+
+/// Fails for the first file of a lock that a claim would refuse.
+fn check_locks(directory: &Path) -> Result<(), Failure> {
+    for entry in files::entries(directory)? {
+        let path = entry?.path();
+        if path.as_os_str().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes())
+            && let Some(lock) = LockFile::open_to_read(&path)?
+        {
+            let check = || match lock.page(&path)? {
+                page if record::is_new(&page) => Ok(()),
+                page => record::read(&path, &page, record::name_in(&path, &page)?).map(drop),
+            };
+            // A read that overlaps a holder's write can look damaged.
+            check().or_else(|_| check())?;
+        }
+    }
+    Ok(())
 }
 
 fn space(there: &Path) -> Finding {

@@ -106,9 +106,10 @@ pub(crate) fn closed(operation: Operation, name: &LockName) -> Error {
 
 fn system_error(operation: Operation, doing: &'static str, path: &Path, errno: Errno) -> Error {
     let (kind, advice) = match errno {
-        Errno::ACCESS | Errno::PERM | Errno::ROFS => {
+        Errno::ACCESS | Errno::PERM => {
             (ErrorKind::PermissionDenied, "give this user write access to the directory and its files")
         }
+        Errno::ROFS => (ErrorKind::PermissionDenied, "mount it with `rw`, or name another directory"),
         Errno::NOSPC | Errno::DQUOT => {
             (ErrorKind::Unavailable, "free space on the disk; locks that are held stay held")
         }

@@ -138,6 +138,9 @@ impl Store for DirectoryStore {
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
         Box::pin(async move {
+            if matches!(self.site.path.try_exists(), Ok(false)) {
+                return Ok(Forced::NotHeld); // the user may have mistyped the path
+            }
             let forced = listing::force(self.client()?, name, if_fence).await;
             forced.map_err(|failure| failure.into_error(Operation::Force, Some(name)))
         })

@@ -26,6 +26,12 @@ pub(crate) fn in_one_part<B>(mut request: http::Request<B>) -> http::Request<B> 
     request
 }
 
+/// The verbs that can follow the name in this path, unless it has one.
+pub(crate) fn verbs_below(path: &str) -> Option<&'static [&'static str]> {
+    let (rest, verbs) = NAMED.iter().find_map(|(collection, verbs)| Some((path.strip_prefix(collection)?, *verbs)))?;
+    (!rest.contains('/')).then_some(verbs)
+}
+
 fn joined(path: &str) -> Option<String> {
     let (collection, rest, verbs) =
         NAMED.iter().find_map(|(collection, verbs)| Some((collection, path.strip_prefix(collection)?, verbs)))?;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Router, body::Bytes, extract::DefaultBodyLimit, middleware, response::Response, routing::get};
 use fencepost::cell::MAX_CELL_BYTES;
-use http::{HeaderValue, header};
+use http::{HeaderValue, Method, Uri, header};
 use tower_http::timeout::RequestBodyDeadlineLayer;
 use utoipa::{OpenApi, openapi::OpenApiVersion};
 use utoipa_axum::{router::OpenApiRouter, routes};
@@ -13,7 +13,7 @@ use crate::{
     app::App,
     auth, elections, force, health, hold,
     input::Span,
-    leases, once, page,
+    leases, names, once, page,
     problem::{self, FULL, METHOD, NOT_FOUND, Problem},
     watch,
 };
@@ -63,6 +63,16 @@ pub(crate) fn probes(app: Arc<App>) -> Router {
         .with_state(app)
 }
 
+/// A mistyped verb counts as a part of the name, so its page exists, but only for `GET`.
+fn wrong_method(method: &Method, uri: &Uri) -> Problem {
+    let advice = match names::verbs_below(uri.path()) {
+        Some(verbs) if method == Method::POST => format!("the path must end with a verb: {}", verbs.join(", ")),
+        _ if method == Method::GET => "use POST, with curl by -X POST".to_owned(),
+        _ => "the header `Allow` names the methods of this page".to_owned(),
+    };
+    Problem::new(METHOD, format!("{advice}; see /openapi.json for all pages"))
+}
+
 pub(crate) fn router(app: Arc<App>) -> Router {
     let (router, mut description) = OpenApiRouter::with_openapi(Description::openapi())
         .routes(routes!(hold::hold))
@@ -95,9 +105,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
     router
         .route("/openapi.json", get(move || async move { ([(header::CONTENT_TYPE, "application/json")], description) }))
         .fallback(async || Problem::new(NOT_FOUND, "see /openapi.json for all pages"))
-        .method_not_allowed_fallback(async || {
-            Problem::new(METHOD, "the header `Allow` names the methods of this page; see /openapi.json for all pages")
-        })
+        .method_not_allowed_fallback(async |method: Method, uri: Uri| wrong_method(&method, &uri))
         .layer(middleware::from_fn_with_state(app.clone(), auth::guard))
         .layer(DefaultBodyLimit::max(MAX_BODY))
         .layer(RequestBodyDeadlineLayer::new(BODY_WITHIN))

@@ -41,9 +41,10 @@ impl NotRun {
                 let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
                 // What follows NAME is a second name, or no argument at all.
                 let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
+                let similar = meant(error).unwrap_or(similar);
                 let behind = if is_negative_number(error) {
                     "; a time or a count cannot be negative"
-                } else if text.contains("<COMMAND>") && said.iter().any(is_about_it) {
+                } else if similar.is_empty() && text.contains("<COMMAND>") && said.iter().any(is_about_it) {
                     "; write the lock's name, then `--`, then the command"
                 } else {
                     ""
@@ -53,6 +54,20 @@ impl NotRun {
             }
         }
     }
+}
+
+/// What this program calls the verbs and flags that people know from other ones.
+fn meant(error: &clap::Error) -> Option<String> {
+    let wrong = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg))?;
+    let right = match wrong.to_string().as_str() {
+        "status" | "show" | "info" => "`who` shows one lock, and `ls` all",
+        "lock" | "exec" | "take" => "`run` holds a lock for a command, and `acquire` for a script",
+        "unlock" => "`release` ends a lock of your own, and `break` that of another holder",
+        "--timeout" | "-w" => "`--wait` limits the time to get the lock, and `--max-hold` the time to hold it",
+        "--nonblock" | "--no-wait" | "--nowait" | "-n" => "`--wait 0s` tries once",
+        _ => return None,
+    };
+    Some(format!("; {right}"))
 }
 
 /// Whether the parser took the beginning of a value such as `-1s` for an option.

@@ -92,7 +92,9 @@ fn bad_input_gets_one_line_and_64() {
 fn a_slip_is_told_what_would_be_right() {
     let world = World::new();
     let from_windows = format!("{}\r", world.store);
-    let slips: [(&[&str], &[&str]); 5] = [
+    let slips: [(&[&str], &[&str]); 7] = [
+        (&["run", "a", "--timeout", "5s", "--", "true"], &["found; `--wait` limits", "hold it; see"]),
+        (&["status", "a"], &["`who` shows one lock"]),
         (&["run", "--wait", "-1s", "a", "--", "true"], &["cannot be negative"]),
         (&["run", "a", "true"], &["then `--`, then the command", "see `fencepost run --help`"]),
         (&["run", "--wiat", "0s", "a", "--", "true"], &["'--wait'", "see `fencepost run --help`"]),

@@ -119,3 +119,22 @@ fn looking_at_a_directory_that_is_not_there_says_so() {
     assert_eq!(world.finish(&["run", "a", "--", "true"]).code, 0);
     assert!(!world.finish(&["ls"]).stderr.contains("exist"));
 }
+
+#[test]
+fn who_and_break_name_the_lock_of_a_key_whose_work_runs() {
+    let world = World::new();
+    let mut work = world.start(&["once", "k", "--", "sh", "-c", "echo begun; exec sleep 1000"]);
+    work.line();
+    for verb in ["who", "break"] {
+        let said = world.finish(&[verb, "k"]).stderr;
+        assert!(said.contains("under the lock once/k"), "{said}");
+    }
+}
+
+#[test]
+fn break_makes_no_directory_of_a_mistyped_path() {
+    let folder = tempfile::tempdir().unwrap();
+    let mistyped = folder.path().join("lcoks");
+    let said = World::on(format!("file:{}", mistyped.display())).finish(&["break", "a"]).stderr;
+    assert!(said.contains("lcoks does not exist") && !mistyped.exists(), "{said}");
+}

@@ -44,6 +44,8 @@ async fn the_rights_of_a_directory_are_told_and_nothing_is_made() {
     }
     granted(&open(&base).unwrap(), &claim("a")).await;
     says(&findings(&base).await, "files", Severity::Ok, "all files");
+    fs::write(base.join("fencepost/b.lock"), "junk").unwrap();
+    says(&findings(&base).await, "files", Severity::Unusable, "b.lock is truncated");
     let floor = base.join("fencepost/.floor");
     fs::write(&floor, "no counter").unwrap();
     says(&findings(&base).await, "files", Severity::Unusable, ".floor");

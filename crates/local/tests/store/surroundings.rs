@@ -128,7 +128,7 @@ async fn on_a_disk_that_turns_read_only(directory: &Path) {
     for name in ["x", "new"] {
         let error = refused(&store, name).await;
         assert_eq!((error.kind(), error.applied()), (ErrorKind::PermissionDenied, Applied::No), "{error}");
-        assert!(error.to_string().contains("write access"), "{error}");
+        assert!(error.to_string().contains("mount it with `rw`"), "{error}");
     }
     let newcomer = open(directory).unwrap();
     assert_eq!(refused(&newcomer, "x").await.kind(), ErrorKind::PermissionDenied);

@@ -54,6 +54,8 @@ fn bad_input_is_refused_with_the_fields_name() {
     assert_eq!(world.ask("POST", "/v1/locks/a/take", &["Content-Type: text/plain"], "{}").status, 415);
     assert_eq!(world.get("/v1/lock").problem()["type"], "/problems/not-found");
     assert_eq!(world.get("/v1/locks/a/take").problem()["type"], "/problems/method");
+    assert!(world.get("/v1/locks/a/take").problem()["detail"].to_string().contains("use POST"));
+    assert!(world.post("/v1/locks/a/acquire", "").problem()["detail"].to_string().contains("hold, take"));
 }
 
 /// Otherwise a few clients could fill the service's memory.

@@ -134,7 +134,7 @@ impl<P: Purpose> Members<P> {
     }
 
     /// Joins the group as `id`, until you drop the [`Member`]. If this process dies, another member sees that after
-    /// `ttl` and a third of its own TTL at the latest. The time in which that member cannot read the group does not count.
+    /// `ttl`, a third of its own TTL, and 2 ms for each member, at the latest. The time in which that member cannot read the group does not count.
     ///
     /// If there is a member with this id, the call waits until that member shows a sign of life, or its TTL has passed.
     ///
@@ -285,7 +285,7 @@ impl<P: Purpose> Member<P> {
     pub fn owns(&self, key: &str) -> bool {
         // After a pause, the view is old until the heartbeat has run.
         let is_alive = self.members.locks.client().clock.now() < *self.alive_until.borrow();
-        is_alive && owner_of(self.view.borrow().iter().map(String::as_str), key) == Some(self.id.as_str())
+        is_alive && shards::is_owner(&self.id, &self.view.borrow(), key)
     }
 }
 

@@ -25,6 +25,10 @@ use crate::{
     client::Client,
 };
 
+/// After a read of the register, a member waits this long for each member before it reads it again. Otherwise all would read all after
+/// each heartbeat of any, and the traffic would grow with the cube of their number.
+const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
+
 /// The heartbeat of one member. It also removes dead members, until this member leaves.
 pub(super) struct Heartbeat {
     pub(super) client: Arc<Client>,
@@ -73,10 +77,13 @@ impl Heartbeat {
                 _ = client.closed() => {}
             }
         });
-        let (mut version, mut beats) = (None, 0);
+        let (mut version, mut beats, mut read_at) = (None, 0, self.client.clock.now());
         let mut beat_at = self.client.clock.now().after(self.pause());
         loop {
-            let changed = self.cell.changed_since(version);
+            let changed = async move {
+                self.client.clock.sleep_until(read_at).await;
+                self.cell.changed_since(version).await
+            };
             tokio::select! {
                 biased; // a heartbeat that is due goes before changes by others
                 () = &mut over => break,
@@ -103,6 +110,7 @@ impl Heartbeat {
                     let mut register = found.value.unwrap_or_default();
                     self.remove_dead(&mut register);
                     self.show(&register);
+                    read_at = self.client.clock.now().after(PAUSE_FOR_EACH * register.members.len() as u32);
                 }
                 // A register that cannot be read, for instance one of a later version, counts as changed at once. So this waits for the
                 // next heartbeat.

@@ -147,8 +147,7 @@ impl<P: Purpose> Shards<'_, P> {
     /// Requests the shards that belong to this member now, and leaves the others.
     fn divide(&mut self, view: &BTreeSet<String>) {
         for shard in 0..self.count {
-            let assigned = owner_of(view.iter().map(String::as_str), &shard.to_string()) == Some(self.member.id());
-            if !assigned {
+            if !is_owner(self.member.id(), view, &shard.to_string()) {
                 self.requested.remove(&shard); // this cancels the request
                 let lease = self.leases.remove(&shard).and_then(|lease| lease.upgrade());
                 if self.owned.remove(&shard) || lease.is_some_and(|lease| lease.loss().is_none()) {
@@ -191,11 +190,19 @@ impl<P> std::fmt::Debug for Shards<'_, P> {
 /// It is the member with the highest hash: the first eight bytes, as a big-endian number, of the SHA-256 of the member,
 /// a zero byte and the key. This is the same on every machine and in every version.
 pub fn owner_of<'a>(members: impl Iterator<Item = &'a str>, key: &str) -> Option<&'a str> {
-    members.max_by_key(|member| {
-        let digest = Sha256::new().chain_update(member).chain_update([0]).chain_update(key).finalize();
-        // If two hashes are equal, the greater name wins.
-        (u64::from_be_bytes(digest[..8].try_into().expect("a digest has 32 bytes")), *member)
-    })
+    members.max_by_key(|member| rank(member, key))
+}
+
+/// Whether [`owner_of`] would answer `member`. It stops at the first member of a higher rank, so it needs only a few hashes.
+pub(super) fn is_owner(member: &str, members: &BTreeSet<String>, key: &str) -> bool {
+    let own = rank(member, key);
+    members.contains(member) && members.iter().all(|other| rank(other, key) <= own)
+}
+
+/// If two hashes are equal, the greater name wins.
+fn rank<'a>(member: &'a str, key: &str) -> (u64, &'a str) {
+    let digest = Sha256::new().chain_update(member).chain_update([0]).chain_update(key).finalize();
+    (u64::from_be_bytes(digest[..8].try_into().expect("a digest has 32 bytes")), member)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -16,7 +16,7 @@ use fencepost::{
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    faults::{Call, Fate, Faulty, pass},
+    faults::{Call, Fate, Faulty, pass, settle},
     held, open, open_on,
 };
 
@@ -253,4 +253,25 @@ async fn a_shard_is_left_although_it_was_called_lost() {
     let _owner = members.join("b", TTL).await.unwrap();
     let event = tokio::time::timeout(Duration::from_secs(20), shards.next()).await.expect("it is told");
     assert!(matches!(event, Ok(ShardEvent::Leave { shard: 0 })), "{event:?}");
+}
+
+/// If all read after each heartbeat of any, they would read 50 times for each write.
+#[tokio::test]
+async fn a_large_group_does_not_read_each_heartbeat() {
+    let (clock, reads) = (ManualClock::new(), Arc::new(AtomicU32::new(0)));
+    let counted = reads.clone();
+    let store = Faulty::new("members-large", Arc::new(clock.clone()), move |call| {
+        counted.fetch_add(matches!(call, Call::Read).into(), Relaxed);
+        Fate::Answered
+    });
+    let group = store.await.locks(Arc::new(clock.clone())).members("group").unwrap();
+    let (others, mut members) = (open_on("members-large", &clock).await.members("group").unwrap(), Vec::new());
+    let first = group.join("first", TTL).await.unwrap();
+    for number in 0..50 {
+        members.push(others.join(&number.to_string(), TTL).await.unwrap());
+        settle().await;
+    }
+    assert!(reads.load(Relaxed) < 10, "{reads:?} reads");
+    pass(&clock, Duration::from_millis(250)).await;
+    assert_eq!(first.present().len(), 51);
 }

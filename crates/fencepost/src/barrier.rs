@@ -135,12 +135,18 @@ impl Latch {
     /// # Cancel safety
     /// Safe.
     pub async fn wait(&self, wait: Wait) -> Result<bool, Error> {
-        until(&self.cell, wait, |arrivals| match arrivals {
+        let is_open = |arrivals: Option<&Arrivals>| match arrivals {
             Some(arrivals) if arrivals.parties != self.parties => Err(other_number(arrivals.parties)),
             Some(arrivals) => Ok(arrivals.missing() == 0),
             None => Ok(false),
-        })
-        .await
+        };
+        let Wait::AtMost(span) = wait else { return until(&self.cell, wait, is_open).await };
+        // The waiting time does not end the first read, since only an answer shows that parties are missing (C2).
+        let started = self.cell.clock().now();
+        if is_open(self.cell.patient_for(span).read().await?.as_ref())? {
+            return Ok(true);
+        }
+        until(&self.cell, wait.left_after(self.cell.clock().now().since(started)), is_open).await
     }
 
     /// Removes the latch: all parties are missing again.
@@ -204,7 +210,7 @@ impl Barrier {
     /// Waits until the barrier opens.
     ///
     /// # Errors
-    /// [`ErrorKind::Mismatch`] if the barrier is in use with another number of parties; the others as for
+    /// [`ErrorKind::Mismatch`] if parties wait that expect another number; the others as for
     /// [`Cell::update`](crate::cell::Cell::update). After an error, this party stops waiting in the background. If the outcome
     /// is unknown, the barrier may have opened with it.
     ///
@@ -222,12 +228,13 @@ impl Barrier {
         let (mut last, leaving) = (Ok(false), self.leaving());
         let update = self.cell.update(|found| {
             let mut round = found.unwrap_or_else(|| self.new_round());
-            if round.parties != self.parties {
+            // A caller that gave up and comes again must not meet itself.
+            leaving.lock().iter().for_each(|party| _ = round.waiting.remove(party));
+            if round.parties != self.parties && !round.waiting.is_empty() {
                 last = Err(other_number(round.parties));
                 return Edit::Leave;
             }
-            // A caller that gave up and comes again must not meet itself.
-            leaving.lock().iter().for_each(|party| _ = round.waiting.remove(party));
+            round.parties = self.parties;
             round.waiting.insert(place.party.clone());
             let all = round.waiting.len() >= self.parties as usize;
             if all {

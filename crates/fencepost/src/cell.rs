@@ -95,6 +95,13 @@ impl<T> Cell<T> {
         cell
     }
 
+    /// The same cell, whose calls bridge an outage of the store for this long.
+    pub(crate) fn patient_for(&self, outage: Duration) -> Self {
+        let mut cell = self.clone();
+        cell.raw.outage_limit = outage;
+        cell
+    }
+
     /// How long after a change the value expires, if that is the same for all values.
     pub(crate) fn lasts(&self) -> Option<Duration> {
         match self.expires {

@@ -217,11 +217,10 @@ impl<P: Purpose> Once<P> {
         let (client, cell) = (self.locks.client(), cell.expiring(self.keep_for)?);
         let started = client.clock.now();
         // First without the lock, so that repeated calls do not wait for each other.
-        let mut first = cell.clone();
-        if let Wait::AtMost(span) = self.options.wait {
-            first.raw.outage_limit = span;
-        }
-        let kept = first.fetch().await?;
+        let kept = match self.options.wait {
+            Wait::AtMost(span) => cell.patient_for(span).fetch().await?,
+            Wait::Once | Wait::Forever => cell.fetch().await?,
+        };
         let to_forget = kept.seen.version().filter(|_| self.again);
         if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(&self)) {
             return record.answer(&self).map(Begun::after);

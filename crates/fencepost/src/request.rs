@@ -71,7 +71,8 @@ macro_rules! lease_options {
             self
         }
 
-        /// How long `acquire` may take in total. Zero tries once. Without this call, it waits as long as it takes.
+        /// How long the client may wait in total. Zero tries once. Without this call, it waits as long as it takes, except for
+        /// [`Once`](crate::once::Once), which tries once.
         pub fn wait(mut self, limit: impl Into<Wait>) -> Self {
             self.options.wait = limit.into();
             self

@@ -114,15 +114,18 @@ pub(super) async fn keep_published(
     pause: Duration,
 ) {
     let publishing = async {
+        let mut failed = false;
         loop {
-            clock::sleep(&*clock, pause).await;
+            // After an outage that the lease has survived, the word is about to expire.
+            clock::sleep(&*clock, if failed { pause / 10 } else { pause }).await;
             let mut proclamation = proclamation.lock().await;
             if proclamation.ended {
                 return;
             }
-            if let Err(error) = proclamation.publish(None).await {
-                tracing::debug!(%error, "the leader's word could not be published again");
-            }
+            let published = proclamation.publish(None).await;
+            failed = published
+                .inspect_err(|error| tracing::debug!(%error, "the leader's word could not be published again"))
+                .is_err();
         }
     };
     tokio::select! {

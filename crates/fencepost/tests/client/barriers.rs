@@ -124,3 +124,23 @@ async fn a_party_that_cannot_keep_its_barrier_from_expiring_does_not_pass() {
     pass(&clock, Duration::from_secs(10)).await;
     assert_eq!(waiting.await.unwrap().unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
+
+#[tokio::test]
+async fn the_number_of_parties_can_change_while_none_waits() {
+    let locks = open("barrier-grows").await;
+    let (two, three) = (locks.barrier("b", 2).unwrap(), locks.barrier("b", 3).unwrap());
+    let last_of_two = async {
+        assert_eq!(three.wait(Wait::Once).await.unwrap_err().kind(), ErrorKind::Mismatch);
+        two.wait(Wait::Forever).await
+    };
+    tokio::try_join!(biased; two.wait(Wait::Forever), last_of_two).unwrap();
+    tokio::try_join!(three.wait(Wait::Forever), three.wait(Wait::Forever), three.wait(Wait::Forever)).unwrap();
+}
+
+#[tokio::test]
+async fn c2_a_latch_whose_store_is_away_does_not_seem_closed() {
+    let faulty = Faulty::new("latch-away", BootClock::shared(), |_| Fate::Refused(ErrorKind::Unavailable));
+    let latch = faulty.await.locks(BootClock::shared()).latch("l", 1).unwrap();
+    let waited = latch.wait(Duration::from_millis(50).into()).await;
+    assert_eq!(waited.unwrap_err().kind(), ErrorKind::Unavailable);
+}

@@ -87,3 +87,22 @@ async fn a_slow_removal_of_the_word_delays_the_release_by_a_second_and_is_awaite
     pass(&clock, Duration::from_secs(2)).await;
     resigning.await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn the_word_outlasts_an_outage_that_the_lease_survives() {
+    let (clock, away) = (ManualClock::new(), Arc::new(AtomicBool::new(false)));
+    let is_away = away.clone();
+    let faulty = Faulty::new("election-outage", Arc::new(clock.clone()), move |call| match call {
+        Call::Read | Call::Change(_) if is_away.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let locks = faulty.await.locks(Arc::new(clock.clone()));
+    let campaign = locks.election("boss").unwrap().campaign("me").ttl(Duration::from_secs(24));
+    let _leader = campaign.acquire().await.unwrap().acquired().unwrap();
+    // The leader publishes again after 8 s, and gives that up 10 s later.
+    for (is_away, seconds) in [(false, 7), (true, 12), (false, 6)] {
+        away.store(is_away, Relaxed);
+        pass(&clock, Duration::from_secs(seconds)).await;
+    }
+    assert!(locks.store().cells().unwrap().read(&LockName::new("election/boss").unwrap()).await.unwrap().is_some());
+}

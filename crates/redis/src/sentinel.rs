@@ -92,12 +92,12 @@ impl Sentinels {
         reports
     }
 
-    /// Connects to a server that a sentinel named, if it confirms that it is the master.
+    /// Connects to a server that a sentinel named. `None` if it says that it is not the master.
     async fn connect_to_master(
         &self,
         report: &Report,
         settings: &AsyncConnectionConfig,
-    ) -> Result<(MultiplexedConnection, Arc<Server>), Failure> {
+    ) -> Result<Option<(MultiplexedConnection, Arc<Server>)>, Failure> {
         let at = self.master.at(&report.host, report.port);
         // Opening the store read the certificates. A file that is gone since then is a failure to connect.
         let server = Server::new(&at).map_err(|error| Failure::unavailable(error.to_string()))?;
@@ -127,15 +127,12 @@ impl Sentinels {
             }
         };
         if role.as_deref() != Some("master") {
-            return Err(Failure::unavailable(format!(
-                "the sentinels name {} as the master, but it says that it is not",
-                server.address
-            )));
+            return Ok(None);
         }
         if let Some(finding) = replication.and_then(|info| info::grants_without_replicas(&info)) {
             tracing::warn!(master = %server.address, service = %self.service, "{finding}");
         }
-        Ok((connection, Arc::new(server)))
+        Ok(Some((connection, Arc::new(server))))
     }
 
     /// Why there is no connection: what each sentinel answered, or how each master that they named failed.
@@ -191,11 +188,22 @@ impl Route for Arc<Sentinels> {
                     self.sentinels.len(), away.collect::<Vec<_>>().join("; ")
                 );
             }
-            let mut tried = Vec::new();
-            for report in candidates {
+            let (mut tried, mut may_be_master) = (Vec::new(), None);
+            for (report, rank) in candidates {
+                // A deposed master that is cut off still calls itself master, so it must not stand in for its successor.
+                if Some(rank) < may_be_master {
+                    break;
+                }
                 match self.connect_to_master(report, settings).await {
-                    Ok(found) => return Ok(found),
-                    Err(failure) => tried.push(failure),
+                    Ok(Some(found)) => return Ok(found),
+                    Ok(None) => tried.push(Failure::unavailable(format!(
+                        "the sentinels name {}:{} as the master, but it says that it is not",
+                        report.host, report.port
+                    ))),
+                    Err(failure) => {
+                        tried.push(failure);
+                        may_be_master = Some(rank);
+                    }
                 }
             }
             Err(self.no_master(&reports, tried))

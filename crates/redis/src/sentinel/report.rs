@@ -125,9 +125,16 @@ impl fmt::Display for Report {
     }
 }
 
-/// One report for each master that is named, the most credible first: by the latest failover, then by the number of
-/// sentinels.
-pub(super) fn ranked<'a>(reports: impl Iterator<Item = &'a Report>) -> Vec<&'a Report> {
+/// How credible it is that a server is the master: the latest failover counts, then the number of sentinels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    epoch: u64,
+    switching: bool,
+    sentinels: usize,
+}
+
+/// One report for each master that is named, the most credible first.
+pub(super) fn ranked<'a>(reports: impl Iterator<Item = &'a Report>) -> Vec<(&'a Report, Rank)> {
     let mut named: HashMap<(&str, u16), (&Report, usize)> = HashMap::new();
     for report in reports {
         let (best, count) = named.entry((&report.host, report.port)).or_insert((report, 0));
@@ -136,9 +143,10 @@ pub(super) fn ranked<'a>(reports: impl Iterator<Item = &'a Report>) -> Vec<&'a R
             *best = report;
         }
     }
-    let mut named: Vec<_> = named.into_values().collect();
-    named.sort_by_key(|(report, count)| std::cmp::Reverse((report.epoch, report.switching, *count)));
-    named.into_iter().map(|(report, _)| report).collect()
+    let rank = |report: &Report, sentinels| Rank { epoch: report.epoch, switching: report.switching, sentinels };
+    let mut named: Vec<_> = named.into_values().map(|(report, count)| (report, rank(report, count))).collect();
+    named.sort_by_key(|(_, rank)| std::cmp::Reverse(*rank));
+    named
 }
 
 #[cfg(test)]
@@ -151,11 +159,11 @@ mod tests {
 
     #[test]
     fn the_latest_failover_counts_then_the_majority() {
-        let first = |reports: &[Report]| ranked(reports.iter())[0].port;
+        let first = |reports: &[Report]| ranked(reports.iter())[0].0.port;
         assert_eq!(first(&[report(1, 4, false), report(1, 4, false), report(2, 5, false)]), 2);
         assert_eq!(first(&[report(1, 4, false), report(1, 4, false), report(2, 4, true)]), 2);
         assert_eq!(first(&[report(1, 0, false), report(2, 0, false), report(2, 0, false)]), 2);
         assert_eq!(ranked([report(1, 4, false), report(1, 4, false)].iter()).len(), 1);
-        assert_eq!(ranked([].iter()), Vec::<&Report>::new());
+        assert_eq!(ranked([].iter()), []);
     }
 }

@@ -98,6 +98,19 @@ async fn a_sentinel_of_the_minority_is_not_believed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_master_does_not_stand_in_for_a_successor_that_is_away() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let (stale, current) = (sentinel_naming(old.address()).0, sentinel_naming(new.address()).0);
+    // What a sentinel hears from the one that has made a failover.
+    let (host, port) = (new.address().ip(), new.address().port());
+    let hello = format!("{host},{port},{},1,{SERVICE},{host},{port},1", "a".repeat(40));
+    assert_eq!(current.cli(&["PUBLISH", "__sentinel__:hello", &hello]), "1");
+    new.kill();
+    let url = format!("redis+sentinel://{},{}/{SERVICE}", stale.address(), current.address());
+    refused(&url, ErrorKind::Unavailable, &new.address().to_string()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn who_is_named_must_be_a_master_by_its_own_word() {
     let set = SentinelSet::start();
     let replica = set.replicas().next().unwrap().address();

@@ -1,9 +1,10 @@
 //! Taking a lock: one round of plain `SET NX`, and what follows if it is lost.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use fencepost_core::{
-    claim::{Claim, Claimed, Patience},
+    backoff::jitter,
+    claim::{Claim, Claimed, Contention, Patience},
     clock::Sent,
     error::Error,
     quorum::{Defeat, Verdict},
@@ -19,9 +20,32 @@ use super::{
 };
 use crate::{claims::Messages, record};
 
+/// How many rounds a claim that does not wait tries while the votes are split.
+const ROUNDS: usize = 4;
+
+/// The outcome of a round.
+enum Tried {
+    Decided(Claimed),
+    /// Several clients have got some votes, and perhaps none has a quorum.
+    Split(Contention),
+}
+
 /// Takes the lock, or a place in the queue.
 pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     only_exclusive(&claim.holding)?;
+    let mut rounds = 1;
+    loop {
+        match try_round(client, claim, patience).await? {
+            Tried::Decided(claimed) => return Ok(claimed),
+            Tried::Split(busy) if rounds == ROUNDS => return Ok(Claimed::Busy(busy)),
+            // If all took that for "busy", a job that starts on several hosts at once would run on none.
+            Tried::Split(_) => tokio::time::sleep(client.quorum.node_limit.mul_f64(jitter())).await,
+        }
+        rounds += 1;
+    }
+}
+
+async fn try_round(client: &QuorumClient, claim: &Claim, patience: Patience) -> Result<Tried, Error> {
     if patience == Patience::Queue {
         client.listen(); // a waiter needs messages, and connecting takes as long as the round
     }
@@ -33,7 +57,7 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
         drop(admitted);
         return match (verdict, patience) {
             (Verdict::Lost(Defeat::Outvoted), Patience::Queue) => {
-                Box::pin(voting::join_queues(client, claim, round)).await
+                Box::pin(voting::join_queues(client, claim, round)).await.map(Tried::Decided)
             }
             _ => answered_once(client, claim, round, asked, verdict, answers).await,
         };
@@ -45,13 +69,10 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
     };
     let (sent, verdict, answers) = rounds::run(client, claim, ask, |taken| *taken).await;
     match (verdict, patience) {
-        (Verdict::Won { ttl }, _) => Ok(Claimed::Granted(granted(
-            client,
-            claim,
-            Won::by_claims(round, &answers),
-            (sent, ttl),
-            std::iter::empty(),
-        )?)),
+        (Verdict::Won { ttl }, _) => {
+            let grant = granted(client, claim, Won::by_claims(round, &answers), (sent, ttl), std::iter::empty())?;
+            Ok(Tried::Decided(Claimed::Granted(grant)))
+        }
         (Verdict::Lost(Defeat::Outvoted), Patience::Once) => {
             let (sent, verdict, answers) = Box::pin(ask_once(client, claim, round)).await;
             drop(admitted); // the next step waits for a server that is silent
@@ -59,7 +80,7 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
         }
         (Verdict::Lost(Defeat::Outvoted), Patience::Queue) => {
             drop(admitted); // the next step may wait for the connections for messages
-            Box::pin(voting::join_queues(client, claim, round)).await
+            Box::pin(voting::join_queues(client, claim, round)).await.map(Tried::Decided)
         }
         (Verdict::Lost(defeat), _) => {
             Box::pin(retract(client, claim, round, &answers, trace_of_set)).await;
@@ -97,7 +118,7 @@ async fn answered_once(
     sent: Sent,
     verdict: Verdict,
     answers: Answers<Answer>,
-) -> Result<Claimed, Error> {
+) -> Result<Tried, Error> {
     let defeat = match verdict {
         Verdict::Won { ttl } => {
             let won = Won::by_claims(round, &answers);
@@ -105,13 +126,27 @@ async fn answered_once(
                 Ok(Answer::Granted(known)) => Some(known),
                 _ => None,
             });
-            return Ok(Claimed::Granted(granted(client, claim, won, (sent, ttl), known)?));
+            return Ok(Tried::Decided(Claimed::Granted(granted(client, claim, won, (sent, ttl), known)?)));
         }
         Verdict::Lost(defeat) => defeat,
     };
     retract(client, claim, round, &answers, trace_of_claim).await;
     match defeat {
-        Defeat::Outvoted => Ok(Claimed::Busy(contention(&answers))),
+        Defeat::Outvoted if is_split(client, &answers) => Ok(Tried::Split(contention(&answers))),
+        Defeat::Outvoted => Ok(Tried::Decided(Claimed::Busy(contention(&answers)))),
         defeat => Err(undecided(client, defeat, claim, &answers)),
     }
+}
+
+/// Whether the servers have voted for several claims, and no quorum names one of them.
+fn is_split(client: &QuorumClient, answers: &Answers<Answer>) -> bool {
+    let mut votes = HashMap::<_, usize>::new();
+    for answer in answers.iter().flatten().flatten() {
+        let other = match answer {
+            Answer::Busy(busy) | Answer::Queued(busy) => Some(busy.holder.as_ref().map(|holder| holder.owner)),
+            Answer::Granted(_) | Answer::Vote => None,
+        };
+        *votes.entry(other).or_default() += 1;
+    }
+    votes.len() > 1 && votes.values().all(|votes| *votes < client.quorum.needed())
 }

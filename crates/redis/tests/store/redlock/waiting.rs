@@ -219,3 +219,20 @@ async fn o2_a_vote_that_another_client_has_renewed_is_a_vote_no_more() {
     assert!(matches!(other.renew(&[held]).await[0], Ok(Renewal::Renewed { .. })));
     eventually(SOON, "it counts as held", || servers[2].cli(&["GETRANGE", &key, "67", "80"]) != vote).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_split_votes_do_not_make_a_free_lock_busy() {
+    let servers = servers(3);
+    let (store, other) = (client(&servers).await, client(&servers).await);
+    // The other claim has one of the two servers that are left, and withdraws in a moment.
+    let (ours, theirs) = (claim("x", LONG), claim("x", LONG));
+    servers[2].kill();
+    assert!(is_granted(&once(&other, &theirs).await));
+    assert_eq!(servers[0].cli(&["DEL", "fencepost:{x}"]), "1");
+    let withdraw = async {
+        tokio::time::sleep(ms(50)).await;
+        servers[1].cli(&["DEL", "fencepost:{x}"])
+    };
+    let (claimed, _) = tokio::join!(once(&store, &ours), withdraw);
+    assert!(is_granted(&claimed), "{claimed:?}");
+}

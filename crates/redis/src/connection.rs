@@ -21,7 +21,7 @@ use std::{
 use fencepost_core::{clock::Clock, error::ErrorKind, mutex::Mutex, single_flight::SingleFlight};
 use redis::{
     AsyncConnectionConfig, Cmd, Pipeline, RedisError, ServerErrorKind, Value,
-    aio::{MultiplexedConnection, PubSub},
+    aio::{MultiplexedConnection, PubSubSink, PubSubStream},
     cmd, pipe,
 };
 use tokio::sync::watch;
@@ -58,6 +58,15 @@ pub(crate) struct Connection {
     replication: Option<Replication>,
     /// The server of the last connection. The connection for messages follows it.
     server: watch::Sender<Option<Arc<Server>>>,
+}
+
+/// A new connection for messages.
+pub(crate) struct Subscriber {
+    pub(crate) sink: PubSubSink,
+    pub(crate) stream: PubSubStream,
+    pub(crate) server: Arc<Server>,
+    /// The connection for commands to the same server.
+    pub(crate) commands: Arc<Connection>,
 }
 
 #[derive(Debug, Default)]
@@ -194,14 +203,16 @@ impl Connection {
         reply.value.into_sequence().map_err(|_| failure::unexpected_answer())
     }
 
-    /// Opens a connection for messages, to the server that commands go to.
-    pub(crate) async fn open_pubsub(&self) -> Result<(PubSub, Arc<Server>), Failure> {
+    /// Subscribes to a channel on a new connection, to the server that commands go to.
+    pub(crate) async fn open_pubsub(self: &Arc<Self>, channel: &str) -> Result<Subscriber, Failure> {
         self.connection().await?;
         let server = self.server.borrow().clone().ok_or_else(Failure::closed)?;
-        match tokio::time::timeout(self.connect_timeout, server.open_pubsub()).await {
-            Ok(answer) => Ok((answer?, server)),
-            Err(_) => Err(self.no_answer()),
-        }
+        let subscribing = async {
+            let (mut sink, stream) = server.open_pubsub().await?.split();
+            sink.subscribe(channel).await.map_err(|error| failure::answered(&error))?;
+            Ok(Subscriber { sink, stream, server: server.clone(), commands: self.clone() })
+        };
+        tokio::time::timeout(self.connect_timeout, subscribing).await.unwrap_or_else(|_| Err(self.no_answer()))
     }
 
     /// Completes when commands go to another server than this one, where the client has subscribed to `channel`. Cancel safe.

@@ -11,12 +11,12 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use redis::{Cmd, Pipeline, Value, aio::PubSub};
+use redis::{Cmd, Pipeline, Value};
 
 use crate::{
     cluster::{Call, Cluster, ShardMessage, Subscriptions, slot},
     connection::{
-        Connection,
+        Connection, Subscriber,
         request::{Delivery, Reply, Request},
         server::Server,
     },
@@ -174,11 +174,11 @@ impl Servers {
         }
     }
 
-    /// Opens a connection for messages, and says to which server it leads.
-    pub(crate) async fn open_pubsub(&self) -> Result<(PubSub, Arc<Server>), Failure> {
+    /// Subscribes to a channel on a new connection.
+    pub(crate) async fn open_pubsub(&self, channel: &str) -> Result<Subscriber, Failure> {
         match self {
-            Self::One { connection, .. } => connection.open_pubsub().await,
-            Self::Cluster { cluster, .. } => cluster.open_pubsub().await,
+            Self::One { connection, .. } => connection.open_pubsub(channel).await,
+            Self::Cluster { cluster, .. } => cluster.open_pubsub(channel).await,
         }
     }
 

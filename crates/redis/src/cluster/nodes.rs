@@ -14,7 +14,7 @@ use fencepost_core::{
     mutex::Mutex,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use redis::{RedisError, aio::PubSub, cmd};
+use redis::{RedisError, cmd};
 use tokio::sync::watch;
 
 use super::{
@@ -25,10 +25,10 @@ use super::{
 use crate::{
     config::RedisConfig,
     connection::{
-        Connection,
+        Connection, Subscriber,
         request::{Delivery, Request, SendError},
         route::Fixed,
-        server::{Server, is_unexplained},
+        server::is_unexplained,
     },
     failure::{self, Failure},
 };
@@ -37,6 +37,8 @@ use crate::{
 const MAP_PAUSE: Duration = Duration::from_millis(50);
 /// The client asks so many nodes for the map at once. The first answer counts.
 const ASKED_AT_ONCE: usize = 3;
+/// If a master has not confirmed a subscription within this time, the client also asks the next one.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// What one client knows of a cluster.
 #[derive(Debug)]
@@ -110,15 +112,19 @@ impl Cluster {
         Ok(self.state.lock().map.masters.clone())
     }
 
-    /// Opens a connection for messages to any master. Each of them forwards the messages of all others.
-    pub(crate) async fn open_pubsub(&self) -> Result<(PubSub, Arc<Server>), Failure> {
+    /// Subscribes to a channel at any master. Each of them forwards the messages of all others.
+    pub(crate) async fn open_pubsub(&self, channel: &str) -> Result<Subscriber, Failure> {
         let masters = self.masters().await?;
         let turn = (jitter() * masters.len() as f64) as usize;
-        let mut last = None;
-        for master in masters.iter().cycle().skip(turn).take(masters.len()) {
-            match master.open_pubsub().await {
-                Ok(connected) => return Ok(connected),
-                Err(failure) => last = Some(failure),
+        let mut untried = masters.iter().cycle().skip(turn).take(masters.len());
+        let (mut opening, mut last) = (FuturesUnordered::new(), None);
+        loop {
+            opening.extend(untried.next().map(|master| master.open_pubsub(channel)));
+            match tokio::time::timeout(HEAD_START, opening.next()).await {
+                Ok(Some(Ok(subscriber))) => return Ok(subscriber),
+                Ok(Some(Err(failure))) => last = Some(failure),
+                Ok(None) => break,
+                Err(_) => {}
             }
         }
         // The masters may have been replaced since the client got the map.

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
-    clock,
+    clock::{self, Moment},
     error::{Applied, ErrorKind},
 };
 use futures_util::future::join_all;
@@ -143,6 +143,7 @@ impl Cluster {
         }
         let batches =
             by_master.values().flat_map(|(master, places)| places.chunks(PIPELINE).map(move |chunk| (master, chunk)));
+        let until = self.clock.now().after(within);
         let answered = join_all(batches.map(|(master, places)| async move {
             let batch = places.iter().map(|place| &calls[*place]).collect();
             // With a short TTL, no request lasts long enough to run into its own time limit and ask for the map.
@@ -151,21 +152,10 @@ impl Cluster {
                 let _ = self.update_map(None).await;
                 std::future::pending().await
             };
-            let answers = async {
-                tokio::select! {
-                    answers = self.call_batch(master.as_ref(), script, batch) => answers,
-                    never = ask_for_successor => never,
-                }
-            };
-            let limited = tokio::time::timeout(within, answers).await;
-            let late = || {
-                Err(Failure::new(
-                    ErrorKind::Unavailable,
-                    Applied::Unknown,
-                    "the master of the lock's slot did not answer in time",
-                ))
-            };
-            places.iter().copied().zip(limited.unwrap_or_else(|_| places.iter().map(|_| late()).collect()))
+            tokio::select! {
+                answers = self.call_batch(master.as_ref(), script, batch, until) => places.iter().copied().zip(answers),
+                never = ask_for_successor => never,
+            }
         }));
         let mut answers: Vec<_> = answered.await.into_iter().flatten().collect();
         answers.sort_by_key(|(place, _)| *place);
@@ -178,6 +168,7 @@ impl Cluster {
         master: Option<&Arc<Connection>>,
         script: &Script,
         batch: Vec<&Call>,
+        until: Moment,
     ) -> Vec<Result<Reply, Failure>> {
         let sent = match master {
             Some(master) => {
@@ -186,7 +177,10 @@ impl Cluster {
                     0 => script.by_text(keys, arguments),
                     _ => script.by_hash(keys, arguments),
                 });
-                master.send_all(commands.collect(), Delivery::Renewal).await.ok()
+                match self.unless_late(until, master.send_all(commands.collect(), Delivery::Renewal)).await {
+                    Ok(sent) => sent.ok(),
+                    Err(late) => return batch.iter().map(|_| Err(late.clone())).collect(),
+                }
             }
             None => None,
         };
@@ -199,10 +193,21 @@ impl Cluster {
                 _ => {
                     let arguments: Vec<_> = arguments.iter().map(String::as_bytes).collect();
                     let request = Request::Script { script, keys, arguments: &arguments };
-                    self.send(&keys[0], request, Delivery::Renewal).await
+                    self.unless_late(until, self.send(&keys[0], request, Delivery::Renewal)).await?
                 }
             }
         });
         join_all(each).await
+    }
+
+    async fn unless_late<T>(&self, until: Moment, request: impl Future<Output = T>) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            answer = request => Ok(answer),
+            () = self.clock.sleep_until(until) => {
+                let said = "the master of the lock's slot did not answer in time";
+                Err(Failure::new(ErrorKind::Unavailable, Applied::Unknown, said))
+            }
+        }
     }
 }

@@ -15,10 +15,7 @@ use fencepost_core::{
     error::{ErrorKind, Operation},
 };
 use futures_util::StreamExt;
-use redis::{
-    aio::{PubSubSink, PubSubStream},
-    cmd,
-};
+use redis::{aio::PubSubStream, cmd};
 use tokio::sync::Notify;
 
 use super::heartbeat::keep_sending_heartbeats;
@@ -26,8 +23,12 @@ use crate::{
     claims::{Messages, POLL_EVERY},
     client::Client,
     cluster::ShardMessage,
-    connection::server::{Server, until_dead},
-    failure::{self, Cause, Failure},
+    connection::{
+        Subscriber,
+        request::{Delivery, Request},
+        server::until_dead,
+    },
+    failure::{Cause, Failure},
 };
 
 /// How often the client tries whether messages are still forbidden. An administrator may allow them at any time.
@@ -61,7 +62,7 @@ async fn listen(client: &Client, gap: &Notify) {
         let connected = connect(client).await;
         claims.why_disconnected.send_replace(connected.as_ref().err().cloned());
         match connected {
-            Ok((sink, stream, server)) => {
+            Ok(Subscriber { sink, stream, server, .. }) => {
                 disconnected_since = None;
                 backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
                 claims.messages.send_replace(Messages::Received);
@@ -108,17 +109,13 @@ pub(crate) fn forbidden() -> Finding {
 }
 
 /// Subscribes, and checks that this user may also publish: its scripts do.
-async fn connect(client: &Client) -> Result<(PubSubSink, PubSubStream, Arc<Server>), Failure> {
-    let (pubsub, server) = client.servers.open_pubsub().await?;
-    let (mut sink, stream) = pubsub.split();
-    match tokio::time::timeout(client.servers.connect_timeout(), sink.subscribe(&client.channel)).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => return Err(failure::answered(&error)),
-        Err(_) => return Err(Failure::unavailable("Redis did not answer in time")),
-    }
-    match client.servers.ask(&client.channel, cmd("PUBLISH").arg(&client.channel).arg("hello")).await {
+async fn connect(client: &Client) -> Result<Subscriber, Failure> {
+    let subscriber = client.servers.open_pubsub(&client.channel).await?;
+    // To the same server, since another master of a cluster may be silent.
+    let publish = cmd("PUBLISH").arg(&client.channel).arg("hello").to_owned();
+    match subscriber.commands.send(Request::Command(&publish), Delivery::Repeatable).await {
         Err(failure) if forbids(&failure) => Err(failure),
-        _ => Ok((sink, stream, server)),
+        _ => Ok(subscriber),
     }
 }
 

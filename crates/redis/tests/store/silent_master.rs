@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use super::{
     SOON, claim,
     cluster::{name_elsewhere, open},
-    eventually, eventually_async, ms, queue, queued, release, renewed, take, within,
+    eventually, eventually_async, is_renewed, ms, queue, queued, release, renewed, take, within,
 };
 
 const TTL: Duration = Duration::from_secs(60);
@@ -102,4 +102,32 @@ async fn w3_a_hand_over_arrives_while_the_client_has_no_connection_for_plain_mes
     sleep(&BootClock, ms(300)).await; // until the client has noticed
     release(&store, &holder).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
+}
+
+/// Each client picks a master for its messages at random.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_silent_master_keeps_no_new_client_from_the_queue_at_another() {
+    let set = ClusterSet::start();
+    let (url, slot) = (format!("{}?timeout=30s&connect_timeout=30s", set.url()), set.slot_of("x"));
+    let (silent, elsewhere) = (set.master_of(slot), name_elsewhere(&set, slot));
+    let stores: Vec<_> = join_all((0..10).map(|_| open(&url))).await.into_iter().map(Result::unwrap).collect();
+    take(&open(&url).await.unwrap(), elsewhere, TTL).await;
+    assert_eq!(silent.cli(&["CLIENT", "PAUSE", "30000", "ALL"]), "OK"); // the cluster goes on hearing from it
+    let waiting = stores.iter().map(async |store| queued(store, &claim(elsewhere, TTL)).await);
+    within(SOON, "all have a place", join_all(waiting)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_a_lease_that_has_moved_to_a_silent_master_costs_no_other() {
+    let set = ClusterSet::start();
+    let (store, slot, ttl) = (open(&format!("{}?timeout=30s", set.url())).await.unwrap(), set.slot_of("x"), ms(8000));
+    let (from, to) = (set.master_of(slot).address(), set.master_of(set.slot_of(name_elsewhere(&set, slot))));
+    let mut names = (0..).map(|number| format!("lock{number}"));
+    let staying = names.find(|name| set.master_of(set.slot_of(name)).address() == from).unwrap();
+    let held = [take(&store, "x", ttl).await, take(&store, &staying, ttl).await];
+    set.begin_moving(slot, to);
+    set.move_keys(slot, to);
+    assert_eq!(to.cli(&["CLIENT", "PAUSE", "30000", "ALL"]), "OK");
+    let answers = store.renew(&held).await;
+    assert!(answers[0].is_err() && is_renewed(&answers[1]), "{answers:?}");
 }

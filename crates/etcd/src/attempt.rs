@@ -64,7 +64,9 @@ pub(crate) async fn send(
     loop {
         let session = client.sessions.get(claim.ttl).await?;
         let barrier = session.barrier_revision();
-        let mut pending = client.claims.request(claim, &session, client.clock.now())?;
+        // A frozen member can delay the answer, and the claim is not unattended meanwhile.
+        let answered_by = client.clock.now().after(client.connection.timeout * 2);
+        let mut pending = client.claims.request(claim, &session, answered_by)?;
         let key = std::mem::take(&mut pending.key);
         let mut txn = build(&key, session.id);
         txn.compare.push(changed_by(&session.barrier, barrier));

@@ -80,7 +80,7 @@ impl Client {
                 _ => Ok(Changed::Conflict(None)),
             };
         };
-        let cell = parsed(connection, &found).await?;
+        let cell = parsed(connection, &found).await.map_err(|failure| failure.not_applied().after_unclear(unclear))?;
         match cell.by == change.by {
             true => Ok(Changed::Done(cell.version)),
             // An earlier try may have taken effect. After a conflict, the caller would change the cell twice.

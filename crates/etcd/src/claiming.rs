@@ -17,6 +17,7 @@ use fencepost_core::{
     claim::{Claim, Claimed, Grant, Mode, Patience, Want},
     clock,
     error::{Applied, ErrorKind},
+    presence::Presence,
     refusal::Refusal,
 };
 use tokio::sync::SemaphorePermit;
@@ -43,6 +44,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     if let Some(refusal) = claim.holding.wants().iter().find_map(|want| Refusal::of(want.mode)) {
         return Err(Failure::refused(refusal));
     }
+    let _attending = Presence::until(|| client.claims.set_unattended(claim.owner(), Some(client.clock.now())));
     // A request that follows the first one can fail with "not applied", and nobody would release the key.
     let taken = take(client, claim, patience).await;
     let Outcome { state, session, busy } =

@@ -133,11 +133,11 @@ impl Claims {
         &self,
         claim: &Claim,
         session: &Arc<Session>,
-        now: Moment,
+        answered_by: Moment,
     ) -> Result<PendingRequest<'_>, Failure> {
         let State { entries, pool } = &mut *self.state.lock();
         let owner = claim.owner();
-        let stage = Stage::Waiting { unattended: Some(now) };
+        let stage = Stage::Waiting { unattended: Some(answered_by) };
         let entry = entries.entry(*owner).or_insert_with(|| {
             let wants = claim.holding.wants();
             let mut locks =

@@ -354,12 +354,13 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
         return Err(Failure::refused(Refusal::NoPermits));
     }
     let (prefix, permits) = (client.keys.lock(name), client.keys.permits(name));
-    let mut before = None;
+    let (mut before, mut written) = (None, false);
     for _ in 0..ROUNDS {
-        let all = client.connection.range(below(&permits).oldest(0)).await?.kvs;
-        let claims = PermitClaims::read(client, &prefix, all)?;
+        let unread = move |failure: Failure| failure.not_applied().after_unclear(written);
+        let all = client.connection.range(below(&permits).oldest(0)).await.map_err(unread)?.kvs;
+        let claims = PermitClaims::read(client, &prefix, all).map_err(unread)?;
         let Some(limit) = claims.limit() else {
-            return match first(client, name).await? {
+            return match first(client, name).await.map_err(unread)? {
                 Some(_) if before.is_none() => Err(Failure::refused(Refusal::LockInUse)),
                 _ => Ok(before),
             };
@@ -371,7 +372,8 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
         }
         for some in others.rchunks(AT_ONCE) {
             let changes = some.iter().map(|claim| inner(claim.with_limit(of))).collect();
-            client.connection.txn(checked_txn(changes)).await?;
+            client.connection.txn(checked_txn(changes)).await.map_err(|failure| failure.after_unclear(written))?;
+            written = true;
         }
     }
     let said = "the limit could not be changed for every user of the semaphore, because they changed too fast";

@@ -154,3 +154,15 @@ async fn f3_a_late_write_of_a_slot_does_not_move_its_holder() {
     sleep(&BootClock, late).await;
     assert_ne!(granted(&other, &next).await.slots, ours);
 }
+
+/// The client removes claims that nobody attends to for three seconds.
+#[tokio::test(flavor = "multi_thread")]
+async fn c1_a_claim_is_not_unattended_while_its_answer_is_on_its_way() {
+    let cluster = EtcdCluster::start(1);
+    let network = Network::before(cluster.address(0)).await.unwrap();
+    let store = open(&format!("etcd://{}?timeout=15s", network.address)).await.unwrap();
+    let ttl = Duration::from_secs(90);
+    take(&store, "warm-up", ttl).await;
+    network.set(Condition::SlowRequests(ms(4500)));
+    take(&store, "x", ttl).await;
+}

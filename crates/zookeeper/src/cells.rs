@@ -143,8 +143,9 @@ impl Client {
         }
     }
 
-    /// `again` says that the outcome of an earlier try is unknown.
-    async fn change_cell(&self, change: &Change, again: bool) -> Result<Changed, Failure> {
+    /// `unanswered` says whether the client has sent the change and has seen no answer, in this try or an earlier one.
+    async fn change_cell(&self, change: &Change, unanswered: &AtomicBool) -> Result<Changed, Failure> {
+        let again = unanswered.load(Relaxed);
         let session = self.any_session().await?;
         let path = self.keys.cell(&change.key);
         let mark = format!("{path}/{}", change.by);
@@ -177,7 +178,10 @@ impl Client {
                 None if found.is_some() => steps.push(Step::Delete { path: &path }),
                 None => return Ok(Changed::Done(removed(change))), // there was no cell, as expected
             }
-            match session.ask(Request::transaction(&steps)).await? {
+            unanswered.store(true, Relaxed);
+            let done = session.ask(Request::transaction(&steps)).await?;
+            unanswered.store(again, Relaxed);
+            match done {
                 Done::All(Some(written)) => {
                     if change.ttl.is_some() && jitter() < 1.0 / SWEEP_ONE_IN {
                         self.start_sweep(written.modified_unix_ms);
@@ -301,8 +305,9 @@ impl Cells for Client {
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
         Box::pin(async move {
-            let begun = AtomicBool::new(false);
-            let changed = on_another_connection(|| self.change_cell(change, begun.swap(true, Relaxed))).await;
+            let unanswered = AtomicBool::new(false);
+            let changed = on_another_connection(|| self.change_cell(change, &unanswered)).await;
+            let changed = if unanswered.into_inner() { changed } else { changed.map_err(Failure::not_applied) };
             changed.map_err(|failure| failure.error(Operation::Update, Some(&change.key)))
         })
     }

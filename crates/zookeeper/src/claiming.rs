@@ -163,8 +163,14 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
         attempt.leaving(&doomed, None).delete(&doomed).await?;
         queue.claims.retain(|claim| claim.name != doomed);
     }
-    let (name, created, has_data) = (ours.0.into(), container::fence(ours.1.created)?, queue.version != 0);
-    Ok((OwnNode { name, created, has_data, joined_long_queue: false }, queue))
+    let (is_older, created) = (ours.0 != name, container::fence(ours.1.created)?);
+    let mut has_data = queue.version != 0;
+    // The listing may have come long after the node. A writer from before the mark must write no fence, since the next one may not either.
+    if has_data && is_older && attempt.mode() == Mode::Exclusive {
+        let container = Container::read(session, attempt.lock).await?;
+        has_data = container.data.fence.is_some() || container.fence()? < created;
+    }
+    Ok((OwnNode { name: ours.0.into(), created, has_data, joined_long_queue: false }, queue))
 }
 
 /// The answer to a claim that has a node in the queue.

@@ -31,20 +31,20 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
         (session.id, proven)
     });
     let proofs: HashMap<_, _> = join_all(proofs).await.into_iter().collect();
-    let mut answers = Vec::with_capacity(claims.len());
-    for claim in claims {
+    // At once, since each lease that was released meanwhile costs a listing, and the watchdog waits for all (R1).
+    let answers = claims.iter().map(|claim| async {
         // The client may have learned of a loss meanwhile.
         let held = client.claims.held(claim.owner()).filter(|held| held.is_on(claim.name()));
-        answers.push(match held.and_then(|held| Some((proofs.get(&held.session.id)?, held))) {
-            None => why_lost(client, claim).await.map(Renewal::Lost),
+        match held.and_then(|held| Some((proofs.get(&held.session.id)?, held))) {
+            None => Box::pin(why_lost(client, claim)).await.map(Renewal::Lost),
             Some((Err(failure), _)) => Err(failure.clone()),
             Some((Ok(proven), held)) => {
                 client.claims.renewed(claim.owner(), *proven);
                 Ok(Renewal::Renewed { counted_from: *proven, ttl: held.session.timeout })
             }
-        });
-    }
-    answers
+        }
+    });
+    join_all(answers).await
 }
 
 /// Waits for a newer proof than the one from which the oldest of the leases counts, unless that one is recent enough to last

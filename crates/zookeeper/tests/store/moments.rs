@@ -1,6 +1,9 @@
 //! What happens between two requests of one claim.
 
-use fencepost_core::claim::{Mode, Release, Renewal, Want};
+use fencepost_core::{
+    cells::{Change, Changed, Expected},
+    claim::{Mode, Release, Renewal, Want},
+};
 use tokio::task::JoinSet;
 
 use super::{
@@ -139,4 +142,41 @@ async fn f3_a_reader_that_repeats_its_claim_keeps_no_node_from_before_the_mark()
     });
     assert!(matches!(read, Ok(Claimed::Busy(_))), "its fence would be above the writer's: {read:?}");
     within(SOON, "the writer's turn", other.turn(&writer)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f3_a_writer_that_repeats_its_claim_leaves_readers_no_old_fence() {
+    let place = Place::new();
+    let ((tap, store), other) = (tapped(&place).await, place.store().await);
+    let (first, second, reader) = (wanting(Mode::Exclusive), wanting(Mode::Exclusive), wanting(Mode::Shared));
+    tap.hold_replies();
+    tokio::join!(granted(&store, &first), async {
+        eventually(SOON, "its node is made", async || place.nodes("x").len() == 1).await;
+        queued(&other, &second).await;
+        queued(&other, &reader).await;
+        tap.cut_at(CREATE, "elsewhere");
+        let elsewhere = claim("elsewhere", Ttl::DEFAULT.get());
+        let _ = tokio::join!(store.claim(&elsewhere, Patience::Once), async {
+            eventually(SOON, "the connection breaks", async || tap.is_done()).await;
+            tap.let_replies_through();
+        });
+    });
+    release(&store, &first).await;
+    let written = within(SOON, "the second writer's turn", other.turn(&second)).await.unwrap().fence;
+    let read = tokio::join!(other.turn(&reader), async {
+        tokio::time::sleep(ms(200)).await; // the reader finds the writer before it
+        release(&other, &second).await
+    });
+    assert!(read.0.unwrap().fence >= written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_change_whose_read_breaks_meets_a_plain_conflict() {
+    let place = Place::new();
+    let ((tap, store), other) = (tapped(&place).await, place.store().await);
+    let change = || Change::write(name("counter"), Expected::Absent, *b"1").unwrap();
+    other.cells().unwrap().change(&change()).await.unwrap();
+    tap.cut_at(GET, "counter");
+    let changed = store.cells().unwrap().change(&change()).await;
+    assert!(tap.is_done() && matches!(changed, Ok(Changed::Conflict(Some(_)))), "{changed:?}");
 }

@@ -16,7 +16,7 @@ use fencepost_core::{
 use tokio_postgres::Row;
 
 use crate::{
-    client::Client,
+    client::{Client, Messages},
     failure::{self, Failure},
     record,
     session::Parameter,
@@ -85,6 +85,10 @@ pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<V
 
 /// Subscribes to messages about cells, and answers whether they come.
 async fn receives_messages(client: &Arc<Client>) -> Result<bool, Failure> {
+    // Otherwise each look at the cell would first wait for a connection that the server refuses.
+    if matches!(*client.messages.borrow(), Messages::Disconnected(Some(_))) {
+        return Ok(false);
+    }
     let Ok(messages) = waiting::messages(client).await else { return Ok(false) };
     let Some(session) = messages.session() else { return Ok(false) };
     client.connection.in_time(session.listen_for_cells()).await.map(|()| true)

@@ -2,7 +2,8 @@
 //!
 //! # Design
 //!
-//! **A renewal skips a row that somebody has locked.** So a forgotten transaction costs that one lease and no other.
+//! **A renewal skips a row that somebody has locked.** So it renews the other leases in spite of a forgotten transaction. But it
+//! shares its connection with claims and releases, which wait for such a row.
 
 use std::{sync::Arc, time::Duration};
 

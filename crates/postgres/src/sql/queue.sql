@@ -232,13 +232,20 @@ END $$;
 -- the next of those, or as many as there are permits for (W2).
 CREATE OR REPLACE FUNCTION fencepost.serve(l fencepost.locks) RETURNS fencepost.locks LANGUAGE plpgsql AS $$
 DECLARE
-    c fencepost.claims;
+    c      fencepost.claims;
+    before bigint := l.tickets;
 BEGIN
     WHILE l.waiters > 0 AND l.owner IS NULL LOOP
         c := fencepost.first_in_reach(l, NULL);
         EXIT WHEN c.ticket IS NULL OR NOT fencepost.fits(l, c);
         l := fencepost.hand_to(l, c);
     END LOOP;
+    -- Waiters that get the lock together confirm one after the other, each with a commit. So all get more time (W3).
+    IF l.tickets > before + 1 THEN
+        UPDATE fencepost.claims AS q
+        SET expires_at = q.since + least(q.ttl, 1000 + 25 * (l.tickets - before)) * interval '1 millisecond'
+        WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds AND q.ticket > before;
+    END IF;
     RETURN l;
 END $$;
 

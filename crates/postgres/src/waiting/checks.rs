@@ -53,7 +53,10 @@ pub(super) async fn check_waiters(client: &Client, session: &Arc<Session>) -> Re
                     claims.set_end(name, left);
                 }
                 // Nobody has passed it on.
-                "free" => claims.set_end(name, Some(Duration::ZERO)),
+                "free" => {
+                    behind_a_session |= left.is_none(); // the next holder may be a session too
+                    claims.set_end(name, Some(Duration::ZERO));
+                }
                 // The waiter got the lock, or lost its place.
                 _ => claims.wake(owner.as_bytes()),
             }

@@ -167,3 +167,15 @@ async fn closing_ends_who_waits_for_a_change_while_messages_cannot_come() {
     let changed = within(SOON, "it is told", waiting).await.unwrap();
     assert_eq!(changed.unwrap_err().kind(), ErrorKind::Closed);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_client_without_a_second_connection_polls_a_cell() {
+    let server = migrated(&[]).await;
+    let store = open(&format!("{}?connect_timeout=2s", server.url("postgres"))).await.unwrap();
+    let (cells, key) = (store.cells().unwrap(), name("cell"));
+    let change = Change::write(key.clone(), Expected::Absent, &b"new"[..]).unwrap();
+    cells.change(&change).await.unwrap();
+    server.demand("host all all 127.0.0.1/32 reject");
+    cells.changed(&key, None).await.unwrap(); // the client learns that it gets no connection
+    within(ms(1500), "it looks at once", cells.changed(&key, None)).await.unwrap();
+}

@@ -11,8 +11,8 @@ use fencepost_servers::PostgresServer;
 use futures_util::future::join_all;
 
 use super::{
-    SOON, TTL, claim, claim_all, claim_as, client, eventually, granted, migrated, ms, name, open, queued, release,
-    renewed, take, within,
+    SOON, TTL, claim, claim_all, claim_as, client, eventually, granted, migrated, ms, name, open, queue, queued,
+    release, renewed, take, within,
 };
 
 /// Bytes of the write-ahead log so far.
@@ -436,5 +436,21 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
     tokio::select! {
         successes = tries => assert!(successes >= 8, "{successes} of 16"),
         _ = join_all(come_and_go) => {}
+    }
+}
+
+/// Their commits take more than the second that one waiter has to confirm.
+#[tokio::test(flavor = "multi_thread")]
+async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_writer() {
+    let server = migrated(&["fsync=on", "commit_delay=8000", "commit_siblings=0"]).await;
+    let store = client(&server).await;
+    let (writer, mut readers) = (take(&store, "x", TTL).await, Vec::new());
+    for _ in 0..200 {
+        readers.push(queue(&store, &claim_as("x", TTL, Mode::Shared)).await);
+    }
+    let _next_writer = queue(&store, &claim("x", TTL)).await;
+    release(&store, &writer).await;
+    for turn in within(SOON * 4, "all readers are in", join_all(readers)).await {
+        turn.unwrap().unwrap();
     }
 }

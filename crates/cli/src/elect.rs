@@ -154,7 +154,7 @@ impl Candidate<'_> {
         let lasted = BootClock.now().since(began);
         let fences = leadership.lease().told().fences;
         let ending = self.supervisor.released(leadership.resign(), fences, began, outcome.ending).await;
-        let hopeless = matches!(outcome.end, End::NotStarted | End::Broken);
+        let hopeless = outcome.runs_on || matches!(outcome.end, End::NotStarted | End::Broken);
         if self.elect.once || outcome.by_our_signal || hopeless {
             return Err(ending);
         }

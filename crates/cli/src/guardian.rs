@@ -411,6 +411,7 @@ impl Guardian<'_> {
             code: u8::try_from(code).unwrap_or(u8::MAX),
             signal,
             for_the_lease: self.plan.is_for_the_lease(),
+            in_time: self.plan.is_in_time(BootClock.now()),
             left_behind: self.left_behind,
             unkillable: self.unkillable.clone(),
         }));

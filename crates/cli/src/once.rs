@@ -1,8 +1,10 @@
 //! `fencepost once`: runs the command unless it was run for this key, and says what it said then.
 
+mod output;
+
 use std::{
     io,
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    os::fd::{AsFd, OwnedFd},
     pin::pin,
     time::Duration,
 };
@@ -15,8 +17,8 @@ use fencepost::{
     once::{Begun, Kept, NotKept, OnceGuard, Refusal},
 };
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 
+use self::output::{Output, print_all};
 use crate::{
     arguments::{Global, Once as Verb},
     display,
@@ -101,7 +103,7 @@ impl Asked<'_> {
 
     async fn repeat(&self, kept: &Kept<Printed>) -> Result<Ending, Ending> {
         let key = &self.verb.key;
-        self.supervisor.unless_interrupted(print_all(&kept.value.stdout.bytes()?)).await??;
+        self.supervisor.unless_interrupted(print_all(kept.value.stdout.bytes()?)).await??;
         if self.supervisor.job.global.verbose > 0 {
             let (by, ago) = (display::claimant(&kept.by), display::age(kept.at_unix_ms));
             exit::say(&format!("{key} was run by {by} {ago} ago"));
@@ -137,127 +139,68 @@ impl Asked<'_> {
         }
     }
 
-    /// The command, with what it prints passed on as it comes.
+    /// Runs the command, prints its output as it comes, and keeps the result. A slow reader delays neither the guardian nor the store.
     async fn run(&self, guard: OnceGuard<Efficiency>) -> Ending {
-        let began = BootClock.now();
-        let mut output = Output::default();
-        let Outcome { ending, end, by_our_signal } = match self.run_and_copy(&guard, &mut output).await {
-            Ok(outcome) => outcome,
-            Err(ending) => {
+        let (began, mut output) = (BootClock.now(), Output::new(&self.reader));
+        let Outcome { ending, end, by_our_signal, .. } = tokio::select! {
+            outcome = self.supervisor.run(guard.lease(), None) => outcome,
+            error = output.copy() => {
                 // If the command still runs, the guardian ends it when this process ends.
                 guard.leave().await;
-                return ending;
+                return no_pipe(error);
             }
         };
-        let held = BootClock.now().since(began);
-        let ending = match output.failure {
-            Some(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
-            Some(why) => ending.adding(why.message.unwrap_or_default()),
-            None => ending,
-        };
-        let ending = ending.with_fences(self.supervisor.job.names, &guard.lease().told().fences);
-        let ending = Ending { held_ms: Some(exit::millis(held)), ..ending };
-        let result = match end {
-            End::Code(code) if !by_our_signal && (code == 0 || !self.verb.retry_failed) => code,
+        let (held, fences) = (BootClock.now().since(began), guard.lease().told().fences);
+        let (stdout, printing) = output.finish();
+        let mut must_end = by_our_signal;
+        let not_kept = match end {
+            End::Code(exit_code) if !by_our_signal && (exit_code == 0 || !self.verb.retry_failed) => {
+                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, &mut must_end).await
+            }
             _ => {
                 guard.leave().await;
-                return ending;
+                None
             }
         };
-        let printed = Printed { exit_code: result, stdout: Stdout::of(output.kept) };
-        let Some(kept) = self.until_second_signal(guard.keep(&printed)).await else {
-            return ending.adding("the result may not be stored, so a later call may run the command again");
+        let printed = if must_end {
+            tokio::time::timeout(LAST_OUTPUT, printing).await.unwrap_or(Ok(()))
+        } else {
+            match self.supervisor.unless_interrupted(printing).await {
+                Ok(printed) => printed,
+                Err(interrupted) => return interrupted,
+            }
         };
-        match kept {
+        let ending = match printed {
             Ok(()) => ending,
-            Err(NotKept::Unfit(_)) => ending.adding(format!(
+            Err(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
+            Err(why) => ending.adding(why.message.unwrap_or_default()),
+        };
+        let ending = ending.with_fences(self.supervisor.job.names, &fences);
+        not_kept.into_iter().fold(Ending { held_ms: Some(exit::millis(held)), ..ending }, Ending::adding)
+    }
+
+    /// Stores the result, and answers why it may not be stored. It waits until the second signal: a service manager sends only one,
+    /// and the result would be lost.
+    async fn keep(&self, guard: OnceGuard<Efficiency>, printed: &Printed, signalled: &mut bool) -> Option<String> {
+        let mut storing = pin!(guard.keep(printed));
+        let mut stored = self.supervisor.unless_interrupted(&mut storing).await;
+        if stored.is_err() {
+            *signalled = true;
+            if !self.supervisor.job.global.quiet {
+                exit::say("the command's result may not be stored yet; another signal ends the wait for the store");
+            }
+            stored = self.supervisor.unless_interrupted(storing).await;
+        }
+        Some(match stored {
+            Ok(Ok(())) => return None,
+            Ok(Err(NotKept::Unfit(_))) => format!(
                 "the store keeps no output of more than {} KiB, so later calls with this key return 65",
                 MAX_CELL_BYTES / 1024
-            )),
-            Err(why) => ending.adding(why),
-        }
+            ),
+            Ok(Err(why)) => why.to_string(),
+            Err(_) => "the result may not be stored, so a later call may run the command again".into(),
+        })
     }
-
-    /// Waits for `storing` until the second signal. A service manager sends only one, and the result would be lost.
-    async fn until_second_signal<T>(&self, storing: impl Future<Output = T>) -> Option<T> {
-        let mut storing = pin!(storing);
-        if let Ok(stored) = self.supervisor.unless_interrupted(&mut storing).await {
-            return Some(stored);
-        }
-        if !self.supervisor.job.global.quiet {
-            exit::say("the command's result may not be stored yet; another signal ends the wait for the store");
-        }
-        self.supervisor.unless_interrupted(storing).await.ok()
-    }
-
-    /// Copies the output concurrently: the guardian must get renewals, losses and signals even if nobody reads stdout.
-    async fn run_and_copy(&self, guard: &OnceGuard<Efficiency>, output: &mut Output) -> Result<Outcome, Ending> {
-        let ended = Notify::new();
-        let mut copying = pin!(async {
-            loop {
-                tokio::select! {
-                    biased;
-                    () = ended.notified() => break,
-                    chunk = self.reader.read(chunk) => output.pass_on(chunk.map_err(no_pipe)?).await,
-                }
-            }
-            // Nothing of the command runs any more, so that what is in the pipe is all there is.
-            while let Ok(chunk) = chunk(self.reader.as_fd()) {
-                output.pass_on(chunk).await;
-            }
-            Ok::<_, Ending>(())
-        });
-        let outcome = tokio::select! {
-            outcome = self.supervisor.run(guard.lease(), None) => outcome,
-            Err(ending) = &mut copying => return Err(ending),
-        };
-        ended.notify_one();
-        if outcome.by_our_signal {
-            let _ = tokio::time::timeout(LAST_OUTPUT, copying).await; // the result is not kept anyway
-        } else {
-            self.supervisor.unless_interrupted(copying).await??;
-        }
-        Ok(outcome)
-    }
-}
-
-/// What there is to read, if anything. Without waiting.
-fn chunk(pipe: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
-    let mut chunk = vec![0; 64 * 1024];
-    match rustix::io::read(pipe, &mut chunk)? {
-        0 => Err(io::ErrorKind::UnexpectedEof.into()),
-        length => {
-            chunk.truncate(length);
-            Ok(chunk)
-        }
-    }
-}
-
-/// What the command has printed.
-#[derive(Default)]
-struct Output {
-    /// Up to a little more than the store can keep: enough to know that it cannot.
-    kept: Vec<u8>,
-    /// Why this process could not print it. The command goes on all the same, since its result is for those who ask again.
-    failure: Option<Ending>,
-}
-
-impl Output {
-    async fn pass_on(&mut self, chunk: Vec<u8>) {
-        let room = (MAX_CELL_BYTES + 1).saturating_sub(self.kept.len());
-        self.kept.extend(chunk.iter().take(room));
-        if self.failure.is_none() {
-            self.failure = print_all(&chunk).await.err();
-        }
-    }
-}
-
-/// Writes to stdout on a thread of its own: a reader that is slow must not hold up the renewal of the lease.
-async fn print_all(bytes: &[u8]) -> Result<(), Ending> {
-    let bytes = bytes.to_vec();
-    let written = tokio::task::spawn_blocking(move || crate::write(&bytes)).await;
-    let failed = |error| Err(Ending::internal(format!("cannot write to stdout: {error}")));
-    written.unwrap_or_else(failed).map(drop)
 }
 
 impl Stdout {

@@ -116,7 +116,7 @@ impl Once<'_> {
 
     /// Gives the turn back when nothing was done in it.
     async fn settle(&self, turn: Option<Turn>, outcome: Outcome) -> Ending {
-        let Outcome { ending, end, by_our_signal } = outcome;
+        let Outcome { ending, end, by_our_signal, .. } = outcome;
         let nothing_done = match end {
             End::TooLate | End::NotStarted => true,
             End::Code(0) if !by_our_signal => false,

@@ -66,6 +66,8 @@ pub(crate) struct Outcome {
     pub(crate) end: End,
     /// Whether a signal to this process asked for the end.
     pub(crate) by_our_signal: bool,
+    /// Whether the command has left processes that cannot be ended.
+    pub(crate) runs_on: bool,
 }
 
 /// How the command ended.
@@ -79,7 +81,7 @@ pub(crate) enum End {
     TooLate,
     /// It cannot be started.
     NotStarted,
-    /// Nobody knows, or something of it runs on.
+    /// Nobody knows.
     Broken,
 }
 
@@ -334,8 +336,11 @@ impl Supervisor<'_> {
 
     fn ended(&self, ended: &Ended, by_interrupt_key: bool, held_too_long: bool, lost: Option<Loss>) -> Outcome {
         let mut said = Vec::new();
+        // After a pause, this process can learn of the lease's end before it learns that the command had ended earlier.
+        let is_by_time = |(_, reason): &Loss| matches!(reason, LossReason::Expired | LossReason::HeldTooLong);
+        let lost = lost.filter(|loss| !(ended.in_time && !ended.for_the_lease && is_by_time(loss)));
         let stopped = ended.for_the_lease || lost.is_some() && self.job.guarded.on_lost != OnLost::Ignore;
-        let (mut end, ending) = if stopped {
+        let (end, ending) = if stopped {
             let why = match &lost {
                 Some((_, reason)) => format!("the lease is lost: {reason}"),
                 None if held_too_long => "the time limit --max-hold is over".into(),
@@ -354,11 +359,9 @@ impl Supervisor<'_> {
             1 => said.push("ended 1 process that the command left behind".into()),
             many => said.push(format!("ended {many} processes that the command left behind")),
         }
-        if let Some(running_on) = running_on(&ended.unkillable) {
-            end = End::Broken;
-            said.push(running_on);
-        }
-        end.told(if said.is_empty() { ending } else { ending.saying(said.join("; ")) })
+        said.extend(running_on(&ended.unkillable));
+        let outcome = end.told(if said.is_empty() { ending } else { ending.saying(said.join("; ")) });
+        Outcome { runs_on: !ended.unkillable.is_empty(), ..outcome }
     }
 
     /// The command fell to this process, which must not let the lock go while it runs.
@@ -426,7 +429,7 @@ enum RunsIn {
 impl End {
     fn told(self, ending: Ending) -> Outcome {
         // The interrupt key asks this process to end too, even where it reached only the command's process group.
-        Outcome { by_our_signal: ending.by_interrupt_key, ending, end: self }
+        Outcome { by_our_signal: ending.by_interrupt_key, ending, end: self, runs_on: false }
     }
 }
 

@@ -93,6 +93,8 @@ pub(crate) struct Ended {
     pub(crate) signal: Option<i32>,
     /// Whether the guardian ended it because the lease was lost or about to be.
     pub(crate) for_the_lease: bool,
+    /// Whether all of it had ended before the lease's deadline.
+    pub(crate) in_time: bool,
     /// How many processes the command had left behind that had to be ended.
     pub(crate) left_behind: usize,
     /// Processes that could not be ended.

@@ -110,11 +110,16 @@ impl Plan {
         self.for_the_lease
     }
 
+    /// Whether the lease's deadline is still to come.
+    pub(crate) fn is_in_time(&self, now: Moment) -> bool {
+        self.deadline.is_some_and(|deadline| now < deadline)
+    }
+
     /// When to ask [`due`](Plan::due) again; `None` while nothing happens by itself.
     pub(crate) fn wake_at(&self) -> Option<Moment> {
         let own = match self.phase {
             Phase::Running => self.term_by(),
-            Phase::Lingering { until } => Some(until),
+            Phase::Lingering { until } => Some(self.term_by().map_or(until, |by| by.min(until))),
             Phase::Ending { kill_at } => Some(kill_at),
             Phase::Killing { next, .. } => return Some(next),
         };
@@ -146,7 +151,7 @@ impl Plan {
                 self.for_the_lease = true;
                 self.end(now, self.grace)
             }
-            Phase::Lingering { until } if now >= until => self.end(now, self.grace),
+            Phase::Lingering { until } if now >= until || passed(self.term_by()) => self.end(now, self.grace),
             _ => None,
         }
     }
@@ -207,6 +212,14 @@ mod tests {
         assert!(plan.is_for_the_lease());
         assert_eq!(plan.due(at(9_905)), Some(Step::Kill));
         assert_eq!(plan.due(at(14_900)), Some(Step::GiveUp));
+    }
+
+    #[test]
+    fn what_is_left_behind_gets_its_grace_before_the_lease_ends() {
+        let mut plan = plan(OnLost::Term);
+        plan.left_behind(at(9_550));
+        assert_eq!((plan.wake_at(), plan.due(at(9_600))), (Some(at(9_600)), Some(Step::Term)));
+        assert!(!plan.is_for_the_lease(), "the command itself has ended in time");
     }
 
     #[test]

@@ -205,3 +205,51 @@ fn the_second_signal_ends_the_wait_to_store_a_result() {
     assert!(ends_within(running.pid(), std::time::Duration::from_secs(20)), "it would try for a minute");
     assert_eq!(running.ended().code, 0);
 }
+
+#[test]
+fn the_result_is_kept_before_a_slow_reader_has_taken_the_output() {
+    let world = World::new();
+    let script = noting(&world, "head -c 100000 /dev/zero | tr '\\0' x");
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    let arguments = ["once", "a", "--", "sh", "-c", &script];
+    let mut first = world.command(&arguments).stdout(writer).spawn().unwrap();
+    eventually(|| runs(&world) == 1);
+    let second = once(&world, &["--wait", "10s"], "a", &script).ended();
+    assert_eq!((second.code, second.stdout.len(), runs(&world)), (0, 100_000, 1), "{}", second.stderr);
+    assert_eq!(std::io::copy(&mut reader, &mut std::io::sink()).unwrap(), 100_000);
+    assert!(first.wait().unwrap().success());
+}
+
+/// Which of the two a process learns first after its pause is a matter of chance.
+#[test]
+fn a_command_that_has_ended_in_time_counts_although_its_lease_ends_during_a_pause() {
+    let world = World::new();
+    let script = "echo $$; sleep 0.5";
+    let flags = ["--max-hold", "3s", "--grace", "100ms"];
+    let mut all: Vec<_> = (0..6).map(|key| once(&world, &flags, &key.to_string(), script)).collect();
+    for running in &mut all {
+        running.line_pid();
+        running.signal(Signal::STOP);
+    }
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    for running in all {
+        running.signal(Signal::CONT);
+        let finished = running.ended();
+        assert_eq!(finished.code, 0, "{}", finished.stderr);
+    }
+}
+
+#[test]
+fn a_result_is_kept_although_the_command_leaves_a_process_that_cannot_be_ended() {
+    if !rustix::process::getuid().is_root() {
+        eprintln!("passed over: only root can start a process of another user");
+        return;
+    }
+    let world = World::new();
+    let script = noting(&world, "setpriv --reuid 65534 sleep 12 >/dev/null 2>&1 &");
+    let arguments = ["once", "--grace", "1s", "a", "--", "sh", "-c", &script];
+    let without_kill = [&["--bounding-set", "-kill", env!("CARGO_BIN_EXE_fencepost")][..], &arguments].concat();
+    let first = finish(&mut world.program("setpriv", &without_kill));
+    assert!(first.code == 0 && first.stderr.contains("could not end these processes"), "{}", first.stderr);
+    assert_eq!((world.finish(&arguments).code, runs(&world)), (0, 1));
+}

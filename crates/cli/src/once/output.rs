@@ -1,0 +1,92 @@
+//! What the command of `once` prints: this process passes it on, and remembers it for the store.
+
+use std::{
+    io,
+    os::fd::{AsFd, BorrowedFd},
+};
+
+use fencepost::cell::MAX_CELL_BYTES;
+use tokio::{
+    sync::mpsc,
+    task::{JoinError, JoinHandle},
+};
+
+use crate::{exit::Ending, readable::Readable};
+
+/// The most bytes of one read while the command runs.
+const CHUNK: usize = 64 * 1024;
+
+pub(super) struct Output<'a> {
+    pipe: &'a Readable,
+    /// Up to a little more than the store can keep: enough to know that it cannot.
+    kept: Vec<u8>,
+    unprinted: mpsc::Sender<Vec<u8>>,
+    printing: JoinHandle<Result<(), Ending>>,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(pipe: &'a Readable) -> Self {
+        let (unprinted, chunks) = mpsc::channel(1);
+        Self { pipe, kept: Vec::new(), unprinted, printing: tokio::spawn(print_each(chunks)) }
+    }
+
+    /// Passes on what the command prints, as fast as the reader takes it. Ends only if the pipe fails. Cancel safe.
+    pub(super) async fn copy(&mut self) -> io::Error {
+        loop {
+            // If this process cannot print, the command goes on all the same. Its result is for those who ask again.
+            let room = self.unprinted.reserve().await.ok();
+            let chunk = match self.pipe.read(|pipe| read(pipe, CHUNK)).await {
+                Ok(chunk) => chunk,
+                Err(error) => return error,
+            };
+            remember(&mut self.kept, &chunk);
+            if let Some(room) = room {
+                room.send(chunk);
+            }
+        }
+    }
+
+    /// After the command's end, answers its output, and a future that completes when all of it is printed.
+    pub(super) fn finish(self) -> (Vec<u8>, impl Future<Output = Result<(), Ending>> + use<>) {
+        let Self { pipe, mut kept, unprinted, printing } = self;
+        let rest = rustix::io::ioctl_fionread(pipe).map_err(io::Error::from);
+        let rest = rest.and_then(|bytes| read(pipe.as_fd(), bytes as usize)).unwrap_or_default();
+        remember(&mut kept, &rest);
+        // If the other task has ended, its answer says why.
+        tokio::spawn(async move { drop(unprinted.send(rest).await) });
+        (kept, async { printing.await.unwrap_or_else(failed) })
+    }
+}
+
+/// What there is to read, if anything. Without waiting.
+fn read(pipe: BorrowedFd<'_>, most: usize) -> io::Result<Vec<u8>> {
+    let mut chunk = vec![0; most];
+    match rustix::io::read(pipe, &mut chunk)? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        length => {
+            chunk.truncate(length);
+            Ok(chunk)
+        }
+    }
+}
+
+fn remember(kept: &mut Vec<u8>, chunk: &[u8]) {
+    let room = (MAX_CELL_BYTES + 1).saturating_sub(kept.len());
+    kept.extend(chunk.iter().take(room));
+}
+
+async fn print_each(mut chunks: mpsc::Receiver<Vec<u8>>) -> Result<(), Ending> {
+    while let Some(chunk) = chunks.recv().await {
+        print_all(chunk).await?;
+    }
+    Ok(())
+}
+
+/// Writes to stdout on a thread of its own: a reader that is slow must not hold up the renewal of the lease.
+pub(super) async fn print_all(bytes: Vec<u8>) -> Result<(), Ending> {
+    tokio::task::spawn_blocking(move || crate::write(&bytes).map(drop)).await.unwrap_or_else(failed)
+}
+
+fn failed(error: JoinError) -> Result<(), Ending> {
+    Err(Ending::internal(format!("cannot write to stdout: {error}")))
+}

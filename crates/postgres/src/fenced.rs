@@ -17,7 +17,12 @@ use fencepost_core::{
 };
 use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
 
-use crate::{config::PostgresConfig, connection::Connection, failure::Failure, session::Parameter};
+use crate::{
+    config::PostgresConfig,
+    connection::Connection,
+    failure::{self, Failure},
+    session::Parameter,
+};
 
 /// The SQLSTATE by which the trigger refuses a stale fence.
 pub const STALE_FENCE: &str = "FP002";
@@ -129,7 +134,7 @@ impl FencedTable {
     }
 }
 
-/// Adds the column and the trigger to a table, in the database that `config` names.
+/// Adds the column and the trigger to a table and to those that inherit from it, in the database that `config` names.
 ///
 /// # Errors
 /// As for [`PostgresStore::open`](crate::PostgresStore::open); [`ErrorKind::Misconfigured`] when there is no such
@@ -146,7 +151,12 @@ pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result
             let said = format!("the table is not fenced: its column {} would round fences", quoted(&table.column));
             return Err(Failure::misconfigured(said).advise("make it a bigint, or name another column"));
         }
-        session.script(&format!("BEGIN;\n{}\nCOMMIT;", table.script())).await.map_err(|failure| match failure.kind {
+        let mut script = table.script();
+        for heir in session.query_text(HEIRS, &names[..1]).await? {
+            let name = |place| heir.try_get(place).map_err(|_| failure::unexpected_answer());
+            script += &FencedTable { schema: Some(name(0)?), table: name(1)?, column: table.column.clone() }.script();
+        }
+        session.script(&format!("BEGIN;\n{script}\nCOMMIT;")).await.map_err(|failure| match failure.kind {
             ErrorKind::Misconfigured => {
                 failure.advise("check the name of your table, and its schema if it is not `public`")
             }
@@ -159,6 +169,13 @@ pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result
 /// Has a row if the table has the column already, as a floating-point number.
 const ROUNDS: &str = "SELECT FROM pg_catalog.pg_attribute WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
                       AND atttypid IN ('pg_catalog.float4'::pg_catalog.regtype, 'pg_catalog.float8'::pg_catalog.regtype)";
+
+/// The schemas and names of the tables that inherit from a table. They get its column but, unlike partitions, not its trigger.
+const HEIRS: &str = "WITH RECURSIVE heirs (id) AS (\
+                       SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = pg_catalog.to_regclass($1) \
+                       UNION SELECT inhrelid FROM pg_catalog.pg_inherits JOIN heirs ON inhparent = id) \
+                     SELECT nspname::text, relname::text FROM heirs JOIN pg_catalog.pg_class AS c ON c.oid = id \
+                     JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace WHERE NOT relispartition";
 
 impl Refused {
     /// Reads the error of your own statement on a fenced table.

@@ -210,8 +210,8 @@ pub fn row_sql(select: &str, wait: RowWait) -> String {
 /// The transaction stays usable when a row is busy: the try is made below a savepoint.
 ///
 /// # Errors
-/// Never because another has a row locked. [`ErrorKind::InvalidInput`] when the transaction has failed before;
-/// otherwise what the server says to the statement.
+/// Never because another has a row locked. [`ErrorKind::InvalidInput`] when the transaction has failed before, or the
+/// parameters do not fit; otherwise what the server says to the statement.
 ///
 /// # Cancel safety
 /// The savepoint may be left behind, and ends with the transaction.
@@ -237,11 +237,25 @@ pub async fn row<'a, 'c>(
                     break None;
                 }
             }
-            Err(error) => return Err(failed(&error, None)),
+            Err(error) => return Err(select_failed(error)),
         }
     };
     savepoint.commit().await.map_err(|error| failed(&error, None))?;
     Ok(rows.map_or_else(|| Attempt::Busy(Contention::default()), |rows| Attempt::Acquired(Held { transaction, rows })))
+}
+
+/// The statement and its parameters are the caller's, so most failures are its mistakes.
+fn select_failed(error: tokio_postgres::Error) -> Error {
+    if error.code() == Some(&SqlState::UNDEFINED_TABLE) || error.code() == Some(&SqlState::UNDEFINED_FUNCTION) {
+        return failed(&error, None).advise("check the names in your statement");
+    }
+    // Only the text tells these errors of the driver from a broken connection.
+    let said = error.to_string();
+    if error.as_db_error().is_none() && said.contains("parameter") {
+        let said = "the parameters do not fit the statement";
+        return Error::new(ErrorKind::InvalidInput, Operation::Claim, said).not_applied().caused_by(error);
+    }
+    failed(&error, None)
 }
 
 fn failed(error: &tokio_postgres::Error, name: Option<&LockName>) -> Error {

@@ -5,15 +5,16 @@ ALTER TABLE :table ADD COLUMN IF NOT EXISTS :column bigint NOT NULL DEFAULT 0;
 
 CREATE OR REPLACE FUNCTION :function() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    -- In full, since the search_path is that of whoever updates the row: nobody else's function may come in.
-    offered bigint := pg_catalog.to_jsonb(NEW) OPERATOR(pg_catalog.->>) TG_ARGV[0];
-    seen    bigint := pg_catalog.to_jsonb(OLD) OPERATOR(pg_catalog.->>) TG_ARGV[0];
+    offered bigint;
+    seen    bigint;
 BEGIN
-    -- After a rename, every fence would pass.
-    IF seen IS NULL AND NOT pg_catalog.jsonb_exists(pg_catalog.to_jsonb(OLD), TG_ARGV[0]) THEN
+    -- Names stand in full, since the search_path is that of the user who updates the row: no other function may come in.
+    BEGIN
+        EXECUTE pg_catalog.format('SELECT ($1).%1$I, ($2).%1$I', TG_ARGV[0]) INTO offered, seen USING NEW, OLD;
+    EXCEPTION WHEN undefined_column THEN
         RAISE EXCEPTION 'the fence of % cannot be checked, because its column % is gone', TG_TABLE_NAME, TG_ARGV[0]
             USING HINT = 'run `fencepost fence-table` with the new name of the column, or drop the trigger.';
-    END IF;
+    END;
     -- A column that was there before may be without a number, which must not be a way around: then it would take any.
     IF coalesce(offered, 0) OPERATOR(pg_catalog.<) seen THEN
         RAISE EXCEPTION 'the fence % is stale: this row of % has seen %', coalesce(offered, 0), TG_TABLE_NAME, seen

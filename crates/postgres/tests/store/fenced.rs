@@ -100,3 +100,16 @@ async fn f1_a_column_that_rounds_is_refused() {
     let error = fence_table(&config(&server.url("postgres")), &FencedTable::new("orders").unwrap()).await.unwrap_err();
     assert!(error.to_string().contains("make it a bigint"), "{error}");
 }
+
+/// The type `json` takes a character that `jsonb` does not.
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_of_heirs_and_rows_with_any_value_are_fenced() {
+    let server = PostgresServer::start();
+    let tables = r#"CREATE TABLE o (body json); CREATE TABLE o26 () INHERITS (o); CREATE TABLE o26_1 () INHERITS (o26);
+                    INSERT INTO o26_1 VALUES ('{"a":"\u0000"}')"#;
+    server.sql("postgres", tables);
+    fence_table(&config(&server.url("postgres")), &FencedTable::new("o").unwrap()).await.unwrap();
+    server.sql("postgres", "UPDATE o SET fence = 9");
+    let stale = server.try_sql("postgres", "UPDATE o SET fence = 5").unwrap_err();
+    assert!(stale.contains("the fence 5 is stale"), "{stale}");
+}

@@ -161,3 +161,17 @@ async fn the_statement_alone_does_the_same() {
     assert!(matches!(xact(&mut other, &name("x"), Wait::Once).await, Ok(Attempt::Busy(_))));
     assert_eq!(transaction::row_sql("SELECT 1 FROM t", RowWait::Skip), "SELECT 1 FROM t\nFOR UPDATE SKIP LOCKED");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_mistake_in_the_callers_statement_is_no_outage() {
+    let server = data();
+    let mut client = connected(&server.url("postgres")).await;
+    let mut transaction = client.transaction().await.unwrap();
+    let select = "SELECT id FROM orders WHERE id = $1";
+    for with in [&[&1_i32 as _][..], &[]] {
+        let error = transaction::row(&mut transaction, select, with, RowWait::No).await.unwrap_err();
+        assert_eq!((error.kind(), error.applied()), (ErrorKind::InvalidInput, Applied::No), "{error}");
+    }
+    let error = transaction::row(&mut transaction, "SELECT FROM odrers", &[], RowWait::No).await.unwrap_err();
+    assert!(error.to_string().ends_with("check the names in your statement"), "{error}");
+}

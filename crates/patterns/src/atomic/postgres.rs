@@ -78,7 +78,7 @@ impl Amounts {
         let look = format!("SELECT {number} FROM {table} WHERE {key} = $1");
         // What is locked first is read as it is then: in one statement with the change it could be seen as it was before.
         let lock = format!(
-            "SELECT {key} = $1, {number} FROM {table} WHERE {key} = $1 OR {key} = $2 ORDER BY {key} FOR UPDATE"
+            "SELECT {key} = $1, {number} FROM {table} WHERE {key} = $1 OR {key} = $2 ORDER BY {key} FOR NO KEY UPDATE"
         );
         // The locks do not keep out another transfer of the same transaction.
         let change = format!(
@@ -181,6 +181,8 @@ fn from_and_to(rows: Vec<tokio_postgres::Row>) -> PgResult<(Option<i64>, Option<
 /// ```sql
 /// CREATE TABLE documents (id bigint PRIMARY KEY, body text NOT NULL, version bigint NOT NULL DEFAULT 0);
 /// ```
+///
+/// If a new row would break another unique index of the table, the update takes that for a conflict, and ends as `Contended`.
 ///
 /// Each call prepares its statement, unless they were [prepared](Versioned::prepare) once for a client.
 #[derive(Clone, Debug)]

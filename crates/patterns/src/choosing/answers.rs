@@ -162,7 +162,7 @@ UPDATE stock SET pieces = pieces - 1 WHERE item = 4711 AND pieces >= 1;
 -- With a version. No row changed: read again.
 UPDATE documents SET body = $1, version = version + 1 WHERE id = $2 AND version = $3;
 -- Between two rows, locked in one order. No row changed: there is too little, or a row is missing.
-WITH both_rows AS MATERIALIZED (SELECT name FROM accounts WHERE name IN ($1, $2) ORDER BY name FOR UPDATE),
+WITH both_rows AS MATERIALIZED (SELECT name FROM accounts WHERE name IN ($1, $2) ORDER BY name FOR NO KEY UPDATE),
      taken AS (UPDATE accounts SET balance = balance - $3
                WHERE name = $1 AND balance >= $3 AND (SELECT count(*) FROM both_rows) = 2 RETURNING 1)
 UPDATE accounts SET balance = balance + $3 WHERE name = $2 AND EXISTS (SELECT FROM taken);",
@@ -250,7 +250,7 @@ async fn send_some(database: &mut tokio_postgres::Client, me: &Worker) -> Result
 -- Takes a piece that nobody has, or whose worker let its time pass.
 UPDATE pieces SET worker = $1, until = clock_timestamp() + interval '1 minute'
 WHERE id = (SELECT id FROM pieces WHERE done IS NULL AND (until IS NULL OR until < clock_timestamp())
-            ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)
+            ORDER BY id LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED)
 RETURNING id;
 -- Done, if it is still ours.
 UPDATE pieces SET done = clock_timestamp() WHERE id = $2 AND worker = $1 AND done IS NULL;",

@@ -90,7 +90,7 @@ CREATE INDEX IF NOT EXISTS {index} ON {table} ({key}) WHERE done_at IS NULL;
             "WITH picked AS MATERIALIZED (
                  SELECT {key} FROM {table}
                  WHERE done_at IS NULL AND (claimed_until IS NULL OR claimed_until <= clock_timestamp())
-                 ORDER BY {key} LIMIT $3 FOR UPDATE SKIP LOCKED
+                 ORDER BY {key} LIMIT $3 FOR NO KEY UPDATE SKIP LOCKED
              ),
              taken AS (
                  UPDATE {table} AS tickets

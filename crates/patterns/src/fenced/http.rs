@@ -37,7 +37,7 @@ use crate::file_lock;
 /// The header with the fence.
 pub const FENCING_TOKEN: &str = "fencing-token";
 
-/// A tower layer (for axum, hyper, tonic and others) that rejects requests whose header `Fencing-Token` is older than
+/// A tower layer (for axum, hyper and others) that rejects requests whose header `Fencing-Token` is older than
 /// the newest one that their resource has seen.
 ///
 /// The newest fence of each resource is in a file of a directory. The layer writes it to the disk before it passes the
@@ -119,7 +119,7 @@ pub struct Fencing<S> {
 impl FencingLayer {
     /// A layer that stores the newest fences in this directory, which it creates if necessary. The resource is the
     /// whole path as the client has spelled it: `/a@b` and `/a%40b` are two. If clients can differ in that, decode the path in
-    /// [`resource`](Self::resource).
+    /// [`resource`](Self::resource). Put the layer on the outermost router, since a nested one sees the path without its prefix.
     ///
     /// # Errors
     /// If the directory cannot be created.

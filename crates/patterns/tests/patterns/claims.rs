@@ -235,3 +235,19 @@ async fn tickets_in_postgres_come_back_to_another_who_alone_is_heard() {
     let many = tickets.take::<_, i64>(&client, &b, 400, long).await.unwrap();
     assert!(many.len() == 400 && many.is_sorted_by_key(|ticket| ticket.key), "{many:?}");
 }
+
+/// An insert that refers to a row locks its key until the transaction ends.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_pauses_after_a_reference_to_a_row_blocks_neither_tickets_nor_transfers() {
+    let server = database();
+    server.sql("ALTER TABLE mails ADD size bigint NOT NULL DEFAULT 5; INSERT INTO mails VALUES (1), (2)");
+    server.sql("CREATE TABLE begun (mail bigint REFERENCES mails)");
+    let (mut paused, mut other) = (client(&server.url()).await, client(&server.url()).await);
+    let transaction = paused.transaction().await.unwrap();
+    transaction.batch_execute("INSERT INTO begun VALUES (1)").await.unwrap();
+    let taken = postgres::Tickets::of("mails", "id").take::<_, i64>(&other, &Worker::new().unwrap(), 1, SPAN).await;
+    assert_eq!(taken.unwrap(), [Ticket { key: 1, tries: 1 }]);
+    other.batch_execute("SET lock_timeout = '2s'").await.unwrap();
+    let sizes = fencepost_patterns::atomic::postgres::Amounts::of("mails", "id", "size");
+    assert_eq!(sizes.transfer(&other.transaction().await.unwrap(), &1_i64, &2_i64, 3).await.unwrap(), Ok((2, 8)));
+}

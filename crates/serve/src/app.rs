@@ -32,10 +32,12 @@ pub(crate) struct App {
 impl App {
     /// An error if the service cannot hold one lease more.
     pub(crate) fn has_room(&self) -> Result<(), Problem> {
-        if self.kept.count() < MAX_LEASES {
+        let has_files = self.locks.capabilities().store == "directory";
+        let most = if has_files { within_file_limit(MAX_LEASES) } else { MAX_LEASES };
+        if self.kept.count() < most {
             return Ok(());
         }
-        Err(Problem::new(FULL, format!("the limit is {MAX_LEASES} leases; release some, or start another service")))
+        Err(Problem::new(FULL, format!("the limit is {most} leases; release some, or start another service")))
     }
 
     /// Whether there are leases that would end with this process, which their clients can still release.
@@ -63,4 +65,10 @@ impl App {
             }
         }
     }
+}
+
+/// At most half of the files that this process may open. Each client has a connection, and on the directory store also a file.
+pub(crate) fn within_file_limit(wanted: usize) -> usize {
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    files.and_then(|files| usize::try_from(files / 2).ok()).map_or(wanted, |files| wanted.min(files))
 }

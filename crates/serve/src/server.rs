@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tower_service::Service as _;
 
 use crate::{
-    app::App,
+    app::{App, within_file_limit},
     auth::Tokens,
     config::{Config, Listen, Tls},
     connection::{Listener, Peer, Stream},
@@ -113,7 +113,7 @@ impl Service {
         let Self { app, tls, listener, stop, address } = self;
         let clock = app.locks.clock().clone();
         let (router, probes) = (router::router(app.clone()), router::probes(app.clone()));
-        let most = room(app.config.connections);
+        let most = within_file_limit(app.config.connections);
         let mut connections = JoinSet::new();
         let _upkeep = upkeep(app.clone(), tls.clone());
         let mut ends = stop.subscribe();
@@ -150,12 +150,6 @@ impl Service {
         app.leave().await;
         app.locks.close().await;
     }
-}
-
-/// How many clients there may be. Each has a connection, and on the directory store also a file.
-fn room(wanted: usize) -> usize {
-    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    files.and_then(|files| usize::try_from(files / 2).ok()).map_or(wanted, |files| wanted.min(files))
 }
 
 /// How often the service looks for new tokens and a new certificate.

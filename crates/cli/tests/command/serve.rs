@@ -19,7 +19,11 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn start(world: World, flags: &[&str]) -> Self {
-        let mut running = world.start(&[&["serve", "--listen", "127.0.0.1:0"], flags].concat());
+        let running = world.start(&[&["serve", "--listen", "127.0.0.1:0"], flags].concat());
+        Self::of(world, running)
+    }
+
+    fn of(world: World, mut running: Running) -> Self {
         let process = pidfd_open(running.pid(), PidfdFlags::empty()).unwrap();
         let told = running.next_error();
         let address = told.trim().strip_prefix("fencepost: serving locks at ").unwrap_or_else(|| panic!("{told}"));
@@ -68,4 +72,16 @@ fn other_hosts_are_not_let_in_by_accident() {
     let world = World::new();
     let refused = world.finish(&["serve", "--listen", "0.0.0.0:0"]);
     assert!(refused.code == 64 && refused.stderr.contains("--tokens"), "{}", refused.stderr);
+}
+
+/// Without files, the service could neither renew the leases that it has nor answer a probe.
+#[test]
+fn leases_in_a_directory_leave_the_service_files_to_work_with() {
+    let world = World::new();
+    let serve = r#"ulimit -n 100; exec "$FENCEPOST" serve --listen 127.0.0.1:0"#;
+    let running = Running::of(&mut world.program("sh", &["-c", serve]));
+    let service = Service::of(world, running);
+    let url = format!("http://{}/v1/locks/[1-100]/take", service.address);
+    let answers = service.world.shell(&format!("curl -s --noproxy '*' -X POST '{url}'")).stdout;
+    assert_eq!(answers.matches("/problems/full").count(), 50, "{answers}");
 }

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import _thread
 import atexit
 import contextlib
+import inspect
 import logging
 import os
 import sys
@@ -11,6 +13,7 @@ import threading
 
 from fencepost import _native
 
+_has_called = False
 _forwarder: threading.Thread | None = None
 _ends_children = False
 _directories: set[str] = set()
@@ -23,14 +26,20 @@ def opens(url: str, namespace: str | None) -> None:
 
 def forward_log() -> None:
     """Pass the log records of the Rust runtime on to `logging`, which it cannot call without the GIL."""
-    global _forwarder
-    if _forwarder is None:
-        _forwarder = threading.Thread(target=_forward, name="fencepost-log", daemon=True)
+    global _forwarder, _has_called
+    _has_called = True
+    if _forwarder is not None:
+        return
+    if inspect.isbuiltin(_thread.start_new_thread):
+        _forwarder = threading.Thread(target=_forward, args=(True,), name="fencepost-log", daemon=True)
         _forwarder.start()
+    else:
+        # gevent and eventlet make a greenlet of each thread, and one that waited for records would block all others.
+        _forward(wait=False)
 
 
-def _forward() -> None:
-    while records := _native.next_records():
+def _forward(wait: bool) -> None:
+    while records := _native.next_records(wait):
         for level, name, message in records:
             logger = _nearest_logger(name)
             if logger.isEnabledFor(level):
@@ -46,11 +55,14 @@ def _nearest_logger(name: str) -> logging.Logger:
 
 def _finish() -> None:
     """Release everything that this process holds."""
-    if _forwarder is None:
+    if not _has_called:
         return  # nothing was opened
     _native.close_all().wait()
     _native.end_log()
-    _forwarder.join(1)
+    if _forwarder is None:
+        _forward(wait=False)
+    else:
+        _forwarder.join(1)
 
 
 class _LastHandler:
@@ -68,7 +80,7 @@ class _LastHandler:
 
 def _finish_after_threads() -> None:
     """Wait for the threads that may still work under a lock. `multiprocessing` does so only after its finalizers."""
-    if _forwarder is not None:
+    if _has_called:
         # A thread may wait for a daemon, which `multiprocessing` would end next.
         for child in sys.modules["multiprocessing"].active_children():
             if child.daemon:
@@ -87,8 +99,8 @@ def _before_fork() -> None:
 
 
 def _in_child() -> None:
-    global _forwarder
-    _forwarder = None
+    global _forwarder, _has_called
+    _forwarder, _has_called = None, False
     _native.forked()
     # Otherwise the kernel would keep the parent's locks for this process, too.
     for descriptor in os.listdir("/proc/self/fd") if _directories and sys.platform == "linux" else ():

@@ -20,6 +20,7 @@ from fencepost._base import (
     Entries,
     Span,
     encode,
+    holding,
     lock_name,
     logger,
     logging_errors,
@@ -246,7 +247,7 @@ class Locks(BaseLocks[Lock]):
         """Decorate a coroutine function that a timer starts on many hosts: the first call in each period runs it.
 
         The other calls return None. `name` is the function's own name unless you set it. A failed run counts for the
-        period, unless `retry_failed` is set.
+        period, unless `retry_failed` is set. The function runs under the lock of that name.
         """
 
         def decorate(function: Callable[Given, Awaitable[Result]]) -> Callable[Given, Awaitable[Result | None]]:
@@ -271,7 +272,7 @@ class Locks(BaseLocks[Lock]):
                                 await run(turn.give_back())
                         raise
 
-            return run_if_due
+            return holding(self._client, title, run_if_due)
 
         return decorate
 
@@ -297,7 +298,7 @@ class Locks(BaseLocks[Lock]):
                 async with lock:
                     return await function(*args, **given)
 
-            return run_alone
+            return holding(self._client, title, run_alone)
 
         return decorate
 

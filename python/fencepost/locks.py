@@ -22,6 +22,7 @@ from fencepost._base import (
     Span,
     encode,
     finished,
+    holding,
     lock_name,
     logger,
     logging_errors,
@@ -243,7 +244,7 @@ class Locks(BaseLocks[Lock]):
         """Decorate a function that a timer starts on many hosts: the first call in each period runs it.
 
         The other calls return None. `name` is the function's own name unless you set it. A failed run counts for the
-        period, unless `retry_failed` is set.
+        period, unless `retry_failed` is set. The function runs under the lock of that name.
         """
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
@@ -270,7 +271,7 @@ class Locks(BaseLocks[Lock]):
                                 run(turn.give_back())
                         raise
 
-            return run_if_due
+            return holding(self._client, title, run_if_due)
 
         return decorate
 
@@ -299,7 +300,7 @@ class Locks(BaseLocks[Lock]):
                 with lock:
                     return finished(function, function(*args, **given))
 
-            return run_alone
+            return holding(self._client, title, run_alone)
 
         return decorate
 

@@ -46,7 +46,7 @@ pub(crate) enum Guard {
     Permits(Rust<Counted>),
     Several(Several<Efficiency>),
     Leader(Leadership<Efficiency>),
-    /// A leadership that was given up.
+    /// A leadership that was given up, or a guard that was dropped.
     Resigned,
 }
 
@@ -152,6 +152,14 @@ impl Lease {
     fn release(&self, py: Python<'_>) -> PyResult<Call> {
         let guard = self.held(py)?.guard.clone();
         Ok(Call::new(async move { guard.lock().await.release().await }).finishing())
+    }
+
+    /// Drops the guard, although Python may keep this object. So the client releases what is left in the background.
+    fn abandon(&self) {
+        // Otherwise a release is under way, or this is the child of a fork.
+        if let Some(Ok(mut guard)) = self.held.get().map(|held| held.guard.try_lock()) {
+            *guard = Guard::Resigned;
+        }
     }
 
     /// Replaces the word of a leader.

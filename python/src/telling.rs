@@ -49,12 +49,12 @@ impl Log {
     }
 }
 
-/// Waits for log records. After `end_log` it does not wait, and the answer is empty when all were fetched.
+/// Fetches log records. With `wait` it waits for some, except after `end_log`.
 #[pyfunction]
-pub(crate) fn next_records(py: Python<'_>) -> Vec<Record> {
+pub(crate) fn next_records(py: Python<'_>, wait: bool) -> Vec<Record> {
     py.detach(|| {
         let log = LOG.get();
-        let waited = log.changed.wait_while(log.records(), |(records, ended)| records.is_empty() && !*ended);
+        let waited = log.changed.wait_while(log.records(), |(records, ended)| wait && records.is_empty() && !*ended);
         waited.unwrap_or_else(PoisonError::into_inner).0.drain(..).collect()
     })
 }

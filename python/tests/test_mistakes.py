@@ -58,3 +58,22 @@ def test_a_failed_release_does_not_replace_the_exception_of_the_block(
     monkeypatch.setattr(lease, "release", denied)
     with pytest.raises(KeyError), lease:
         raise KeyError
+
+
+def test_two_decorators_that_take_one_lock_are_refused(redis_locks: fencepost.Locks) -> None:
+    def report() -> int:
+        return 1
+
+    with pytest.raises(fencepost.Invalid, match="two decorators take the lock"):
+        redis_locks.exclusive()(redis_locks.once_per("1h")(report))
+    with pytest.raises(fencepost.Invalid, match="two decorators take the lock"):
+        redis_locks.once_per("1h")(redis_locks.exclusive()(report))
+    assert redis_locks.exclusive("another")(redis_locks.once_per("1h")(report))() == 1
+
+
+def test_a_lease_that_keeps_its_name_after_the_block_is_in_nobodys_way(redis_locks: fencepost.Locks) -> None:
+    prices = redis_locks.read_write("prices")
+    with pytest.raises(fencepost.Lost), prices.read(max_hold=0.05) as lease:
+        lease.lost.wait(10)
+    with prices.write(wait=10):
+        assert lease.lost.is_set()

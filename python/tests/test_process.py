@@ -242,3 +242,24 @@ def test_a_function_of_a_script_has_the_same_lock_in_a_spawned_child(tmp_path: P
     """
     script.write_text(textwrap.dedent(text))
     assert subprocess.run([sys.executable, script], capture_output=True, text=True).stdout == "True\nTrue\n"
+
+
+def test_a_program_whose_threads_are_greenlets_takes_locks_and_gets_log_records(tmp_path: Path) -> None:
+    text = f"""
+        from gevent import monkey
+        monkey.patch_all()
+        import contextlib, fencepost, logging, resource
+        logging.basicConfig(level=logging.INFO)
+        locks = fencepost.open("file:{tmp_path}/locks")
+        with locks.lock("a", wait=10):
+            print("held")
+        files = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (3, files[1]))
+        with contextlib.suppress(fencepost.Unavailable):
+            locks.lock("b", wait=0.2).acquire()
+        resource.setrlimit(resource.RLIMIT_NOFILE, files)
+    """
+    words = [sys.executable, "-c", textwrap.dedent(text)]
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=30, check=True)
+    assert ended.stdout == "held\n"
+    assert "the client tries again" in ended.stderr

@@ -157,7 +157,7 @@ impl Records for Client {
             return Ok(None);
         };
         let version = Some(Version { of_value: values::version(stamp, &value), bells: stored.bells });
-        // No bell rings for the waiters of this client, also for one whose claim has no answer yet (W1).
+        // The client rings no bell for itself, so it wakes its own waiters here. That includes one whose claim has no answer yet (W1).
         if to_ring.contains(&self.bell) {
             self.waiters.note_message();
         }

@@ -78,13 +78,13 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
 /// `None` unless all were renewed.
 async fn renew_in_one_statement(client: &Client, claims: &[Arc<Claim>]) -> Result<Option<Renewal>, Failure> {
     let (namespace, ttl) = (&client.namespace, claims[0].ttl);
-    let (mut text, in_no_session) = if is_alone(&claims[0]) {
-        (statements::renew(namespace, claims.iter().map(|claim| &**claim), ttl.millis()), statements::IN_NO_SESSION)
+    let mut text = if is_alone(&claims[0]) {
+        statements::renew(namespace, claims.iter().map(|claim| &**claim), ttl.millis())
     } else {
-        (statements::renew_among_others(namespace, &claims[0]), statements::OTHERS_IN_NO_SESSION)
+        statements::renew_among_others(namespace, &claims[0])
     };
     if !claims.iter().all(|claim| client.got_in_session(claim)) {
-        text += in_no_session; // another client's session may have ended
+        text += &statements::in_no_session(&claims[0]); // another client's session may have ended
     }
     let counted_from = Sent::now(&*client.clock);
     let answer = unless_conflict(client.connection.call(text).await)?;

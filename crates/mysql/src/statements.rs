@@ -179,10 +179,9 @@ pub(crate) fn renew<'a>(namespace: &Namespace, claims: impl Iterator<Item = &'a 
 
 /// Extends the grant of a reader or of permits that has not ended. The row's fence becomes the number of the answer.
 pub(crate) fn renew_among_others(namespace: &Namespace, claim: &Claim) -> String {
-    let (owner, ttl, now_ms) = (claim.owner(), claim.ttl.millis(), format!("{NOW} DIV 1000"));
-    let found = format!("JSON_UNQUOTE(JSON_SEARCH({OTHERS}, 'one', '{owner}', NULL, '$.holders[*].owner'))");
-    let path = |field: &str| format!("REPLACE({found}, 'owner', '{field}')");
-    let number = |field: &str| format!("CAST(JSON_EXTRACT({OTHERS}, {}) AS SIGNED)", path(field));
+    let (ttl, now_ms) = (claim.ttl.millis(), format!("{NOW} DIV 1000"));
+    let path = |field| path_among_others(claim.owner(), field);
+    let number = |field| format!("CAST(JSON_EXTRACT({OTHERS}, {}) AS SIGNED)", path(field));
     let expires = number("expires");
     format!(
         "UPDATE fencepost_locks SET version = version + 1, fence = LAST_INSERT_ID(fence), \
@@ -194,10 +193,20 @@ pub(crate) fn renew_among_others(namespace: &Namespace, claim: &Claim) -> String
     )
 }
 
-/// One more condition for [`renew`]: the holder's record names no session.
-pub(crate) const IN_NO_SESSION: &str = " AND LOCATE('fencepost.session', claimant) = 0";
-/// The same for [`renew_among_others`].
-pub(crate) const OTHERS_IN_NO_SESSION: &str = " AND LOCATE('fencepost.session', others) = 0";
+/// Where a field of this holder is in the column `others`; null if it is not there.
+fn path_among_others(owner: &Owner, field: &str) -> String {
+    let found = format!("JSON_UNQUOTE(JSON_SEARCH({OTHERS}, 'one', '{owner}', NULL, '$.holders[*].owner'))");
+    format!("REPLACE({found}, 'owner', '{field}')")
+}
+
+/// One more condition for a renewal of claims like this one: the holder's record names no session.
+pub(crate) fn in_no_session(claim: &Claim) -> String {
+    let claimant = match claim.holding.wants()[0].mode {
+        Mode::Exclusive => "claimant".to_owned(),
+        _ => format!("JSON_EXTRACT({OTHERS}, {})", path_among_others(claim.owner(), "claimant")),
+    };
+    format!(" AND LOCATE('fencepost.session', {claimant}) = 0")
+}
 
 /// Lets a lease last for its TTL from now. A statement that comes late must not undo a later one (T1). So it never shortens the
 /// lease, and a change of the TTL has the row's version as its condition.

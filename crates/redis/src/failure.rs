@@ -33,6 +33,11 @@ pub(crate) fn timeout(limit: std::time::Duration) -> Failure {
     Failure::unanswered(format!("Redis did not answer within {limit:?}"))
 }
 
+/// Whether the server does not allow a command, to this user or to all.
+pub(crate) fn forbids(failure: &Failure) -> bool {
+    failure.kind == ErrorKind::PermissionDenied || failure.cause == Cause::UnknownCommand
+}
+
 /// The key has a value that Fencepost did not write.
 pub(crate) fn foreign() -> Failure {
     Failure::new(ErrorKind::ForeignValue, Applied::No, "the lock's key in Redis contains a value that is not a lock")

@@ -188,10 +188,10 @@ impl Route for Arc<Sentinels> {
                     self.sentinels.len(), away.collect::<Vec<_>>().join("; ")
                 );
             }
-            let (mut tried, mut may_be_master) = (Vec::new(), None);
+            let (mut tried, mut unanswered) = (Vec::new(), None);
             for (report, rank) in candidates {
                 // A deposed master that is cut off still calls itself master, so it must not stand in for its successor.
-                if Some(rank) < may_be_master {
+                if unanswered.is_some_and(|higher| rank < higher) {
                     break;
                 }
                 match self.connect_to_master(report, settings).await {
@@ -202,7 +202,7 @@ impl Route for Arc<Sentinels> {
                     ))),
                     Err(failure) => {
                         tried.push(failure);
-                        may_be_master = Some(rank);
+                        unanswered = Some(rank);
                     }
                 }
             }

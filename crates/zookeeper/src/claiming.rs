@@ -165,7 +165,8 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
     }
     let (is_older, created) = (ours.0 != name, container::fence(ours.1.created)?);
     let mut has_data = queue.version != 0;
-    // The listing may have come long after the node. A writer from before the mark must write no fence, since the next one may not either.
+    // A reader may have marked the lock after this node was created. Then this writer must not store its fence: the next writer may store
+    // none, and readers would get the older one.
     if has_data && is_older && attempt.mode() == Mode::Exclusive {
         let container = Container::read(session, attempt.lock).await?;
         has_data = container.data.fence.is_some() || container.fence()? < created;

@@ -31,20 +31,20 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
         (session.id, proven)
     });
     let proofs: HashMap<_, _> = join_all(proofs).await.into_iter().collect();
-    // At once, since each lease that was released meanwhile costs a listing, and the watchdog waits for all (R1).
-    let answers = claims.iter().map(|claim| async {
+    let answer = |claim: &Arc<Claim>| {
         // The client may have learned of a loss meanwhile.
-        let held = client.claims.held(claim.owner()).filter(|held| held.is_on(claim.name()));
-        match held.and_then(|held| Some((proofs.get(&held.session.id)?, held))) {
-            None => Box::pin(why_lost(client, claim)).await.map(Renewal::Lost),
-            Some((Err(failure), _)) => Err(failure.clone()),
-            Some((Ok(proven), held)) => {
-                client.claims.renewed(claim.owner(), *proven);
-                Ok(Renewal::Renewed { counted_from: *proven, ttl: held.session.timeout })
-            }
-        }
-    });
-    join_all(answers).await
+        let held = client.claims.held(claim.owner()).filter(|held| held.is_on(claim.name()))?;
+        Some(proofs.get(&held.session.id)?.clone().map(|proven| {
+            client.claims.renewed(claim.owner(), proven);
+            Renewal::Renewed { counted_from: proven, ttl: held.session.timeout }
+        }))
+    };
+    let answers: Vec<_> = claims.iter().map(answer).collect();
+    // At once, since each lease that was released meanwhile costs a listing, and the watchdog waits for all (R1).
+    let lost = claims.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
+    let reasons = join_all(lost.map(|(claim, _)| why_lost(client, claim)).collect::<Vec<_>>()).await;
+    let mut losses = reasons.into_iter().map(|reason| reason.map(Renewal::Lost));
+    answers.into_iter().filter_map(|answer| answer.or_else(|| losses.next())).collect()
 }
 
 /// Waits for a newer proof than the one from which the oldest of the leases counts, unless that one is recent enough to last

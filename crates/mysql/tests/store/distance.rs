@@ -60,6 +60,18 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn o2_the_statement_for_a_reader_renews_only_its_own_live_lease() {
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    let (lasting, ending) = (claim_as("x", TTL, Mode::Shared), claim_as("x", ms(200), Mode::Shared));
+    granted(&store, &lasting).await;
+    granted(&store, &ending).await;
+    tokio::time::sleep(ms(300)).await;
+    let answers = store.renew(&[ending, lasting]).await;
+    assert!(matches!(answers[..], [Ok(Renewal::Lost(_)), Ok(Renewal::Renewed { .. })]), "{answers:?}");
+}
+
 /// If each replaced the row, only one of them would succeed in a round trip, and an offer lasts for a second.
 #[tokio::test(flavor = "multi_thread")]
 async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_writer() {

@@ -144,7 +144,10 @@ BEGIN
             END IF;
         END IF;
 
-        -- Earlier waiters are served first.
+        -- Earlier waiters are served first: all of them before a newcomer, and those before it if it waits already.
+        IF l.waiters > 0 AND wanted.ticket IS NULL THEN
+            l := fencepost.serve(l);
+        END IF;
         LOOP
             c := NULL;
             IF l.waiters > 0 THEN

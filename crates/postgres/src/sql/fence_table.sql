@@ -9,12 +9,14 @@ DECLARE
     seen    bigint;
 BEGIN
     -- Names stand in full, since the search_path is that of the user who updates the row: no other function may come in.
-    BEGIN
-        EXECUTE pg_catalog.format('SELECT ($1).%1$I, ($2).%1$I', TG_ARGV[0]) INTO offered, seen USING NEW, OLD;
-    EXCEPTION WHEN undefined_column THEN
+    IF NOT EXISTS (
+        SELECT FROM pg_catalog.pg_attribute
+        WHERE attrelid OPERATOR(pg_catalog.=) TG_RELID AND attname OPERATOR(pg_catalog.=) TG_ARGV[0]::pg_catalog.name
+    ) THEN
         RAISE EXCEPTION 'the fence of % cannot be checked, because its column % is gone', TG_TABLE_NAME, TG_ARGV[0]
             USING HINT = 'run `fencepost fence-table` with the new name of the column, or drop the trigger.';
-    END;
+    END IF;
+    EXECUTE pg_catalog.format('SELECT ($1).%1$I, ($2).%1$I', TG_ARGV[0]) INTO offered, seen USING NEW, OLD;
     -- A column that was there before may be without a number, which must not be a way around: then it would take any.
     IF coalesce(offered, 0) OPERATOR(pg_catalog.<) seen THEN
         RAISE EXCEPTION 'the fence % is stale: this row of % has seen %', coalesce(offered, 0), TG_TABLE_NAME, seen

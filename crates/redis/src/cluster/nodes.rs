@@ -122,6 +122,7 @@ impl Cluster {
             opening.extend(untried.next().map(|master| master.open_pubsub(channel)));
             match tokio::time::timeout(HEAD_START, opening.next()).await {
                 Ok(Some(Ok(subscriber))) => return Ok(subscriber),
+                Ok(Some(Err(failure))) if failure::forbids(&failure) => return Err(failure),
                 Ok(Some(Err(failure))) => last = Some(failure),
                 Ok(None) => break,
                 Err(_) => {}

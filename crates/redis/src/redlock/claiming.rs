@@ -132,21 +132,21 @@ async fn answered_once(
     };
     retract(client, claim, round, &answers, trace_of_claim).await;
     match defeat {
-        Defeat::Outvoted if is_split(client, &answers) => Ok(Tried::Split(contention(&answers))),
+        Defeat::Outvoted if is_split(client, claim, &answers) => Ok(Tried::Split(contention(&answers))),
         Defeat::Outvoted => Ok(Tried::Decided(Claimed::Busy(contention(&answers)))),
         defeat => Err(undecided(client, defeat, claim, &answers)),
     }
 }
 
 /// Whether the servers have voted for several claims, and no quorum names one of them.
-fn is_split(client: &QuorumClient, answers: &Answers<Answer>) -> bool {
+fn is_split(client: &QuorumClient, claim: &Claim, answers: &Answers<Answer>) -> bool {
     let mut votes = HashMap::<_, usize>::new();
     for answer in answers.iter().flatten().flatten() {
-        let other = match answer {
-            Answer::Busy(busy) | Answer::Queued(busy) => Some(busy.holder.as_ref().map(|holder| holder.owner)),
-            Answer::Granted(_) | Answer::Vote => None,
+        let voted_for = match answer {
+            Answer::Busy(busy) | Answer::Queued(busy) => busy.holder.as_ref().and_then(|holder| holder.owner),
+            Answer::Granted(_) | Answer::Vote => Some(*claim.owner()),
         };
-        *votes.entry(other).or_default() += 1;
+        *votes.entry(voted_for).or_default() += 1;
     }
     votes.len() > 1 && votes.values().all(|votes| *votes < client.quorum.needed())
 }

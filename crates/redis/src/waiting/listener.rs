@@ -12,7 +12,7 @@ use fencepost_core::{
     backoff::Backoff,
     clock,
     diagnosis::{Finding, Severity},
-    error::{ErrorKind, Operation},
+    error::Operation,
 };
 use futures_util::StreamExt;
 use redis::{aio::PubSubStream, cmd};
@@ -28,7 +28,7 @@ use crate::{
         request::{Delivery, Request},
         server::until_dead,
     },
-    failure::{Cause, Failure},
+    failure::{Failure, forbids},
 };
 
 /// How often the client tries whether messages are still forbidden. An administrator may allow them at any time.
@@ -117,10 +117,6 @@ async fn connect(client: &Client) -> Result<Subscriber, Failure> {
         Err(failure) if forbids(&failure) => Err(failure),
         _ => Ok(subscriber),
     }
-}
-
-fn forbids(failure: &Failure) -> bool {
-    failure.kind == ErrorKind::PermissionDenied || failure.cause == Cause::UnknownCommand
 }
 
 /// Receives messages until the connection breaks.

@@ -110,7 +110,10 @@ async fn w1_a_silent_master_keeps_no_new_client_from_the_queue_at_another() {
     let set = ClusterSet::start();
     let (url, slot) = (format!("{}?timeout=30s&connect_timeout=30s", set.url()), set.slot_of("x"));
     let (silent, elsewhere) = (set.master_of(slot), name_elsewhere(&set, slot));
-    let stores: Vec<_> = join_all((0..10).map(|_| open(&url))).await.into_iter().map(Result::unwrap).collect();
+    let polls = ["ACL", "SETUSER", "polls", "on", ">pw", "~*", "&*", "+@all", "-subscribe"];
+    set.nodes().iter().for_each(|node| assert_eq!(node.cli(&polls), "OK"));
+    let urls = [url.clone(), url.replace("://", "://polls:pw@")];
+    let stores = join_all(urls.iter().cycle().take(16).map(async |url| open(url).await.unwrap())).await;
     take(&open(&url).await.unwrap(), elsewhere, TTL).await;
     assert_eq!(silent.cli(&["CLIENT", "PAUSE", "30000", "ALL"]), "OK"); // the cluster goes on hearing from it
     let waiting = stores.iter().map(async |store| queued(store, &claim(elsewhere, TTL)).await);

@@ -6,6 +6,7 @@ use crate::cut::{apart, says};
 
 use fencepost_lab::{
     AgentCommand, CutBy, SUBJECTS, Scenario, StoreKind, Subject, Verdict, Wish,
+    agent::Client,
     run::{Cell, Faults, Plan, cells, play, save},
     scenarios,
 };
@@ -44,11 +45,14 @@ pub(crate) fn plan(cells: Vec<(&'static dyn Scenario, Subject)>, cut_by: CutBy) 
 }
 
 /// Plays a plan. A machine under load can keep a scenario from its point, or slow it down: such a cell is played once and
-/// once more by itself. A breach where safety was expected is never played again.
+/// once more by itself. A breach where safety was expected is never played again, except of a naive client: a stall of the machine
+/// can outlast its TTL.
 pub(crate) async fn played(plan: &Plan) -> Vec<Cell> {
     let mut done = play(plan, &mut told).await;
     let breach = |verdict| matches!(verdict, Verdict::Overlap | Verdict::DoubleGrant);
-    let may_be_load = |cell: &Cell| !cell.as_expected() && (!breach(cell.verdict()) || breach(cell.expected.verdict));
+    let is_naive = |cell: &Cell| matches!(cell.subject.client, Client::Naive | Client::Counter);
+    let must_be_safe = |cell: &Cell| !breach(cell.expected.verdict) && !is_naive(cell);
+    let may_be_load = |cell: &Cell| !cell.as_expected() && (!breach(cell.verdict()) || !must_be_safe(cell));
     for _ in 0..2 {
         for cell in done.iter_mut().filter(|cell| may_be_load(cell)) {
             let plan = Plan { cells: vec![(cell.scenario, cell.subject)], at_once: 1, ..plan.clone() };

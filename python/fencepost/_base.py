@@ -107,7 +107,7 @@ class BaseLease:
 
     def _left(self, loss: Lost | None, released: bool, error: BaseException | None) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
-        self._native.abandon()  # the name after `as` keeps this object
+        self._native.abandon()  # the variable after `as` outlives the block
         if loss is None and not released:
             loss = Lost("the lease ended during the work: another client may have held the lock", lock=self.name)
         if loss is None:
@@ -342,14 +342,14 @@ def lock_name(name: str | None, function: Callable[..., object]) -> str:
     return name or name_of(function)
 
 
-def holding(client: _native.Client, title: str, wrapper: Wrapper) -> Wrapper:
+def note_lock(client: _native.Client, title: str, wrapper: Wrapper) -> Wrapper:
     """Note on a decorated function that it takes a lock. Raise `Invalid` if an inner decorator takes the same one."""
     # `functools.wraps` has copied the notes of the inner decorators.
     taken = vars(wrapper).get("_fencepost_locks", ())
     if (id(client), title) in taken:
         raise Invalid(
             f"two decorators take the lock {title!r}, so the function would never run; "
-            "remove `exclusive`, since `once_per` holds the lock too, or give one of them another name"
+            "remove one of them, or give it another name"
         )
     vars(wrapper)["_fencepost_locks"] = (*taken, (id(client), title))
     return wrapper

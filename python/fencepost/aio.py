@@ -20,10 +20,10 @@ from fencepost._base import (
     Entries,
     Span,
     encode,
-    holding,
     lock_name,
     logger,
     logging_errors,
+    note_lock,
     options,
 )
 from fencepost._process import forward_log, opens
@@ -50,7 +50,10 @@ class Lease(BaseLease):
         return Loss(self)
 
     async def release(self) -> bool:
-        """Release the lock. The answer is False if the store had ended the lease before."""
+        """Release the lock. The answer is False if the store had ended the lease before.
+
+        If the release at the end of a `with` block fails, the client goes on in the background, and this answers False.
+        """
         released: bool = await run(self._native.release())
         self._released |= released
         return released
@@ -272,7 +275,7 @@ class Locks(BaseLocks[Lock]):
                                 await run(turn.give_back())
                         raise
 
-            return holding(self._client, title, run_if_due)
+            return note_lock(self._client, title, run_if_due)
 
         return decorate
 
@@ -298,7 +301,7 @@ class Locks(BaseLocks[Lock]):
                 async with lock:
                     return await function(*args, **given)
 
-            return holding(self._client, title, run_alone)
+            return note_lock(self._client, title, run_alone)
 
         return decorate
 

@@ -22,10 +22,10 @@ from fencepost._base import (
     Span,
     encode,
     finished,
-    holding,
     lock_name,
     logger,
     logging_errors,
+    note_lock,
     options,
 )
 from fencepost._process import forward_log
@@ -58,7 +58,10 @@ class Lease(BaseLease):
         return Loss(self)
 
     def release(self) -> bool:
-        """Release the lock. The answer is False if the store had ended the lease before."""
+        """Release the lock. The answer is False if the store had ended the lease before.
+
+        If the release at the end of a `with` block fails, the client goes on in the background, and this answers False.
+        """
         released: bool = run(self._native.release())
         self._released |= released
         return released
@@ -271,7 +274,7 @@ class Locks(BaseLocks[Lock]):
                                 run(turn.give_back())
                         raise
 
-            return holding(self._client, title, run_if_due)
+            return note_lock(self._client, title, run_if_due)
 
         return decorate
 
@@ -300,7 +303,7 @@ class Locks(BaseLocks[Lock]):
                 with lock:
                     return finished(function, function(*args, **given))
 
-            return holding(self._client, title, run_alone)
+            return note_lock(self._client, title, run_alone)
 
         return decorate
 

@@ -47,7 +47,7 @@ pub(crate) enum Guard {
     Several(Several<Efficiency>),
     Leader(Leadership<Efficiency>),
     /// A leadership that was given up, or a guard that was dropped.
-    Resigned,
+    Ended,
 }
 
 type Rust<H> = fencepost::Lease<Efficiency, H>;
@@ -74,11 +74,11 @@ impl Guard {
                 let answers = several.release().await?;
                 return Ok(answers.iter().all(|(_, answer)| *answer == Release::Released));
             }
-            Self::Leader(_) => match std::mem::replace(self, Self::Resigned) {
+            Self::Leader(_) => match std::mem::replace(self, Self::Ended) {
                 Self::Leader(leadership) => leadership.resign().await?,
                 _ => Release::AlreadyExpired,
             },
-            Self::Resigned => Release::AlreadyExpired,
+            Self::Ended => Release::AlreadyExpired,
         };
         Ok(answer == Release::Released)
     }
@@ -105,7 +105,7 @@ impl Lease {
             Guard::Permits(lease) => facts([lease]),
             Guard::Several(several) => facts(several.leases()),
             Guard::Leader(leadership) => facts([leadership.lease()]),
-            Guard::Resigned => Default::default(),
+            Guard::Ended => Default::default(),
         };
         let slots = if let Guard::Permits(lease) = &guard { lease.slots().to_vec() } else { Vec::new() };
         let term = if let Guard::Leader(leadership) = &guard { Some(leadership.term()) } else { None };
@@ -158,7 +158,7 @@ impl Lease {
     fn abandon(&self) {
         // Otherwise a release is under way, or this is the child of a fork.
         if let Some(Ok(mut guard)) = self.held.get().map(|held| held.guard.try_lock()) {
-            *guard = Guard::Resigned;
+            *guard = Guard::Ended;
         }
     }
 

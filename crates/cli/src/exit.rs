@@ -123,6 +123,14 @@ impl Ending {
         self.saying(format!("{before}{message}"))
     }
 
+    /// The same, if there is more to say.
+    pub(crate) fn adding_any(self, more: Option<String>) -> Self {
+        match more {
+            Some(more) => self.adding(more),
+            None => self,
+        }
+    }
+
     /// The fences of what was held: one for each name, or none.
     pub(crate) fn with_fences(mut self, names: &[LockName], fences: &[u64]) -> Self {
         match (names, fences) {

@@ -68,7 +68,7 @@ pub(crate) fn who(global: &Global, name: &LockName) -> Ending {
 
 /// Nobody holds a lock or waits for it.
 fn free(said: String, doubt: Option<String>) -> Ending {
-    doubt.into_iter().fold(Ending::done().saying(said), Ending::adding)
+    Ending::done().saying(said).adding_any(doubt)
 }
 
 /// A hint for a user who means a key of `once`, whose lock has another name.
@@ -110,7 +110,7 @@ pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
             }
             Forced::NotHeld => {
                 let ending = Ending::coded("not_held", 0).saying(format!("nobody holds {name}; nothing was changed"));
-                running_once(&locks, name).await.or(doubt).into_iter().fold(ending, Ending::adding)
+                ending.adding_any(running_once(&locks, name).await.or(doubt))
             }
             Forced::OtherFence(fence) => {
                 let held = fence.map_or_else(|| "without a fence".into(), |fence| format!("with fence {fence}"));

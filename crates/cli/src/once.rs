@@ -17,6 +17,7 @@ use fencepost::{
     once::{Begun, Kept, NotKept, OnceGuard, Refusal},
 };
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use self::output::{Output, print_all};
 use crate::{
@@ -30,7 +31,7 @@ use crate::{
     take::{WaitingTime, on_terms},
 };
 
-/// How long the reader of stdout has for the rest of the output, after a signal has ended the command.
+/// How long the reader of stdout has for the rest of the output, after a signal.
 const LAST_OUTPUT: Duration = Duration::from_secs(2);
 
 /// What a run leaves for those who ask again.
@@ -152,40 +153,43 @@ impl Asked<'_> {
         };
         let (held, fences) = (BootClock.now().since(began), guard.lease().told().fences);
         let (stdout, printing) = output.finish();
-        let mut must_end = by_our_signal;
+        let mut interrupted = None;
         let not_kept = match end {
             End::Code(exit_code) if !by_our_signal && (exit_code == 0 || !self.verb.retry_failed) => {
-                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, &mut must_end).await
+                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, &mut interrupted).await
             }
             _ => {
                 guard.leave().await;
                 None
             }
         };
-        let printed = if must_end {
-            tokio::time::timeout(LAST_OUTPUT, printing).await.unwrap_or(Ok(()))
-        } else {
-            match self.supervisor.unless_interrupted(printing).await {
-                Ok(printed) => printed,
-                Err(interrupted) => return interrupted,
-            }
+        let printed = match interrupted {
+            Some(interrupted) => timeout(LAST_OUTPUT, printing).await.map_err(|_| interrupted),
+            None if by_our_signal => Ok(timeout(LAST_OUTPUT, printing).await.unwrap_or(Ok(()))),
+            None => self.supervisor.unless_interrupted(printing).await,
         };
         let ending = match printed {
-            Ok(()) => ending,
-            Err(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
-            Err(why) => ending.adding(why.message.unwrap_or_default()),
+            Ok(Ok(())) => ending,
+            Ok(Err(why)) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
+            Ok(Err(why)) => ending.adding_any(why.message),
+            Err(interrupted) => interrupted,
         };
-        let ending = ending.with_fences(self.supervisor.job.names, &fences);
-        not_kept.into_iter().fold(Ending { held_ms: Some(exit::millis(held)), ..ending }, Ending::adding)
+        let ending = ending.with_fences(self.supervisor.job.names, &fences).adding_any(not_kept);
+        Ending { held_ms: Some(exit::millis(held)), ..ending }
     }
 
     /// Stores the result, and answers why it may not be stored. It waits until the second signal: a service manager sends only one,
-    /// and the result would be lost.
-    async fn keep(&self, guard: OnceGuard<Efficiency>, printed: &Printed, signalled: &mut bool) -> Option<String> {
+    /// and the result would be lost. The first one is noted in `interrupted`.
+    async fn keep(
+        &self,
+        guard: OnceGuard<Efficiency>,
+        printed: &Printed,
+        interrupted: &mut Option<Ending>,
+    ) -> Option<String> {
         let mut storing = pin!(guard.keep(printed));
         let mut stored = self.supervisor.unless_interrupted(&mut storing).await;
-        if stored.is_err() {
-            *signalled = true;
+        if let Err(first) = stored {
+            *interrupted = Some(first);
             if !self.supervisor.job.global.quiet {
                 exit::say("the command's result may not be stored yet; another signal ends the wait for the store");
             }

@@ -338,7 +338,8 @@ impl Supervisor<'_> {
         let mut said = Vec::new();
         // After a pause, this process can learn of the lease's end before it learns that the command had ended earlier.
         let is_by_time = |(_, reason): &Loss| matches!(reason, LossReason::Expired | LossReason::HeldTooLong);
-        let lost = lost.filter(|loss| !(ended.in_time && !ended.for_the_lease && is_by_time(loss)));
+        let ended_first = ended.in_time && !ended.for_the_lease;
+        let lost = if ended_first { lost.filter(|loss| !is_by_time(loss)) } else { lost };
         let stopped = ended.for_the_lease || lost.is_some() && self.job.guarded.on_lost != OnLost::Ignore;
         let (end, ending) = if stopped {
             let why = match &lost {

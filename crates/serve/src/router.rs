@@ -63,11 +63,11 @@ pub(crate) fn probes(app: Arc<App>) -> Router {
         .with_state(app)
 }
 
-/// A mistyped verb counts as a part of the name, so its page exists, but only for `GET`.
+/// Advice for status 405. A mistyped verb becomes a part of the name, so the request reaches the lock's page, which takes only `GET`.
 fn wrong_method(method: &Method, uri: &Uri) -> Problem {
     let advice = match names::verbs_below(uri.path()) {
         Some(verbs) if method == Method::POST => format!("the path must end with a verb: {}", verbs.join(", ")),
-        _ if method == Method::GET => "use POST, with curl by -X POST".to_owned(),
+        _ if method == Method::GET => "use POST (`curl -X POST`)".to_owned(),
         _ => "the header `Allow` names the methods of this page".to_owned(),
     };
     Problem::new(METHOD, format!("{advice}; see /openapi.json for all pages"))

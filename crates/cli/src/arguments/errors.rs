@@ -41,14 +41,15 @@ impl NotRun {
                 let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
                 // What follows NAME is a second name, or no argument at all.
                 let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
-                let similar = meant(error).unwrap_or(similar);
+                let meant = meant(error);
                 let behind = if is_negative_number(error) {
                     "; a time or a count cannot be negative"
-                } else if similar.is_empty() && text.contains("<COMMAND>") && said.iter().any(is_about_it) {
+                } else if meant.is_none() && text.contains("<COMMAND>") && said.iter().any(is_about_it) {
                     "; write the lock's name, then `--`, then the command"
                 } else {
                     ""
                 };
+                let similar = meant.unwrap_or(similar);
                 let verb = verb_of(&text).map(|verb| format!("{verb} ")).unwrap_or_default();
                 NotRun::Wrong(format!("{}{similar}{behind}; see `fencepost {verb}--help`", said.join(" ")))
             }
@@ -63,6 +64,8 @@ fn meant(error: &clap::Error) -> Option<String> {
         "status" | "show" | "info" => "`who` shows one lock, and `ls` all",
         "lock" | "exec" | "take" => "`run` holds a lock for a command, and `acquire` for a script",
         "unlock" => "`release` ends a lock of your own, and `break` that of another holder",
+        // Without `--`, the flag may belong to the command.
+        _ if !std::env::args_os().any(|argument| argument == "--") => return None,
         "--timeout" | "-w" => "`--wait` limits the time to get the lock, and `--max-hold` the time to hold it",
         "--nonblock" | "--no-wait" | "--nowait" | "-n" => "`--wait 0s` tries once",
         _ => return None,

@@ -92,7 +92,8 @@ fn bad_input_gets_one_line_and_64() {
 fn a_slip_is_told_what_would_be_right() {
     let world = World::new();
     let from_windows = format!("{}\r", world.store);
-    let slips: [(&[&str], &[&str]); 7] = [
+    let slips: [(&[&str], &[&str]); 8] = [
+        (&["run", "a", "tail", "-n", "5"], &["found; write the lock's name"]),
         (&["run", "a", "--timeout", "5s", "--", "true"], &["found; `--wait` limits", "hold it; see"]),
         (&["status", "a"], &["`who` shows one lock"]),
         (&["run", "--wait", "-1s", "a", "--", "true"], &["cannot be negative"]),

@@ -237,6 +237,9 @@ fn a_command_that_has_ended_in_time_counts_although_its_lease_ends_during_a_paus
         let finished = running.ended();
         assert_eq!(finished.code, 0, "{}", finished.stderr);
     }
+    for key in 0..6 {
+        assert_eq!(once(&world, &["--json"], &key.to_string(), script).ended().ending()["outcome"], "repeated");
+    }
 }
 
 #[test]

@@ -133,8 +133,10 @@ pub async fn a_shorter_period_counts_at_once(site: &dyn Site) -> Verdict {
         let work = locks.once_per("w", period).expect("a period");
         matches!(work.claim().await.expect("an answer"), Due::Now(_))
     };
+    let (began, short) = (now(), ms(500));
     assert!(is_due(LONG * 100).await);
     assert!(!is_due(LONG).await, "that one has not passed either");
-    eventually(SOON, "the work is due", async || is_due(ms(100)).await).await;
+    eventually(SOON, "the work is due", async || is_due(short).await).await;
+    assert!(now().since(began) >= short, "not before the shorter period has passed");
     Ok(())
 }

@@ -28,6 +28,8 @@ use crate::{
 /// After a read of the register, a member waits this long for each member before it reads it again. Otherwise all would read all after
 /// each heartbeat of any, and the traffic would grow with the cube of their number.
 const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
+/// So many members cost no pause. A small group then also works on a clock that stands still, as in a test.
+const SMALL_GROUP: usize = 10;
 
 /// The heartbeat of one member. It also removes dead members, until this member leaves.
 pub(super) struct Heartbeat {
@@ -110,7 +112,8 @@ impl Heartbeat {
                     let mut register = found.value.unwrap_or_default();
                     self.remove_dead(&mut register);
                     self.show(&register);
-                    read_at = self.client.clock.now().after(PAUSE_FOR_EACH * register.members.len() as u32);
+                    let pause = PAUSE_FOR_EACH * register.members.len().saturating_sub(SMALL_GROUP) as u32;
+                    read_at = self.client.clock.now().after(pause);
                 }
                 // A register that cannot be read, for instance one of a later version, counts as changed at once. So this waits for the
                 // next heartbeat.

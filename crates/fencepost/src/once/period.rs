@@ -111,10 +111,12 @@ impl OncePer {
         }
     }
 
-    /// Whether this client's period has passed since a turn with a longer one, by the store's clock.
+    /// Whether this client's period has passed since a turn with a longer one, by the store's clock. It adds a second, since etcd
+    /// rounds the time that is left down.
     async fn has_passed_since(&self, taken: &Taken, seen: Expected) -> Result<bool, Error> {
         let longer_by = Duration::from_millis(taken.period_ms).saturating_sub(self.period);
-        Ok(!longer_by.is_zero() && self.cell.expires_in(seen).await?.is_some_and(|left| left <= longer_by))
+        let Some(most_left) = longer_by.checked_sub(Duration::from_secs(1)) else { return Ok(false) };
+        Ok(self.cell.expires_in(seen).await?.is_some_and(|left| left <= most_left))
     }
 }
 

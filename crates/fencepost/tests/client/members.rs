@@ -270,8 +270,9 @@ async fn a_large_group_does_not_read_each_heartbeat() {
     for number in 0..50 {
         members.push(others.join(&number.to_string(), TTL).await.unwrap());
         settle().await;
+        assert!(number > 8 || first.present().len() == number + 2, "a small group needs no time");
     }
-    assert!(reads.load(Relaxed) < 10, "{reads:?} reads");
+    assert!(reads.load(Relaxed) < 30, "{reads:?} reads");
     pass(&clock, Duration::from_millis(250)).await;
     assert_eq!(first.present().len(), 51);
 }

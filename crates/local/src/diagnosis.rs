@@ -11,7 +11,7 @@ use rustix::{fs::Access, io::Errno};
 #[cfg(target_os = "linux")]
 use crate::directory::network_file_system;
 use crate::{
-    directory::{Site, file_mode_in, shared_with},
+    directory::{MEND_THE_LINK, Site, broken_link, file_mode_in, shared_with},
     failure::Failure,
     files,
     floor::Floor,
@@ -80,6 +80,9 @@ fn file_system(there: &Path, by_clock: bool) -> Finding {
 fn rights(site: &Site, there: &Path) -> Finding {
     const CHECK: &str = "rights";
     let refused = |why: String| Finding::ok(CHECK, why).matters(Severity::Unusable, "this user can take no locks");
+    if let Some(link) = broken_link(&site.path) {
+        return refused(link).change(MEND_THE_LINK);
+    }
     match rustix::fs::access(there, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK) {
         Ok(()) => Finding::ok(CHECK, format!("this user may write to {}", there.display())),
         Err(Errno::ROFS) => refused(format!("{} is mounted read-only", there.display())).change("mount it with `rw`"),

@@ -155,6 +155,10 @@ fn make(path: &Path, mode: Mode) -> Result<(), Error> {
     if is_directory(path)? {
         return Ok(());
     }
+    if let Some(said) = broken_link(path) {
+        let error = Error::new(ErrorKind::Misconfigured, Operation::Open, said).not_applied().in_store(STORE);
+        return Err(error.advise(MEND_THE_LINK));
+    }
     if let Some(parent) = path.parent() {
         let missing: Vec<_> = parent.ancestors().take_while(|above| !above.exists()).collect();
         for above in missing.into_iter().rev() {
@@ -165,6 +169,15 @@ fn make(path: &Path, mode: Mode) -> Result<(), Error> {
     }
     files::make_directory(path, mode).map_err(|failure| failure.into_error(Operation::Open, None))
 }
+
+/// Names a link on this path whose target is missing. The store does not make that: it may belong on a volume that is not mounted.
+pub(crate) fn broken_link(path: &Path) -> Option<String> {
+    let link = path.ancestors().find(|above| above.is_symlink() && matches!(above.try_exists(), Ok(false)))?;
+    Some(format!("{} is a link whose target is missing", link.display()))
+}
+
+/// What to do about a [`broken_link`].
+pub(crate) const MEND_THE_LINK: &str = "mount or create the target, or name another directory";
 
 /// Whether there is a directory. An error if something else is there.
 fn is_directory(path: &Path) -> Result<bool, Error> {

@@ -3,6 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use fencepost_core::{
+    claim::Patience,
     diagnosis::{Finding, Severity},
     store::Store,
 };
@@ -86,4 +87,14 @@ async fn file_systems_and_cleaners_are_told() {
             says(&findings(&directory).await, "cleaners", Severity::Ok, "does not remove");
         }
     }
+}
+
+#[tokio::test]
+async fn c4_a_link_whose_target_is_missing_is_named() {
+    let scene = Scene::new();
+    let link = scene.directory.path().join("volume");
+    std::os::unix::fs::symlink("unmounted", &link).unwrap();
+    says(&findings(&link).await, "rights", Severity::Unusable, "target is missing");
+    let error = open(&link).unwrap().claim(&claim("a"), Patience::Once).await.unwrap_err();
+    assert!(error.to_string().contains("target is missing"), "{error}");
 }

@@ -147,8 +147,9 @@ pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result
     let made = async {
         let session = connection.unversioned().await?;
         let names = [(&table.qualified(&table.table) as Parameter<'_>, Type::TEXT), (&table.column, Type::TEXT)];
-        if !session.query_text(ROUNDS, &names).await?.is_empty() {
-            let said = format!("the table is not fenced: its column {} would round fences", quoted(&table.column));
+        if !session.query_text(UNFIT, &names).await?.is_empty() {
+            let said =
+                format!("the table is not fenced: its column {} cannot hold fences exactly", quoted(&table.column));
             return Err(Failure::misconfigured(said).advise("make it a bigint, or name another column"));
         }
         let mut script = table.script();
@@ -166,9 +167,10 @@ pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result
     made.await.map_err(|failure| failure.error(Operation::Update, None))
 }
 
-/// Has a row if the table has the column already, as a floating-point number.
-const ROUNDS: &str = "SELECT FROM pg_catalog.pg_attribute WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
-                      AND atttypid IN ('pg_catalog.float4'::pg_catalog.regtype, 'pg_catalog.float8'::pg_catalog.regtype)";
+/// Has a row if the table has the column already, and it is generated, a floating-point number, or neither a number nor a text.
+const UNFIT: &str = "SELECT FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type AS t ON t.oid = atttypid \
+                     WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
+                     AND (attgenerated <> '' OR typcategory NOT IN ('N', 'S') OR typname IN ('float4', 'float8'))";
 
 /// The schemas and names of the tables that inherit from a table. They get its column but, unlike partitions, not its trigger.
 const HEIRS: &str = "WITH RECURSIVE heirs (id) AS (\

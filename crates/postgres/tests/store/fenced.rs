@@ -94,11 +94,15 @@ async fn f1_a_fence_is_not_taken_away() {
 
 /// Two fences from clocks can round to one number, and the older one would pass.
 #[tokio::test(flavor = "multi_thread")]
-async fn f1_a_column_that_rounds_is_refused() {
+async fn f1_a_column_that_cannot_hold_a_fence_is_refused() {
     let server = PostgresServer::start();
-    server.sql("postgres", "CREATE TABLE orders (id bigint PRIMARY KEY, fence double precision)");
-    let error = fence_table(&config(&server.url("postgres")), &FencedTable::new("orders").unwrap()).await.unwrap_err();
-    assert!(error.to_string().contains("make it a bigint"), "{error}");
+    let columns = "rounds double precision, flag boolean, computed bigint GENERATED ALWAYS AS (id) STORED";
+    server.sql("postgres", &format!("CREATE TABLE orders (id bigint PRIMARY KEY, {columns})"));
+    for column in ["rounds", "flag", "computed"] {
+        let table = FencedTable::new("orders").unwrap().column(column).unwrap();
+        let error = fence_table(&config(&server.url("postgres")), &table).await.unwrap_err();
+        assert!(error.to_string().contains("make it a bigint"), "{error}");
+    }
 }
 
 /// The type `json` takes a character that `jsonb` does not.

@@ -12,6 +12,7 @@ use std::{
     any::Any,
     fmt,
     future::Future,
+    panic::RefUnwindSafe,
     pin::Pin,
     sync::{Arc, OnceLock},
 };
@@ -218,6 +219,13 @@ impl Losses {
 pub struct LossReporter {
     losses: mpsc::UnboundedSender<(Owner, LossReason)>,
     doubts: Arc<Notify>,
+    witnesses: Vec<Arc<dyn LossWitness>>,
+}
+
+/// A layer that learns of each loss that the store below it reports, before the client does.
+pub trait LossWitness: fmt::Debug + Send + Sync + RefUnwindSafe {
+    /// Takes note of a loss.
+    fn lost(&self, owner: Owner, reason: LossReason);
 }
 
 impl LossReporter {
@@ -225,11 +233,18 @@ impl LossReporter {
     /// bounded.
     pub fn channel() -> (Self, mpsc::UnboundedReceiver<(Owner, LossReason)>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        (Self { losses: sender, doubts: Arc::default() }, receiver)
+        (Self { losses: sender, doubts: Arc::default(), witnesses: Vec::new() }, receiver)
+    }
+
+    /// The same reporter, which also tells `witness`.
+    pub fn seen_by(mut self, witness: Arc<dyn LossWitness>) -> Self {
+        self.witnesses.push(witness);
+        self
     }
 
     /// Reports the loss of the grant of `owner`. The client ignores it if it does not hold that grant.
     pub fn lost(&self, owner: Owner, reason: LossReason) {
+        self.witnesses.iter().for_each(|witness| witness.lost(owner, reason));
         // A closed receiver means that the client is gone and nobody holds anything.
         let _ = self.losses.send((owner, reason));
     }

@@ -54,7 +54,7 @@ use fencepost_core::{
     mutex::Mutex,
     name::LockName,
     owner::Owner,
-    store::{BoxFuture, Store},
+    store::{BoxFuture, LossReporter, LossWitness, Store},
 };
 use tracing::Instrument;
 
@@ -64,14 +64,27 @@ pub struct Observed {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     cells: ObservedCells,
-    grants: Arc<Mutex<HashMap<Owner, OpenGrant>>>,
+    grants: Arc<OpenGrants>,
 }
+
+#[derive(Debug, Default)]
+struct OpenGrants(Mutex<HashMap<Owner, OpenGrant>>);
 
 #[derive(Debug)]
 struct OpenGrant {
     since: Moment,
     /// When its holder stops believing in it. `None` if it does not expire.
     deadline: Option<Moment>,
+    /// Why it is lost, if the store has reported that. The answer to a release tells less.
+    reported: Option<LossReason>,
+}
+
+impl LossWitness for OpenGrants {
+    fn lost(&self, owner: Owner, reason: LossReason) {
+        if let Some(grant) = self.0.lock().get_mut(&owner) {
+            grant.reported.get_or_insert(reason);
+        }
+    }
 }
 
 impl Observed {
@@ -86,7 +99,7 @@ impl Observed {
 
     fn granted(&self, owner: &Owner, grant: &Grant) {
         let deadline = grant.ttl.map(|ttl| deadline(grant.counted_from.moment(), ttl));
-        self.open_grants().insert(*owner, OpenGrant { since: self.clock.now(), deadline });
+        self.open_grants().insert(*owner, OpenGrant { since: self.clock.now(), deadline, reported: None });
         metrics::counter!("fencepost_acquired_total", "store" => self.label()).increment(1);
     }
 
@@ -103,11 +116,11 @@ impl Observed {
     }
 
     fn ended(&self, owner: &Owner, lost: Option<LossReason>) {
-        let Some(OpenGrant { since, .. }) = self.open_grants().remove(owner) else { return };
+        let Some(OpenGrant { since, reported, .. }) = self.open_grants().remove(owner) else { return };
         let held = self.clock.now().since(since).as_secs_f64();
         metrics::histogram!("fencepost_held_seconds", "store" => self.label()).record(held);
         if let Some(reason) = lost {
-            count_loss(self.label(), reason);
+            count_loss(self.label(), reported.unwrap_or(reason));
         }
     }
 
@@ -116,7 +129,7 @@ impl Observed {
     }
 
     fn open_grants(&self) -> MutexGuard<'_, HashMap<Owner, OpenGrant>> {
-        self.grants.lock()
+        self.grants.0.lock()
     }
 }
 
@@ -204,6 +217,10 @@ impl StoreLayer for Observed {
             self.open_grants().remove(claim.owner());
             Ok(answer)
         })
+    }
+
+    fn report_losses(&self, to: LossReporter) {
+        self.store.report_losses(to.seen_by(self.grants.clone()));
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {

@@ -42,6 +42,7 @@ fn shows_one_of_each(seen: &HashMap<String, u64>) {
         ("fencepost_waited_seconds", 1),
         ("fencepost_held_seconds", 2),
         ("fencepost_lost_total", 1),
+        ("Deleted", 1),
     ];
     for (name, count) in expected {
         assert_eq!(seen.get(name), Some(&count), "{name} in {seen:?}");
@@ -109,7 +110,10 @@ fn counted(work: impl Future<Output = ()>) -> HashMap<String, u64> {
             DebugValue::Histogram(values) => values.len() as u64,
             DebugValue::Gauge(_) => continue,
         };
-        *seen.entry(key.key().name().to_owned()).or_insert(0) += count;
+        let reasons = key.key().labels().filter(|label| label.key() == "reason").map(|label| label.value());
+        for name in reasons.chain([key.key().name()]) {
+            *seen.entry(name.to_owned()).or_insert(0) += count;
+        }
     }
     seen
 }

@@ -1,6 +1,9 @@
 //! Who holds and who waits in the two stores, and taking a lock by force in both.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
 use fencepost_core::{
     claim::{Forced, Holder, Holding, LockState, Mode, Want},
@@ -41,6 +44,7 @@ impl MovingStore {
 
     /// Breaks the lock in the new store first: a client that has it only in the old one may still wait.
     pub(super) async fn break_both(&self, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
+        let fences_of_old = self.is_fenced() && !self.fences_come_from_new().await.map_err(Error::not_applied)?;
         let mut answer = Forced::NotHeld;
         for (store, other) in [(&self.new, &self.old), (&self.old, &self.new)] {
             let (here, there) = join(store.inspect(Some(name)), other.inspect(Some(name))).await;
@@ -48,12 +52,22 @@ impl MovingStore {
             let here = holders(here?);
             match store.force(name, if_fence).await? {
                 Forced::NotHeld => {}
-                Forced::OtherFence(fence) => answer = Forced::OtherFence(fence),
-                Forced::Broken(holder) => {
+                Forced::OtherFence(fence) if fences_of_old || answer == Forced::NotHeld => {
+                    answer = Forced::OtherFence(fence)
+                }
+                Forced::OtherFence(_) => {}
+                Forced::Broken(mut holder) => {
+                    let there: Vec<_> = holders(there.map_err(Error::outcome_unknown)?).collect();
+                    // The holder knows only the fence of its lease.
+                    if let Some(holder) = holder.as_mut().filter(|_| fences_of_old && Arc::ptr_eq(store, &self.new))
+                        && let Some(same) = there.iter().find(|same| same.owner == holder.owner)
+                    {
+                        holder.fence = same.fence;
+                    }
                     // Readers of the step before have the lock only in the other store.
                     let is_reader = |holder: &Holder| holder.mode == Mode::Shared;
-                    let readers = holders(there.map_err(Error::outcome_unknown)?)
-                        .filter(|there| is_reader(there) && holder.as_ref().is_some_and(is_reader));
+                    let readers =
+                        there.into_iter().filter(|there| is_reader(there) && holder.as_ref().is_some_and(is_reader));
                     for (owner, mode) in here.chain(readers).filter_map(|holder| Some((holder.owner?, holder.mode))) {
                         other
                             .release(&Holding::one(Want { name: name.clone(), mode }, owner))

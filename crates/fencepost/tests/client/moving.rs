@@ -134,10 +134,14 @@ async fn a_lock_is_listed_and_broken_as_one() {
         let listed = other.store().inspect(None).await.unwrap();
         assert_eq!((listed.len(), listed[0].holders.len()), (1, 1), "{listed:?}");
         assert_eq!(listed[0].holders[0].fence, Some(lease.fence()));
+        let refused = other.store().force(&name, Some(fencepost::Fence::new(999).unwrap())).await.unwrap();
+        assert_eq!(refused, Forced::OtherFence(Some(lease.fence())));
         let broken = other.store().force(&name, Some(lease.fence())).await.unwrap();
         assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
         // At once in both, also if the holder is dead.
-        assert!(matches!(other.lock("x").wait(Duration::ZERO).acquire().await.unwrap(), Acquired(_)));
+        let next = held(other.lock("x").wait(Duration::ZERO).acquire().await.unwrap());
+        let broken = other.store().force(&name, None).await.unwrap();
+        assert!(matches!(&broken, Forced::Broken(Some(holder)) if holder.fence == Some(next.fence())), "{broken:?}");
         drop(lease);
         other.close().await;
     }

@@ -165,7 +165,9 @@ impl Asked<'_> {
         };
         let printed = match interrupted {
             Some(interrupted) => timeout(LAST_OUTPUT, printing).await.map_err(|_| interrupted),
-            None if by_our_signal => Ok(timeout(LAST_OUTPUT, printing).await.unwrap_or(Ok(()))),
+            None if by_our_signal => Ok(timeout(LAST_OUTPUT, printing).await.unwrap_or_else(|_| {
+                Err(Ending::internal("the output is cut off, because the reader of stdout did not take it in time"))
+            })),
             None => self.supervisor.unless_interrupted(printing).await,
         };
         let ending = match printed {

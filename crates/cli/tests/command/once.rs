@@ -256,3 +256,14 @@ fn a_result_is_kept_although_the_command_leaves_a_process_that_cannot_be_ended()
     assert!(first.code == 0 && first.stderr.contains("could not end these processes"), "{}", first.stderr);
     assert_eq!((world.finish(&arguments).code, runs(&world)), (0, 1));
 }
+
+#[test]
+fn output_that_is_cut_off_after_a_signal_is_no_success() {
+    let world = World::new();
+    let script = format!("trap 'exit 0' TERM; seq 20000; {}", noting(&world, "sleep 1000 & wait"));
+    let (_unread, writer) = std::io::pipe().unwrap();
+    let mut running = world.command(&["once", "a", "--", "sh", "-c", &script]).stdout(writer).spawn().unwrap();
+    eventually(|| runs(&world) == 1);
+    rustix::process::kill_process(rustix::process::Pid::from_child(&running), Signal::TERM).unwrap();
+    assert_eq!(running.wait().unwrap().code(), Some(70));
+}

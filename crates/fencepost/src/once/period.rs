@@ -20,7 +20,7 @@ use crate::{cell::Cell, client::Client};
 /// the store's clock. This is no lock: work that takes longer than the period can overlap with the next turn. If that
 /// matters, take a lock too, as `fencepost run --once-per` does.
 ///
-/// If you shorten the period, the new one counts at once. A longer one counts from the next turn on.
+/// If you shorten the period, the running one ends up to a second after the new one would. A longer one counts from the next turn on.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

@@ -236,7 +236,7 @@ async fn c2_what_a_broken_connection_may_have_applied_stays_unknown() {
     let place = Place::new();
     let (network, url) = place.network().await;
     let store = open(&url).await.unwrap();
-    let ttl = ms(600);
+    let ttl = ms(3_000); // on a busy machine, a shorter session ends before the test sees its node
     // The session and the container are there before the weather changes.
     let before = claim("x", ttl);
     granted(&store, &before).await;

@@ -65,7 +65,7 @@ pub(crate) async fn send(
         let session = client.sessions.get(claim.ttl).await?;
         let barrier = session.barrier_revision();
         // A frozen member can delay the answer, and the claim is not unattended meanwhile.
-        let answered_by = client.clock.now().after(client.connection.timeout * 2);
+        let answered_by = client.clock.now().after(client.connection.retry_span());
         let mut pending = client.claims.request(claim, &session, answered_by)?;
         let key = std::mem::take(&mut pending.key);
         let mut txn = build(&key, session.id);

@@ -141,7 +141,7 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
         if let (Some((place, session)), None) = (&waiting, outage) {
             called = until_called(client, claim, place, session).await;
             // The waiter attends to its turn, but a frozen member can delay its look.
-            client.claims.set_unattended(claim.owner(), Some(client.clock.now().after(client.connection.timeout * 2)));
+            client.claims.set_unattended(claim.owner(), Some(client.clock.now().after(client.connection.retry_span())));
         }
         let place = waiting.as_ref().map(|(place, _)| place);
         // Boxed, since a waiter would keep the room for these requests as long as it waits.

@@ -128,6 +128,11 @@ impl Connection {
         })
     }
 
+    /// For how long the client tries other members with a request. The time limits of several members that hang must not add up.
+    pub(crate) fn retry_span(&self) -> Duration {
+        self.timeout * 2
+    }
+
     /// Sends a request, and sends it again to other members if one does not answer. Every request of this crate can be
     /// repeated, because it has an owner value or a revision as its condition.
     pub(crate) async fn ask<T, F, R>(&self, send: F) -> Result<Answer<T>, Failure>
@@ -138,8 +143,7 @@ impl Connection {
         let (mut unclear, mut logged_in_anew) = (false, false);
         // Each member once, and the first once more, because its channel may have been stale.
         let mut tries = self.members.len() + 1;
-        // The time limits of several members that hang must not add up.
-        let until = self.clock.now().after(self.timeout * 2);
+        let until = self.clock.now().after(self.retry_span());
         loop {
             let channel = match self.channel().await {
                 Ok(channel) => channel,

@@ -64,10 +64,7 @@ use tokio::sync::oneshot;
 pub use outcome::{Kept, NotKept, Ran, Refusal};
 pub use period::{Due, OncePer, Turn};
 
-use self::{
-    outcome::PAYLOAD,
-    record::{Record, ResultCell, keep_detached, label},
-};
+use self::record::{Record, ResultCell, keep_detached, label};
 use crate::{
     cell::Cell,
     lease::Lease,
@@ -83,6 +80,8 @@ pub const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The kind of the cells, and the prefix of the names of the locks.
 const KIND: &str = "once";
+/// The label of the lease with the fingerprint, for clients that ask during the work.
+const PAYLOAD: &str = "payload";
 /// The label of the lease with the time that the result is kept, if it is not the default, for [`Once::keep`].
 const KEEP_FOR: &str = "keep_for";
 

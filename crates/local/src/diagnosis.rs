@@ -13,9 +13,8 @@ use crate::directory::network_file_system;
 use crate::{
     directory::{MEND_THE_LINK, Site, broken_link, file_mode_in, shared_with},
     failure::Failure,
-    files,
     floor::Floor,
-    keys::LOCK_SUFFIX,
+    keys::lock_files,
     lockfile::LockFile,
     record,
 };
@@ -119,11 +118,9 @@ fn files(site: &Site) -> Finding {
 
 /// Fails for the first file of a lock that a claim would refuse.
 fn check_locks(directory: &Path) -> Result<(), Failure> {
-    for entry in files::entries(directory)? {
-        let path = entry?.path();
-        if path.as_os_str().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes())
-            && let Some(lock) = LockFile::open_to_read(&path)?
-        {
+    for path in lock_files(directory)? {
+        let path = path?;
+        if let Some(lock) = LockFile::open_to_read(&path)? {
             let check = || match lock.page(&path)? {
                 page if record::is_new(&page) => Ok(()),
                 page => record::read(&path, &page, record::name_in(&path, &page)?).map(drop),

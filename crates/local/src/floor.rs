@@ -44,7 +44,7 @@ use rustix::{fd::OwnedFd, fs::Mode, io::Errno};
 use crate::{
     failure::{Failure, RetryAfter},
     files::{self, read_full, touch, write_all},
-    keys::LOCK_SUFFIX,
+    keys::lock_files,
     record::{BootId, array_at, u64_at},
 };
 
@@ -351,12 +351,7 @@ impl Next {
 }
 
 fn has_locks(directory: &Path) -> Result<bool, Failure> {
-    for entry in files::entries(directory)? {
-        if entry?.file_name().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    Ok(lock_files(directory)?.next().transpose()?.is_some())
 }
 
 #[cfg(test)]

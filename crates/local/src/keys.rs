@@ -14,6 +14,8 @@ use fencepost_core::name::LockName;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 
+use crate::{failure::Failure, files};
+
 /// The longest encoded name; with its suffix it stays below the 255 bytes that file systems allow.
 const LONGEST: usize = 200;
 const KEPT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -21,6 +23,14 @@ const KEPT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.')
 pub(crate) const LOCK_SUFFIX: &str = ".lock";
 pub(crate) const QUEUE_SUFFIX: &str = ".queue";
 const SEATS_SUFFIX: &str = ".seats";
+
+/// The files of all locks in a directory; none if it is missing.
+pub(crate) fn lock_files(directory: &Path) -> Result<impl Iterator<Item = Result<PathBuf, Failure>>, Failure> {
+    Ok(files::entries(directory)?.filter_map(|entry| match entry {
+        Ok(entry) => entry.file_name().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes()).then(|| Ok(entry.path())),
+        Err(failure) => Some(Err(failure)),
+    }))
+}
 
 /// `text` as the name of a file or directory, without a suffix.
 pub(crate) fn encode(text: &str) -> String {

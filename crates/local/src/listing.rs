@@ -20,7 +20,7 @@ use crate::{
     directory::Directory,
     failure::Failure,
     files,
-    keys::{LOCK_SUFFIX, LockPaths, QUEUE_SUFFIX},
+    keys::{LOCK_SUFFIX, LockPaths, QUEUE_SUFFIX, lock_files},
     lockfile::LockFile,
     queue,
     record::{self, Seats},
@@ -86,10 +86,9 @@ pub(crate) async fn raise_fences(directory: &Arc<Directory>, above: Fence) -> Re
     };
     retry(directory, raise_floor).await?;
     // Other clients need the floor, so it is not locked while this reads all files.
-    for entry in files::entries(&directory.path)? {
-        let file = entry?.path();
-        if file.as_os_str().as_encoded_bytes().ends_with(LOCK_SUFFIX.as_bytes())
-            && let Some(lock) = LockFile::open_to_read(&file)?
+    for file in lock_files(&directory.path)? {
+        let file = file?;
+        if let Some(lock) = LockFile::open_to_read(&file)?
             && let page = lock.page(&file)?
             // A file without a name or a fence is new or damaged, and issues no lower fence.
             && let Ok(Ok(name)) = record::name_in(&file, &page).map(LockName::kept)

@@ -26,15 +26,19 @@ pub(crate) fn in_one_part<B>(mut request: http::Request<B>) -> http::Request<B> 
     request
 }
 
+/// The collection that the path begins with, the rest of the path, and the collection's verbs.
+fn split(path: &str) -> Option<(&'static str, &str, &'static [&'static str])> {
+    NAMED.into_iter().find_map(|(collection, verbs)| Some((collection, path.strip_prefix(collection)?, verbs)))
+}
+
 /// The verbs that can follow the name in this path, unless it has one.
 pub(crate) fn verbs_below(path: &str) -> Option<&'static [&'static str]> {
-    let (rest, verbs) = NAMED.iter().find_map(|(collection, verbs)| Some((path.strip_prefix(collection)?, *verbs)))?;
+    let (_, rest, verbs) = split(path)?;
     (!rest.contains('/')).then_some(verbs)
 }
 
 fn joined(path: &str) -> Option<String> {
-    let (collection, rest, verbs) =
-        NAMED.iter().find_map(|(collection, verbs)| Some((collection, path.strip_prefix(collection)?, verbs)))?;
+    let (collection, rest, verbs) = split(path)?;
     let (name, verb) = match rest.rsplit_once('/') {
         Some((name, verb)) if verbs.contains(&verb) => (name, &rest[name.len()..]),
         _ => (rest, ""),

@@ -37,7 +37,7 @@ const AHEAD: u64 = 1 << 40;
 const CLOCKS_APART: Duration = Duration::from_secs(1);
 
 impl MovingStore {
-    pub(super) fn is_fenced(&self) -> bool {
+    fn is_fenced(&self) -> bool {
         matches!(self.capabilities.fence, FenceSource::Issued(_))
     }
 
@@ -102,7 +102,12 @@ impl MovingStore {
         Ok(())
     }
 
-    pub(super) async fn fences_come_from_new(&self) -> Result<bool, Error> {
+    /// Whether leases have fences, and these are still the old store's.
+    pub(super) async fn fences_come_from_old(&self) -> Result<bool, Error> {
+        Ok(self.is_fenced() && !self.fences_come_from_new().await?)
+    }
+
+    async fn fences_come_from_new(&self) -> Result<bool, Error> {
         if !self.switched.load(Relaxed)
             && let Some(cells) = self.old.cells()
             && cells.read(&LockName::new(MARK)?).await?.is_some()

@@ -20,7 +20,7 @@ impl MovingStore {
         let (old, new) = try_join(self.old.inspect(only), self.new.inspect(only)).await?;
         let main = if self.step == Step::Two { &old } else { &new };
         let in_main: HashSet<_> = main.iter().flat_map(|state| &state.holders).map(|holder| holder.owner).collect();
-        let fences_of_old = self.is_fenced() && !self.fences_come_from_new().await?;
+        let fences_of_old = self.fences_come_from_old().await?;
         let mut all: BTreeMap<_, _> = new.into_iter().map(|state| (state.name.clone(), state)).collect();
         for LockState { name, holders, waiters } in old {
             let empty = LockState { name: name.clone(), holders: Vec::new(), waiters: Vec::new() };
@@ -44,7 +44,7 @@ impl MovingStore {
 
     /// Breaks the lock in the new store first: a client that has it only in the old one may still wait.
     pub(super) async fn break_both(&self, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
-        let fences_of_old = self.is_fenced() && !self.fences_come_from_new().await.map_err(Error::not_applied)?;
+        let fences_of_old = self.fences_come_from_old().await.map_err(Error::not_applied)?;
         let mut answer = Forced::NotHeld;
         for (store, other) in [(&self.new, &self.old), (&self.old, &self.new)] {
             let (here, there) = join(store.inspect(Some(name)), other.inspect(Some(name))).await;

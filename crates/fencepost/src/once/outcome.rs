@@ -7,9 +7,6 @@ use fencepost_core::{
     error::Error,
 };
 
-/// The label of the lease with the fingerprint, for clients that ask during the work.
-pub(super) const PAYLOAD: &str = "payload";
-
 /// The outcome of [`Once::run`](super::Once::run).
 #[derive(Debug)]
 pub enum Ran<T, E> {

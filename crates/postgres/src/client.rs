@@ -51,6 +51,8 @@ const RENEWING: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
+    /// For renewals, once statements wait for a locked row on the first one.
+    pub(crate) second_connection: Connection,
     pub(crate) batcher: Batcher<BatchSender>,
     plain_updates: PlainUpdates,
     pub(crate) renewing: RenewalLimit,
@@ -103,6 +105,7 @@ impl Client {
         let connection = Arc::new(Connection::new(config, clock.clone())?);
         let sender = BatchSender { connection: connection.clone(), namespace: namespace.clone() };
         Ok(Arc::new(Self {
+            second_connection: connection.another(clock.clone()),
             connection,
             batcher: Batcher::start((config.mode != Mode::Session).then(|| Arc::new(sender))),
             plain_updates: PlainUpdates::default(),
@@ -181,6 +184,7 @@ impl Client {
     pub(crate) fn close(&self) {
         // The connection first: a waiter that wakes up must find it closed, or it would queue again and never be woken.
         self.connection.close();
+        self.second_connection.close();
         self.claims.close();
         self.cells.ring_all();
     }

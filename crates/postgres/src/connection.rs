@@ -21,7 +21,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::{
     abandoned::AbandonedSessions,
     config::PostgresConfig,
-    failure::{self, Failure},
+    failure::{self, Cause, Failure},
     record::one_value,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
@@ -35,23 +35,40 @@ const TIMEOUTS_IN_A_ROW: u32 = 2;
 #[derive(Debug)]
 pub(crate) struct Connection {
     config: PostgresConfig,
-    tls: Option<Files<MakeRustlsConnect>>,
+    tls: Option<Arc<Files<MakeRustlsConnect>>>,
     primary: Primary<Session>,
     pub(crate) abandoned: AbandonedSessions,
     /// Fences follow the server's clock.
     by_clock: AtomicBool,
+    met_a_locked_row: AtomicBool,
 }
 
 impl Connection {
     pub(crate) fn new(config: &PostgresConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         config.check()?;
-        Ok(Self {
-            tls: config.tls.clone().map(Tls::followed).transpose()?,
+        let tls = config.tls.clone().map(Tls::followed).transpose()?;
+        Ok(Self::with(config, tls.map(Arc::new), clock))
+    }
+
+    /// Another connection to the same servers. It opens at its first use.
+    pub(crate) fn another(&self, clock: Arc<dyn Clock>) -> Self {
+        Self::with(&self.config, self.tls.clone(), clock)
+    }
+
+    fn with(config: &PostgresConfig, tls: Option<Arc<Files<MakeRustlsConnect>>>, clock: Arc<dyn Clock>) -> Self {
+        Self {
             config: config.clone(),
+            tls,
             primary: Primary::new(clock),
             abandoned: AbandonedSessions::default(),
             by_clock: AtomicBool::new(false),
-        })
+            met_a_locked_row: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether a statement has ever waited in vain for a row that another transaction had locked.
+    pub(crate) fn has_met_a_locked_row(&self) -> bool {
+        self.met_a_locked_row.load(Relaxed)
     }
 
     /// Sends a statement. If the connection breaks, it sends the statement once more on a new one, so that the restart
@@ -158,6 +175,10 @@ impl Connection {
                 session.timeouts.store(0, Relaxed);
                 false
             }
+            Ok(Err(failure)) if failure.cause == Cause::Locked => {
+                self.met_a_locked_row.store(true, Relaxed);
+                false
+            }
             // The primary may be a standby now, or somebody replaced the functions. The next connection checks both.
             Ok(Err(failure)) => session.is_closed() || failure.kind == ErrorKind::Misconfigured,
             Err(_) => session.timeouts.fetch_add(1, Relaxed) + 1 >= self.patience(),
@@ -230,7 +251,7 @@ impl Connection {
         path: Option<&str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
     ) -> Result<Session, Failure> {
-        let (hosts, tls) = (&self.config.hosts, self.tls.as_ref().map(Files::newest));
+        let (hosts, tls) = (&self.config.hosts, self.tls.as_deref().map(Files::newest));
         let (tls, messages) = (tls.as_deref(), &messages);
         let connect = |host: usize, limit| async move {
             let dialled = Session::connect(&self.config, &hosts[host], tls, path, messages.clone(), limit);

@@ -20,6 +20,8 @@ pub(crate) enum Cause {
     Other,
     /// The server takes no writes. That can pass: a standby is promoted, a database is switched back.
     ReadOnly,
+    /// Another transaction has locked a row. Statements wait for it, and the connection's later ones wait for these.
+    Locked,
 }
 
 impl fencepost_core::failure::Cause for Cause {
@@ -167,7 +169,7 @@ fn explained(answer: &DbError) -> Failure {
         .advise("use a database with the encoding UTF8, or another name"),
         "42704" => Failure::misconfigured(format!("PostgreSQL: {}", said())).advise("use PostgreSQL 12 or later"),
         "23514" | "23502" | "22023" => unexpected_answer(),
-        "55P03" => Failure::unavailable("another transaction has locked the lock's row"),
+        "55P03" => Failure::unavailable("another transaction has locked the lock's row").because(Cause::Locked),
         "57014" => {
             Failure::unavailable("PostgreSQL cancelled the statement, because of a time limit or an administrator")
                 .advise(

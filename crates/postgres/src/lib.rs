@@ -10,8 +10,9 @@
 //! - *Busy to take*: one statement that writes nothing.
 //! - *Several to take*: one statement, all or none, with one fence for all of them.
 //! - *Order*: first come, first served, across processes. A waiter whose connection for messages is down at the release
-//!   is passed over, and keeps its place for ten seconds. The new holder confirms a hand-over within a second, or the
-//!   lock passes on: a paused waiter at the head costs that second, and up to two more until the others notice.
+//!   is passed over, and keeps its place for ten seconds. The new holder confirms a hand-over within a second, and
+//!   25 ms for each waiter that is served with it, or the lock passes on. A paused waiter at the head costs that time,
+//!   and up to two seconds until the others notice.
 //! - *Wake-up*: by `NOTIFY`, which a release sends only if somebody waits. One connection receives the messages for all
 //!   waiters of a client. Messages do not pass a pooler: behind one, waiters ask every 200 ms, and one warning says so.
 //! - *Holder died*: free after its TTL.

@@ -2,8 +2,9 @@
 //!
 //! # Design
 //!
-//! **A renewal skips a row that somebody has locked.** So it renews the other leases in spite of a forgotten transaction. But it
-//! shares its connection with claims and releases, which wait for such a row.
+//! **A renewal skips a row that somebody has locked.** So it renews the other leases in spite of a forgotten transaction. Claims and
+//! releases wait for such a row, so renewals move to a second connection once one of them has. Rejected: that connection from the
+//! start, since each costs the server a process.
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,7 +43,11 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renew
     let with: [Parameter<'_>; 6] =
         [&client.namespace.as_str(), &names, &owners, &ttls, &client.number(), &client.in_session];
     let counted_from = Sent::now(&*client.clock);
-    let answer = client.call_for_grants(Statement::Renew, &with).await;
+    let answer = if !client.in_session && client.connection.has_met_a_locked_row() {
+        client.second_connection.call(Statement::Renew, &with).await
+    } else {
+        client.call_for_grants(Statement::Renew, &with).await
+    };
     let answers = answer.and_then(|rows| {
         let answers: Vec<String> = one_value(&rows)?;
         if answers.len() == names.len() { Ok(answers) } else { Err(failure::unexpected_answer()) }

@@ -11,8 +11,8 @@ use fencepost_postgres::PostgresStore;
 use fencepost_servers::PostgresServer;
 
 use super::{
-    SOON, TTL, claim, claim_as, client, config, eventually, granted, losses, migrated, ms, name, open, queued, release,
-    renewed, take, within,
+    SOON, TTL, claim, claim_as, client, config, connected, eventually, granted, losses, migrated, ms, name, open,
+    queued, release, renewed, take, within,
 };
 
 async fn session(server: &PostgresServer) -> Arc<PostgresStore> {
@@ -306,6 +306,34 @@ async fn l4_claims_that_wait_for_a_locked_row_end_no_session() {
     futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
     locking.join().unwrap();
     assert_eq!(lost.try_recv().ok(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_claims_that_wait_for_a_locked_row_delay_no_renewal() {
+    let server = migrated(&[]).await;
+    let store = open(&format!("{}?timeout=1s", server.url("postgres"))).await.unwrap();
+    let held = [take(&store, "x", TTL).await];
+    release(&store, &*take(&store, "y", TTL).await).await;
+    let other = connected(&server.url("postgres")).await;
+    other.batch_execute("BEGIN; SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE").await.unwrap();
+    let try_it = async || store.claim(&claim("y", TTL), Patience::Once).await.unwrap_err().to_string();
+    eventually(SOON, "the client meets the row", async || try_it().await.contains("another transaction")).await;
+    let keep_claiming = futures_util::future::join_all((0..10).map(|_| async {
+        loop {
+            try_it().await;
+        }
+    }));
+    let renew = async {
+        for _ in 0..10 {
+            tokio::time::sleep(ms(200)).await;
+            let answer = store.renew(&held).await.remove(0);
+            assert!(matches!(answer, Ok(Renewal::Renewed { .. })), "{answer:?}");
+        }
+    };
+    tokio::select! {
+        _ = keep_claiming => {}
+        () = renew => {}
+    }
 }
 
 /// The client has left the session 2^30 for a newer one, and the old one's statements arrive now.

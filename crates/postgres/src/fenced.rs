@@ -104,7 +104,7 @@ impl FencedTable {
             Ok(None) => {}
         }
         let (column, table) = (quoted(&self.column), self.qualified(&self.table));
-        let seen = format!("SELECT {column} FROM {table} WHERE ({key}) AND $1::bigint IS NOT NULL");
+        let seen = format!("SELECT {column}::bigint FROM {table} WHERE ({key}) AND $1::bigint IS NOT NULL");
         match client.query_opt(&seen, &with).await {
             Ok(Some(row)) => {
                 let seen: Option<i64> = row.try_get(0).map_err(Refused::Failed)?;
@@ -122,7 +122,7 @@ impl FencedTable {
     pub fn advance_sql(&self, key: &str) -> String {
         let (column, table) = (quoted(&self.column), self.qualified(&self.table));
         format!(
-            "UPDATE {table} SET {column} = $1::bigint WHERE ({key}) AND coalesce({column}, 0) <= $1::bigint RETURNING *"
+            "UPDATE {table} SET {column} = $1::bigint WHERE ({key}) AND coalesce({column}::bigint, 0) <= $1::bigint RETURNING *"
         )
     }
 
@@ -167,10 +167,11 @@ pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result
     made.await.map_err(|failure| failure.error(Operation::Update, None))
 }
 
-/// Has a row if the table has the column already, and it is generated, a floating-point number, or neither a number nor a text.
+/// Has a row if the table has the column already, and it is generated, a floating-point number, or neither a number nor a text. A domain
+/// has the category and the output function of its base type.
 const UNFIT: &str = "SELECT FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type AS t ON t.oid = atttypid \
                      WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
-                     AND (attgenerated <> '' OR typcategory NOT IN ('N', 'S') OR typname IN ('float4', 'float8'))";
+                     AND (attgenerated <> '' OR typcategory NOT IN ('N', 'S') OR typoutput IN ('float4out'::regproc, 'float8out'::regproc))";
 
 /// The schemas and names of the tables that inherit from a table. They get its column but, unlike partitions, not its trigger.
 const HEIRS: &str = "WITH RECURSIVE heirs (id) AS (\

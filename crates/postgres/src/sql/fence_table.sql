@@ -28,5 +28,7 @@ BEGIN
 END $$;
 
 DROP TRIGGER IF EXISTS fencepost_refuse_stale_fence ON :table;
+-- The condition spares all other updates the call. The function checks again, since triggers of earlier versions call it for each row.
 CREATE TRIGGER fencepost_refuse_stale_fence BEFORE UPDATE ON :table
-    FOR EACH ROW EXECUTE FUNCTION :function(:argument);
+    FOR EACH ROW WHEN (coalesce(NEW.:column::bigint, 0) OPERATOR(pg_catalog.<) OLD.:column::bigint)
+    EXECUTE FUNCTION :function(:argument);

@@ -96,12 +96,32 @@ async fn f1_a_fence_is_not_taken_away() {
 #[tokio::test(flavor = "multi_thread")]
 async fn f1_a_column_that_cannot_hold_a_fence_is_refused() {
     let server = PostgresServer::start();
-    let columns = "rounds double precision, flag boolean, computed bigint GENERATED ALWAYS AS (id) STORED";
-    server.sql("postgres", &format!("CREATE TABLE orders (id bigint PRIMARY KEY, {columns})"));
-    for column in ["rounds", "flag", "computed"] {
+    let columns =
+        "rounds double precision, hidden amount, flag boolean, computed bigint GENERATED ALWAYS AS (id) STORED";
+    server.sql(
+        "postgres",
+        &format!("CREATE DOMAIN amount AS real; CREATE TABLE orders (id bigint PRIMARY KEY, {columns})"),
+    );
+    for column in ["rounds", "hidden", "flag", "computed"] {
         let table = FencedTable::new("orders").unwrap().column(column).unwrap();
         let error = fence_table(&config(&server.url("postgres")), &table).await.unwrap_err();
         assert!(error.to_string().contains("make it a bigint"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_column_of_text_or_decimals_is_compared_as_a_number() {
+    let server = PostgresServer::start();
+    server.sql("postgres", "CREATE TABLE t (id bigint, words text, decimals numeric); INSERT INTO t VALUES (1)");
+    let data = connected(&server.url("postgres")).await;
+    for column in ["words", "decimals"] {
+        let table = FencedTable::new("t").unwrap().column(column).unwrap();
+        fence_table(&config(&server.url("postgres")), &table).await.unwrap();
+        let advance = async |fence| table.advance(&data, "id = 1", &[], Fence::new(fence).unwrap()).await;
+        assert!(advance(9).await.is_ok() && advance(10).await.is_ok());
+        assert!(matches!(advance(9).await, Err(Refused::Stale { seen: 10 })));
+        let stale = server.try_sql("postgres", &format!("UPDATE t SET {column} = 9")).unwrap_err();
+        assert!(stale.contains("the fence 9 is stale"), "{stale}");
     }
 }
 

@@ -6,7 +6,7 @@ use fencepost_core::{
     claim::{Claim, Renewal},
     clock::Sent,
     error::Error,
-    record::records,
+    record::{Records, records},
 };
 use futures_util::future::join_all;
 
@@ -26,13 +26,14 @@ pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<
 
 /// If the locks cannot be renewed together, each is renewed by itself, so that it disturbs no other (R1).
 async fn renew_batch(client: &Client, locks: &[&[Arc<Claim>]]) -> Vec<Result<Renewal, Error>> {
+    let asked = client.clock().now();
     if locks.len() > 1
         && let Some(counted_from) = renew_together(client, locks).await
     {
         let claims = locks.iter().copied().flatten();
         return claims.map(|claim| Ok(Renewal::Renewed { counted_from, ttl: claim.ttl.get() })).collect();
     }
-    join_all(locks.iter().map(|claims| records::renew(client, claims))).await.into_iter().flatten().collect()
+    join_all(locks.iter().map(|claims| records::renew(client, claims, asked))).await.into_iter().flatten().collect()
 }
 
 /// Renews all by one read and one write. `None` after any failure, and if one of the locks has a waiter.

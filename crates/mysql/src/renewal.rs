@@ -1,11 +1,12 @@
 //! Renewing grants.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use fencepost_core::{
     claim::{Claim, LossReason, Mode, Renewal},
-    clock::Sent,
+    clock::{Moment, Sent},
     error::{Error, Operation},
+    name::LockName,
     record::records,
 };
 
@@ -21,10 +22,11 @@ const BATCH: usize = 250;
 /// Renews exclusive grants together, and each other one by itself. No statement needs the version of a row, so waiters that come
 /// and go cannot make it fail.
 pub(crate) async fn renew(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    let mut round = Round { client, asked: client.clock.now(), locked: HashMap::new() };
     let mut answers = Vec::with_capacity(claims.len());
     for alike in claims.chunk_by(|a, b| a.ttl == b.ttl && is_alone(a) && is_alone(b)) {
         for batch in alike.chunks(BATCH) {
-            answers.extend(renew_batch(client, batch).await);
+            answers.extend(round.renew(batch).await);
         }
     }
     // A statement does not look at signs, and the server may not know yet that this client has given up a connection.
@@ -40,22 +42,42 @@ fn is_alone(claim: &Claim) -> bool {
     claim.holding.wants()[0].mode == Mode::Exclusive
 }
 
-/// One lease that was lost, or whose row somebody has locked, must not disturb the others (R1). To find a lost one, the client halves
-/// the batch: two statements for each lease could take longer than the watchdog waits for all.
-async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    let part = match renew_in_one_statement(client, claims).await {
-        Ok(Some(renewal)) => return claims.iter().map(|_| Ok(renewal)).collect(),
-        Ok(None) if claims.len() == 1 => return records::renew(client, claims).await,
-        Ok(None) => claims.len().div_ceil(2),
-        // Each half with the locked row would wait for it again.
-        Err(failure) if failure.cause == Cause::Locked && claims.len() > 1 => 1,
-        Err(failure) => return claims.iter().map(|claim| Err(of(claim)(failure.clone()))).collect(),
-    };
-    let mut answers = Vec::with_capacity(claims.len());
-    for some in claims.chunks(part) {
-        answers.extend(Box::pin(renew_batch(client, some)).await);
+/// The statements for one call of the watchdog.
+struct Round<'a> {
+    client: &'a Client,
+    asked: Moment,
+    /// The locks whose row another transaction has locked. Each further reader would wait for it again.
+    locked: HashMap<&'a LockName, Failure>,
+}
+
+impl<'a> Round<'a> {
+    /// One lease that was lost, or whose row somebody has locked, must not disturb the others (R1). To find a lost one, the client
+    /// halves the batch: two statements for each lease could take longer than the watchdog waits for all.
+    async fn renew(&mut self, claims: &'a [Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+        if let [claim] = claims
+            && let Some(failure) = self.locked.get(claim.name())
+        {
+            return vec![Err(of(claim)(failure.clone()))];
+        }
+        let part = match renew_in_one_statement(self.client, claims).await {
+            Ok(Some(renewal)) => return claims.iter().map(|_| Ok(renewal)).collect(),
+            Ok(None) if claims.len() == 1 => return records::renew(self.client, claims, self.asked).await,
+            Ok(None) => claims.len().div_ceil(2),
+            // Each half with the locked row would wait for it again.
+            Err(failure) if failure.cause == Cause::Locked => {
+                if let [claim] = claims {
+                    self.locked.insert(claim.name(), failure);
+                }
+                1
+            }
+            Err(failure) => return claims.iter().map(|claim| Err(of(claim)(failure.clone()))).collect(),
+        };
+        let mut answers = Vec::with_capacity(claims.len());
+        for some in claims.chunks(part) {
+            answers.extend(Box::pin(self.renew(some)).await);
+        }
+        answers
     }
-    answers
 }
 
 /// Makes the grant of a session a lease, so that it outlives this client.

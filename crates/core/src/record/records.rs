@@ -101,7 +101,7 @@ pub async fn change_once<R: Records, T: Send>(
     records.lines().in_turn(name, Box::pin(try_until(records, name, &verb, Moment::END))).await
 }
 
-/// Tries again after each conflict, but begins no further try after `until`.
+/// Tries again after each conflict, unless that would take longer than `until`, judging by the last try.
 async fn try_until<R: Records, T: Send>(
     records: &R,
     name: &LockName,
@@ -110,11 +110,12 @@ async fn try_until<R: Records, T: Send>(
 ) -> Result<(T, Seen<R::Version>), Error> {
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     for _ in 0..MAX_CONFLICTS {
+        let began = records.clock().now();
         if let Some(changed) = try_change(records, name, &verb).await? {
             return Ok(changed);
         }
-        let pause = backoff.pause();
-        if records.clock().now().after(pause) >= until {
+        let (now, pause) = (records.clock().now(), backoff.pause());
+        if now.after(pause + now.since(began)) >= until {
             break;
         }
         clock::sleep(records.clock(), pause).await;
@@ -186,11 +187,11 @@ pub async fn claim<R: Records>(
 
 /// Renews grants of one lock by one change. Answers for each of them, in their order.
 ///
-/// A renewal does not stand in [line](Lines) behind the client's claims. It gives up after a quarter of the TTL, because the
-/// watchdog waits only for a third, and needs the answers for its other locks too (R1).
-pub async fn renew<R: Records>(records: &R, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+/// A renewal does not stand in [line](Lines) behind the client's claims. It gives up a quarter of the TTL after the watchdog
+/// has `asked`, because the watchdog waits only for a third, and needs the answers for its other locks too (R1).
+pub async fn renew<R: Records>(records: &R, claims: &[Arc<Claim>], asked: Moment) -> Vec<Result<Renewal, Error>> {
     let Some(shortest) = claims.iter().min_by_key(|claim| claim.ttl) else { return Vec::new() };
-    let (name, until) = (shortest.name(), records.clock().now().after(shortest.ttl.get() / 4));
+    let (name, until) = (shortest.name(), asked.after(shortest.ttl.get() / 4));
     let renew_all =
         |record: &mut Record, now| Ok(claims.iter().map(|claim| record.renew(now, claim)).collect::<Vec<_>>());
     match repeated_if_unclear(|| try_until(records, name, renew_all, until)).await {

@@ -37,9 +37,9 @@ async fn r1_the_permits_of_one_client_are_not_in_each_others_way() {
 async fn r1_a_lock_that_others_change_all_the_time_costs_no_other_lease() {
     let Some(server) = DenoKvServer::start_or_skip() else { return };
     let ((far, network), near) = (far_client(&server).await, open(&server.url()).await.unwrap());
-    let ttl = Duration::from_secs(15);
+    let ttl = Duration::from_secs(6);
     let held = [take(&far, "contended", ttl).await, take(&far, "quiet", ttl).await];
-    network.set(Condition::SlowReplies(ms(100)));
+    network.set(Condition::SlowReplies(ms(300)));
     let come_and_go = async {
         loop {
             let waiter = claim("contended", TTL);

@@ -2,7 +2,7 @@
 
 use fencepost_core::{
     cells::{Cells, Change, Changed, Expected},
-    claim::{Claimed, Patience, Release, Renewal},
+    claim::{Claimed, Mode, Patience, Release, Renewal},
     diagnosis::{Finding, Severity},
     error::ErrorKind,
     store::Store,
@@ -10,7 +10,8 @@ use fencepost_core::{
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{
-    SOON, TTL, answers_again, claim, client, eventually, granted, ms, name, open, queue, release, take, within,
+    SOON, TTL, answers_again, claim, claim_as, client, eventually, granted, ms, name, open, queue, release, take,
+    within,
 };
 
 /// Each of these settings breaks programs that depend on the default.
@@ -58,13 +59,19 @@ async fn w2_waiters_that_come_at_once_need_two_writes_each() {
 async fn r1_a_locked_row_disturbs_no_other_lease() {
     let server = MysqlServer::start();
     let store = client(&server).await;
-    let claims: Vec<_> = (0..10).map(|number| claim(&number.to_string(), TTL)).collect();
+    let mut claims: Vec<_> = (0..10).map(|number| claim(&number.to_string(), TTL)).collect();
+    // If each of them waited for the row, the last ones would get it.
+    claims.extend((0..12).map(|_| claim_as("read", TTL, Mode::Shared)));
     for claim in &claims {
         granted(&store, claim).await;
     }
     let locking = std::thread::scope(|threads| {
-        let lock = "BEGIN; SELECT 1 FROM fencepost_locks WHERE namespace = 'fencepost' AND name = '7' FOR UPDATE; SELECT SLEEP(3)";
-        let locking = threads.spawn(|| server.sql(lock));
+        let lock = |name| {
+            format!("SELECT 1 FROM fencepost_locks WHERE namespace = 'fencepost' AND name = '{name}' FOR UPDATE")
+        };
+        let lock = format!("BEGIN; {}; {}; SELECT SLEEP(8)", lock("7"), lock("read"));
+        let server = &server;
+        let locking = threads.spawn(move || server.sql(&lock));
         while server.sql("SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT SLEEP%'") == ["0"]
         {
         }
@@ -73,9 +80,10 @@ async fn r1_a_locked_row_disturbs_no_other_lease() {
         renewing
     });
     for (number, answer) in locking.into_iter().enumerate() {
+        let is_locked = number == 7 || number >= 10;
         match answer {
-            Ok(renewal) => assert!(number != 7 && matches!(renewal, Renewal::Renewed { .. }), "{number}: {renewal:?}"),
-            Err(error) => assert_eq!((number, error.kind()), (7, ErrorKind::Unavailable), "{error}"),
+            Ok(renewal) => assert!(!is_locked && matches!(renewal, Renewal::Renewed { .. }), "{number}: {renewal:?}"),
+            Err(error) => assert!(is_locked && error.kind() == ErrorKind::Unavailable, "{number}: {error}"),
         }
     }
     assert!(matches!(store.renew(&claims[7..8]).await.remove(0), Ok(Renewal::Renewed { .. })));

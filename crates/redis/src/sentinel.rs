@@ -92,12 +92,12 @@ impl Sentinels {
         reports
     }
 
-    /// Connects to a server that a sentinel named. `None` if it says that it is not the master.
+    /// Connects to a server that a sentinel named, and fails unless it says that it is the master.
     async fn connect_to_master(
         &self,
         report: &Report,
         settings: &AsyncConnectionConfig,
-    ) -> Result<Option<(MultiplexedConnection, Arc<Server>)>, Failure> {
+    ) -> Result<(MultiplexedConnection, Arc<Server>), Failure> {
         let at = self.master.at(&report.host, report.port);
         // Opening the store read the certificates. A file that is gone since then is a failure to connect.
         let server = Server::new(&at).map_err(|error| Failure::unavailable(error.to_string()))?;
@@ -127,12 +127,14 @@ impl Sentinels {
             }
         };
         if role.as_deref() != Some("master") {
-            return Ok(None);
+            let Report { host, port, .. } = report;
+            let said = format!("the sentinels name {host}:{port} as the master, but it says that it is not");
+            return Err(Failure::unavailable(said));
         }
         if let Some(finding) = replication.and_then(|info| info::grants_without_replicas(&info)) {
             tracing::warn!(master = %server.address, service = %self.service, "{finding}");
         }
-        Ok(Some((connection, Arc::new(server))))
+        Ok((connection, Arc::new(server)))
     }
 
     /// Why there is no connection: what each sentinel answered, or how each master that they named failed.
@@ -188,22 +190,12 @@ impl Route for Arc<Sentinels> {
                     self.sentinels.len(), away.collect::<Vec<_>>().join("; ")
                 );
             }
-            let (mut tried, mut unanswered) = (Vec::new(), None);
-            for (report, rank) in candidates {
-                // A deposed master that is cut off still calls itself master, so it must not stand in for its successor.
-                if unanswered.is_some_and(|higher| rank < higher) {
-                    break;
-                }
+            let mut tried = Vec::new();
+            // A deposed master that is cut off still calls itself master, so it must not stand in for its successor.
+            for (report, _) in candidates.iter().take_while(|(_, rank)| *rank == candidates[0].1) {
                 match self.connect_to_master(report, settings).await {
-                    Ok(Some(found)) => return Ok(found),
-                    Ok(None) => tried.push(Failure::unavailable(format!(
-                        "the sentinels name {}:{} as the master, but it says that it is not",
-                        report.host, report.port
-                    ))),
-                    Err(failure) => {
-                        tried.push(failure);
-                        unanswered = Some(rank);
-                    }
+                    Ok(found) => return Ok(found),
+                    Err(failure) => tried.push(failure),
                 }
             }
             Err(self.no_master(&reports, tried))

@@ -138,15 +138,16 @@ async fn answered_once(
     }
 }
 
-/// Whether the servers have voted for several claims, and no quorum names one of them.
+/// Whether no claim has the votes of a quorum. A server that has just restarted counts for none.
 fn is_split(client: &QuorumClient, claim: &Claim, answers: &Answers<Answer>) -> bool {
-    let mut votes = HashMap::<_, usize>::new();
-    for answer in answers.iter().flatten().flatten() {
+    let (mut votes, longest) = (HashMap::<_, usize>::new(), client.guard.span(claim.ttl.get()));
+    let counted = answers.iter().zip(&client.nodes).filter(|(_, node)| node.restarted_recently(longest).is_none());
+    for answer in counted.filter_map(|(answer, _)| answer.as_ref()?.as_ref().ok()) {
         let voted_for = match answer {
             Answer::Busy(busy) | Answer::Queued(busy) => busy.holder.as_ref().and_then(|holder| holder.owner),
             Answer::Granted(_) | Answer::Vote => Some(*claim.owner()),
         };
         *votes.entry(voted_for).or_default() += 1;
     }
-    votes.len() > 1 && votes.values().all(|votes| *votes < client.quorum.needed())
+    votes.values().all(|votes| *votes < client.quorum.needed())
 }

@@ -105,8 +105,12 @@ async fn a_deposed_master_does_not_stand_in_for_a_successor_that_is_away() {
     let (host, port) = (new.address().ip(), new.address().port());
     let hello = format!("{host},{port},{},1,{SERVICE},{host},{port},1", "a".repeat(40));
     assert_eq!(current.cli(&["PUBLISH", "__sentinel__:hello", &hello]), "1");
-    new.kill();
     let url = format!("redis+sentinel://{},{}/{SERVICE}", stale.address(), current.address());
+    // As after a second failover, of which neither sentinel has heard.
+    let third = RedisServer::start();
+    new.cli(&["REPLICAOF", &third.address().ip().to_string(), &third.address().port().to_string()]);
+    refused(&url, ErrorKind::Unavailable, "it says that it is not").await;
+    new.kill();
     refused(&url, ErrorKind::Unavailable, &new.address().to_string()).await;
 }
 

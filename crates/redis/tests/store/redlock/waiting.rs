@@ -221,6 +221,30 @@ async fn o2_a_vote_that_another_client_has_renewed_is_a_vote_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn c2_the_vote_of_a_restarted_server_makes_no_free_lock_busy() {
+    let (servers, ttl) = (servers(3), ms(1_000));
+    let (store, other) = (open(&url(&servers, "node_timeout=1s")).await.unwrap(), client(&servers).await);
+    eventually_async(SOON, "the servers count", async || is_granted(&once(&store, &claim("y", ttl)).await)).await;
+    servers[0].kill();
+    servers[0].launch();
+    let seen =
+        async || once(&store, &claim("z", ttl)).await.is_ok() && !servers[0].cli(&["GET", "fencepost:{z}"]).is_empty();
+    eventually_async(SOON, "the client has seen the restart", seen).await;
+    // The other claim has the restarted server and one more, and withdraws in a moment.
+    let (ours, theirs) = (claim("x", ttl), claim("x", LONG));
+    assert!(is_granted(&once(&other, &theirs).await));
+    let has = |server: &RedisServer| server.cli(&["EXISTS", "fencepost:{x}"]) == "1";
+    eventually_async(SOON, "all have it", async || servers.iter().all(has)).await;
+    servers[2].cli(&["DEL", "fencepost:{x}"]);
+    let withdraw = async {
+        tokio::time::sleep(ms(50)).await;
+        servers[1].cli(&["DEL", "fencepost:{x}"])
+    };
+    let (claimed, _) = tokio::join!(once(&store, &ours), withdraw);
+    assert!(is_granted(&claimed), "{claimed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn c2_split_votes_do_not_make_a_free_lock_busy() {
     let servers = servers(3);
     let (store, other) = (client(&servers).await, client(&servers).await);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Locks};
+use fencepost::{Efficiency, Lease, Locks, lock::AnyMode};
 use fencepost_core::files::Files;
 
 use crate::{
@@ -30,10 +30,9 @@ pub(crate) struct App {
 }
 
 impl App {
-    /// An error if the service cannot hold one lease more.
-    pub(crate) fn has_room(&self) -> Result<(), Problem> {
-        let has_files = self.locks.capabilities().store == "directory";
-        let most = if has_files { within_file_limit(MAX_LEASES) } else { MAX_LEASES };
+    /// An error if the service cannot keep this lease too.
+    pub(crate) fn has_room(&self, lease: &Lease<Efficiency, AnyMode>) -> Result<(), Problem> {
+        let most = if lease.descriptor().is_some() { within_file_limit(MAX_LEASES) } else { MAX_LEASES };
         if self.kept.count() < most {
             return Ok(());
         }
@@ -67,8 +66,9 @@ impl App {
     }
 }
 
-/// At most half of the files that this process may open. Each client has a connection, and on the directory store also a file.
+/// At most a quarter of the files that this process may open. On the directory store, the leases by hand need one quarter, and the
+/// connections two, since each can have a lock's file too. The rest is for probes and for the service itself.
 pub(crate) fn within_file_limit(wanted: usize) -> usize {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    files.and_then(|files| usize::try_from(files / 2).ok()).map_or(wanted, |files| wanted.min(files))
+    files.and_then(|files| usize::try_from(files / 4).ok()).map_or(wanted, |files| wanted.min(files))
 }

@@ -114,6 +114,7 @@ impl Service {
         let clock = app.locks.clock().clone();
         let (router, probes) = (router::router(app.clone()), router::probes(app.clone()));
         let most = within_file_limit(app.config.connections);
+        let spare = within_file_limit(2 * SPARE_CONNECTIONS) / 2;
         let mut connections = JoinSet::new();
         let _upkeep = upkeep(app.clone(), tls.clone());
         let mut ends = stop.subscribe();
@@ -127,7 +128,7 @@ impl Service {
                 () = clock.sleep_until(end.map_or(Moment::END, |end| end.after(LAST_WORDS))) => break,
                 Some(_) = connections.join_next() => {}
                 () = app.kept.changed(), if end.is_some() => {}
-                accepted = listener.accept(), if connections.len() < most + SPARE_CONNECTIONS => match accepted {
+                accepted = listener.accept(), if connections.len() < most + spare => match accepted {
                     Ok((stream, peer)) => {
                         let tls = tls.as_ref().map(|files| files.last());
                         let router = if connections.len() < most { &router } else { &probes };

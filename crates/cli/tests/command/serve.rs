@@ -83,5 +83,8 @@ fn leases_in_a_directory_leave_the_service_files_to_work_with() {
     let service = Service::of(world, running);
     let url = format!("http://{}/v1/locks/[1-100]/take", service.address);
     let answers = service.world.shell(&format!("curl -s --noproxy '*' -X POST '{url}'")).stdout;
-    assert_eq!(answers.matches("/problems/full").count(), 50, "{answers}");
+    assert_eq!(answers.matches("/problems/full").count(), 75, "{answers}");
+    let _idle: Vec<_> = (0..30).map(|_| std::net::TcpStream::connect(&service.address).unwrap()).collect();
+    let probe = format!("curl -sf --max-time 5 --noproxy '*' http://{}/healthz", service.address);
+    assert_eq!(service.world.shell(&probe).code, 0);
 }

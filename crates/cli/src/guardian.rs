@@ -308,8 +308,8 @@ impl Guardian<'_> {
             match tree::next_change() {
                 Change::NoneLeft => return true,
                 Change::Nothing => {
-                    if self.end.is_some() {
-                        self.plan.left_behind(BootClock.now());
+                    if self.end.is_some() && self.plan.left_behind(BootClock.now()) {
+                        self.report(&Report::Lingering);
                     }
                     return false;
                 }

@@ -143,7 +143,7 @@ impl Asked<'_> {
     /// Runs the command, prints its output as it comes, and keeps the result. A slow reader delays neither the guardian nor the store.
     async fn run(&self, guard: OnceGuard<Efficiency>) -> Ending {
         let (began, mut output) = (BootClock.now(), Output::new(&self.reader));
-        let Outcome { ending, end, by_our_signal, .. } = tokio::select! {
+        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, .. } = tokio::select! {
             outcome = self.supervisor.run(guard.lease(), None) => outcome,
             error = output.copy() => {
                 // If the command still runs, the guardian ends it when this process ends.
@@ -153,45 +153,39 @@ impl Asked<'_> {
         };
         let (held, fences) = (BootClock.now().since(began), guard.lease().told().fences);
         let (stdout, printing) = output.finish();
-        let mut interrupted = None;
         let not_kept = match end {
-            End::Code(exit_code) if !by_our_signal && (exit_code == 0 || !self.verb.retry_failed) => {
-                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, &mut interrupted).await
+            End::Code(exit_code) if !cut_short && (exit_code == 0 || !self.verb.retry_failed) => {
+                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, &mut must_end).await
             }
             _ => {
                 guard.leave().await;
                 None
             }
         };
-        let printed = match interrupted {
-            Some(interrupted) => timeout(LAST_OUTPUT, printing).await.map_err(|_| interrupted),
-            None if by_our_signal => Ok(timeout(LAST_OUTPUT, printing).await.unwrap_or_else(|_| {
-                Err(Ending::internal("the output is cut off, because the reader of stdout did not take it in time"))
-            })),
-            None => self.supervisor.unless_interrupted(printing).await,
+        let cut_off = |why: &str| Err(Ending::internal(format!("the output is cut off, because {why}")));
+        let printed = if must_end {
+            timeout(LAST_OUTPUT, printing)
+                .await
+                .unwrap_or_else(|_| cut_off("the reader of stdout did not take it in time"))
+        } else {
+            self.supervisor.unless_interrupted(printing).await.unwrap_or_else(|_| cut_off("fencepost got a signal"))
         };
         let ending = match printed {
-            Ok(Ok(())) => ending,
-            Ok(Err(why)) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
-            Ok(Err(why)) => ending.adding_any(why.message),
-            Err(interrupted) => interrupted,
+            Ok(()) => ending,
+            Err(why) if ending.exit_code == 0 => why.adding("the command itself succeeded"),
+            Err(why) => ending.adding_any(why.message),
         };
         let ending = ending.with_fences(self.supervisor.job.names, &fences).adding_any(not_kept);
         Ending { held_ms: Some(exit::millis(held)), ..ending }
     }
 
     /// Stores the result, and answers why it may not be stored. It waits until the second signal: a service manager sends only one,
-    /// and the result would be lost. The first one is noted in `interrupted`.
-    async fn keep(
-        &self,
-        guard: OnceGuard<Efficiency>,
-        printed: &Printed,
-        interrupted: &mut Option<Ending>,
-    ) -> Option<String> {
+    /// and the result would be lost. The first one sets `must_end`.
+    async fn keep(&self, guard: OnceGuard<Efficiency>, printed: &Printed, must_end: &mut bool) -> Option<String> {
         let mut storing = pin!(guard.keep(printed));
         let mut stored = self.supervisor.unless_interrupted(&mut storing).await;
-        if let Err(first) = stored {
-            *interrupted = Some(first);
+        if stored.is_err() {
+            *must_end = true;
             if !self.supervisor.job.global.quiet {
                 exit::say("the command's result may not be stored yet; another signal ends the wait for the store");
             }

@@ -116,10 +116,10 @@ impl Once<'_> {
 
     /// Gives the turn back when nothing was done in it.
     async fn settle(&self, turn: Option<Turn>, outcome: Outcome) -> Ending {
-        let Outcome { ending, end, by_our_signal, .. } = outcome;
+        let Outcome { ending, end, cut_short, .. } = outcome;
         let nothing_done = match end {
             End::TooLate | End::NotStarted => true,
-            End::Code(0) if !by_our_signal => false,
+            End::Code(0) if !cut_short => false,
             End::Code(_) | End::Stopped | End::Broken => self.run.retry_failed,
         };
         let Some(turn) = turn.filter(|_| nothing_done) else { return ending };

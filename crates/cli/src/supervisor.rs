@@ -66,6 +66,8 @@ pub(crate) struct Outcome {
     pub(crate) end: End,
     /// Whether a signal to this process asked for the end.
     pub(crate) by_our_signal: bool,
+    /// Whether that signal came before the command itself had ended, so that its work may be unfinished.
+    pub(crate) cut_short: bool,
     /// Whether the command has left processes that cannot be ended.
     pub(crate) runs_on: bool,
 }
@@ -237,6 +239,7 @@ impl Supervisor<'_> {
         let most = self.job.taking.max_hold.map(|most| BootClock.now().after(most));
         let mut told = held.deadline();
         let mut came = Vec::new();
+        let mut came_while_it_ran = None;
         loop {
             tokio::select! {
                 biased;
@@ -262,6 +265,7 @@ impl Supervisor<'_> {
                     }
                     Some(Report::NotStarted(error)) => return self.not_started(error),
                     Some(Report::TooLate) => return Outcome { by_our_signal: asked_to_end(&came, None), ..self.too_late() },
+                    Some(Report::Lingering) => came_while_it_ran = Some(came.len()),
                     Some(Report::Stopped(signal)) => self.stop_as_well(signal, place),
                     Some(Report::Ended(ended)) => {
                         let interrupted = |caught: &Caught| caught.by_key && caught.number == Signal::INT.as_raw();
@@ -274,8 +278,9 @@ impl Supervisor<'_> {
                         // Some shells do not pass on that the terminal has closed. Then only the command is told.
                         let has_closed = || self.terminal.is_some() && Terminal::of_this_session().is_none();
                         let by_hang_up = ended.signal == Some(Signal::HUP.as_raw()) && has_closed();
-                        let by_our_signal = outcome.by_our_signal || by_quit_key || by_hang_up || asked_to_end(&came, ended.signal);
-                        return Outcome { by_our_signal, ..outcome };
+                        let asked_by = |signals| outcome.by_our_signal || by_quit_key || by_hang_up || asked_to_end(signals, ended.signal);
+                        let cut_short = asked_by(&came[..came_while_it_ran.unwrap_or(came.len())]);
+                        return Outcome { by_our_signal: asked_by(&came), cut_short, ..outcome };
                     }
                     None => return self.guardian_died(place).await,
                 },
@@ -430,7 +435,7 @@ enum RunsIn {
 impl End {
     fn told(self, ending: Ending) -> Outcome {
         // The interrupt key asks this process to end too, even where it reached only the command's process group.
-        Outcome { by_our_signal: ending.by_interrupt_key, ending, end: self, runs_on: false }
+        Outcome { by_our_signal: ending.by_interrupt_key, cut_short: false, ending, end: self, runs_on: false }
     }
 }
 

@@ -80,6 +80,8 @@ pub(crate) enum Report {
     TooLate,
     /// It was stopped by this signal.
     Stopped(i32),
+    /// It has ended, and processes that it has started still run.
+    Lingering,
     /// Nothing of it runs any more, but for what is listed.
     Ended(Ended),
 }

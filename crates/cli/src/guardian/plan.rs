@@ -98,11 +98,13 @@ impl Plan {
         self.end(now, grace)
     }
 
-    /// The command itself ended, and something of it still runs.
-    pub(crate) fn left_behind(&mut self, now: Moment) {
-        if self.phase == Phase::Running {
+    /// The command itself ended, and something of it still runs. Answers whether that is news.
+    pub(crate) fn left_behind(&mut self, now: Moment) -> bool {
+        let was_running = self.phase == Phase::Running;
+        if was_running {
             self.phase = Phase::Lingering { until: now.after(self.grace) };
         }
+        was_running
     }
 
     /// Whether the command was ended for the sake of the lease.

@@ -267,3 +267,15 @@ fn output_that_is_cut_off_after_a_signal_is_no_success() {
     rustix::process::kill_process(rustix::process::Pid::from_child(&running), Signal::TERM).unwrap();
     assert_eq!(running.wait().unwrap().code(), Some(70));
 }
+
+#[test]
+fn a_signal_after_the_end_of_the_command_does_not_void_its_result() {
+    let world = World::new();
+    // What it leaves behind speaks once the guardian has long seen the shell's end.
+    let script = noting(&world, "(while [ -e /proc/$$ ]; do sleep 0.05; done; sleep 1; echo left; exec sleep 1000) &");
+    let mut running = once(&world, &["--grace", "10s"], "a", &script);
+    assert_eq!(running.line(), "left");
+    running.signal(Signal::TERM);
+    assert_eq!(running.ended().code, 0);
+    assert_eq!((once(&world, &[], "a", &script).ended().stdout.as_str(), runs(&world)), ("left\n", 1));
+}

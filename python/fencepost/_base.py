@@ -107,7 +107,6 @@ class BaseLease:
 
     def _left(self, loss: Lost | None, released: bool, error: BaseException | None) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
-        self._native.abandon()  # the variable after `as` outlives the block
         if loss is None and not released:
             loss = Lost("the lease ended during the work: another client may have held the lock", lock=self.name)
         if loss is None:

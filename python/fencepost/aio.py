@@ -86,13 +86,16 @@ class Lease(BaseLease):
         if self._released:
             return
         loss, released = self._loss(), True
-        if loss is None:
-            with logging_errors(Unavailable if error is None else Error):
-                released = await self.release()
-        elif len(self.names) > 1:
-            # The client may still hold the other locks.
-            with contextlib.suppress(Error):
-                await self.release()
+        try:
+            if loss is None:
+                with logging_errors(Unavailable if error is None else Error):
+                    released = await self.release()
+            elif len(self.names) > 1:
+                # The client may still hold the other locks.
+                with contextlib.suppress(Error):
+                    await self.release()
+        finally:
+            self._native.abandon()  # the variable after `as` outlives the block
         self._left(loss, released, error)
 
     async def proclaim(self, word: str) -> None:

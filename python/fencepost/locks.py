@@ -75,13 +75,16 @@ class Lease(BaseLease):
         if self._released:
             return
         loss, released = self._loss(), True
-        if loss is None:
-            with logging_errors(Unavailable if error is None else Error):
-                released = self.release()
-        elif len(self.names) > 1:
-            # The client may still hold the other locks.
-            with contextlib.suppress(Error):
-                self.release()
+        try:
+            if loss is None:
+                with logging_errors(Unavailable if error is None else Error):
+                    released = self.release()
+            elif len(self.names) > 1:
+                # The client may still hold the other locks.
+                with contextlib.suppress(Error):
+                    self.release()
+        finally:
+            self._native.abandon()  # the variable after `as` outlives the block
         self._left(loss, released, error)
 
     def proclaim(self, word: str) -> None:

@@ -156,9 +156,13 @@ impl Lease {
 
     /// Drops the guard, although Python may keep this object. So the client releases what is left in the background.
     fn abandon(&self) {
-        // Otherwise a release is under way, or this is the child of a fork.
-        if let Some(Ok(mut guard)) = self.held.get().map(|held| held.guard.try_lock()) {
+        let Some(held) = self.held.get() else { return }; // in the child of a fork
+        if let Ok(mut guard) = held.guard.try_lock() {
             *guard = Guard::Ended;
+        } else {
+            // A release is under way, so the runtime exists.
+            let guard = held.guard.clone();
+            let _ = fencepost::blocking::spawn(async move { *guard.lock().await = Guard::Ended });
         }
     }
 

@@ -60,6 +60,19 @@ def test_a_failed_release_does_not_replace_the_exception_of_the_block(
         raise KeyError
 
 
+def test_a_release_that_raises_leaves_the_lock_to_the_client(
+    redis_locks: fencepost.Locks, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted() -> bool:
+        raise KeyboardInterrupt
+
+    lease = redis_locks.lock("a").acquire()
+    monkeypatch.setattr(lease, "release", interrupted)
+    with pytest.raises(KeyboardInterrupt), lease:
+        pass
+    assert redis_locks.lock("a", wait=10).acquire().release()
+
+
 def test_two_decorators_that_take_one_lock_are_refused(redis_locks: fencepost.Locks) -> None:
     def report() -> int:
         return 1

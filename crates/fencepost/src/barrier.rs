@@ -146,7 +146,10 @@ impl Latch {
         if is_open(self.cell.patient_for(span).read().await?.as_ref())? {
             return Ok(true);
         }
-        until(&self.cell, wait.left_after(self.cell.clock().now().since(started)), is_open).await
+        match wait.left_after(self.cell.clock().now().since(started)) {
+            Wait::Once => Ok(false),
+            left => until(&self.cell, left, is_open).await,
+        }
     }
 
     /// Removes the latch: all parties are missing again.

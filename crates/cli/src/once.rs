@@ -10,7 +10,7 @@ use std::{
 };
 
 use fencepost::{
-    Efficiency, LockName,
+    Efficiency,
     cell::MAX_CELL_BYTES,
     claim::Mode,
     clock::{BootClock, Clock},
@@ -54,10 +54,7 @@ enum Stdout {
 pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
     let waiting_time = WaitingTime::begin(verb.taking.wait);
     // Told to the command as the lock that it runs under.
-    let lock = match LockName::new(format!("once/{}", verb.key)) {
-        Ok(lock) => [lock],
-        Err(error) => return error.into(),
-    };
+    let lock = [verb.key.of_kind("once")];
     let (reader, writer) = match io::pipe() {
         Ok(pipe) => pipe,
         Err(error) => return no_pipe(error),

@@ -87,6 +87,18 @@ pub fn sleep(clock: &dyn Clock, span: Duration) -> BoxFuture<'static, ()> {
     clock.sleep_until(clock.now().after(span))
 }
 
+/// The outcome of `work`, or `None` if `span` has passed on `clock` before.
+///
+/// # Cancel safety
+/// As that of `work`.
+pub async fn within<T>(clock: &dyn Clock, span: Duration, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = sleep(clock, span) => None,
+    }
+}
+
 /// Milliseconds since 1970 on the wall clock, to show to people.
 pub fn wall_unix_ms(clock: &dyn Clock) -> u64 {
     let since = clock.wall().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -142,6 +154,8 @@ impl Clock for BootClock {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use super::*;
 
     #[tokio::test]
@@ -161,16 +175,8 @@ mod tests {
         let clock = BootClock;
         for _ in 0..100 {
             let mut sleep = clock.sleep_until(clock.now().after(Duration::from_secs(3600)));
-            assert!(futures_poll_once(&mut sleep).await.is_none());
+            assert!(sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         }
         assert_eq!(alarm::pending_within(Duration::from_secs(3601), Duration::from_secs(3599)), 0);
-    }
-
-    async fn futures_poll_once<T>(future: &mut BoxFuture<'static, T>) -> Option<T> {
-        std::future::poll_fn(|context| match future.as_mut().poll(context) {
-            std::task::Poll::Ready(value) => std::task::Poll::Ready(Some(value)),
-            std::task::Poll::Pending => std::task::Poll::Ready(None),
-        })
-        .await
     }
 }

@@ -11,10 +11,11 @@ use std::{
 };
 
 use crate::{
-    clock::{Clock, Moment},
+    clock::Clock,
     error::ErrorKind,
     failure::{Cause, Failure},
     mutex::Mutex,
+    presence::Presence,
     single_flight::SingleFlight,
 };
 
@@ -145,9 +146,13 @@ impl<S: Session> Primary<S> {
         let first = self.first.load(Relaxed);
         let (mut worst, mut read_only) = (None::<Failed<S>>, None);
         for server in (0..count).map(|step| (first + step) % count) {
-            let dialling = Dialling { primary: self, server, began: self.clock.now() };
+            let began = self.clock.now();
+            let if_given_up = Presence::until(|| {
+                let is_silent = self.clock.now().since(began) >= SILENT_AFTER;
+                self.first.store(server + usize::from(is_silent), Relaxed);
+            });
             let outcome = connect(server, limit / count as u32).await;
-            dialling.finish();
+            if_given_up.stay();
             match outcome {
                 Ok(session) if session.is_read_only() => read_only = Some(session),
                 Ok(session) => {
@@ -176,26 +181,6 @@ impl<S: Session> Primary<S> {
             failure.kind = ErrorKind::Unavailable;
         }
         failure
-    }
-}
-
-/// An attempt to connect. If it is dropped, the next attempt begins with the same server, or with the next one if that was silent.
-struct Dialling<'a, S: Session> {
-    primary: &'a Primary<S>,
-    server: usize,
-    began: Moment,
-}
-
-impl<S: Session> Dialling<'_, S> {
-    fn finish(self) {
-        std::mem::forget(self);
-    }
-}
-
-impl<S: Session> Drop for Dialling<'_, S> {
-    fn drop(&mut self) {
-        let is_silent = self.primary.clock.now().since(self.began) >= SILENT_AFTER;
-        self.primary.first.store(self.server + usize::from(is_silent), Relaxed);
     }
 }
 

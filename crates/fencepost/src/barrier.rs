@@ -377,10 +377,7 @@ async fn until<T: Serialize + DeserializeOwned>(
         }
     };
     match wait {
-        Wait::AtMost(limit) => tokio::select! {
-            opened = opened => opened,
-            () = clock::sleep(cell.clock(), limit) => Ok(false),
-        },
+        Wait::AtMost(limit) => clock::within(cell.clock(), limit, opened).await.unwrap_or(Ok(false)),
         Wait::Once | Wait::Forever => opened.await,
     }
 }

@@ -178,13 +178,7 @@ impl<P> Deref for Locks<P> {
 impl<P: Purpose> Lease<P> {
     /// Waits until the lease is lost, for at most `limit`. `None` if the lease still lasts then.
     pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
-        self.driver.wait(async {
-            tokio::select! {
-                biased;
-                reason = self.lease.lost() => Some(reason),
-                () = clock::sleep(&*self.clock, limit) => None,
-            }
-        })
+        self.driver.wait(clock::within(&*self.clock, limit, self.lease.lost()))
     }
 
     /// Renews the lease now, like [`fencepost::Lease::renew`](crate::Lease::renew).

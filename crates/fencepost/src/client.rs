@@ -21,7 +21,7 @@ use fencepost_core::{
     process::Process,
     store::{LossReporter, Store},
 };
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::{runtime::Handle, sync::SetOnce};
 
 use self::{cleaner::Cleaner, takeover::Neighbours, watchdog::Watchdog};
 
@@ -46,8 +46,7 @@ pub(crate) struct Client {
     pub(crate) lookouts: PerLock<tokio::sync::Mutex<()>>,
     /// For each barrier, the parties of this client that have stopped waiting, and that the store may still count.
     pub(crate) leaving: PerLock<Mutex<Vec<String>>>,
-    closed: AtomicBool,
-    closing: Notify,
+    closed: SetOnce<()>,
 }
 
 impl Client {
@@ -74,8 +73,7 @@ impl Client {
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
             leaving: PerLock::default(),
-            closed: AtomicBool::new(false),
-            closing: Notify::new(),
+            closed: SetOnce::new(),
         }))
     }
 
@@ -100,30 +98,20 @@ impl Client {
 
     /// Completes when the client is closed. Cancel safe.
     pub(crate) async fn closed(&self) -> Error {
-        let closing = self.closing.notified(); // before the look, so it misses nothing
-        if !self.closed.load(Ordering::SeqCst) {
-            closing.await;
-        }
+        self.closed.wait().await;
         Error::new(ErrorKind::Closed, Operation::Claim, "this program has closed its connection to the store")
             .advise("open the store again")
     }
 
     pub(crate) async fn close(&self) {
-        self.closed.store(true, Ordering::SeqCst);
-        self.closing.notify_waiters();
+        let _ = self.closed.set(()); // it may be closed already
         self.watchdog.lose_all(LossReason::Closed);
-        tokio::select! {
-            () = self.cleaner.idle() => {}
-            () = clock::sleep(&*self.clock, GIVE_BACK_WITHIN) => {
-                tracing::warn!("the client closed before it could release every lock; the rest expire after their TTL");
-            }
+        if clock::within(&*self.clock, GIVE_BACK_WITHIN, self.cleaner.idle()).await.is_none() {
+            tracing::warn!("the client closed before it could release every lock; the rest expire after their TTL");
         }
         // Also after the time limit. Otherwise the cleaner would go on trying on connections that nobody closes.
-        tokio::select! {
-            () = self.store.close() => {}
-            () = clock::sleep(&*self.clock, CLOSE_WITHIN) => {
-                tracing::warn!("the connections to the store did not close in time");
-            }
+        if clock::within(&*self.clock, CLOSE_WITHIN, self.store.close()).await.is_none() {
+            tracing::warn!("the connections to the store did not close in time");
         }
     }
 }

@@ -277,10 +277,7 @@ impl<P: Purpose> Leadership<P> {
     pub async fn resign(mut self) -> Result<Release, Error> {
         // If it fails or is dropped, `keep_published` removes the word.
         let mut withdrawing = pin!(maybe_done(async { _ = self.proclamation.lock().await.withdraw().await }));
-        tokio::select! {
-            () = &mut withdrawing => {}
-            () = clock::sleep(self.lease.clock(), WITHDRAW_WITHIN) => {}
-        }
+        clock::within(self.lease.clock(), WITHDRAW_WITHIN, &mut withdrawing).await;
         let ((), release) = try_join(withdrawing.map(Ok), self.lease.release()).await?;
         Ok(release)
     }

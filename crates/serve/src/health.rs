@@ -41,13 +41,10 @@ pub(crate) async fn healthz() -> &'static str {
 pub(crate) async fn readyz(State(app): State<Arc<App>>) -> Result<&'static str, Problem> {
     app.stopping.refuse()?;
     let any = LockName::new("readyz")?;
-    tokio::select! {
-        answer = app.locks.store().inspect(Some(&any)) => answer.map(|_| "ok\n").map_err(|error| {
-            Problem::new(problem::UNAVAILABLE, error.to_string())
-        }),
-        () = clock::sleep(&**app.locks.clock(), READY_WITHIN) => {
-            Err(Problem::new(problem::UNAVAILABLE, "the store did not answer within 2 s"))
-        }
+    match clock::within(&**app.locks.clock(), READY_WITHIN, app.locks.store().inspect(Some(&any))).await {
+        Some(Ok(_)) => Ok("ok\n"),
+        Some(Err(error)) => Err(Problem::new(problem::UNAVAILABLE, error.to_string())),
+        None => Err(Problem::new(problem::UNAVAILABLE, "the store did not answer within 2 s")),
     }
 }
 
@@ -74,10 +71,7 @@ pub(crate) fn recorder() -> Option<&'static PrometheusHandle> {
     static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
     let install = || {
         let builder = PrometheusBuilder::new().set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BUCKETS);
-        let recorder = builder.ok()?.build_recorder();
-        let handle = recorder.handle();
-        metrics::set_global_recorder(recorder).ok()?;
-        Some(handle)
+        builder.ok()?.install_recorder().ok()
     };
     RECORDER.get_or_init(install).as_ref()
 }

@@ -163,11 +163,8 @@ async fn answer(stream: TcpStream, known: Arc<Known>) {
         async move { Ok::<_, Infallible>(response) }
     });
     let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-    tokio::select! {
-        // A client that does not wait for its answer is nobody's loss.
-        _ = connection => {}
-        () = clock::sleep(&BootClock, ANSWER_WITHIN) => {}
-    }
+    // A client that does not wait for its answer is nobody's loss.
+    clock::within(&BootClock, ANSWER_WITHIN, connection).await;
 }
 
 async fn observe(known: Arc<Known>, locks: Locks<Efficiency>, election: Election<Efficiency>) {
@@ -182,10 +179,7 @@ async fn observe(known: Arc<Known>, locks: Locks<Efficiency>, election: Election
                 continue;
             }
         }
-        tokio::select! {
-            _ = observer.next() => {}
-            () = clock::sleep(&BootClock, LOOK_EVERY) => {}
-        }
+        clock::within(&BootClock, LOOK_EVERY, observer.next()).await;
     }
 }
 

@@ -192,10 +192,7 @@ impl Watcher {
             let took = took_now.min(std::mem::replace(&mut took_before, took_now));
             clock::sleep(clock, LOOK_EVERY.max(took * 9)).await;
             if self.changes.receiver_count() == 0 {
-                tokio::select! {
-                    () = clock::sleep(clock, (LOOK_IDLY_EVERY - LOOK_EVERY).max(took * 91)) => {}
-                    () = self.somebody.notified() => {}
-                }
+                clock::within(clock, (LOOK_IDLY_EVERY - LOOK_EVERY).max(took * 91), self.somebody.notified()).await;
             }
         }
     }

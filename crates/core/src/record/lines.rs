@@ -5,19 +5,14 @@
 //! **A task stands in line after its first conflict.** Of tasks that read a record at the same time, only one can replace it. If
 //! all tried again at once, n tasks would need n² requests. Rejected: a line before the first try, which a free lock would pay for.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Weak},
-};
-
-use crate::{mutex::Mutex, name::LockName};
+use crate::{name::LockName, per_lock::PerLock};
 
 /// Whether the store has failed a task of this line.
 type Line = tokio::sync::Mutex<bool>;
 
 /// One line for each record that tasks of this client contend for.
 #[derive(Debug, Default)]
-pub struct Lines(Mutex<HashMap<LockName, Weak<Line>>>);
+pub struct Lines(PerLock<Line>);
 
 impl Lines {
     /// Makes a change after those that came before. After a failure, the others go at once: one after the other, each would
@@ -27,7 +22,7 @@ impl Lines {
         name: &LockName,
         change: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let line = self.of(name);
+        let line = self.0.get(name);
         let mut has_failed = line.lock().await;
         if *has_failed {
             drop(has_failed);
@@ -35,16 +30,6 @@ impl Lines {
             return change.await;
         }
         change.await.inspect_err(|_| *has_failed = true)
-    }
-
-    fn of(&self, name: &LockName) -> Arc<Line> {
-        let mut lines = self.0.lock();
-        lines.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
-            lines.retain(|_, line| line.strong_count() > 0);
-            let line = Arc::default();
-            lines.insert(name.clone(), Arc::downgrade(&line));
-            line
-        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, SetOnce};
 
 use super::{
     PLACE_LASTS, Records,
@@ -35,7 +35,7 @@ pub struct Waiters<V, P = ()> {
     state: Mutex<State<V, P>>,
     /// Wakes the task that attends to all waiters.
     pub came: Notify,
-    closed: watch::Sender<bool>,
+    closed: SetOnce<()>,
 }
 
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     /// No waiters yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let state = Mutex::new(State { locks: HashMap::new(), is_attended: false, last_message: None });
-        Self { clock, state, came: Notify::new(), closed: watch::Sender::new(false) }
+        Self { clock, state, came: Notify::new(), closed: SetOnce::new() }
     }
 
     /// The waiter's bell. If the waiter is new, it rings at once, so that the waiter claims and learns its place.
@@ -127,7 +127,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         if is_overtaken {
             self.look_soon(name);
         }
-        if *self.closed.borrow() {
+        if self.closed.initialized() {
             self.wake(Some(name)); // its next claim says so
         }
         self.came.notify_one();
@@ -255,14 +255,13 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
 
     /// Wakes all, and ends the task that attends to them.
     pub fn close(&self) {
-        self.closed.send_replace(true);
+        let _ = self.closed.set(());
         self.wake(None);
     }
 
     /// Completes when they are closed. Cancel safe.
     pub async fn until_closed(&self) {
-        // The sender is in `self`, so it lives.
-        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+        self.closed.wait().await;
     }
 }
 

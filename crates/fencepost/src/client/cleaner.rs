@@ -1,13 +1,6 @@
 //! Releases locks in the background: those of dropped leases, cancelled claims and lost leases.
 
-use std::{
-    future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
@@ -21,7 +14,7 @@ use fencepost_core::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{Mutex, Notify, Semaphore},
+    sync::{Mutex, Semaphore, watch},
 };
 
 /// How long the client lets a request that it has given up arrive, before it undoes that request.
@@ -46,8 +39,8 @@ struct Inner {
     retries: Semaphore,
     /// A release waits for the mutex of its lock.
     delays: PerLock<Mutex<()>>,
-    pending: AtomicUsize,
-    finished: Notify,
+    /// Has a receiver for each piece of pending work.
+    pending: watch::Sender<()>,
 }
 
 /// The last request that the client sent for a claim.
@@ -68,8 +61,7 @@ impl Cleaner {
             first_tries: Semaphore::new(AT_ONCE),
             retries: Semaphore::new(AT_ONCE),
             delays: PerLock::default(),
-            pending: AtomicUsize::new(0),
-            finished: Notify::new(),
+            pending: watch::Sender::new(()),
         }))
     }
 
@@ -77,8 +69,11 @@ impl Cleaner {
     /// least. After that the lock has expired in the store, as it does if the runtime has ended. For a grant that does not expire,
     /// the cleaner tries until the client is closed.
     pub(crate) fn release(&self, claim: Arc<Claim>, last_request: LastRequest) {
-        let work = self.begin();
-        task::spawn_on(&self.0.runtime, async move { work.0.release(&claim, last_request).await });
+        let (inner, pending) = (self.0.clone(), self.begin());
+        task::spawn_on(&self.0.runtime, async move {
+            inner.release(&claim, last_request).await;
+            drop(pending);
+        });
     }
 
     /// Runs other background work to its end.
@@ -99,19 +94,12 @@ impl Cleaner {
 
     /// Makes [`idle`](Cleaner::idle) wait until the answer is dropped.
     pub(crate) fn begin(&self) -> PendingWork {
-        self.0.pending.fetch_add(1, Ordering::AcqRel);
-        PendingWork(self.0.clone())
+        self.0.pending.subscribe()
     }
 
     /// Completes when no work is pending.
     pub(crate) async fn idle(&self) {
-        loop {
-            let finished = self.0.finished.notified(); // before the look, so it misses nothing
-            if self.0.pending.load(Ordering::Acquire) == 0 {
-                return;
-            }
-            finished.await;
-        }
+        self.0.pending.closed().await;
     }
 }
 
@@ -169,13 +157,4 @@ pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Erro
 }
 
 /// Pending background work, until it is dropped. So [`idle`](Cleaner::idle) does not wait for tasks that ended with their runtime.
-#[derive(Debug)]
-pub(crate) struct PendingWork(Arc<Inner>);
-
-impl Drop for PendingWork {
-    fn drop(&mut self) {
-        if self.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.finished.notify_waiters();
-        }
-    }
-}
+pub(crate) type PendingWork = watch::Receiver<()>;

@@ -206,10 +206,7 @@ impl Inner {
         // A third of the granted TTL leaves time for more tries. The store's own time limit may be shorter.
         let granted = self.schedule.lock().leases.get(claims[0].owner()).and_then(|ByOwner(state)| state.ttl());
         let limit = granted.unwrap_or(claims[0].ttl.get()) / 3;
-        let answers = tokio::select! {
-            answers = self.store.renew(&claims) => Some(answers),
-            () = clock::sleep(&*self.clock, limit) => None,
-        };
+        let answers = clock::within(&*self.clock, limit, self.store.renew(&claims)).await;
         let mut answers = answers.into_iter().flatten();
         let mut schedule = self.schedule.lock();
         for claim in &claims {

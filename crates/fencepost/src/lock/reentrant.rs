@@ -83,10 +83,7 @@ impl<P: Decided> Reentrant<P> {
             return Ok(Attempt::Acquired(entry));
         }
         let claiming = match wait {
-            Wait::AtMost(limit) => tokio::select! {
-                claiming = slot.claiming.lock() => Some(claiming),
-                () = clock::sleep(&**self.locks.clock(), limit) => None,
-            },
+            Wait::AtMost(limit) => clock::within(&**self.locks.clock(), limit, slot.claiming.lock()).await,
             Wait::Once => slot.claiming.try_lock().ok(),
             Wait::Forever => Some(slot.claiming.lock().await),
         };

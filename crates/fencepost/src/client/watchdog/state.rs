@@ -4,7 +4,7 @@ use std::{
     borrow::Borrow,
     cmp::Ordering,
     hash::{Hash, Hasher},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,20 +15,19 @@ use fencepost_core::{
     mutex::Mutex,
     owner::Owner,
 };
-use tokio::sync::Notify;
+use tokio::sync::SetOnce;
 
 #[derive(Debug)]
 pub(crate) struct LeaseState {
     pub(crate) claim: Arc<Claim>,
     /// Changes only while the schedule is locked and the lease is taken out of it, since it decides the place there.
     pub(super) machine: Mutex<LeaseMachine>,
-    lost: OnceLock<LossReason>,
-    loss_reported: Notify,
+    lost: SetOnce<LossReason>,
 }
 
 impl LeaseState {
     pub(super) fn of(claim: Arc<Claim>, machine: LeaseMachine) -> Arc<Self> {
-        Arc::new(Self { claim, machine: Mutex::new(machine), lost: OnceLock::new(), loss_reported: Notify::new() })
+        Arc::new(Self { claim, machine: Mutex::new(machine), lost: SetOnce::new() })
     }
 
     /// When the lease ends unless it is renewed.
@@ -56,19 +55,12 @@ impl LeaseState {
 
     /// Completes when the lease is lost. Cancel safe.
     pub(crate) async fn lost(&self) -> LossReason {
-        loop {
-            let reported = self.loss_reported.notified(); // before the look, so it misses nothing
-            if let Some(reason) = self.loss() {
-                return reason;
-            }
-            reported.await;
-        }
+        *self.lost.wait().await
     }
 
     pub(crate) fn report_loss(&self, reason: LossReason) {
         // Only the first reason counts.
         let _ = self.lost.set(reason);
-        self.loss_reported.notify_waiters();
     }
 }
 

@@ -8,6 +8,7 @@
 
 use tokio::{
     runtime::Handle,
+    sync::oneshot,
     task::{JoinHandle, JoinSet},
 };
 
@@ -34,6 +35,22 @@ pub fn spawn_in(tasks: &mut JoinSet<()>, work: impl Future<Output = ()> + Send +
         tasks.spawn(work);
     }
     boxed(tasks, Box::pin(work));
+}
+
+/// Does `work` in a task of its own, which ends if the caller is dropped. `None` if the runtime ends first.
+///
+/// A caller can stop polling a future without dropping it, as `buffer_unordered` does while the body of its loop runs. So work that
+/// renewals may have to wait for must not depend on a caller (R1).
+pub async fn apart<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let (mut tell, told) = oneshot::channel();
+    spawn(async move {
+        tokio::select! {
+            biased;
+            () = tell.closed() => {}
+            done = work => drop(tell.send(done)),
+        }
+    });
+    told.await.ok()
 }
 
 /// The runtime that opened a store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.

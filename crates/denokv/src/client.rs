@@ -28,7 +28,7 @@ const ALL_BELLS: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Client {
-    pub(crate) database: Database,
+    pub(crate) database: Arc<Database>,
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
     pub(crate) home: Home,
@@ -58,7 +58,7 @@ pub(crate) struct Version {
 impl Client {
     pub(crate) fn new(config: &DenoKvConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
         Ok(Arc::new(Self {
-            database: Database::new(config, clock.clone())?,
+            database: Arc::new(Database::new(config, clock.clone())?),
             namespace: namespace.clone(),
             waiters: Waiters::new(clock),
             home: Home::here(),

@@ -21,7 +21,7 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     files::Files,
     record::Now,
-    tls,
+    task, tls,
 };
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
@@ -118,8 +118,8 @@ impl Database {
     ///
     /// # Errors
     /// As for [`DenoKvStore::open`](crate::DenoKvStore::open).
-    pub async fn open(config: &DenoKvConfig) -> Result<Self, Error> {
-        let database = Self::new(config, BootClock::shared())?;
+    pub async fn open(config: &DenoKvConfig) -> Result<Arc<Self>, Error> {
+        let database = Arc::new(Self::new(config, BootClock::shared())?);
         database.connect().await?;
         Ok(database)
     }
@@ -128,7 +128,7 @@ impl Database {
     ///
     /// # Errors
     /// If the server cannot be asked.
-    pub async fn get(&self, key: &[&str]) -> Result<Option<(Vec<u8>, Stamp)>, Error> {
+    pub async fn get(self: &Arc<Self>, key: &[&str]) -> Result<Option<(Vec<u8>, Stamp)>, Error> {
         let key = keys::key(key);
         let mut read = self.read(vec![ReadRange { end: [&key[..], &[0]].concat(), start: key, limit: 1 }]).await?;
         let found = read.ranges.pop().and_then(|mut range| range.pop());
@@ -142,7 +142,12 @@ impl Database {
     ///
     /// # Errors
     /// If the server cannot be asked.
-    pub async fn set(&self, key: &[&str], found: Option<Stamp>, value: Option<&[u8]>) -> Result<Option<Stamp>, Error> {
+    pub async fn set(
+        self: &Arc<Self>,
+        key: &[&str],
+        found: Option<Stamp>,
+        value: Option<&[u8]>,
+    ) -> Result<Option<Stamp>, Error> {
         let key = keys::key(key);
         let check = Check { key: key.clone(), versionstamp: found.map(Vec::from).unwrap_or_default() };
         let delete = Mutation { key: key.clone(), mutation_type: DELETE, ..Mutation::default() };
@@ -168,11 +173,11 @@ impl Database {
     }
 
     /// Learns where the database is.
-    pub(crate) async fn connect(&self) -> Result<(), Error> {
+    pub(crate) async fn connect(self: &Arc<Self>) -> Result<(), Error> {
         self.in_time(async { self.route().await.map(drop) }).await
     }
 
-    pub(crate) async fn read(&self, ranges: Vec<ReadRange>) -> Result<Read, Error> {
+    pub(crate) async fn read(self: &Arc<Self>, ranges: Vec<ReadRange>) -> Result<Read, Error> {
         let (answer, sent) = self.call::<SnapshotReadOutput>("snapshot_read", &SnapshotRead { ranges }).await?;
         if answer.read_disabled || !answer.read_is_strongly_consistent {
             *self.route.lock().await = None;
@@ -183,7 +188,11 @@ impl Database {
     }
 
     /// Makes all changes, or none if a check fails. Answers the new version.
-    pub(crate) async fn write(&self, checks: Vec<Check>, mutations: Vec<Mutation>) -> Result<Option<Stamp>, Error> {
+    pub(crate) async fn write(
+        self: &Arc<Self>,
+        checks: Vec<Check>,
+        mutations: Vec<Mutation>,
+    ) -> Result<Option<Stamp>, Error> {
         let request = AtomicWrite { checks, mutations };
         let (answer, _) = self.call::<AtomicWriteOutput>("atomic_write", &request).await?;
         match answer.status {
@@ -200,7 +209,7 @@ impl Database {
     /// Tells of each change of a key, and first of its present state.
     pub(crate) async fn watch(&self, key: &[u8]) -> Result<Watching, Error> {
         let request = Watch { keys: vec![WatchKey { key: key.to_vec() }] };
-        let answer = self.in_time(async { self.send("watch", &request).await }).await?;
+        let answer = self.in_time(self.send("watch", request.encode_to_vec())).await?;
         Ok(Watching { body: answer.into_body(), rest: Vec::new(), silent: Box::pin(sleep(SILENCE)) })
     }
 
@@ -214,16 +223,25 @@ impl Database {
         self.closed.store(true, Relaxed);
     }
 
-    async fn call<A: Message + Default>(&self, verb: &str, request: &impl Message) -> Result<(A, Sent), Error> {
-        let _permit = self.permit().await?;
-        let exchange = async {
-            let sent = Sent::now(&*self.clock);
-            let body = self.send(verb, request).await?.into_body();
-            let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(&*error))?;
-            let answer = A::decode(body.to_bytes()).map_err(|error| strange(error.to_string()))?;
-            Ok((answer, sent))
-        };
-        self.in_time(exchange).await
+    async fn call<A: Message + Default>(
+        self: &Arc<Self>,
+        verb: &'static str,
+        request: &impl Message,
+    ) -> Result<(A, Sent), Error> {
+        let (database, request) = (self.clone(), request.encode_to_vec());
+        let answer = task::apart(async move {
+            let _permit = database.permit().await?;
+            database.in_time(database.exchange(verb, request)).await
+        });
+        let (body, sent) = answer.await.ok_or_else(|| closed().outcome_unknown())??;
+        Ok((A::decode(body).map_err(|error| strange(error.to_string()))?, sent))
+    }
+
+    async fn exchange(&self, verb: &str, request: Vec<u8>) -> Result<(Bytes, Sent), Error> {
+        let sent = Sent::now(&*self.clock);
+        let body = self.send(verb, request).await?.into_body();
+        let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(|error| broken(&*error))?;
+        Ok((body.to_bytes(), sent))
     }
 
     /// Waits until the client has few enough requests at work, for as long as the server answers them.
@@ -248,10 +266,9 @@ impl Database {
         tokio::time::timeout(self.timeout, exchange).await.unwrap_or_else(silent)
     }
 
-    async fn send(&self, verb: &str, request: &impl Message) -> Result<Response<Incoming>, Error> {
+    async fn send(&self, verb: &str, body: Vec<u8>) -> Result<Response<Incoming>, Error> {
         let route = self.route().await?;
-        let body = Full::from(request.encode_to_vec());
-        let mut request = Request::new(body);
+        let mut request = Request::new(Full::from(body));
         *request.uri_mut() = format!("{}/{verb}", route.url).parse().map_err(|_| strange("it names no address"))?;
         request.headers_mut().extend(route.headers.iter().cloned());
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));

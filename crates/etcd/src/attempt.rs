@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Contention, Mode, Want},
+    error::{Applied, ErrorKind},
     refusal::Refusal,
 };
 
@@ -82,7 +83,9 @@ pub(crate) async fn send(
                 continue;
             }
             Err(failure) => {
-                if !failure.pending {
+                if failure.kind == ErrorKind::PermissionDenied && failure.applied == Applied::No {
+                    pending.denied();
+                } else if !failure.pending {
                     pending.failed();
                 }
                 return Err(failure);

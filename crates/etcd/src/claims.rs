@@ -114,6 +114,18 @@ impl PendingRequest<'_> {
     pub(crate) fn failed(self) {
         self.claims.change(&self.owner, |entry| entry.unclear = self.unclear_before);
     }
+
+    /// Records that the client lacks the right. It forgets a claim that never had a key: etcd would deny its removal too, which
+    /// in the end costs the session.
+    pub(crate) fn denied(self) {
+        let never_had_a_key = self.claims.change(&self.owner, |entry| {
+            entry.unclear = self.unclear_before;
+            !entry.unclear && !entry.answered && matches!(entry.stage, Stage::Waiting { .. })
+        });
+        if never_had_a_key == Some(true) {
+            self.claims.forget(&self.owner);
+        }
+    }
 }
 
 impl State {
@@ -243,12 +255,14 @@ impl Claims {
         }
     }
 
-    pub(crate) fn renewed(&self, owner: &Owner, new_until: Moment) {
-        self.change(owner, |entry| {
-            if let Stage::Held { until, .. } = &mut entry.stage {
-                *until = new_until;
-            }
+    /// Records the new end of a grant. `false` if the client has lost it, or has begun to remove it.
+    pub(crate) fn renewed(&self, owner: &Owner, new_until: Moment) -> bool {
+        let renewed = self.change(owner, |entry| {
+            let Stage::Held { until, .. } = &mut entry.stage else { return false };
+            *until = new_until;
+            true
         });
+        renewed == Some(true)
     }
 
     /// Records from when on a waiter that has not taken its turn counts as unattended. `None` while it waits for others.
@@ -392,6 +406,15 @@ impl Claims {
     /// Records that etcd may still apply a removal of the claim.
     pub(crate) fn removal_is_unclear(&self, owner: &Owner) {
         self.change(owner, |entry| entry.unclear_removal = true);
+    }
+
+    /// Records that etcd has answered a removal that the client must repeat, so that it has not failed until now.
+    pub(crate) fn removal_was_answered(&self, owner: &Owner, now: Moment) {
+        self.change(owner, |entry| {
+            if let Stage::Leaving { since } = &mut entry.stage {
+                *since = now;
+            }
+        });
     }
 
     /// Forgets a claim that has no key in the cluster any more.

@@ -78,6 +78,8 @@ async fn remove(client: &Client, leaving: &Leaving) -> Result<bool, Failure> {
     let Answer { message: was_there, unclear } = removed?;
     if settled {
         client.claims.forget(&leaving.owner);
+    } else {
+        client.claims.removal_was_answered(&leaving.owner, client.clock.now());
     }
     // While its session lives, only an earlier try of this client can have removed it.
     Ok(was_there || (unclear || leaving.again) && !leaving.session.may_be_over(client.clock.now()))

@@ -69,14 +69,23 @@ async fn answer(
         };
     }
     match kept.get(&session.id) {
-        Some(Ok(())) => {
-            let (counted_from, ttl) = session.granted();
-            client.claims.renewed(claim.owner(), counted_from.moment().after(ttl));
-            Ok(Renewal::Renewed { counted_from, ttl })
+        // The client may have detached the grant since, and forgotten it.
+        Some(Ok(())) if client.claims.session(claim.owner()).is_none() => {
+            Box::pin(renew_for_another_client(client, claim)).await
         }
+        Some(Ok(())) => Ok(extend(client, claim, session)),
         Some(Err(failure)) if failure.cause == Cause::SessionGone => Ok(Renewal::Lost(LossReason::SessionExpired)),
         Some(Err(failure)) => Err(failure.clone()),
         None => Err(failure::puzzling()),
+    }
+}
+
+/// Lets a grant last as long as its session. The answers may have come too late: the client removes a grant at its end.
+fn extend(client: &Client, claim: &Claim, session: &Session) -> Renewal {
+    let (counted_from, ttl) = session.granted();
+    match client.claims.renewed(claim.owner(), counted_from.moment().after(ttl)) {
+        true => Renewal::Renewed { counted_from, ttl },
+        false => Renewal::Lost(LossReason::Expired),
     }
 }
 
@@ -152,11 +161,7 @@ pub(crate) async fn downgrade(client: &Client, claim: &Claim) -> Result<Renewal,
         session.set_barrier_revision(revision(&done.header));
     }
     match answer.and_then(|answer| kept.map(|()| answer.succeeded)) {
-        Ok(true) => {
-            let (counted_from, ttl) = session.granted();
-            claims.renewed(owner, counted_from.moment().after(ttl));
-            Ok(Renewal::Renewed { counted_from, ttl })
-        }
+        Ok(true) => Ok(extend(client, claim, &session)),
         Ok(false) => Ok(Renewal::Lost(why_lost(client, &claim.holding).await?)),
         Err(failure) if failure.cause == Cause::SessionGone => Ok(Renewal::Lost(LossReason::SessionExpired)),
         Err(failure) => Err(failure),

@@ -91,7 +91,13 @@ impl Sessions {
     }
 
     /// Makes sure that etcd has answered a keep-alive that was sent after `since`. Callers at the same time share one.
-    pub(crate) async fn keep_alive(&self, session: &Session, since: Moment) -> Result<(), Failure> {
+    pub(crate) async fn keep_alive(self: &Arc<Self>, session: &Arc<Session>, since: Moment) -> Result<(), Failure> {
+        let (sessions, session) = (self.clone(), session.clone());
+        let kept = task::apart(async move { sessions.keep_alive_in_this_task(&session, since).await });
+        kept.await.unwrap_or_else(|| Err(Failure::closed()))
+    }
+
+    async fn keep_alive_in_this_task(&self, session: &Session, since: Moment) -> Result<(), Failure> {
         let current = || match session.is_lost() {
             true => Err(failure::session_lost()),
             false => Ok((session.granted().0.moment() >= since).then_some(())),
@@ -189,7 +195,7 @@ impl Sessions {
                 slot.install(Some(session.clone()));
             }
             let kept = tokio::select! {
-                kept = self.keep_alive(&session, now) => kept,
+                kept = self.keep_alive_in_this_task(&session, now) => kept,
                 _ = closed.wait_for(|closed| *closed) => return,
             };
             match kept {

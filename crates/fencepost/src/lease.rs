@@ -12,6 +12,7 @@ use fencepost_core::{
     owner::Owner,
     presence::Presence,
     purpose::{Correctness, Purpose},
+    task,
 };
 
 use crate::{
@@ -264,8 +265,8 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         if self.ttl().is_none() {
             return Ok(self.remaining());
         }
-        let claims = [self.held.state.claim.clone()];
-        let answer: Option<Result<Renewal, Error>> = self.held.client.store.renew(&claims).await.pop();
+        let (store, claims) = (self.held.client.store.clone(), [self.held.state.claim.clone()]);
+        let answer = task::apart(async move { store.renew(&claims).await.pop() }).await.flatten();
         let answer = answer
             .ok_or_else(|| self.held.error(ErrorKind::Unavailable, Operation::Renew, "the store gave no answer"))??;
         self.held.client.watchdog.renewed_by_hand(self.owner(), answer);
@@ -385,7 +386,8 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     }
 
     /// A file descriptor that holds the lock while any process has it open. Hand it to a child process that must keep
-    /// the lock. `None` on stores whose locks are no files.
+    /// the lock. After a [`downgrade`](Lease::downgrade), an earlier descriptor holds nothing: ask for a new one. `None` on
+    /// stores whose locks are no files.
     #[cfg(unix)]
     pub fn descriptor(&self) -> Option<std::io::Result<std::os::fd::OwnedFd>> {
         self.held.client.store.descriptor(&self.held.state.claim.holding)

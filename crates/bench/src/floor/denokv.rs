@@ -12,7 +12,7 @@ const HELD: &[u8] = &[b'x'; 300];
 const FREE: &[u8] = &[b'x'; 30];
 
 pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, Error> {
-    let database = Arc::new(Database::open(&DenoKvConfig::from_url(url)?).await?);
+    let database = Database::open(&DenoKvConfig::from_url(url)?).await?;
     let message = {
         let database = database.clone();
         Measured::new("one read, same kind of connection", async move |name, until, samples| {

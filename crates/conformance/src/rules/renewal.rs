@@ -1,6 +1,6 @@
 //! R1 and R2: who is renewed and who is not.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use fencepost::{Acquired, Locks};
 use fencepost_core::{
@@ -8,12 +8,13 @@ use fencepost_core::{
     clock::{BootClock, sleep},
     limits::Ttl,
 };
+use futures_util::FutureExt;
 
 use crate::{
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, eventually, expires, is_busy, locks, ms, name, nothing_left, reason_of_loss,
-        renewed, take, within,
+        renewed, take, waiters, within,
     },
 };
 
@@ -28,6 +29,47 @@ pub async fn r1_a_lease_outlives_its_ttl(site: &dyn Site) -> Verdict {
     lease.check().expect("renewed");
     assert!(is_busy(&b, "x").await);
     Ok(())
+}
+
+/// As the other futures of `buffer_unordered` stand still while the body of its loop runs.
+pub async fn r1_futures_that_nobody_polls_cost_no_lease(site: &dyn Site) -> Verdict {
+    expires(site)?;
+    let (a, b) = (locks(site).await, locks(site).await);
+    let ttl = SHORT * 2;
+    let (lease, renewed_by_hand) = (take(&a, "x", ttl).await, take(&a, "y", ttl).await);
+    let mut waiting = Vec::new();
+    for polls in 1..=4 {
+        let lock = format!("awaited/{polls}");
+        let (held, mut waiter) = (take(&b, &lock, LONG).await, Box::pin(a.lock(&lock).ttl(ttl).acquire()));
+        tokio::select! {
+            _ = &mut waiter => panic!("it is held"),
+            () = eventually(SOON, "it waits", async || waiters(b.store(), &lock).await == 1) => {}
+        }
+        waiting.push((polls, held, waiter));
+    }
+    for (polls, held, waiter) in &mut waiting {
+        held.release().await.expect("a release");
+        poll(waiter, *polls).await;
+    }
+    let mut claims: Vec<_> =
+        (0..40).map(|number| Box::pin(a.lock(format!("free/{number}")).ttl(ttl).acquire())).collect();
+    for claim in &mut claims {
+        poll(claim, 1).await;
+    }
+    let mut renewal = Box::pin(renewed_by_hand.renew());
+    poll(&mut renewal, 1).await;
+    sleep(&BootClock, ttl + ms(500)).await;
+    lease.check().expect("renewed");
+    Ok(())
+}
+
+/// Polls a future so many times, unless it ends or nothing wakes it.
+async fn poll(future: &mut (impl Future + Unpin), mut times: u32) {
+    let polling = poll_fn(|context| {
+        times -= 1;
+        if future.poll_unpin(context).is_ready() || times == 0 { Poll::Ready(()) } else { Poll::Pending }
+    });
+    let _ = tokio::time::timeout(ms(200), polling).await;
 }
 
 /// For two TTLs. Where each is an open file instead, as many as a process may have by default.

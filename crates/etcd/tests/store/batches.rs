@@ -32,3 +32,21 @@ async fn c4_a_batch_needs_the_rights_of_each_claim() {
     let errors = claims.iter().map(async |claim| Some(store.claim(claim, Patience::Once).await.err()?.kind()));
     assert_eq!(join_all(errors).await, [None, None, Some(ErrorKind::PermissionDenied), None]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c4_a_denied_claim_costs_no_lease() {
+    let cluster = EtcdCluster::start(1);
+    enable_logins(&cluster, "read");
+    let grant = "--user root:secret role grant-permission locks --prefix=true readwrite fencepost/locks/our";
+    cluster.etcdctl(&grant.split(' ').collect::<Vec<_>>());
+    let store = open(&format!("etcd://app:pass@{}?timeout=1s", cluster.address(0))).await.unwrap();
+    let ttl = ms(3000);
+    let held = take(&store, "ours", ttl).await;
+    let denied = store.claim(&claim("theirs", ttl), Patience::Once).await.unwrap_err();
+    assert_eq!(denied.kind(), ErrorKind::PermissionDenied);
+    // For as long as the client would wait for the claim's caller, and then try to remove it.
+    for _ in 0..24 {
+        tokio::time::sleep(ms(500)).await;
+        assert!(!matches!(renewed(&store, &held).await, Ok(Renewal::Lost(_))));
+    }
+}

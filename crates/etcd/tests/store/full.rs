@@ -46,6 +46,11 @@ async fn what_is_held_is_renewed_and_given_back_on_a_full_server() {
         assert!(matches!(renewed(&ours, &held).await, Ok(Renewal::Renewed { .. })));
         sleep(&BootClock, ms(300)).await;
     }
+    // Nor is a short outage a whole TTL in which the release has failed.
+    network.set(Condition::Cut);
+    sleep(&BootClock, ms(2200)).await;
+    network.set(Condition::Fair);
+    renewed_again(&ours, &held, SOON).await;
     assert!(losses.try_recv().is_err(), "nothing was lost");
     let error = ours.claim(&claim("new", SOME), Patience::Once).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");

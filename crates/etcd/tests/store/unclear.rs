@@ -166,3 +166,17 @@ async fn c1_a_claim_is_not_unattended_while_its_answer_is_on_its_way() {
     network.set(Condition::SlowRequests(ms(4500)));
     take(&store, "x", ttl).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t1_a_grant_that_the_client_removes_meanwhile_is_not_renewed() {
+    let cluster = EtcdCluster::start(1);
+    let network = Network::before(cluster.address(0)).await.unwrap();
+    let store = open(&format!("etcd://{}?timeout=10s", network.address)).await.unwrap();
+    let ttl = ms(9000);
+    let held = take(&store, "x", ttl).await;
+    sleep(&BootClock, ttl - ms(300)).await;
+    network.set(Condition::SlowReplies(ms(2500)));
+    let answer = renewed(&store, &held).await;
+    assert!(client(&cluster).await.inspect(None).await.unwrap().is_empty());
+    assert!(matches!(answer, Ok(Renewal::Lost(_))), "{answer:?}");
+}

@@ -57,8 +57,9 @@ async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Clai
     let attempt = Attempt { client, claim, session: &session, lock: &lock };
     claims.until_settled(claim.owner()).await;
     let earlier = claims.attend(claim.owner());
+    let is_first_try = earlier.is_none();
     // Only a listing shows whether an earlier try has created a node.
-    let may_join_long_queue = earlier.is_none() && patience == Patience::Queue && attempt.mode() == Mode::Exclusive;
+    let may_join_long_queue = is_first_try && patience == Patience::Queue && attempt.mode() == Mode::Exclusive;
     if let Some((earlier, _attendance)) = earlier
         && let Some(node) = earlier.node
         && Arc::ptr_eq(&earlier.session, &session)
@@ -85,7 +86,7 @@ async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Clai
     {
         return Ok(Claimed::Queued(busy));
     }
-    let placed = place(attempt, listing).await?;
+    let placed = place(attempt, listing, is_first_try).await?;
     claims.set_node(claim.owner(), placed.node.clone());
     answer(attempt, placed, patience).await
 }
@@ -99,7 +100,7 @@ struct Placed {
 }
 
 /// Creates the claim's node and reads the queue right after that. Creates the container if it is missing.
-async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>) -> Result<Placed, Failure> {
+async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>, is_first_try: bool) -> Result<Placed, Failure> {
     let Attempt { client, session, lock, .. } = attempt;
     let mut first_listing = Some(listing);
     for _ in 0..TRIES {
@@ -117,6 +118,11 @@ async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>) -> Result<Pla
             Err(failure) if failure.cause.is(Code::NO_NODE) => {
                 client.create_containers(session, lock).await?;
                 continue;
+            }
+            // There is no node to look for, and the server would deny each look.
+            Err(failure) if is_first_try && failure.cause.is(Code::NO_AUTH) => {
+                client.claims.remove(attempt.claim.owner());
+                return Err(failure);
             }
             created => created?,
         };

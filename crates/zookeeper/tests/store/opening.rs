@@ -125,6 +125,14 @@ async fn c4_a_login_is_missing_or_wrong() {
     let other = place.server.admin();
     let container = format!("{private}/tests/x");
     assert!(other.read(&container).is_err() && other.children(&container).is_empty());
+    // A denied claim leaves nothing that its client would try to clean up.
+    let tap = tap::Tap::before(address).await;
+    let mallory = open(&format!("zookeeper://mallory:secret@{}{private}", tap.address)).await.unwrap();
+    mallory.claim(&claim("x", LONG), Patience::Once).await.expect_err("no rights");
+    let listings = || tap.said().iter().filter(|said| said.is(tap::CHILDREN, &container)).count();
+    let before = listings();
+    tokio::time::sleep(ms(4000)).await;
+    assert_eq!(listings(), before);
 }
 
 /// So short a session is over now and then on a busy machine, before it is believed in or before it is shown: then again.

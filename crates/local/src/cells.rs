@@ -151,6 +151,12 @@ struct Stripe {
     path: PathBuf,
 }
 
+impl Drop for Stripe {
+    fn drop(&mut self) {
+        files::unlock(&self.file);
+    }
+}
+
 impl Stripe {
     /// Waits for the lock, for a short time.
     fn lock(cells: &Path, stripe: u8, directory: &Directory) -> Result<Self, Failure> {

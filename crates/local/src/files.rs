@@ -139,6 +139,12 @@ pub(crate) fn try_lock(file: &OwnedFd, path: &Path) -> Result<bool, Failure> {
     }
 }
 
+/// Unlocks a file. Closing it is not enough: the child of a fork by another thread may have a copy of the descriptor.
+pub(crate) fn unlock(file: &OwnedFd) {
+    // Unlocking an open file does not fail.
+    let _ = rustix::fs::flock(file, FlockOperation::Unlock);
+}
+
 /// Removes a file, and says whether it was there.
 pub(crate) fn remove(path: &Path) -> Result<bool, Failure> {
     match rustix::fs::unlink(path) {

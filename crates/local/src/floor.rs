@@ -81,6 +81,12 @@ pub(crate) struct LockedFloor<'a> {
     file: OwnedFd,
 }
 
+impl Drop for LockedFloor<'_> {
+    fn drop(&mut self) {
+        files::unlock(&self.file);
+    }
+}
+
 impl Floor {
     /// Whether `directory` has one.
     pub(crate) fn is_in(directory: &Path) -> bool {

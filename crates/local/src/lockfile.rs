@@ -14,7 +14,12 @@ mod status;
 
 use std::{path::Path, sync::OnceLock};
 
-use fencepost_core::{claim::Holder, fence::Fence, owner::Owner};
+use fencepost_core::{
+    claim::{Holder, Mode},
+    fence::Fence,
+    owner::Owner,
+    refusal::Refusal,
+};
 use rustix::{fd::OwnedFd, fs::FlockOperation, io::Errno};
 
 use self::status::FileStatus;
@@ -123,7 +128,17 @@ impl LockFile {
                 if last.seats != Seats::None
                     && let Some(holder) = self.anyone_seated(paths, last.seats)?
                 {
-                    return Ok(TakeOutcome::Shared(Box::new(holder)));
+                    return Ok(if self.is_at(path)? {
+                        TakeOutcome::Shared(Box::new(holder))
+                    } else {
+                        TakeOutcome::Stale
+                    });
+                }
+                // The record has the limit for those who wait, so a claim that they refuse must not replace it.
+                if let Seats::Permits(of) = last.seats
+                    && let Some(Mode::Permits { .. }) = queue::first_mode(paths)?
+                {
+                    return Err(Failure::Refused(Refusal::SemaphoreInUse { of }));
                 }
                 let next = self.record_next(directory, path, last, taker)?;
                 let status = self.in_place(directory, paths)?;
@@ -232,8 +247,7 @@ impl LockFile {
 
     /// Releases the lock. Closing the file is not enough, since other processes may have inherited the descriptor.
     pub(crate) fn unlock(&self) {
-        // Unlocking an open file does not fail.
-        let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
+        files::unlock(&self.file);
     }
 
     /// Wakes the waiters if another process has the descriptor, since closing it makes no event then.

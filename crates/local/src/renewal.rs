@@ -63,10 +63,15 @@ fn become_reader(client: &Arc<Client>, claim: &Claim) -> Result<bool, Failure> {
     // It is the same grant, so it began at the same time.
     let recorded = lock.recorded(&paths.file)?.and_then(|holder| holder.since_unix_ms);
     taker.since_unix_ms = recorded.unwrap_or(taker.since_unix_ms);
-    let fence = lock.record_seat(&client.directory, &paths, taker)?;
+    let Some(fence) = held.grant.fence else { return Ok(false) };
     let at = lock.identity(&paths.file)?;
     let record = SeatRecord::new(at, claim, Mode::Shared, taker.since_unix_ms, &[], fence);
+    // The seat first, since it needs room on the disk. Listings look only at seats once the record says so.
     let seat = Seat::take(&client.directory, &paths, &record)?;
+    if let Err(failure) = lock.record_seat(&client.directory, &paths, taker) {
+        seat.leave(false);
+        return Err(failure);
+    }
     let descriptor_shared = std::mem::replace(&mut held.descriptor_shared, false);
     let before = std::mem::replace(&mut held.by, HeldBy::Seat(seat));
     if state.watch.is_some() {

@@ -119,7 +119,13 @@ impl SeatRecord {
 
 /// The lock of the directory of seats. One client at a time takes a seat.
 #[derive(Debug)]
-pub(crate) struct SeatsLock(#[expect(dead_code, reason = "its lock ends with it")] OwnedFd);
+pub(crate) struct SeatsLock(OwnedFd);
+
+impl Drop for SeatsLock {
+    fn drop(&mut self) {
+        files::unlock(&self.0);
+    }
+}
 
 impl SeatsLock {
     /// Makes the directory of seats if it is missing. Never waits for another client.

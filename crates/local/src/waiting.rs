@@ -46,6 +46,11 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
         biased;
         () = client.claims.until_closed() => {}
         answer = wait(client, claim, &paths) => {
+            if answer.is_err() {
+                // Otherwise the next claim would answer "queued", and hide an error that lasts.
+                let ticket = client.claims.state().waiting.remove(claim.owner());
+                drop(ticket);
+            }
             match answer.map_err(|failure| failure.into_error(Operation::Wait, Some(claim.name())))? {
                 Some(grant) => return Ok(grant),
                 None if client.claims.is_closed() => return Err(closed(Operation::Wait, claim.name())),

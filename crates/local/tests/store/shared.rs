@@ -254,3 +254,31 @@ async fn a_living_seat_that_cannot_be_read_is_not_free() {
     granted(&other, &claim("y")).await;
     assert_eq!(other.inspect(None).await.expect("the other locks are listed").len(), 1);
 }
+
+#[tokio::test]
+async fn w1_a_waiter_notices_that_the_file_with_the_seats_is_removed() {
+    let scene = Scene::new();
+    let (store, other) = (scene.store(), scene.store());
+    granted(&store, &reader()).await;
+    let writer = queued(&other, "x").await;
+    let removal = async {
+        clock::sleep(&BootClock, Duration::from_millis(100)).await;
+        fs::remove_file(scene.file("x.lock")).unwrap();
+    };
+    within(async { tokio::join!(other.turn(&writer), removal) }).await.0.unwrap();
+}
+
+#[tokio::test]
+async fn a_refused_lock_leaves_a_changed_limit_to_those_who_wait() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let (held, first, second) = (permits(2, 2), permits(1, 2), permits(1, 2));
+    granted(&store, &held).await;
+    waits(&store, &first).await;
+    waits(&store, &second).await;
+    store.resize(held.name(), 1).await.unwrap();
+    store.release(&held.holding).await.unwrap();
+    refused(&store, "s").await;
+    within(store.turn(&first)).await.unwrap();
+    assert!(tokio::time::timeout(Duration::from_millis(200), store.turn(&second)).await.is_err());
+}

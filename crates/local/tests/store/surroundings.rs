@@ -96,6 +96,9 @@ async fn on_a_small_disk(directory: &Path) {
     let error = other.claim(&claim("held"), Patience::Queue).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
     assert_eq!(store.inspect(None).await.unwrap().iter().map(|state| state.waiters.len()).sum::<usize>(), 0);
+    // So does the seat of a reader, and the writer stays a holder for all to see.
+    store.downgrade(&held).await.unwrap_err();
+    assert_eq!(other.inspect(Some(held.name())).await.unwrap()[0].holders.len(), 1);
     // And with room again, the lock that was refused is a new one.
     for entry in entries(directory).iter().filter(|entry| entry.parse::<u32>().is_ok()) {
         fs::remove_file(directory.join(entry)).unwrap();

@@ -89,3 +89,16 @@ async fn c2_a_floor_that_is_never_given_up_is_named() {
     store.release(&held.holding).await.unwrap();
     fence(&store, "x").await;
 }
+
+#[tokio::test]
+async fn c2_an_error_of_a_waiter_does_not_hide_behind_its_place() {
+    let scene = Scene::new();
+    let (store, other) = (scene.store(), scene.store());
+    granted(&store, &claim("x")).await;
+    let waiter = queued(&other, "x").await;
+    fs::remove_file(scene.file("x.lock")).unwrap();
+    let floor = rustix::fs::open(scene.file(".floor"), OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).unwrap();
+    flock(&floor, FlockOperation::NonBlockingLockExclusive).unwrap();
+    within(other.turn(&waiter)).await.unwrap_err();
+    within(other.claim(&waiter, fencepost_core::claim::Patience::Queue)).await.unwrap_err();
+}

@@ -73,10 +73,11 @@ $$;
 -- A cell, if it is there.
 CREATE OR REPLACE FUNCTION fencepost.look_at_cell(
     a_namespace text, a_key text, OUT value bytea, OUT version bigint, OUT writer bytea, OUT left_ms bigint
-) RETURNS SETOF record LANGUAGE sql AS $$
-    SELECT c.value, c.version, c.writer, fencepost.left_of(c) FROM fencepost.cells AS c
-    WHERE c.namespace = a_namespace AND c.key = a_key AND fencepost.is_there(c)
-$$;
+) RETURNS SETOF record LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY SELECT c.value, c.version, c.writer, fencepost.left_of(c) FROM fencepost.cells AS c
+    WHERE c.namespace = a_namespace AND c.key = a_key AND fencepost.is_there(c);
+END $$;
 
 CREATE OR REPLACE FUNCTION fencepost.leave_version() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN

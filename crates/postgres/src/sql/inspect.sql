@@ -7,8 +7,10 @@ CREATE OR REPLACE FUNCTION fencepost.inspect(
     a_namespace text, a_name text,
     OUT name text, OUT waits boolean, OUT owner bytea, OUT claimant text, OUT fence bigint, OUT since_ms bigint,
     OUT left_ms bigint, OUT shared boolean, OUT permits integer, OUT "of" integer, OUT slots integer[]
-) RETURNS SETOF record LANGUAGE sql AS $$
-    SELECT name, waits, owner, claimant, fence, since_ms, left_ms, shared, permits, of, slots FROM (
+) RETURNS SETOF record LANGUAGE plpgsql AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY SELECT name, waits, owner, claimant, fence, since_ms, left_ms, shared, permits, of, slots FROM (
         SELECT l.name, false AS waits, l.owner, l.claimant, l.fence, 0::bigint AS ticket,
                (extract(epoch FROM l.since) * 1000)::bigint AS since_ms,
                CASE WHEN l.session IS NULL THEN
@@ -29,5 +31,5 @@ CREATE OR REPLACE FUNCTION fencepost.inspect(
           AND c.name <= coalesce(a_name, (SELECT max(k.name) FROM fencepost.claims AS k WHERE k.namespace = a_namespace))
           AND CASE WHEN c.holds THEN fencepost.is_live(c) ELSE fencepost.in_reach(c) END
     ) AS everybody
-    ORDER BY name COLLATE "C", waits, ticket
-$$;
+    ORDER BY name COLLATE "C", waits, ticket;
+END $$;

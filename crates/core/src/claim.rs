@@ -126,7 +126,7 @@ impl Claim {
 
 /// Who holds or waits, for people to read. Only [`process`](Claimant::process) and [`session`](Claimant::session) decide
 /// anything.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claimant {
     /// The host's name.
     pub host: String,
@@ -372,7 +372,7 @@ pub struct Holder {
 }
 
 /// A waiter as the store shows it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct Waiter {
     /// Who, for people.
     #[serde(serialize_with = "for_people")]

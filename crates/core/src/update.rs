@@ -201,7 +201,7 @@ pub trait CompareAndSet: Send {
             for conflicts in 0..most_conflicts.max(1) {
                 let found = match told.take() {
                     // After longer pauses what the conflict told is old.
-                    Some(found) if conflicts % 8 != 7 => found,
+                    Some(found) if conflicts < 3 => found,
                     _ => match self.read().await? {
                         Ok(found) => found,
                         Err(refusal) => return Ok(Update::Refused(refusal)),

@@ -16,7 +16,7 @@
 //! # }
 //! ```
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::HashSet};
 
 use fencepost_core::{
     claim::{Holder, LockState, Waiter},
@@ -60,19 +60,22 @@ pub fn changes<'a>(before: &'a [LockState], after: &'a [LockState]) -> Vec<(&'a 
 fn of_one<'a>(old: Option<&'a LockState>, new: Option<&'a LockState>) -> Vec<Change<'a>> {
     let holders = |state: Option<&'a LockState>| state.map_or(&[][..], |state| &state.holders);
     let waiters = |state: Option<&'a LockState>| state.map_or(&[][..], |state| &state.waiters);
-    let kept = |all: &[Holder], one: &Holder| all.iter().any(|other| same_grant(other, one));
-    let mut changes = Vec::new();
-    changes.extend(holders(old).iter().filter(|holder| !kept(holders(new), holder)).map(Change::Freed));
-    // Most looks find the queue as it was, and it can be long.
-    let moved = waiters(old) != waiters(new);
-    if moved {
-        changes.extend(waiters(old).iter().filter(|waiter| !waiters(new).contains(waiter)).map(Change::Left));
-    }
-    changes.extend(holders(new).iter().filter(|holder| !kept(holders(old), holder)).map(Change::Held));
-    if moved {
-        changes.extend(waiters(new).iter().filter(|waiter| !waiters(old).contains(waiter)).map(Change::Waiting));
-    }
-    changes
+    let freed = grants_not_in(holders(old), holders(new)).map(Change::Freed);
+    let left = places_not_in(waiters(old), waiters(new)).map(Change::Left);
+    let held = grants_not_in(holders(new), holders(old)).map(Change::Held);
+    let waiting = places_not_in(waiters(new), waiters(old)).map(Change::Waiting);
+    freed.chain(left).chain(held).chain(waiting).collect()
+}
+
+fn grants_not_in<'a>(these: &'a [Holder], those: &'a [Holder]) -> impl Iterator<Item = &'a Holder> {
+    let owners: HashSet<_> = those.iter().filter_map(|holder| holder.owner).collect();
+    let unknown = these.iter().filter(move |holder| holder.owner.is_none_or(|owner| !owners.contains(&owner)));
+    unknown.filter(move |holder| !those.iter().any(|other| same_grant(other, holder)))
+}
+
+fn places_not_in<'a>(these: &'a [Waiter], those: &'a [Waiter]) -> impl Iterator<Item = &'a Waiter> {
+    let those: HashSet<_> = those.iter().collect();
+    these.iter().filter(move |waiter| !those.contains(waiter))
 }
 
 /// A renewal changes when a grant expires, not which grant it is. A store may also learn later since when it is held.

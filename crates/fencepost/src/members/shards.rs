@@ -44,6 +44,7 @@ impl<P: Decided> Member<P> {
             answered,
             seen: None,
             to_leave: Vec::new(),
+            to_ask_for: Vec::new(),
         })
     }
 }
@@ -70,6 +71,8 @@ pub struct Shards<'a, P> {
     answered: mpsc::UnboundedReceiver<u32>,
     seen: Option<BTreeSet<String>>,
     to_leave: Vec<u32>,
+    /// The shards that were lost, or whose request has failed. To divide all shards anew for each would take quadratic time.
+    to_ask_for: Vec<u32>,
 }
 
 /// A change to the shards of this member.
@@ -102,8 +105,11 @@ impl<P: Purpose> Shards<'_, P> {
     pub async fn next(&mut self) -> Result<ShardEvent<P>, Error> {
         loop {
             let view = self.member.present();
-            if self.seen.as_ref() != Some(&view) {
-                self.divide(&view);
+            let lost = std::mem::take(&mut self.to_ask_for);
+            if self.seen.as_ref() == Some(&view) {
+                self.divide(lost, &view);
+            } else {
+                self.divide(0..self.count, &view);
                 self.seen = Some(view);
             }
             if let Some(shard) = self.to_leave.pop() {
@@ -121,14 +127,15 @@ impl<P: Purpose> Shards<'_, P> {
                             self.leases.insert(shard, Arc::downgrade(&lease.state()));
                             return Ok(ShardEvent::Gained { shard, lease });
                         }
-                        Ok(Attempt::Busy(_)) => None,
-                        Err(error) => Some(error),
+                        failed => {
+                            self.to_ask_for.push(shard);
+                            failed.err()
+                        }
                     }
                 }
                 () = self.member.changed(&seen) => continue,
                 error = client.closed() => Some(error),
             };
-            self.seen = None; // so that it asks again
             match error {
                 Some(error) if error.kind() != ErrorKind::Closed || self.owned.is_empty() => return Err(error),
                 Some(_) => self.to_leave.extend(std::mem::take(&mut self.owned)),
@@ -141,12 +148,12 @@ impl<P: Purpose> Shards<'_, P> {
     /// [`next`](Shards::next) asks for it again. Without this call, the shard has no owner until it passes to another member.
     pub fn lost(&mut self, shard: u32) {
         self.owned.remove(&shard);
-        self.seen = None;
+        self.to_ask_for.extend((shard < self.count).then_some(shard));
     }
 
-    /// Requests the shards that belong to this member now, and leaves the others.
-    fn divide(&mut self, view: &BTreeSet<String>) {
-        for shard in 0..self.count {
+    /// Requests those of `shards` that belong to this member now, and leaves the others.
+    fn divide(&mut self, shards: impl IntoIterator<Item = u32>, view: &BTreeSet<String>) {
+        for shard in shards {
             if !is_owner(self.member.id(), view, &shard.to_string()) {
                 self.requested.remove(&shard); // this cancels the request
                 let lease = self.leases.remove(&shard).and_then(|lease| lease.upgrade());

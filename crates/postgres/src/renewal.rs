@@ -43,7 +43,9 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renew
     let with: [Parameter<'_>; 6] =
         [&client.namespace.as_str(), &names, &owners, &ttls, &client.number(), &client.in_session];
     let counted_from = Sent::now(&*client.clock);
-    let answer = if !client.in_session && client.connection.has_met_a_locked_row() {
+    let avoids_claims = !client.in_session && client.connection.has_met_a_locked_row();
+    // The server may take no further connection, while the first one works.
+    let answer = if avoids_claims && client.second_connection.session().await.is_ok() {
         client.second_connection.call(Statement::Renew, &with).await
     } else {
         client.call_for_grants(Statement::Renew, &with).await

@@ -336,6 +336,21 @@ async fn r1_claims_that_wait_for_a_locked_row_delay_no_renewal() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_a_lease_is_renewed_if_the_server_refuses_a_second_connection() {
+    let server = migrated(&[]).await;
+    let store = open(&format!("{}?timeout=1s", server.url("postgres"))).await.unwrap();
+    let held = take(&store, "x", TTL).await;
+    release(&store, &*take(&store, "y", TTL).await).await;
+    let other = connected(&server.url("postgres")).await;
+    other.batch_execute("BEGIN; SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE").await.unwrap();
+    let try_it = async || store.claim(&claim("y", TTL), Patience::Once).await.unwrap_err().to_string();
+    eventually(SOON, "the client meets the row", async || try_it().await.contains("another transaction")).await;
+    other.batch_execute("ALTER ROLE CURRENT_USER NOLOGIN; COMMIT").await.unwrap();
+    let answer = store.renew(&[held]).await.remove(0);
+    assert!(matches!(answer, Ok(Renewal::Renewed { .. })), "{answer:?}");
+}
+
 /// The client has left the session 2^30 for a newer one, and the old one's statements arrive now.
 #[tokio::test(flavor = "multi_thread")]
 async fn o2_late_statements_of_an_earlier_session_end_no_grant() {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Lease, Locks, lock::AnyMode};
-use fencepost_core::files::Files;
+use fencepost::{Efficiency, Locks};
+use fencepost_core::{capabilities::FreedOnDeath, files::Files};
 
 use crate::{
     auth::Tokens,
@@ -30,9 +30,11 @@ pub(crate) struct App {
 }
 
 impl App {
-    /// An error if the service cannot keep this lease too.
-    pub(crate) fn has_room(&self, lease: &Lease<Efficiency, AnyMode>) -> Result<(), Problem> {
-        let most = if lease.descriptor().is_some() { within_file_limit(MAX_LEASES) } else { MAX_LEASES };
+    /// An error if the service cannot hold one lease more.
+    pub(crate) fn has_room(&self) -> Result<(), Problem> {
+        // This covers a directory in a pair of stores too.
+        let may_have_files = self.locks.capabilities().freed_on_death == FreedOnDeath::AtOnce;
+        let most = if may_have_files { within_file_limit(MAX_LEASES) } else { MAX_LEASES };
         if self.kept.count() < most {
             return Ok(());
         }

@@ -84,6 +84,7 @@ pub(crate) async fn take(
     Body(taking): Body<Taking>,
 ) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
+    app.has_room()?;
     let mut request = Request::new(name, &taking, &peer, access)?;
     let (ttl, max_hold) = (request.ttl, request.max_hold);
     request.labels.extend(labels(ttl, max_hold));
@@ -168,7 +169,7 @@ impl App {
         let remaining = if self.locks.store().any_client_renews() {
             lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl)
         } else {
-            self.has_room(&lease)?;
+            self.has_room()?; // again, since many requests can have waited at once
             self.kept.insert(lease, ttl, self.now())
         };
         Ok(Granted::new(&name, &owner, fence, &slots, self.until_stop(remaining)))

@@ -89,6 +89,7 @@ pub(crate) async fn begin(
     Body(begin): Body<Begin>,
 ) -> Result<Response, Problem> {
     app.stopping.refuse()?;
+    app.has_room()?;
     if key.as_str().len() > MAX_KEY_BYTES {
         return Err(Problem::field("name", format!("a key has at most {MAX_KEY_BYTES} bytes")));
     }

@@ -9,8 +9,9 @@
 use tokio::{
     runtime::Handle,
     sync::oneshot,
-    task::{JoinHandle, JoinSet},
+    task::{JoinError, JoinHandle, JoinSet},
 };
+use tracing::Instrument;
 
 use crate::store::BoxFuture;
 
@@ -37,22 +38,6 @@ pub fn spawn_in(tasks: &mut JoinSet<()>, work: impl Future<Output = ()> + Send +
     boxed(tasks, Box::pin(work));
 }
 
-/// Does `work` in a task of its own, which ends if the caller is dropped. `None` if the runtime ends first.
-///
-/// A caller can stop polling a future without dropping it, as `buffer_unordered` does while the body of its loop runs. So work that
-/// renewals may have to wait for must not depend on a caller (R1).
-pub async fn apart<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Option<T> {
-    let (mut tell, told) = oneshot::channel();
-    spawn(async move {
-        tokio::select! {
-            biased;
-            () = tell.closed() => {}
-            done = work => drop(tell.send(done)),
-        }
-    });
-    told.await.ok()
-}
-
 /// The runtime that opened a store. It runs the tasks that serve all callers, since a caller's runtime can end sooner.
 #[derive(Debug)]
 pub struct Home {
@@ -76,6 +61,27 @@ impl Home {
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         spawn_on(&self.runtime(), work);
     }
+
+    /// Does `work` in a task on [that runtime](Home::runtime). The task ends if the caller is dropped. `None` if the runtime ends
+    /// first.
+    ///
+    /// A caller can stop polling a future without dropping it, as `buffer_unordered` does while the body of its loop runs. Its runtime
+    /// can stand still too. So work that renewals may have to wait for must depend on neither (R1).
+    pub async fn apart<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+        let (mut tell, mut told) = oneshot::channel();
+        let work = work.in_current_span();
+        let task = spawn_on(&self.runtime(), async move {
+            tokio::select! {
+                biased;
+                () = tell.closed() => {}
+                done = work => drop(tell.send(done)),
+            }
+        });
+        if let Err(Ok(panic)) = task.await.map_err(JoinError::try_into_panic) {
+            std::panic::resume_unwind(panic);
+        }
+        told.try_recv().ok()
+    }
 }
 
 impl Drop for Home {
@@ -86,6 +92,8 @@ impl Drop for Home {
 
 #[cfg(test)]
 mod tests {
+    use std::{sync::mpsc::RecvTimeoutError, time::Duration};
+
     use super::*;
 
     #[test]
@@ -93,5 +101,25 @@ mod tests {
         let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
         let home = runtime().block_on(async { Home::here() });
         runtime().block_on(async { home.runtime().spawn(async {}).await }).unwrap();
+    }
+
+    #[test]
+    fn work_apart_ends_with_its_caller_although_the_callers_runtime_stands_still() {
+        let at_home = tokio::runtime::Runtime::new().unwrap();
+        let home = at_home.block_on(async { Home::here() });
+        let (kept, ended) = std::sync::mpsc::channel::<()>();
+        let work = home.apart(async move {
+            let _kept = kept;
+            std::future::pending::<()>().await;
+        });
+        let other = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        other.block_on(async { tokio::time::timeout(Duration::from_millis(10), work).await }).unwrap_err();
+        assert_eq!(ended.recv_timeout(Duration::from_secs(10)), Err(RecvTimeoutError::Disconnected));
+    }
+
+    #[tokio::test]
+    #[should_panic = "in the work"]
+    async fn a_panic_of_work_apart_reaches_its_caller() {
+        Home::here().apart(async { panic!("in the work") }).await;
     }
 }

@@ -15,7 +15,7 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     if !matches!(claimed, Claimed::Queued(_)) {
         client.waiters.remove(claim.owner(), claim.name());
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        client.home.spawn(waiting::attend(client.clone()));
+        client.database.home.spawn(waiting::attend(client.clone()));
     }
     Ok(claimed)
 }

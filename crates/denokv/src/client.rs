@@ -8,7 +8,6 @@ use fencepost_core::{
     name::{LockName, Namespace},
     record::{Lines, Record, Records, records::Seen, waiters::Waiters},
     store::Losses,
-    task::Home,
 };
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +30,6 @@ pub(crate) struct Client {
     pub(crate) database: Arc<Database>,
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
-    pub(crate) home: Home,
     pub(crate) losses: Losses,
     lines: Lines,
     /// The number of this client's bell. Two clients with the same one would not wake each other.
@@ -61,7 +59,6 @@ impl Client {
             database: Arc::new(Database::new(config, clock.clone())?),
             namespace: namespace.clone(),
             waiters: Waiters::new(clock),
-            home: Home::here(),
             losses: Losses::default(),
             lines: Lines::default(),
             bell: fastrand::u32(..),

@@ -21,7 +21,8 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     files::Files,
     record::Now,
-    task, tls,
+    task::Home,
+    tls,
 };
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
@@ -78,6 +79,7 @@ pub struct Database {
     timeout: Duration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: ServerClock,
+    pub(crate) home: Home,
     permits: Semaphore,
     route: Mutex<Option<Arc<Route>>>,
     closed: AtomicBool,
@@ -166,6 +168,7 @@ impl Database {
             timeout: config.timeout,
             clock,
             time: ServerClock::default(),
+            home: Home::here(),
             permits: Semaphore::new(AT_ONCE),
             route: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -229,7 +232,7 @@ impl Database {
         request: &impl Message,
     ) -> Result<(A, Sent), Error> {
         let (database, request) = (self.clone(), request.encode_to_vec());
-        let answer = task::apart(async move {
+        let answer = self.home.apart(async move {
             let _permit = database.permit().await?;
             database.in_time(database.exchange(verb, request)).await
         });

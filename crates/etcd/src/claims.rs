@@ -408,7 +408,7 @@ impl Claims {
         self.change(owner, |entry| entry.unclear_removal = true);
     }
 
-    /// Records that etcd has answered a removal that the client must repeat, so that it has not failed until now.
+    /// Records that etcd has answered a removal that the client must repeat. The time limit for it begins again.
     pub(crate) fn removal_was_answered(&self, owner: &Owner, now: Moment) {
         self.change(owner, |entry| {
             if let Stage::Leaving { since } = &mut entry.stage {

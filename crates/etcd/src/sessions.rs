@@ -93,7 +93,7 @@ impl Sessions {
     /// Makes sure that etcd has answered a keep-alive that was sent after `since`. Callers at the same time share one.
     pub(crate) async fn keep_alive(self: &Arc<Self>, session: &Arc<Session>, since: Moment) -> Result<(), Failure> {
         let (sessions, session) = (self.clone(), session.clone());
-        let kept = task::apart(async move { sessions.keep_alive_in_this_task(&session, since).await });
+        let kept = self.home.apart(async move { sessions.keep_alive_in_this_task(&session, since).await });
         kept.await.unwrap_or_else(|| Err(Failure::closed()))
     }
 

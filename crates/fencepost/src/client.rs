@@ -20,6 +20,7 @@ use fencepost_core::{
     per_lock::PerLock,
     process::Process,
     store::{LossReporter, Store},
+    task::Home,
 };
 use tokio::{runtime::Handle, sync::SetOnce};
 
@@ -34,6 +35,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Client {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) home: Home,
     pub(crate) watchdog: Watchdog,
     pub(crate) cleaner: Cleaner,
     pub(crate) claimant: Arc<Claimant>,
@@ -70,6 +72,7 @@ impl Client {
             cleaner,
             claimant: Arc::new(Claimant::here()),
             with_process: OnceLock::new(),
+            home: Home::here(),
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
             leaving: PerLock::default(),

@@ -12,7 +12,6 @@ use fencepost_core::{
     owner::Owner,
     presence::Presence,
     purpose::{Correctness, Purpose},
-    task,
 };
 
 use crate::{
@@ -266,7 +265,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
             return Ok(self.remaining());
         }
         let (store, claims) = (self.held.client.store.clone(), [self.held.state.claim.clone()]);
-        let answer = task::apart(async move { store.renew(&claims).await.pop() }).await.flatten();
+        let answer = self.held.client.home.apart(async move { store.renew(&claims).await.pop() }).await.flatten();
         let answer = answer
             .ok_or_else(|| self.held.error(ErrorKind::Unavailable, Operation::Renew, "the store gave no answer"))??;
         self.held.client.watchdog.renewed_by_hand(self.owner(), answer);

@@ -134,7 +134,7 @@ impl LockFile {
                         TakeOutcome::Stale
                     });
                 }
-                // The record has the limit for those who wait, so a claim that they refuse must not replace it.
+                // The record holds the semaphore's limit. Its waiters need that limit, so this claim must not replace the record.
                 if let Seats::Permits(of) = last.seats
                     && let Some(Mode::Permits { .. }) = queue::first_mode(paths)?
                 {

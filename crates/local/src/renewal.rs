@@ -66,7 +66,7 @@ fn become_reader(client: &Arc<Client>, claim: &Claim) -> Result<bool, Failure> {
     let Some(fence) = held.grant.fence else { return Ok(false) };
     let at = lock.identity(&paths.file)?;
     let record = SeatRecord::new(at, claim, Mode::Shared, taker.since_unix_ms, &[], fence);
-    // The seat first, since it needs room on the disk. Listings look only at seats once the record says so.
+    // Takes the seat first, since that fails on a full disk. Listings ignore the seat until the record names readers.
     let seat = Seat::take(&client.directory, &paths, &record)?;
     if let Err(failure) = lock.record_seat(&client.directory, &paths, taker) {
         seat.leave(false);

@@ -56,7 +56,7 @@ pub fn capabilities() -> Capabilities {
         expires: false,
         freed_on_death: FreedOnDeath::AtOnce,
         wakes_by: "file event",
-        order: Order::FirstCome("a stopped waiter keeps its turn"),
+        order: Order::FirstCome("a stopped waiter keeps its turn; one that meets an error queues again"),
         tells_deletion: true,
         shared: true,
         permits: true,

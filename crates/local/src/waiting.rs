@@ -39,7 +39,8 @@ const SOON: [Duration; 5] = [
     Duration::from_millis(5),
 ];
 
-/// Waits until a claim that has a ticket is granted. Cancel safe: the ticket stays until it is released.
+/// Waits until a claim that has a ticket is granted. After an error, the claim has lost its place. Cancel safe: the ticket stays
+/// until the claim is released.
 pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Error> {
     let paths = client.paths(claim.name());
     tokio::select! {

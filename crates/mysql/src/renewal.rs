@@ -46,7 +46,7 @@ fn is_alone(claim: &Claim) -> bool {
 struct Round<'a> {
     client: &'a Client,
     asked: Moment,
-    /// The locks whose row another transaction has locked. Each further reader would wait for it again.
+    /// The locks whose row another transaction has locked. Without them, the renewal of each reader would wait for the row again.
     locked: HashMap<&'a LockName, Failure>,
 }
 

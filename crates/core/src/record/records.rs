@@ -101,7 +101,7 @@ pub async fn change_once<R: Records, T: Send>(
     records.lines().in_turn(name, Box::pin(try_until(records, name, &verb, Moment::END))).await
 }
 
-/// Tries again after each conflict, unless that would take longer than `until`, judging by the last try.
+/// Tries again after each conflict. Stops if another try as long as the last would end after `until`.
 async fn try_until<R: Records, T: Send>(
     records: &R,
     name: &LockName,

@@ -167,11 +167,13 @@ pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result
     made.await.map_err(|failure| failure.error(Operation::Update, None))
 }
 
-/// Has a row if the table has the column already, and it is generated, a floating-point number, or neither a number nor a text. A domain
-/// has the category and the output function of its base type.
+/// Has a row if the table has the column already, and it is generated, rounds, or is neither a number nor a text. Floating-point
+/// numbers round, and so does `numeric` with a negative scale. A domain has the category and the output function of its base type.
 const UNFIT: &str = "SELECT FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type AS t ON t.oid = atttypid \
                      WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
-                     AND (attgenerated <> '' OR typcategory NOT IN ('N', 'S') OR typoutput IN ('float4out'::regproc, 'float8out'::regproc))";
+                     AND (attgenerated <> '' OR typcategory NOT IN ('N', 'S') OR typoutput IN ('float4out'::regproc, 'float8out'::regproc) \
+                     OR pg_catalog.format_type(atttypid, atttypmod) LIKE 'numeric(%,-%' \
+                     OR pg_catalog.format_type(typbasetype, typtypmod) LIKE 'numeric(%,-%')";
 
 /// The schemas and names of the tables that inherit from a table. They get its column but, unlike partitions, not its trigger.
 const HEIRS: &str = "WITH RECURSIVE heirs (id) AS (\

@@ -102,7 +102,11 @@ async fn f1_a_column_that_cannot_hold_a_fence_is_refused() {
         "postgres",
         &format!("CREATE DOMAIN amount AS real; CREATE TABLE orders (id bigint PRIMARY KEY, {columns})"),
     );
-    for column in ["rounds", "hidden", "flag", "computed"] {
+    // Versions before 15 have no negative scale.
+    let coarse =
+        "CREATE DOMAIN cents AS numeric(19, -2); ALTER TABLE orders ADD hundreds numeric(19, -2), ADD whole cents";
+    let coarse = server.try_sql("postgres", coarse).map_or(&[][..], |_| &["hundreds", "whole"]);
+    for &column in ["rounds", "hidden", "flag", "computed"].iter().chain(coarse) {
         let table = FencedTable::new("orders").unwrap().column(column).unwrap();
         let error = fence_table(&config(&server.url("postgres")), &table).await.unwrap_err();
         assert!(error.to_string().contains("make it a bigint"), "{error}");

@@ -13,7 +13,7 @@ use std::{
     collections::{HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{
-        MutexGuard,
+        LazyLock, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
@@ -35,8 +35,11 @@ use crate::{
     watch::DirectoryWatch,
 };
 
-/// How many files of released locks stay open.
-const MAX_IDLE: usize = 64;
+/// How many files of released locks stay open. A process that may open few files needs them for other things.
+static MAX_IDLE: LazyLock<usize> = LazyLock::new(|| {
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    files.map_or(64, |files| (files / 16).min(64) as usize)
+});
 
 #[derive(Debug)]
 pub(crate) struct Claims {
@@ -170,7 +173,7 @@ impl Claims {
         if self.is_closed() {
             return;
         }
-        if state.idle.len() >= MAX_IDLE
+        if state.idle.len() >= *MAX_IDLE
             && let Some(other) = state.idle.keys().next().cloned()
         {
             state.idle.remove(&other);

@@ -89,7 +89,9 @@ pub(crate) async fn begin(
     Body(begin): Body<Begin>,
 ) -> Result<Response, Problem> {
     app.stopping.refuse()?;
-    app.has_room()?;
+    if begin.again {
+        app.has_room()?; // before the kept result is removed
+    }
     if key.as_str().len() > MAX_KEY_BYTES {
         return Err(Problem::field("name", format!("a key has at most {MAX_KEY_BYTES} bytes")));
     }

@@ -81,9 +81,21 @@ fn leases_in_a_directory_leave_the_service_files_to_work_with() {
     let serve = r#"ulimit -n 100; exec "$FENCEPOST" serve --listen 127.0.0.1:0"#;
     let running = Running::of(&mut world.program("sh", &["-c", serve]));
     let service = Service::of(world, running);
-    let url = format!("http://{}/v1/locks/[1-100]/take", service.address);
-    let answers = service.world.shell(&format!("curl -s --noproxy '*' -X POST '{url}'")).stdout;
+    let post = |path: &str, body: &str| {
+        let curl = "curl -s --noproxy '*' -H 'Content-Type: application/json'";
+        service.world.shell(&format!("{curl} -d '{body}' 'http://{}/v1/{path}'", service.address)).stdout
+    };
+    let owner = |answer: String| serde_json::from_str::<serde_json::Value>(&answer).unwrap()["owner"].clone();
+    // The files of released locks must not all stay open.
+    for lock in 0..64 {
+        let owner = owner(post(&format!("locks/released{lock}/take"), "{}"));
+        post(&format!("locks/released{lock}/release"), &format!(r#"{{"owner":{owner}}}"#));
+    }
+    post("once/done/keep", &format!(r#"{{"owner":{},"result":7}}"#, owner(post("once/done/begin", "{}"))));
+    let answers = post("locks/[1-100]/take", "{}");
     assert_eq!(answers.matches("/problems/full").count(), 75, "{answers}");
+    assert!(post("once/done/begin", r#"{"again":true}"#).contains("/problems/full"));
+    assert!(post("once/done/begin", "{}").contains(r#""result":7"#), "a kept result stays, and needs no lease");
     let _idle: Vec<_> = (0..30).map(|_| std::net::TcpStream::connect(&service.address).unwrap()).collect();
     let probe = format!("curl -sf --max-time 5 --noproxy '*' http://{}/healthz", service.address);
     assert_eq!(service.world.shell(&probe).code, 0);

@@ -1,6 +1,6 @@
 //! Acquires a lock: claims it, waits in the queue, and tries again while the store is out of reach.
 
-use std::{marker::PhantomData, sync::Arc, time::Duration};
+use std::{future::poll_fn, marker::PhantomData, sync::Arc, task::Poll, time::Duration};
 
 use fencepost_core::{
     backoff::{Backoff, jitter},
@@ -29,6 +29,9 @@ use crate::{
 
 /// A waiter without a time limit gives up if the store does not answer for this long.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The store has this long for its first answer, even if the waiting time is shorter. Only an answer shows that a lock is busy (C2).
+pub(crate) const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(100);
 
 /// How long before the end of the waiting time the client asks again who holds the lock.
 const REFRESH_BEFORE_END: Duration = Duration::from_millis(250);
@@ -328,7 +331,21 @@ impl Acquire {
             () = Box::pin(self.refresh_holder()) => end.await,
             () = &mut end => {}
         }
+        if span < FIRST_ANSWER_WITHIN {
+            self.first_answer(began.after(FIRST_ANSWER_WITHIN)).await;
+        }
         span
+    }
+
+    /// Completes when the store has answered, or at `limit`.
+    async fn first_answer(&self, limit: Moment) {
+        let has_answer = || self.with_progress(|progress| progress.last_answer.is_some());
+        tokio::select! {
+            biased;
+            // It needs no waker: `run` polls this each time that it has polled the claim.
+            () = poll_fn(|_| if has_answer() { Poll::Ready(()) } else { Poll::Pending }) => {}
+            () = self.client.clock.sleep_until(limit) => {}
+        }
     }
 
     /// Asks who holds the lock now. The holder may have changed since the claim was queued.

@@ -10,7 +10,7 @@ use std::{
 use fencepost::{
     ErrorKind, Wait,
     barrier::Passage,
-    clock::{BootClock, ManualClock},
+    clock::{BootClock, ManualClock, sleep},
 };
 
 use crate::{
@@ -143,4 +143,20 @@ async fn c2_a_latch_whose_store_is_away_does_not_seem_closed() {
     let latch = faulty.await.locks(BootClock::shared()).latch("l", 1).unwrap();
     let waited = latch.wait(Duration::from_millis(50).into()).await;
     assert_eq!(waited.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+#[tokio::test]
+async fn t3_a_latch_does_not_read_again_if_the_first_read_took_all_its_time() {
+    let clock = ManualClock::new();
+    let (delays, has_read) = (clock.clone(), AtomicBool::new(false));
+    let faulty = Faulty::new("latch-slow", Arc::new(clock.clone()), move |call| match call {
+        Call::Read if has_read.swap(true, Relaxed) => Fate::AnsweredAfter(Box::pin(pending())),
+        Call::Read => Fate::AnsweredAfter(sleep(&delays, Duration::from_secs(2))),
+        _ => Fate::Answered,
+    });
+    let latch = faulty.await.locks(Arc::new(clock.clone())).latch("l", 1).unwrap();
+    let waiting = tokio::spawn(async move { latch.wait(Duration::from_secs(1).into()).await });
+    pass(&clock, Duration::from_secs(3)).await;
+    assert!(waiting.is_finished());
+    assert!(!waiting.await.unwrap().unwrap());
 }

@@ -1,6 +1,7 @@
 //! Stores that are out of reach, or whose answer is lost.
 
 use std::{
+    future::pending,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -12,14 +13,14 @@ use fencepost::{
     Acquired, Attempt, Correctness, Error, ErrorKind, Lease, LockName, Locks, Wait,
     cell::{Edit, Update},
     claim::{Forced, Release},
-    clock::{BootClock, ManualClock},
+    clock::{BootClock, ManualClock, sleep},
     error::Applied,
     lock::RELEASE_TIMEOUT,
 };
 use tokio::task::JoinHandle;
 
 use crate::{
-    faults::{Call, Fate, Faulty, pass},
+    faults::{Call, Fate, Faulty, pass, settle},
     held,
 };
 
@@ -65,6 +66,32 @@ async fn t3_a_waiter_with_a_limit_bears_an_outage_until_that_limit() {
     scene.away.store(false, Relaxed);
     scene.pass(Duration::from_secs(5)).await;
     assert!(matches!(waiting.await.unwrap().unwrap(), Acquired(_)));
+}
+
+/// A request for several locks, or `once`, can have very little time left for its next claim.
+#[tokio::test]
+async fn c2_a_short_waiting_time_does_not_make_a_healthy_store_unavailable() {
+    let millis = Duration::from_millis;
+    let clock = ManualClock::new();
+    let delays = clock.clone();
+    let store = Faulty::new("c2-short", Arc::new(clock.clone()), move |call| match call {
+        Call::Claim(claim) if claim.name().as_str() == "silent" => Fate::AnsweredAfter(Box::pin(pending())),
+        Call::Claim(_) => Fate::AnsweredAfter(sleep(&delays, millis(20))),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let answer_within = async |name, limit| {
+        let waiting = tokio::spawn(locks.lock(name).wait(millis(2)).acquire());
+        for _ in 0..limit / 10 {
+            clock.advance(millis(10));
+            settle().await;
+        }
+        assert!(waiting.is_finished(), "{name} has no answer after {limit} ms");
+        waiting.await.unwrap()
+    };
+    let _lease = held(answer_within("a", 50).await.unwrap());
+    assert!(matches!(answer_within("a", 50).await.unwrap(), Attempt::Busy(_)));
+    assert_eq!(answer_within("silent", 130).await.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
 #[tokio::test]

@@ -20,6 +20,9 @@ pub(crate) trait AnyLease {
     /// When the first lease ends unless it is renewed; `None` on stores that do not expire leases.
     fn deadline(&self) -> Option<Moment>;
 
+    /// When `--max-hold` ends the first lease.
+    fn hold_until(&self) -> Option<Moment>;
+
     /// The shortest TTL that the store has granted; `None` on stores that do not expire leases.
     fn ttl(&self) -> Option<Duration>;
 
@@ -40,6 +43,10 @@ impl<H: Hold> AnyLease for Lease<Efficiency, H> {
 
     fn deadline(&self) -> Option<Moment> {
         Lease::deadline(self)
+    }
+
+    fn hold_until(&self) -> Option<Moment> {
+        Lease::hold_until(self)
     }
 
     fn ttl(&self) -> Option<Duration> {
@@ -66,6 +73,10 @@ impl AnyLease for Several<Efficiency> {
 
     fn deadline(&self) -> Option<Moment> {
         self.leases().iter().filter_map(Lease::deadline).min()
+    }
+
+    fn hold_until(&self) -> Option<Moment> {
+        self.leases().iter().filter_map(Lease::hold_until).min()
     }
 
     fn ttl(&self) -> Option<Duration> {

@@ -236,7 +236,6 @@ impl Supervisor<'_> {
 
     async fn attend(&self, held: &dyn AnyLease, mut place: RunsIn) -> Outcome {
         let mut lost = None;
-        let most = self.job.taking.max_hold.map(|most| BootClock.now().after(most));
         let mut told = held.deadline();
         let mut came = Vec::new();
         let mut came_while_it_ran = None;
@@ -271,8 +270,7 @@ impl Supervisor<'_> {
                         let interrupted = |caught: &Caught| caught.by_key && caught.number == Signal::INT.as_raw();
                         let by_key = self.take_terminal_back(place) || came.iter().any(interrupted);
                         let by_interrupt_key = by_key && ended.signal == Some(Signal::INT.as_raw());
-                        // No renewal moves that deadline.
-                        let held_too_long = most.zip(told).is_some_and(|(most, told)| most.since(told) < Duration::from_secs(1));
+                        let held_too_long = told.is_some() && told == held.hold_until();
                         let outcome = self.ended(&ended, by_interrupt_key, held_too_long, lost);
                         let by_quit_key = by_key && ended.signal == Some(Signal::QUIT.as_raw());
                         // Some shells do not pass on that the terminal has closed. Then only the command is told.

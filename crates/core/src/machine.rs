@@ -164,6 +164,11 @@ impl LeaseMachine {
         Some(self.deadline.min(self.hold_until)).filter(|at| *at != NEVER)
     }
 
+    /// When the holder's own limit ends the lease; `None` if it has set none.
+    pub fn hold_until(&self) -> Option<Moment> {
+        Some(self.hold_until).filter(|at| *at != NEVER)
+    }
+
     /// When the store ends the grant without a renewal. The store knows nothing of the holder's own limit.
     pub fn expiry(&self) -> Option<Moment> {
         Some(self.deadline).filter(|at| *at != NEVER)

@@ -197,6 +197,11 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         self.held.state.deadline()
     }
 
+    /// When `max_hold` ends the lease, on the client's clock. No renewal moves the deadline beyond it. `None` without `max_hold`.
+    pub fn hold_until(&self) -> Option<Moment> {
+        self.held.state.hold_until()
+    }
+
     /// How long the lease lasts without a renewal. Zero if it is lost; `None` if the store does not expire leases.
     pub fn remaining(&self) -> Option<Duration> {
         if self.release_state == ReleaseState::NotStarted { self.held.remaining() } else { Some(Duration::ZERO) }

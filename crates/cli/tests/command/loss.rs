@@ -178,6 +178,19 @@ fn max_hold_ends_a_command_that_takes_too_long() {
 }
 
 #[test]
+fn max_hold_is_named_if_the_wait_for_a_later_lock_has_used_it_up() {
+    let world = World::new();
+    let holder = world.hold(&[], "b");
+    let running = world.start(&["run", "--max-hold", "3s", "--grace", "500ms", "a", "b", "--", "sleep", "1000"]);
+    world.await_waiters("b", 1);
+    std::thread::sleep(Duration::from_millis(1_100));
+    holder.signal(Signal::TERM);
+    let finished = running.ended();
+    assert_eq!(finished.code, 76, "{}", finished.stderr);
+    assert!(finished.stderr.contains("--max-hold"), "{}", finished.stderr);
+}
+
+#[test]
 fn min_hold_keeps_the_next_one_waiting_and_a_signal_ends_it() {
     let world = World::new();
     let began = Instant::now();

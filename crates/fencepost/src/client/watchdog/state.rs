@@ -35,6 +35,10 @@ impl LeaseState {
         self.machine.lock().deadline()
     }
 
+    pub(crate) fn hold_until(&self) -> Option<Moment> {
+        self.machine.lock().hold_until()
+    }
+
     /// When the store ends it.
     pub(crate) fn expiry(&self) -> Option<Moment> {
         self.machine.lock().expiry()

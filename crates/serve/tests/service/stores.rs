@@ -50,6 +50,9 @@ fn serves(store: &str, successor: Successor) {
     second.expect("held");
 
     let lease = world.post("/v1/locks/b/take", r#"{"ttl": "20s"}"#).json();
+    // `break` takes the id from either answer.
+    let (busy, listed) = (world.post("/v1/locks/b/take", "").problem(), world.get("/v1/locks/b").json());
+    assert_eq!(busy["holder"]["id"].as_str().unwrap(), listed["holders"][0]["id"], "{store}");
     let mine = json!({ "owner": lease["owner"] }).to_string();
     for verb in ["check", "renew"] {
         let answer = world.post(&format!("/v1/locks/b/{verb}"), &mine);

@@ -60,8 +60,11 @@ impl MovingStore {
             clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
             return Ok(None);
         } else {
-            self.switch().await?;
-            // A reader carries the fence of the last writer, which may have had it from the old store.
+            // A reader carries the last writer's fence, which can come from the old store. If the new store's fence is not
+            // higher, a mark would make step 2 fail too.
+            if second.fence > first.fence {
+                self.switch().await?;
+            }
             first.fence.max(second.fence)
         };
         let (first_end, second_end) = (end_of(first.counted_from, first.ttl), end_of(second.counted_from, second.ttl));

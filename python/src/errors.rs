@@ -47,7 +47,7 @@ pub(crate) fn busy(py: Python<'_>, name: &str, busy: &Contention) -> PyErr {
     let name = busy.lock.as_ref().map_or(name, |lock| lock.as_str());
     let said = match &busy.holder {
         Some(holder) => format!("{name} is held by {}", holder.claimant),
-        None => format!("{name} is held by another client"),
+        None => format!("{name} is held by another client, or kept for a waiter"),
     };
     let filled = facts
         .set_item("holder", json(&busy.holder))

@@ -163,18 +163,19 @@ impl Ending {
 
     /// Another holds it: who, since when, for how long yet.
     pub(crate) fn busy(names: &[LockName], mode: Mode, busy: &Contention, code: u8) -> Self {
-        let mut said = match (names, mode, &busy.lock) {
-            ([name], Mode::Permits { of, .. }, _) => {
-                format!("busy: too few of the {of} permits of {name} are free; one holder is ")
-            }
-            ([name], ..) => format!("busy: {name} is held by "),
-            (_, _, Some(lock)) => format!("busy: {lock}, one of {}, is held by ", listed(names)),
-            (_, _, None) => format!("busy: one of {} is held by ", listed(names)),
+        let lock = match (names, &busy.lock) {
+            ([name], _) => name.to_string(),
+            (_, Some(lock)) => format!("{lock}, one of {},", listed(names)),
+            (_, None) => format!("one of {}", listed(names)),
         };
-        match &busy.holder {
-            Some(holder) => said.push_str(&display::holder(holder)),
-            None => said.push_str("another client, whose record could not be read"),
-        }
+        let mut said = match (mode, busy.holder.as_ref().map(display::holder)) {
+            (Mode::Permits { of, .. }, holder) => {
+                let holder = holder.map(|holder| format!("; one holder is {holder}")).unwrap_or_default();
+                format!("busy: too few of the {of} permits of {lock} are free{holder}")
+            }
+            (_, Some(holder)) => format!("busy: {lock} is held by {holder}"),
+            (_, None) => format!("busy: {lock} is held by another client, or kept for a waiter"),
+        };
         if let Some(ahead) = busy.ahead.filter(|ahead| *ahead > 0) {
             said.push_str(&format!("; {ahead} ahead in the queue"));
         }

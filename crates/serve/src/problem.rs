@@ -109,7 +109,7 @@ impl Problem {
     pub(crate) fn busy(name: &str, busy: &Contention) -> Self {
         let by = match &busy.holder {
             Some(holder) => holder.claimant.to_string(),
-            None => "another client, whose record could not be read".into(),
+            None => "another client, or kept for a waiter".into(),
         };
         Self {
             holder: busy.holder.as_ref().map(|holder| Box::new(Party::holding(holder))),

@@ -142,16 +142,17 @@ pub(crate) enum Verb {
     Doctor(crate::doctor::Doctor),
     /// Take a lock, several locks, or permits for a script, and print the owner value and the fence
     ///
-    /// `acquire` prints one line for each lock, in the order of their names: owner value, fence, and with --permits the slots.
-    /// A dash stands for a missing fence before slots. Release each lock with its own owner value. If one of several locks is
-    /// released or lost, `fencepost` releases the others too.
+    /// `acquire` prints the owner value, the fence, and with --permits the slots. A dash stands for a missing fence before slots.
+    /// It runs no command; `run` does.
+    ///
+    /// For several locks it prints a line for each, sorted by name and not as you typed them; --json also has the names. Release
+    /// each lock with its own owner value. If one is released or lost, the keeper releases the others within a third of the TTL,
+    /// and their `release` then returns 76.
     ///
     /// A process in the background, the keeper, renews the lease until the lock is released or lost, or until the calling
     /// process ends. Inside $(...) the calling process may be a subshell that ends at once: use --for-pid $$ there. If
     /// `acquire` cannot print the owner value, it releases the lock.
-    #[command(
-        after_help = r#"Example: grant=$(fencepost acquire backup --for-pid $$) || exit; read -r owner fence <<< "$grant""#
-    )]
+    #[command(after_help = "Example: grant=$(fencepost acquire backup --for-pid $$) || exit; owner=${grant%% *}")]
     Acquire(Acquire),
     /// Renew a lock that `acquire` took: its lease lasts for --ttl from now
     #[command(after_help = r#"Example: fencepost renew backup --owner "$owner" --ttl 5m"#)]

@@ -82,7 +82,7 @@ impl EtcdConfig {
         }
         if !matches!(url.path(), "" | "/") {
             return Err(invalid("an etcd URL has no path")
-                .advise("remove the path, and choose the prefix of the keys with the namespace"));
+                .advise("write etcd://HOST:PORT, and choose the prefix of the keys with the namespace"));
         }
         let member = |host: &String| host_and_port(host, DEFAULT_PORT).map(|(host, port)| address(&host, port));
         let members = url.hosts().iter().map(member).collect::<Result<Vec<_>, _>>()?;

@@ -202,9 +202,10 @@ pub(crate) fn refuse_twice<'a>(servers: impl Iterator<Item = &'a RedisConfig>) -
 pub(crate) fn database(path: &str) -> Result<u32, Error> {
     match path.strip_prefix('/').unwrap_or(path) {
         "" => Ok(0),
-        number => {
-            number.parse().map_err(|_| invalid("the path of the URL must be a database number, as in redis://HOST/0"))
-        }
+        number => number.parse().map_err(|_| {
+            invalid("the path of the URL must be a database number")
+                .advise("write two slashes before the host and one before the number, as in redis://HOST:PORT/0")
+        }),
     }
 }
 

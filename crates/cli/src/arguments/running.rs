@@ -19,7 +19,7 @@ const MAX_LOCKS: usize = 250;
 // What is to be held, and how.
 #[derive(Debug, Args)]
 pub(crate) struct Wanted {
-    /// The names of the locks; `fencepost` holds all of them or none. For a name that begins with a dash: -- NAME -- COMMAND
+    /// The names of the locks; `fencepost` holds all of them or none. Write -- before a name that begins with a dash
     #[arg(value_parser = name, value_name = "NAME", required = true)]
     pub(crate) names: Vec<LockName>,
     /// Hold the lock as a reader, together with other readers and without writers (holders without --shared)

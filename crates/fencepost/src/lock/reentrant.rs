@@ -16,7 +16,11 @@ use fencepost_core::{
     purpose::{Decided, Purpose},
 };
 
-use crate::{lease::Lease, locks::Locks, request::Attempt};
+use crate::{
+    lease::Lease,
+    locks::Locks,
+    request::{Attempt, FIRST_ANSWER_WITHIN},
+};
 
 /// An owner that can take each of its locks again while it holds them. Made by [`Locks::reentrant`].
 ///
@@ -69,6 +73,9 @@ impl<P: Decided> Reentrant<P> {
     /// Enters the lock `name`: at once if this owner holds it. Otherwise the client takes the lock with this `ttl` and
     /// `wait`, as a [`LockRequest`](crate::lock::LockRequest) does.
     ///
+    /// If another entry of this owner is taking the lock, this one waits for it, for at least 100 ms. If the time ends first, it
+    /// asks the store once more, which can take the store's `timeout`.
+    ///
     /// # Errors
     /// [`Lost`](crate::ErrorKind::Lost) if this owner has entries of a lost lease; leave those first. The others as for
     /// [`LockRequest::acquire`](crate::lock::LockRequest::acquire).
@@ -82,11 +89,16 @@ impl<P: Decided> Reentrant<P> {
         if let Some(entry) = slot.enter_again()? {
             return Ok(Attempt::Acquired(entry));
         }
+        let within = |limit| clock::within(&**self.locks.clock(), limit, slot.claiming.lock());
         let claiming = match wait {
-            Wait::AtMost(limit) => clock::within(&**self.locks.clock(), limit, slot.claiming.lock()).await,
-            Wait::Once => slot.claiming.try_lock().ok(),
+            Wait::AtMost(limit) => within(limit.max(FIRST_ANSWER_WITHIN)).await,
+            Wait::Once => within(FIRST_ANSWER_WITHIN).await,
             Wait::Forever => Some(slot.claiming.lock().await),
         };
+        if claiming.is_none() {
+            // The other entry waits for the lock, or for the store. Only an answer shows which (C2).
+            self.locks.store().inspect(Some(&name)).await?;
+        }
         // Another entry may have got the lock meanwhile.
         if let Some(entry) = slot.enter_again()? {
             return Ok(Attempt::Acquired(entry));

@@ -1,8 +1,11 @@
 use std::time::Duration;
 
-use fencepost::{Acquired, ErrorKind, LockName, Wait, claim::LossReason};
+use fencepost::{Acquired, ErrorKind, LockName, Wait, claim::LossReason, clock::BootClock};
 
-use crate::{held, open};
+use crate::{
+    faults::{Call, Fate, Faulty, settle},
+    held, open,
+};
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -22,10 +25,27 @@ async fn o4_an_entry_after_the_loss_is_an_error() {
 
 #[tokio::test]
 async fn o4_two_entries_at_once_make_one_claim() {
-    let owner = open("reentrant-race").await.reentrant();
-    let (a, b) = tokio::join!(owner.enter("a", TTL, Wait::Forever), owner.enter("a", TTL, Wait::Forever));
-    let (Acquired(a), Acquired(b)) = (a.unwrap(), b.unwrap()) else { panic!("both are the same owner") };
-    assert_eq!(a.lease().fence(), b.lease().fence());
+    let store = Faulty::new("reentrant-race", BootClock::shared(), |call| match call {
+        Call::Claim(_) => Fate::AnsweredAfter(Box::pin(settle())),
+        _ => Fate::Answered,
+    });
+    let owner = store.await.locks(BootClock::shared()).reentrant();
+    for (name, wait) in [("a", Wait::Forever), ("b", Wait::Once)] {
+        let (a, b) = tokio::join!(owner.enter(name, TTL, wait), owner.enter(name, TTL, wait));
+        let (Acquired(a), Acquired(b)) = (a.unwrap(), b.unwrap()) else { panic!("both are the same owner") };
+        assert_eq!(a.lease().fence(), b.lease().fence());
+    }
+}
+
+#[tokio::test]
+async fn c2_an_entry_behind_another_hears_of_an_outage() {
+    let store = Faulty::new("reentrant-away", BootClock::shared(), |_| Fate::Refused(ErrorKind::Unavailable));
+    let owner = store.await.locks(BootClock::shared()).reentrant();
+    tokio::select! {
+        biased;
+        first = owner.enter("a", TTL, Wait::Forever) => panic!("it goes on trying: {first:?}"),
+        second = owner.enter("a", TTL, Wait::Once) => assert_eq!(second.unwrap_err().kind(), ErrorKind::Unavailable),
+    }
 }
 
 #[tokio::test]

@@ -62,7 +62,8 @@ impl Driver {
         Ok(Self { runtime, state, changed: Condvar::new(), wanted: Notify::new() })
     }
 
-    pub(super) fn handle(&self) -> &Handle {
+    pub(super) fn handle(&'static self) -> &'static Handle {
+        self.start_background(&mut self.state());
         self.runtime.handle()
     }
 

@@ -71,14 +71,32 @@ fn l1_another_thread_learns_of_a_loss_and_of_a_release() {
     assert_eq!(watching.join().unwrap(), LossReason::Closed);
 }
 
-/// In a process of its own, since a call of another test would drive the runtime.
+/// Runs this test in a process of its own, since a call of another test would drive the runtime. In that process, it answers `false`.
+fn has_passed_alone() -> bool {
+    if std::env::var_os("FENCEPOST_TEST_ALONE").is_some() {
+        return false;
+    }
+    let name = std::thread::current().name().unwrap().to_owned();
+    let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+    let ended = alone.args(["--exact", &name]).env("FENCEPOST_TEST_ALONE", "yes").output().unwrap();
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stdout));
+    true
+}
+
+#[test]
+fn a_task_on_the_handle_runs_without_any_other_call() {
+    if has_passed_alone() {
+        return;
+    }
+    let (ran, has_run) = std::sync::mpsc::channel();
+    fencepost::blocking::handle().unwrap().spawn(async move { ran.send(()) });
+    has_run.recv_timeout(Duration::from_secs(10)).unwrap();
+}
+
 #[test]
 fn r1_calls_that_end_at_once_do_not_stop_the_renewals() {
-    if std::env::var_os("FENCEPOST_TEST_ALONE").is_none() {
-        let name = std::thread::current().name().unwrap().to_owned();
-        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
-        let ended = alone.args(["--exact", &name]).env("FENCEPOST_TEST_ALONE", "yes").output().unwrap();
-        return assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stdout));
+    if has_passed_alone() {
+        return;
     }
     let locks = Locks::open("memory:blocking-busy").unwrap().fenced().unwrap();
     let Acquired(lease) = locks.acquire(locks.lock("a").ttl(Duration::from_secs(1))).unwrap() else { panic!("free") };

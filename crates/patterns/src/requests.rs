@@ -109,14 +109,15 @@ impl Requests {
         let lock = "SELECT pg_try_advisory_xact_lock(hashtextextended($1, hashtext($2)::bigint))
                     AND pg_try_advisory_xact_lock(hashtextextended($1, $2::regclass::oid::bigint)), sha256($3)";
         let row = transaction.query_one(lock, &[&key, table, &payload]).await?;
-        let fingerprint: Option<Vec<u8>> = row.try_get(1)?;
-        if !row.try_get(0)? {
-            return Ok(Begun::InProgress);
-        }
-        // A statement of its own, which sees what the one before us has committed.
+        let (has_lock, fingerprint): (bool, Option<Vec<u8>>) = (row.try_get(0)?, row.try_get(1)?);
+        // A statement of its own, which sees what the one before us has committed. Another repeat may have the lock.
         let look = format!("SELECT fingerprint, result FROM {table} WHERE key = $1 AND kept_until > clock_timestamp()");
         let Some(kept) = transaction.query_opt(&look, &[&key]).await? else {
-            return Ok(Begun::Ours(Ours { key: key.to_owned(), fingerprint }));
+            return Ok(if has_lock {
+                Begun::Ours(Ours { key: key.to_owned(), fingerprint })
+            } else {
+                Begun::InProgress
+            });
         };
         if fingerprint.is_some() && fingerprint != kept.try_get(0)? {
             return Ok(Begun::OtherPayload);

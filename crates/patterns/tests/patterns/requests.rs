@@ -101,6 +101,9 @@ async fn a_key_tells_whether_it_is_new_done_at_work_or_anothers() {
     assert!(matches!(&told, Begun::Repeated(result) if result == b"receipt"), "{told:?}");
     assert!(matches!(requests().begin(&second, "x", Some(b"200")).await.unwrap(), Begun::OtherPayload));
     assert!(matches!(requests().begin(&second, "x", None).await.unwrap(), Begun::Repeated(_)));
+    let beside_a_repeat = a.transaction().await.unwrap();
+    assert!(matches!(requests().begin(&beside_a_repeat, "x", None).await.unwrap(), Begun::Repeated(_)));
+    beside_a_repeat.rollback().await.unwrap();
     second.rollback().await.unwrap();
 
     // Rolled back, or over: new.

@@ -10,6 +10,7 @@ import logging
 import os
 import sys
 import threading
+from collections.abc import Callable
 
 from fencepost import _native
 
@@ -81,12 +82,13 @@ class _LastHandler:
 def _finish_after_threads() -> None:
     """Wait for the threads that may still work under a lock. `multiprocessing` does so only after its finalizers."""
     if _has_called:
-        # A thread may wait for a daemon, which `multiprocessing` would end next.
-        for child in sys.modules["multiprocessing"].active_children():
-            if child.daemon:
-                child.terminate()
         threading._shutdown()  # type: ignore[attr-defined]
         _finish()
+
+
+def _finish_with_child(finish: Callable[[], None]) -> None:
+    # Below 0, `multiprocessing` first waits for the workers of this child. They may still work under its locks.
+    sys.modules["multiprocessing.util"].Finalize(None, finish, exitpriority=-1)
 
 
 def _before_fork() -> None:
@@ -95,7 +97,18 @@ def _before_fork() -> None:
     util = sys.modules.get("multiprocessing.util")
     if util is not None and not _ends_children:
         _ends_children = True
-        util.register_after_fork(_finish_after_threads, lambda finish: util.Finalize(None, finish, exitpriority=0))
+        util.register_after_fork(_finish_after_threads, _finish_with_child)
+
+
+def _on_import() -> None:
+    """A child of `multiprocessing` may be the first to import this package. With `spawn`, it ends with `atexit`."""
+    if "multiprocessing.util" not in sys.modules:
+        return
+    multiprocessing = sys.modules["multiprocessing"]
+    if multiprocessing.get_start_method(allow_none=True) != "spawn":
+        _before_fork()  # a child of `forkserver` imports the script before it runs these hooks
+        if multiprocessing.parent_process() is not None:
+            _finish_with_child(_finish_after_threads)
 
 
 def _in_child() -> None:
@@ -112,3 +125,4 @@ def _in_child() -> None:
 
 atexit.register(_LastHandler())
 os.register_at_fork(before=_before_fork, after_in_child=_in_child)
+_on_import()

@@ -9,10 +9,11 @@ use std::{
     },
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
+    thread::{self, ThreadId},
     time::Duration,
 };
 
@@ -100,19 +101,19 @@ impl Call {
     }
 }
 
-/// From here on, only the main thread gets answers. The others are daemons that Python does not let run any more.
+/// From here on, only this thread gets answers. The others are daemons that Python does not let run any more.
 pub(crate) fn process_ends() {
-    ENDS.store(true, Ordering::Relaxed);
+    ENDING_THREAD.get_or_init(|| thread::current().id());
 }
 
-static ENDS: AtomicBool = AtomicBool::new(false);
+static ENDING_THREAD: OnceLock<ThreadId> = OnceLock::new();
 
 /// Translates an answer for the thread that waited for it.
 fn delivered(py: Python<'_>, answer: Answer) -> PyResult<Py<PyAny>> {
-    if ENDS.load(Ordering::Relaxed) && !is_main_thread(py)? {
+    if ENDING_THREAD.get().is_some_and(|ending| *ending != thread::current().id()) {
         py.detach(|| {
             loop {
-                std::thread::park();
+                thread::park();
             }
         });
     }
@@ -122,7 +123,9 @@ fn delivered(py: Python<'_>, answer: Answer) -> PyResult<Py<PyAny>> {
 /// Python handles signals in its main thread only.
 fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
     let threading = py.import("threading")?;
-    Ok(threading.call_method0("current_thread")?.is(&threading.call_method0("main_thread")?))
+    // gevent and eventlet make `current_thread` a greenlet. On Linux, the first thread has the id of its process.
+    let is_first = threading.call_method0("get_native_id")?.eq(std::process::id())?;
+    Ok(is_first || threading.call_method0("current_thread")?.is(&threading.call_method0("main_thread")?))
 }
 
 /// It is cancelled when dropped, unless the call must finish.

@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import ctypes
 import gc
-import multiprocessing
 import os
 import signal
 import subprocess
@@ -111,16 +110,33 @@ def test_children_work_whatever_the_threads_of_their_parent_do(locks: fencepost.
             thread.join()
 
 
-def hold(locks: fencepost.Locks) -> None:
-    """Takes a lock and never releases it."""
-    globals()["held"] = locks.lock("a", ttl=60).acquire()
+@pytest.mark.parametrize("method", ["fork", "forkserver"])
+@pytest.mark.parametrize("at_the_top", ["import fencepost", ""])
+def test_a_child_of_multiprocessing_releases_its_locks_after_its_own_workers(
+    redis_locks: fencepost.Locks, redis_url: str, namespace: str, tmp_path: Path, method: str, at_the_top: str
+) -> None:
+    script = tmp_path / "job.py"
+    text = f"""
+        import multiprocessing, time
+        {at_the_top}
 
+        def work(locks):
+            time.sleep(0.3)
+            print(len(locks.state("a").holders), flush=True)
 
-def test_a_child_of_multiprocessing_releases_its_locks_at_its_end(redis_locks: fencepost.Locks) -> None:
-    child = multiprocessing.get_context("fork").Process(target=hold, args=(redis_locks,))
-    child.start()
-    child.join()
-    assert child.exitcode == 0
+        def hold():
+            import fencepost
+            locks = fencepost.open({redis_url!r}, namespace={namespace!r})
+            globals()["held"] = locks.lock("a", ttl=60).acquire()
+            multiprocessing.get_context("fork").Process(target=work, args=(locks,)).start()
+
+        if __name__ == "__main__":
+            child = multiprocessing.get_context({method!r}).Process(target=hold)
+            child.start()
+            child.join()
+    """
+    script.write_text(textwrap.dedent(text))
+    assert subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=30).stdout == "1\n"
     assert redis_locks.states() == []
 
 
@@ -244,10 +260,42 @@ def test_a_function_of_a_script_has_the_same_lock_in_a_spawned_child(tmp_path: P
     assert subprocess.run([sys.executable, script], capture_output=True, text=True).stdout == "True\nTrue\n"
 
 
-def test_a_program_whose_threads_are_greenlets_takes_locks_and_gets_log_records(tmp_path: Path) -> None:
+GREENLETS = pytest.mark.parametrize(
+    "patch",
+    [
+        "from gevent import monkey, spawn; monkey.patch_all()",
+        "from eventlet import monkey_patch, spawn; monkey_patch()",
+    ],
+)
+
+
+@GREENLETS
+def test_a_signal_ends_the_wait_of_a_greenlet(patch: str) -> None:
     text = f"""
-        from gevent import monkey
-        monkey.patch_all()
+        {patch}
+        import fencepost, signal, time
+        locks = fencepost.open("memory:greenlets")
+        lease = locks.lock("a").acquire()
+
+        def wait():
+            signal.setitimer(signal.ITIMER_REAL, 0.3)
+            try:
+                locks.lock("a").acquire()
+            except KeyboardInterrupt:
+                print("interrupted")
+
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        spawn(wait)
+        time.sleep(0.1)
+    """
+    words = [sys.executable, "-c", textwrap.dedent(text)]
+    assert subprocess.run(words, capture_output=True, text=True, timeout=30, check=True).stdout == "interrupted\n"
+
+
+@GREENLETS
+def test_a_program_whose_threads_are_greenlets_takes_locks_and_gets_log_records(tmp_path: Path, patch: str) -> None:
+    text = f"""
+        {patch}
         import contextlib, fencepost, logging, resource
         logging.basicConfig(level=logging.INFO)
         locks = fencepost.open("file:{tmp_path}/locks")

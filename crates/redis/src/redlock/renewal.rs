@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, LossReason, Renewal},
-    clock::{Moment, Sent, wall_unix_ms},
+    clock::{Sent, wall_unix_ms},
     error::{Error, Operation},
-    quorum::{Action, Event, Round, Verdict, Vote},
+    quorum::{Event, Round, Verdict, Vote},
     task,
 };
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -50,7 +50,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
     let mut answered = Vec::new();
     let limit = tokio::time::sleep(client.quorum.node_limit);
     tokio::pin!(limit);
-    while leases.iter().any(|lease| lease.verdict.is_none()) {
+    while leases.iter().any(|lease| lease.round.settled().is_none()) {
         let answer = tokio::select! {
             biased;
             answer = asked.next() => answer,
@@ -71,17 +71,21 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
                         "taken" | "deleted" => Vote::Against,
                         _ => Vote::Unknown,
                     };
-                    lease.feed(now, Event::Voted { node: node.index, vote });
+                    lease.round.on(now, Event::Voted { node: node.index, vote });
                 }
                 answered.push((node, words));
             }
             Some((node, Err(failure), _)) => {
                 for lease in &mut leases {
-                    lease.feed(now, Event::Voted { node: node.index, vote: Vote::Unknown });
+                    lease.round.on(now, Event::Voted { node: node.index, vote: Vote::Unknown });
                     lease.failures.push((node.index, failure.clone()));
                 }
             }
-            None => leases.iter_mut().for_each(|lease| lease.feed(now.max(lease.round.limit()), Event::Tick)),
+            None => {
+                for lease in &mut leases {
+                    lease.round.on(now.max(lease.round.limit()), Event::Tick);
+                }
+            }
         }
     }
     let of_another_process = Won::by_another_process(wall_unix_ms(&*client.clock));
@@ -109,7 +113,6 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
 /// The round of one lease.
 struct LeaseRound {
     round: Round,
-    verdict: Option<Verdict>,
     taken: usize,
     deleted: usize,
     failures: Vec<(usize, Failure)>,
@@ -117,13 +120,7 @@ struct LeaseRound {
 
 impl LeaseRound {
     fn new(round: Round) -> Self {
-        Self { round, verdict: None, taken: 0, deleted: 0, failures: Vec::new() }
-    }
-
-    fn feed(&mut self, now: Moment, event: Event) {
-        if let Action::Settle(verdict) = self.round.on(now, event) {
-            self.verdict = Some(verdict);
-        }
+        Self { round, taken: 0, deleted: 0, failures: Vec::new() }
     }
 
     /// Counts what one server said, besides its vote.
@@ -141,11 +138,11 @@ impl LeaseRound {
     }
 
     fn is_won(&self) -> bool {
-        matches!(self.verdict, Some(Verdict::Won { .. }))
+        matches!(self.round.settled(), Some(Verdict::Won { .. }))
     }
 
     fn renewal(self, client: &QuorumClient, claim: &Claim) -> Result<Renewal, Error> {
-        match self.verdict {
+        match self.round.settled() {
             Some(Verdict::Won { ttl }) => {
                 let ttl = client.quorum.drift.granted(ttl);
                 Ok(Renewal::Renewed { counted_from: self.round.sent(), ttl })

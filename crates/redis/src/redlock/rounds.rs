@@ -21,7 +21,7 @@ use fencepost_core::{
         Fence,
         clock::{Tag, next_by_majority},
     },
-    quorum::{Action, Defeat, Event, Round, Verdict, Vote},
+    quorum::{Defeat, Event, Round, Verdict, Vote},
     task,
 };
 use futures_util::{FutureExt, future::join_all};
@@ -89,6 +89,10 @@ where
     let limit = tokio::time::sleep(client.quorum.node_limit);
     tokio::pin!(limit);
     let verdict = loop {
+        // The servers that were not asked can have decided the round already.
+        if let Some(verdict) = round.settled() {
+            break verdict;
+        }
         let voted = tokio::select! {
             biased;
             Some(voted) = asked.next() => Some(voted),
@@ -102,9 +106,7 @@ where
         // The timer of the runtime can end a moment before the limit on the boot clock.
         let now = client.clock.now();
         let now = if event == Event::Tick { now.max(round.limit()) } else { now };
-        if let Action::Settle(verdict) = round.on(now, event) {
-            break verdict;
-        }
+        round.on(now, event);
     };
     asked.finish_in_background(());
     (sent, verdict, answers)
@@ -234,4 +236,35 @@ pub(super) fn contention(answers: &Answers<Answer>) -> Contention {
     }
     let most = holders.into_iter().max_by_key(|(count, _)| *count);
     Contention { holder: most.map(|(_, holder)| holder.clone()), ahead, ..Contention::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{Ready, ready};
+
+    use fencepost_core::{
+        claim::Holding,
+        limits::Ttl,
+        name::{LockName, Namespace},
+        owner::Owner,
+        url::StoreUrl,
+    };
+    use fencepost_servers::RedisServer;
+
+    use super::*;
+    use crate::redlock::{RedlockConfig, RedlockStore};
+
+    /// The vote of a waiter can lapse just before the client confirms it.
+    #[tokio::test]
+    async fn a_round_ends_if_a_majority_is_not_asked() {
+        let servers = [(); 3].map(|()| RedisServer::start());
+        let hosts = servers.each_ref().map(|server| server.address().to_string()).join(",");
+        let config = RedlockConfig::from_url(StoreUrl::parse(&format!("redlock://{hosts}")).unwrap()).unwrap();
+        let store = RedlockStore::open(&config, &Namespace::default()).await.unwrap();
+        let holding = Holding::exclusive(LockName::new("a").unwrap(), Owner::random().unwrap());
+        let claim = Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::default() };
+        let ask = |node: Arc<Node>| -> Option<Ready<Result<(), Failure>>> { (node.index == 0).then(|| ready(Ok(()))) };
+        let round = tokio::time::timeout(Duration::from_secs(10), run(&store.client, &claim, ask, |()| true));
+        assert_eq!(round.await.expect("the round ends").1, Verdict::Lost(Defeat::Outvoted));
+    }
 }

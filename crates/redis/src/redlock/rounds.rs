@@ -24,7 +24,7 @@ use fencepost_core::{
     quorum::{Defeat, Event, Round, Verdict, Vote},
     task,
 };
-use futures_util::{FutureExt, future::join_all};
+use futures_util::future::join_all;
 
 use super::{
     cleanup::{release_again, release_later},
@@ -187,13 +187,12 @@ pub(super) fn granted(
 /// server gets them before the release. So the next quorum knows the fence, unless the holder dies at once; then the lock is
 /// free only after the TTL, and the clocks put the fences in order.
 fn tell_fence(client: &QuorumClient, claim: &Claim, fence: Fence) {
+    let mut telling = Requests::new();
     for node in &client.nodes {
         let (node, name, owner) = (node.clone(), claim.name().clone(), *claim.owner());
-        let mut telling = Box::pin(async move { drop(node.note_fence(&name, &owner, fence).await) });
-        if (&mut telling).now_or_never().is_none() {
-            task::spawn(telling);
-        }
+        telling.push(async move { node.note_fence(&name, &owner, fence).await });
     }
+    telling.finish_in_background(());
 }
 
 /// The error of a claim that no quorum decided.

@@ -127,12 +127,8 @@ async fn claim_by_script(
 async fn claim_several(client: &Arc<Client>, claim: &Claim) -> Result<Claimed, Error> {
     let failed = |failure: Failure| failure.error(Operation::Claim, Some(claim.name()));
     let wants = claim.holding.wants();
-    if client.is_fenced()
-        || !client.servers.is_one()
-        || wants.iter().any(|want| matches!(want.mode, Mode::Permits { .. }))
-    {
-        let said =
-            "Redis can grant several locks in one step only on a single server, without fences and without permits";
+    if client.is_fenced() || !client.servers.is_one() {
+        let said = "Redis can grant several locks in one step only on a single server, without fences";
         return Err(failed(Failure::new(ErrorKind::Unsupported, Applied::No, said)));
     }
     let keys: Vec<String> = wants.iter().flat_map(|want| client.keys.all(&want.name)).collect();

@@ -89,7 +89,6 @@ pub(crate) struct Claims {
 
 #[derive(Debug, Default)]
 struct State {
-    closed: bool,
     waiters: HashMap<Owner, Entry>,
     locks: HashMap<LockName, Awaited>,
     /// The next heartbeat of each of `locks`.
@@ -143,7 +142,7 @@ impl Claims {
             return entry.waiter.clone();
         }
         let waiter = Arc::new(Waiter::default());
-        if state.closed {
+        if self.is_closed() {
             waiter.wake(Notice::ClaimAgain); // its claim reports that the store is closed
         }
         state.waiters.insert(owner, Entry { name: name.clone(), waiter: waiter.clone(), queued: false });
@@ -268,7 +267,7 @@ impl Claims {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.state.lock().closed
+        *self.closed.borrow()
     }
 
     /// Completes when the store is closed. Cancel safe.
@@ -279,12 +278,9 @@ impl Claims {
 
     /// Ends the listener, and wakes every waiter.
     pub(crate) fn close(&self) {
-        let mut state = self.state.lock();
-        state.closed = true;
-        state.waiters.values().for_each(|entry| entry.waiter.wake(Notice::ClaimAgain));
-        drop(state);
+        self.closed.send_replace(true); // first, so that a waiter that is added meanwhile wakes itself
+        self.state.lock().waiters.values().for_each(|entry| entry.waiter.wake(Notice::ClaimAgain));
         self.cells.ring_all();
-        self.closed.send_replace(true);
     }
 
     fn heartbeat_pause(&self) -> Duration {

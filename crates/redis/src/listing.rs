@@ -4,7 +4,7 @@ use std::{collections::HashMap, time::Duration};
 
 use fencepost_core::{
     claim::{Forced, Holder, LockState, Waiter},
-    error::{Error, ErrorKind, Operation},
+    error::ErrorKind,
     fence::Fence,
     name::LockName,
     owner::OWNER_BYTES,
@@ -65,12 +65,7 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
 }
 
 /// Takes a lock away from its holders.
-pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
-    force_once(client, name, if_fence).await.map_err(|failure| failure.error(Operation::Force, Some(name)))
-}
-
-/// The same at one server.
-pub(crate) async fn force_once(client: &Client, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Failure> {
+pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Failure> {
     let if_fence = if_fence.map(record::fence_text).unwrap_or_default();
     // Never repeated: a waiter may hold the lock by then, and would lose it too.
     let answer = client.call_once(&scripts::FORCE, name, if_fence).await?.value;

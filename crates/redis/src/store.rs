@@ -162,7 +162,10 @@ impl Store for RedisStore {
     }
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
-        Box::pin(listing::force(&self.client, name, if_fence))
+        Box::pin(async move {
+            let forced = listing::force(&self.client, name, if_fence).await;
+            forced.map_err(|failure| failure.error(Operation::Force, Some(name)))
+        })
     }
 
     fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {

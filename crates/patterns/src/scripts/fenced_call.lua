@@ -3,10 +3,10 @@
 -- KEYS[1]  the key
 -- KEYS[2]  where its newest fence lies, in the same slot
 -- ARGV[1]  the fence, in decimal digits without leading zeros
--- ARGV[2]  the command, which takes the key as its first argument; none to only advance
+-- ARGV[2]  the command, which takes the key as its first argument
 -- ARGV[3…] its further arguments
 --
--- Replies {0, newest fence} when refused, {1} or {1, reply of the command} when done.
+-- Replies {0, newest fence} when refused, {1, reply of the command} when done.
 -- Atomic: comparison, the new fence and the command. A command that fails leaves the fence advanced and nothing else.
 
 local fence, seen = ARGV[1], redis.call('GET', KEYS[2])
@@ -19,5 +19,4 @@ end
 
 if seen and older(fence, seen) then return {0, seen} end
 if seen ~= fence then redis.call('SET', KEYS[2], fence) end
-if not ARGV[2] then return {1} end
 return {1, redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))}

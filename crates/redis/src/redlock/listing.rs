@@ -53,7 +53,7 @@ async fn ask_all(client: &QuorumClient, only: Option<&LockName>) -> Vec<Result<V
 /// Takes a lock away from its holder on every server.
 pub(super) async fn force(client: &QuorumClient, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
     let limit = 2 * client.quorum.node_limit; // a read and a script
-    let asked = client.nodes.iter().map(|node| within(limit, listing::force_once(&node.client, name, if_fence)));
+    let asked = client.nodes.iter().map(|node| within(limit, listing::force(&node.client, name, if_fence)));
     let (mut broken, mut others, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for (node, answer) in join_all(asked).await.into_iter().enumerate() {
         match answer {

@@ -1,10 +1,6 @@
 //! One of the servers: its part in each verb, and whether its vote counts.
 
-use std::{
-    fmt,
-    sync::{Arc, MutexGuard},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, Contention, Mode, Release},
@@ -195,13 +191,13 @@ impl Node {
     /// Whether its votes count, as far as the client knows without asking.
     pub(super) fn is_known_to_count(&self, longest: Duration) -> bool {
         let generation = self.connection.generation();
-        let known = self.identity().filter(|known| known.generation == generation);
+        let known = self.identity.lock().filter(|known| known.generation == generation);
         known.is_some_and(|known| known.eligibility.counts(self.now(), longest))
     }
 
     /// The reason why a server that answers does not count yet; `None` if it counts.
     pub(super) fn restarted_recently(&self, longest: Duration) -> Option<Failure> {
-        let Some(Identity { eligibility: Eligibility::Since(up), .. }) = *self.identity() else { return None };
+        let Some(Identity { eligibility: Eligibility::Since(up), .. }) = *self.identity.lock() else { return None };
         let left = up.left(self.now(), longest);
         (!left.is_zero()).then(|| {
             let (address, to_go) = (&self.address, left.as_secs() + 1);
@@ -216,7 +212,7 @@ impl Node {
     /// connection. It asks after the answer that may count, so a restart in between makes the server only seem younger.
     pub(super) async fn eligibility(&self) -> Option<Eligibility> {
         let generation = self.connection.generation();
-        match *self.identity() {
+        match *self.identity.lock() {
             // A replica can become a master on the same connection.
             Some(known) if known.generation == generation && !matches!(known.eligibility, Eligibility::Never) => {
                 return Some(known.eligibility);
@@ -240,7 +236,7 @@ impl Node {
                     Err(failure) if failure.kind == ErrorKind::Unavailable => return identified, // it is busy, or loads its data
                     Err(_) => Eligibility::Never,
                 };
-                *self.identity() = Some(Identity { generation, eligibility });
+                *self.identity.lock() = Some(Identity { generation, eligibility });
                 return identified;
             }
         }
@@ -248,10 +244,6 @@ impl Node {
 
     pub(super) fn now(&self) -> Moment {
         self.client.clock.now()
-    }
-
-    fn identity(&self) -> MutexGuard<'_, Option<Identity>> {
-        self.identity.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Releases that one server has not confirmed yet.
 
-use std::{collections::VecDeque, sync::MutexGuard};
+use std::collections::VecDeque;
 
 use fencepost_core::{
     clock::Moment,
@@ -43,7 +43,7 @@ struct State {
 impl PendingReleases {
     /// Adds a release. Returns whether the caller must start a task, since none is at work.
     pub(super) fn add(&self, release: PendingRelease) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.releases.len() == MAX_RELEASES {
             state.releases.pop_front();
         }
@@ -53,7 +53,7 @@ impl PendingReleases {
 
     /// The next release to send, or when one is due. `None` if all are done, and then the task must end.
     pub(super) fn next(&self, now: Moment) -> Option<Result<PendingRelease, Moment>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.releases.retain(|release| release.work.next(now) != Errand::Done);
         if let Some(place) = state.releases.iter().position(|release| release.work.next(now) == Errand::Ask) {
             return state.releases.remove(place).map(Ok);
@@ -69,11 +69,7 @@ impl PendingReleases {
 
     /// Gives up all releases, and the task must end.
     pub(super) fn clear(&self) {
-        *self.lock() = State::default();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        *self.0.lock() = State::default();
     }
 }
 
@@ -102,6 +98,6 @@ mod tests {
         let Some(Ok(mut release)) = pending.next(until) else { panic!("it is due then") };
         release.work.answered(until, true);
         pending.add(release);
-        assert!(pending.next(until).is_none() && !pending.lock().at_work);
+        assert!(pending.next(until).is_none() && !pending.0.lock().at_work);
     }
 }

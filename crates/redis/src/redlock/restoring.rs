@@ -18,10 +18,7 @@
 //! quorum. Rejected: leaving the record out until the next grant, since a rolling restart of the servers would end a
 //! long hold; counting the record at once, since Redlock's own counter-example is a server that forgets.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, MutexGuard},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use fencepost_core::{claim::Claim, error::Applied, mutex::Mutex, owner::Owner};
 
@@ -53,7 +50,7 @@ pub(super) struct Releasing<'a> {
 impl Renewals {
     /// The caller calls this before it sends the first request.
     pub(super) fn begin(self: &Arc<Self>, claims: &[Arc<Claim>]) -> Renewing {
-        let mut under_way = self.lock();
+        let mut under_way = self.0.lock();
         claims.iter().for_each(|claim| under_way.entry(*claim.owner()).or_default().calls += 1);
         drop(under_way);
         Renewing { all: self.clone(), claims: claims.to_vec() }
@@ -61,14 +58,14 @@ impl Renewals {
 
     /// Notes a release. The caller calls this before it sends the first request, and keeps the answer until a quorum has answered.
     pub(super) fn note_release(&self, owner: Owner) -> Releasing<'_> {
-        let mut under_way = self.lock();
+        let mut under_way = self.0.lock();
         let of_this = under_way.entry(owner).or_default();
         (of_this.calls, of_this.released) = (of_this.calls + 1, true);
         Releasing { all: self, owner }
     }
 
     fn end<'a>(&self, owners: impl IntoIterator<Item = &'a Owner>) {
-        let mut under_way = self.lock();
+        let mut under_way = self.0.lock();
         for owner in owners {
             if let Some(of_this) = under_way.get_mut(owner) {
                 of_this.calls -= 1;
@@ -77,10 +74,6 @@ impl Renewals {
                 }
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Owner, UnderWay>> {
-        self.0.lock()
     }
 }
 
@@ -112,7 +105,7 @@ impl Renewing {
     }
 
     fn was_released(&self, claim: &Claim) -> bool {
-        self.all.lock().get(claim.owner()).is_none_or(|under_way| under_way.released)
+        self.all.0.lock().get(claim.owner()).is_none_or(|under_way| under_way.released)
     }
 }
 

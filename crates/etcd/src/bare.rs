@@ -26,7 +26,7 @@ pub struct BareEtcd {
 }
 
 impl BareEtcd {
-    /// Connects, and grants a lease of ten minutes.
+    /// Connects, and grants a lease of three hours.
     ///
     /// # Errors
     /// As [`EtcdStore::open`](crate::EtcdStore::open).

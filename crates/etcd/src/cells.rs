@@ -7,12 +7,10 @@
 use std::time::Duration;
 
 use fencepost_core::{
-    cells::{Cell, Cells, Change, Changed, Expected, Version},
+    cells::{Cell, Change, Changed, Expected, Version},
     clock,
-    error::{Error, Operation},
     name::LockName,
     owner::OWNER_BYTES,
-    store::BoxFuture,
 };
 
 use crate::{
@@ -33,7 +31,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 impl Client {
     /// A cell, and the revision as of which it was read.
-    async fn read_cell(&self, key: &LockName) -> Result<(Option<Cell>, i64), Failure> {
+    pub(crate) async fn read_cell(&self, key: &LockName) -> Result<(Option<Cell>, i64), Failure> {
         let answer = self.connection.range(exactly(&self.keys.cell(key))).await?;
         let seen = revision(&answer.header);
         Ok(match answer.kvs.first() {
@@ -42,7 +40,7 @@ impl Client {
         })
     }
 
-    async fn change_cell(&self, change: &Change) -> Result<Changed, Failure> {
+    pub(crate) async fn change_cell(&self, change: &Change) -> Result<Changed, Failure> {
         let (connection, key) = (&self.connection, self.keys.cell(&change.key));
         let expected = match change.expected {
             Expected::Absent => 0,
@@ -99,7 +97,7 @@ impl Client {
         }
     }
 
-    async fn until_changed(&self, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
+    pub(crate) async fn until_changed(&self, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
         loop {
             let (found, as_of) = self.read_cell(key).await?;
             if found.map(|cell| cell.version) != seen {
@@ -121,24 +119,6 @@ impl Client {
             self.connection.change_member(generation);
         }
     }
-}
-
-impl Cells for Client {
-    fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(async move { Ok(self.read_cell(key).await.map_err(|failure| error(&failure, key))?.0) })
-    }
-
-    fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
-        Box::pin(async move { self.change_cell(change).await.map_err(|failure| error(&failure, &change.key)) })
-    }
-
-    fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.until_changed(key, seen).await.map_err(|failure| error(&failure, key)) })
-    }
-}
-
-fn error(failure: &Failure, key: &LockName) -> Error {
-    failure.error(Operation::Update, Some(key))
 }
 
 async fn parsed(connection: &Connection, found: &KeyValue) -> Result<Cell, Failure> {

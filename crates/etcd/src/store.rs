@@ -160,14 +160,14 @@ fn answer_to<'a, T>(
 
 impl Cells for EtcdStore {
     fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        self.client.read(key)
+        answer_to(Operation::Update, Some(key), self.client.read_cell(key).map_ok(|(cell, _)| cell))
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
-        self.client.change(change)
+        answer_to(Operation::Update, Some(&change.key), self.client.change_cell(change))
     }
 
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        self.client.changed(key, seen)
+        answer_to(Operation::Update, Some(key), self.client.until_changed(key, seen))
     }
 }

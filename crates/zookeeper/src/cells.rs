@@ -25,12 +25,10 @@ use std::{
 
 use fencepost_core::{
     backoff::jitter,
-    cells::{Cell, Cells, Change, Changed, Expected, Version},
+    cells::{Cell, Change, Changed, Expected, Version},
     clock::{self, wall_unix_ms},
-    error::{Error, Operation},
     name::LockName,
     owner::{OWNER_BYTES, Owner},
-    store::BoxFuture,
     task,
 };
 use tokio::sync::oneshot;
@@ -116,12 +114,31 @@ fn data(change: &Change, value: &[u8]) -> Vec<u8> {
 }
 
 impl Client {
-    /// Reads the node of a cell, after the server has caught up with the leader.
-    async fn found(&self, session: &Session, path: &str) -> Result<Option<Found>, Failure> {
+    pub(crate) async fn read_cell(&self, key: &LockName) -> Result<Option<Cell>, Failure> {
+        let session = self.any_session().await?;
+        Ok(self.found(&session, &self.keys.cell(key)).await?.1)
+    }
+
+    pub(crate) async fn read_to_change(&self, key: &LockName) -> Result<Option<Cell>, Failure> {
+        on_another_connection(|| self.check_right_to_change(key)).await.map_err(Failure::not_applied)?;
+        on_another_connection(|| self.read_cell(key)).await
+    }
+
+    pub(crate) async fn change_cell(&self, change: &Change) -> Result<Changed, Failure> {
+        let unanswered = AtomicBool::new(false);
+        let changed = on_another_connection(|| self.try_change(change, &unanswered)).await;
+        if unanswered.into_inner() { changed } else { changed.map_err(Failure::not_applied) }
+    }
+
+    /// Reads the node of a cell, after the server has caught up with the leader. A node whose value has expired has no cell.
+    async fn found(&self, session: &Session, path: &str) -> Result<(Option<Found>, Option<Cell>), Failure> {
         let (synchronized, node) =
             session.ask_both::<(), Node>(Request::sync(self.keys.chroot()), Request::get(path, false)).await?;
         synchronized?;
-        if_exists(node)?.map(|node| Found::of(node, path)).transpose()
+        let Some(node) = if_exists(node)? else { return Ok((None, None)) };
+        let found = Found::of(node, path)?;
+        let cell = found.cell(self, session).await?;
+        Ok((Some(found), cell))
     }
 
     /// The time on the leader's clock, in milliseconds since 1970. Clients that may not write use their own clock.
@@ -135,26 +152,14 @@ impl Client {
         }
     }
 
-    async fn read_cell(&self, key: &LockName) -> Result<Option<Cell>, Failure> {
-        let session = self.any_session().await?;
-        match self.found(&session, &self.keys.cell(key)).await? {
-            Some(found) => found.cell(self, &session).await,
-            None => Ok(None),
-        }
-    }
-
     /// `unanswered` says whether the client has sent the change and has seen no answer, in this try or an earlier one.
-    async fn change_cell(&self, change: &Change, unanswered: &AtomicBool) -> Result<Changed, Failure> {
+    async fn try_change(&self, change: &Change, unanswered: &AtomicBool) -> Result<Changed, Failure> {
         let again = unanswered.load(Relaxed);
         let session = self.any_session().await?;
         let path = self.keys.cell(&change.key);
         let mark = format!("{path}/{}", change.by);
         for _ in 0..TRIES {
-            let found = self.found(&session, &path).await?;
-            let cell = match &found {
-                Some(found) => found.cell(self, &session).await?,
-                None => None,
-            };
+            let (found, cell) = self.found(&session, &path).await?;
             match &cell {
                 Some(cell) if cell.by == change.by => return Ok(Changed::Done(cell.version)),
                 None if again && change.value.is_none() => return Ok(Changed::Done(removed(change))),
@@ -227,15 +232,11 @@ impl Client {
         Step::Create { path, data: &[], access: self.access, lifetime: Lifetime::Persistent }
     }
 
-    async fn until_changed(&self, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
+    pub(crate) async fn until_changed(&self, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
         let path = self.keys.cell(key);
         loop {
             let session = self.any_session().await?;
-            let found = self.found(&session, &path).await?;
-            let cell = match &found {
-                Some(found) => found.cell(self, &session).await?,
-                None => None,
-            };
+            let (found, cell) = self.found(&session, &path).await?;
             if cell.as_ref().map(|cell| cell.version) != seen {
                 return Ok(());
             }
@@ -284,39 +285,6 @@ fn removed(change: &Change) -> Version {
     match change.expected {
         Expected::Version(version) => version,
         Expected::Absent => Version(0),
-    }
-}
-
-impl Cells for Client {
-    fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(async move {
-            let read = on_another_connection(|| self.read_cell(key)).await;
-            read.map_err(|failure| failure.error(Operation::Update, Some(key)))
-        })
-    }
-
-    fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(async move {
-            let allowed = on_another_connection(|| self.check_right_to_change(key)).await;
-            allowed.map_err(|failure| failure.error(Operation::Update, Some(key)).not_applied())?;
-            self.read(key).await
-        })
-    }
-
-    fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
-        Box::pin(async move {
-            let unanswered = AtomicBool::new(false);
-            let changed = on_another_connection(|| self.change_cell(change, &unanswered)).await;
-            let changed = if unanswered.into_inner() { changed } else { changed.map_err(Failure::not_applied) };
-            changed.map_err(|failure| failure.error(Operation::Update, Some(&change.key)))
-        })
-    }
-
-    fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let changed = on_another_connection(|| self.until_changed(key, seen)).await;
-            changed.map_err(|failure| failure.error(Operation::Update, Some(key)))
-        })
     }
 }
 

@@ -78,14 +78,8 @@ impl Record {
     pub(crate) fn read(data: &[u8]) -> Self {
         serde_json::from_slice(data).unwrap_or_else(|_| {
             let text = String::from_utf8_lossy(data).chars().filter(|c| !c.is_control()).take(80).collect();
-            Self {
-                v: 0,
-                ttl_ms: 0,
-                held_ms: None,
-                shared: false,
-                slots: Box::default(),
-                claimant: Claimant { host: text, user: "another program".to_owned(), ..Claimant::default() },
-            }
+            let claimant = Claimant { host: text, user: "another program".to_owned(), ..Claimant::default() };
+            Self { v: 0, ..Self::new(&claimant, Duration::ZERO) }
         })
     }
 

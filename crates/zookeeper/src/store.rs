@@ -167,18 +167,18 @@ fn answer_to<'a, T>(
 
 impl Cells for ZooKeeperStore {
     fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        self.client.read(key)
+        answer_to(Operation::Update, Some(key), on_another_connection(|| self.client.read_cell(key)))
     }
 
     fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        self.client.read_to_change(key)
+        answer_to(Operation::Update, Some(key), self.client.read_to_change(key))
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
-        self.client.change(change)
+        answer_to(Operation::Update, Some(&change.key), self.client.change_cell(change))
     }
 
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        self.client.changed(key, seen)
+        answer_to(Operation::Update, Some(key), on_another_connection(move || self.client.until_changed(key, seen)))
     }
 }

@@ -31,7 +31,7 @@ mod zookeeper_ensemble;
 use std::{fmt, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use fencepost::{Error, LockName, Namespace, claim::Forced, clock::BootClock, registry, store::Store};
-use fencepost_servers::{Lan, Network, Place, RedisServer, Side};
+use fencepost_servers::{Lan, Network, Place, RedisServer, Side, installed};
 use tokio::runtime::Handle;
 
 pub(crate) use self::machine::Hardware;
@@ -248,14 +248,10 @@ fn move_away(place: &Place) -> Result<(), Stop> {
     place.host().map_or(Ok(()), |host| host.stand_on(Side::Far).map_err(Stop::NotInstalled))
 }
 
-/// Finds an executable. If it is missing, the verdict is NOT-RUN and names the package.
-pub(crate) fn needs(executable: &str, package: &str) -> Result<PathBuf, Stop> {
-    found(executable)
-        .ok_or_else(|| Stop::Missing(format!("{executable} is not installed: install the package {package}")))
-}
-
-pub(crate) fn found(executable: &str) -> Option<PathBuf> {
-    all_found(executable).next()
+/// Looks for a program. If it is missing, the verdict is NOT-RUN and names the package.
+pub(crate) fn needs(program: &str, package: &str) -> Result<(), Stop> {
+    let missing = || Stop::Missing(format!("{program} is not installed: install the package {package}"));
+    installed(program).map(drop).ok_or_else(missing)
 }
 
 /// All executables of this name on the path, in its order.

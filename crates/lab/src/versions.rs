@@ -1,9 +1,11 @@
 //! Which servers are installed, beside those that the expectations were seen on.
 
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     process::{Command, Stdio},
 };
+
+use fencepost_servers::{MysqlServer, PostgresServer};
 
 use crate::subject::StoreKind;
 
@@ -16,8 +18,13 @@ struct Server {
 
 const REDIS: Server = Server { name: "Redis", seen_on: "7.0", installed: || said_by("redis-server", "v=") };
 const ETCD: Server = Server { name: "etcd", seen_on: "3.4", installed: || said_by("etcd", "etcd Version: ") };
-const POSTGRES: Server = Server { name: "PostgreSQL", seen_on: "15", installed: newest_postgres };
-const MARIADB: Server = Server { name: "MariaDB", seen_on: "10.11", installed: || said_by("mariadbd", "Ver ") };
+const POSTGRES: Server = Server {
+    name: "PostgreSQL",
+    seen_on: "15",
+    installed: || said_by(PostgresServer::program("postgres"), "(PostgreSQL) "),
+};
+const MARIADB: Server =
+    Server { name: "MariaDB", seen_on: "10.11", installed: || said_by(MysqlServer::program(), "Ver ") };
 const ZOOKEEPER: Server = Server { name: "ZooKeeper", seen_on: "3.8", installed: zookeeper_jar };
 
 /// What to tell people about the servers of these stores: those of other versions than the expectations are from.
@@ -53,16 +60,10 @@ fn server(store: StoreKind) -> Option<Server> {
 }
 
 /// The word behind `mark` in what a program says of its version. One that is missing is told elsewhere.
-fn said_by(program: &str, mark: &str) -> Option<String> {
+fn said_by(program: impl AsRef<OsStr>, mark: &str) -> Option<String> {
     let output = Command::new(program).arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     said.split_once(mark)?.1.split_whitespace().next().map(str::to_owned)
-}
-
-fn newest_postgres() -> Option<String> {
-    let installed = std::fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
-    let newest = installed.filter_map(|entry| entry.file_name().to_string_lossy().parse::<u32>().ok()).max()?;
-    Some(newest.to_string())
 }
 
 /// Of the package's file there is one with its version in its name.

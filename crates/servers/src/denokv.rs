@@ -40,12 +40,7 @@ impl DenoKvServer {
 
     /// The program: `denokv`, or what the variable `DENOKV` names.
     pub fn program() -> Option<OsString> {
-        let named = env::var_os("DENOKV");
-        let on_path = || {
-            let path = env::var_os("PATH").unwrap_or_default();
-            env::split_paths(&path).map(|folder| folder.join("denokv")).find(|file| file.is_file()).map(OsString::from)
-        };
-        named.or_else(on_path)
+        env::var_os("DENOKV").or_else(|| crate::installed("denokv").map(OsString::from))
     }
 
     /// Starts one, if the program is there. Otherwise it says on standard error that a test is skipped, and why.

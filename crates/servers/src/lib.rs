@@ -57,6 +57,13 @@ pub use zookeeper::{Admin, Refused, TICK, ZooKeeperEnsemble, ZooKeeperServer};
 #[doc(no_inline)]
 pub use crate::{lan::Side as Shore, network::Condition as Weather};
 
+/// A program on the path, or in the administrator's folders, which the path of most users lacks.
+pub fn installed(program: &str) -> Option<std::path::PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
+    folders.map(|folder| folder.join(program)).find(|file| file.is_file())
+}
+
 /// A directory for a server's data. The speed of a disk says nothing about a lock, so it is in memory if there is room. A container
 /// often has only 64 MB there.
 fn in_memory(prefix: &str) -> tempfile::TempDir {

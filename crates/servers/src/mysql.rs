@@ -161,11 +161,16 @@ impl MysqlServer {
     pub fn log(&self) -> String {
         log::read(self.directory.path())
     }
+
+    /// The server's program: that of MariaDB, or what the variable `MYSQLD` names.
+    pub fn program() -> PathBuf {
+        env::var_os("MYSQLD").map_or_else(|| "/usr/sbin/mariadbd".into(), PathBuf::from)
+    }
 }
 
 /// The server's program on these data.
 fn program(data: &Path) -> Command {
-    let mut program = unprivileged_program(env::var_os("MYSQLD").unwrap_or_else(|| "/usr/sbin/mariadbd".into()));
+    let mut program = unprivileged_program(MysqlServer::program());
     program.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
     // Nobody connects through it, and the default place is the system's own server's.
     program.arg(format!("--socket={}", data.join("socket").display()));

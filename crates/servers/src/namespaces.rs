@@ -191,15 +191,13 @@ fn as_able_as_we_are<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io
     })
 }
 
-/// Where `ip` is, which is outside of the path of most users.
+/// Where `ip` is.
 fn ip_is_here() -> Result<&'static PathBuf, String> {
     static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let look = || {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
-        folders.map(|folder| folder.join("ip")).find(|file| file.is_file())
-    };
-    FOUND.get_or_init(look).as_ref().ok_or_else(|| "ip is not installed: install the package iproute2".to_owned())
+    FOUND
+        .get_or_init(|| crate::installed("ip"))
+        .as_ref()
+        .ok_or_else(|| "ip is not installed: install the package iproute2".to_owned())
 }
 
 fn threads() -> usize {

@@ -39,7 +39,8 @@ impl PgBouncer {
         );
         fs::write(&file, text).expect("a temporary directory");
         give_away(directory.path());
-        let mut command = unprivileged_program("pgbouncer");
+        let mut command =
+            unprivileged_program(crate::installed("pgbouncer").expect("the package pgbouncer must be installed"));
         let process = Process::default();
         process.start(command.arg(&file), directory.path(), "pgbouncer");
         assert!(process.comes_up(|_| TcpStream::connect(address).is_ok()), "pgbouncer does not answer");

@@ -296,20 +296,25 @@ impl PostgresServer {
         }
         panic!("{condition} did not come true: {}", self.log());
     }
+
+    /// A program of PostgreSQL. It is in the folder `POSTGRES_BIN`, or of Debian's newest version.
+    pub fn program(name: &str) -> PathBuf {
+        static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
+        let directory = DIRECTORY.get_or_init(|| {
+            if let Some(directory) = std::env::var_os("POSTGRES_BIN") {
+                return directory.into();
+            }
+            let installed = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+            let newest = installed.filter_map(|entry| entry.file_name().to_string_lossy().parse::<u32>().ok()).max();
+            newest.map_or_else(PathBuf::new, |version| format!("/usr/lib/postgresql/{version}/bin").into())
+        });
+        directory.join(name)
+    }
 }
 
-/// An executable of PostgreSQL, run as a user that PostgreSQL accepts. It is in the folder `POSTGRES_BIN`, or of Debian's newest version.
-fn unprivileged(executable: &str) -> Command {
-    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
-    let directory = DIRECTORY.get_or_init(|| {
-        if let Some(directory) = std::env::var_os("POSTGRES_BIN") {
-            return directory.into();
-        }
-        let installed = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-        let newest = installed.filter_map(|entry| entry.file_name().to_string_lossy().parse::<u32>().ok()).max();
-        newest.map_or_else(PathBuf::new, |version| format!("/usr/lib/postgresql/{version}/bin").into())
-    });
-    unprivileged_program(directory.join(executable))
+/// A program of PostgreSQL, run as a user that PostgreSQL accepts.
+fn unprivileged(program: &str) -> Command {
+    unprivileged_program(PostgresServer::program(program))
 }
 
 /// Data like those of every other server that begins so.

@@ -8,7 +8,7 @@ use std::{
 
 use fencepost_servers::MysqlServer;
 
-use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, needs, no_snapshot};
+use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, no_snapshot};
 use crate::{scenario::Stop, subject::StoreKind};
 
 #[derive(Debug)]
@@ -23,7 +23,9 @@ impl Server {
         if !StoreKind::Mysql.is_built_in() {
             return Err(Stop::Missing("this build has no MySQL store: add the Cargo feature `mysql`".to_owned()));
         }
-        needs("mariadb-install-db", "mariadb-server")?;
+        if !MysqlServer::program().is_file() {
+            return Err(Stop::Missing("MariaDB is not installed: install the package mariadb-server".into()));
+        }
         let mut machine = Machine::new(hardware, 0)?;
         let server = machine.start(|_| MysqlServer::start(), |_| MysqlServer::start(), MysqlServer::start_on);
         Ok(Arc::new(Self { server, machine, snapshot: OnceLock::new() }))

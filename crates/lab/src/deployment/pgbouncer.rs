@@ -15,12 +15,7 @@ pub(super) struct Pooled {
 
 impl Pooled {
     pub(super) fn start() -> Result<Arc<dyn Deployment>, Stop> {
-        needs("pgbouncer", "pgbouncer").or_else(|missing| {
-            match std::path::Path::new("/usr/sbin/pgbouncer").exists() {
-                true => Ok("/usr/sbin/pgbouncer".into()), // outside the path of most users
-                false => Err(missing),
-            }
-        })?;
+        needs("pgbouncer", "pgbouncer")?;
         let server = postgres::migrated(PostgresServer::start)?;
         Ok(Arc::new(Self { pooler: PgBouncer::before(server.address(), 1, &[]), server }))
     }

@@ -2,7 +2,7 @@
 
 use std::{
     net::SocketAddr,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, OnceLock},
 };
 
@@ -64,8 +64,7 @@ impl Server {
 
 /// A server with Fencepost's tables.
 pub(super) fn migrated(start: impl FnOnce() -> PostgresServer) -> Result<PostgresServer, Stop> {
-    let installed = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    if !installed.map(|version| version.path().join("bin/initdb")).any(|initdb| Path::exists(&initdb)) {
+    if !PostgresServer::program("initdb").is_file() {
         return Err(Stop::Missing("PostgreSQL is not installed: install the package postgresql".into()));
     }
     let server = start();

@@ -7,10 +7,11 @@ use std::{
     os::unix::ffi::OsStringExt,
     path::PathBuf,
     process::Stdio,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use fencepost_core::mutex::Mutex;
 use fencepost_history::{Event, Holding, Phase, What};
 use fencepost_servers::{Host, Network, WallClock, end_with_us, mark};
 use rustix::process::Signal;
@@ -279,7 +280,7 @@ impl ClientProcess {
         self.next += 1;
         let what = format!("{} by {}", verb(&task), self.name);
         let (sender, outcome) = oneshot::channel();
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(self.next, sender);
+        self.waiting.lock().insert(self.next, sender);
         let mut line = serde_json::to_vec(&Order { order: self.next, task }).expect("an order as JSON");
         line.push(b'\n');
         self.orders.write_all(&line).await?;
@@ -365,7 +366,7 @@ fn python_with(module: &str) -> Option<PathBuf> {
         let answer = std::process::Command::new(python).args(["-c", &ask]).output().ok()?;
         answer.status.success().then(|| PathBuf::from(OsString::from_vec(answer.stdout)))
     };
-    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut found = FOUND.lock();
     found
         .entry(module.to_owned())
         .or_insert_with(|| deployment::all_found("python3").find_map(program_that_knows_it))
@@ -380,7 +381,7 @@ async fn listen(output: ChildStdout, ready: oneshot::Sender<()>, waiting: Waitin
         match serde_json::from_str(&line) {
             Ok(Message::Event(event)) => recorder.add(event),
             Ok(Message::Done { order, came, why }) => {
-                let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&order);
+                let waiting = waiting.lock().remove(&order);
                 // The scenario may have dropped the order.
                 drop(waiting.map(|waiting| waiting.send((came, why))));
             }
@@ -388,7 +389,7 @@ async fn listen(output: ChildStdout, ready: oneshot::Sender<()>, waiting: Waitin
             Err(error) => recorder.tell("lab", What::Note { text: format!("a client said {line:?}: {error}") }),
         }
     }
-    waiting.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    waiting.lock().clear();
 }
 
 /// Adds the process's error output to the history, under its name. Answers the last line.

@@ -36,10 +36,11 @@ use tokio::runtime::Handle;
 
 pub(crate) use self::machine::Hardware;
 use self::machine::Machine;
+pub(crate) use self::redis_admin::{takes_nothing, tell};
 
 use crate::{
     scenario::Stop,
-    stage::{no_cut, nothing_to_cut, reaches},
+    stage::{LOCK, no_cut, nothing_to_cut, reaches},
     subject::StoreKind,
 };
 
@@ -84,8 +85,8 @@ pub(crate) enum ServerFault {
     FailOver,
     /// An administrator ends the holders' sessions.
     EndSessions,
-    /// An administrator breaks the lock of this name.
-    Break(&'static str),
+    /// An administrator breaks the scenario's lock.
+    Break,
 }
 
 impl ServerFault {
@@ -109,7 +110,7 @@ impl ServerFault {
             ServerFault::Restore => "snapshot restored",
             ServerFault::FailOver => "planned failover",
             ServerFault::EndSessions => "sessions ended by an administrator",
-            ServerFault::Break(_) => "lock broken by force",
+            ServerFault::Break => "lock broken by force",
         }
     }
 }
@@ -262,30 +263,26 @@ pub(crate) fn all_found(executable: &str) -> impl Iterator<Item = PathBuf> {
 }
 
 /// An administrator breaks a lock, as `fencepost break` does.
-fn break_by_force(url: &str, lock: &str) -> Result<(), Stop> {
-    match at_the_store(url, lock, async |store, lock| store.force(lock, None).await)? {
+fn break_by_force(url: &str) -> Result<(), Stop> {
+    match at_the_store(url, async |store, lock| store.force(lock, None).await)? {
         Forced::Broken(_) => Ok(()),
         other => Err(Stop::Failed(format!("the lock could not be broken: {other:?}"))),
     }
 }
 
 /// Calls the store once, with a client of its own. Blocks.
-fn at_the_store<A>(
-    url: &str,
-    lock: &str,
-    ask: impl AsyncFnOnce(&dyn Store, &LockName) -> Result<A, Error>,
-) -> Result<A, Stop> {
+fn at_the_store<A>(url: &str, ask: impl AsyncFnOnce(&dyn Store, &LockName) -> Result<A, Error>) -> Result<A, Stop> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let answer = runtime.block_on(async {
         let store = registry::open_store(url, Namespace::default(), BootClock::shared()).await?;
-        ask(&*store, &LockName::new(lock)?).await
+        ask(&*store, &LockName::new(LOCK)?).await
     });
     answer.map_err(|error| Stop::Failed(error.to_string()))
 }
 
 /// The holders of a lock, in words.
-fn holders(url: &str, lock: &str) -> Result<String, Stop> {
-    let states = at_the_store(url, lock, async |store, lock| store.inspect(Some(lock)).await)?;
+fn holders(url: &str) -> Result<String, Stop> {
+    let states = at_the_store(url, async |store, lock| store.inspect(Some(lock)).await)?;
     let holders = states.into_iter().flat_map(|state| state.holders);
     Ok(format!("held by {:?}", holders.map(|holder| holder.claimant.labels).collect::<Vec<_>>()))
 }

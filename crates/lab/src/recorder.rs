@@ -4,9 +4,10 @@ use std::{
     fs::File,
     io::{BufWriter, Write},
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
+use fencepost_core::mutex::Mutex;
 use fencepost_history::{Event, Head, History, Phase, What};
 
 use crate::{agent::now, scenario::Stop};
@@ -19,13 +20,13 @@ impl Recorder {
     /// Records an event that happens now.
     pub(crate) fn tell(&self, by: &str, what: What) {
         // The time is read under the mutex, so that the events of the resource keep their order.
-        let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = self.0.lock();
         events.push(Event { at: now(), by: by.to_owned(), what });
     }
 
     /// Records an event that another process reports with its time.
     pub(crate) fn add(&self, event: Event) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(event);
+        self.0.lock().push(event);
     }
 
     /// Records a fault that the laboratory made at this time, and passes on whether it took effect.
@@ -44,7 +45,7 @@ impl Recorder {
 
     /// All events, sorted by time.
     pub(crate) fn events(&self) -> Vec<Event> {
-        let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut events = self.0.lock().clone();
         events.sort_by_key(|event| event.at);
         events
     }

@@ -2,9 +2,10 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
+use fencepost_core::mutex::Mutex;
 use fencepost_history::What;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -95,7 +96,7 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>, recorder: Recorder) 
 
 /// Checks the fence and changes the value in one step, as a conditional `UPDATE` does.
 fn step(state: &Mutex<State>, recorder: &Recorder, request: Request) -> Answer {
-    let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = state.lock();
     let Request { grant, fence, kind } = request;
     let taken = fence.is_none_or(|fence| fence >= state.fence);
     if taken && !matches!(kind, RequestKind::Look) {

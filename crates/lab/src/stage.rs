@@ -9,12 +9,15 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use fencepost::{LockName, Namespace, registry, store::Store};
-use fencepost_core::clock::{self, BootClock};
+use fencepost_core::{
+    clock::{self, BootClock},
+    mutex::Mutex,
+};
 use fencepost_history::{Event, Phase, Verb, What};
 use fencepost_servers::{Condition, HERE, Host, Lan, Network, Side, WallClock};
 
@@ -277,7 +280,7 @@ impl Stage {
             }
             looked
         });
-        self.proofs.lock().unwrap_or_else(PoisonError::into_inner).push(check);
+        self.proofs.lock().push(check);
     }
 
     /// Waits for the checks of all faults.
@@ -285,7 +288,7 @@ impl Stage {
     /// # Errors
     /// The first fault that had no effect.
     pub(crate) async fn proven(&self) -> Result<(), Stop> {
-        let proofs = std::mem::take(&mut *self.proofs.lock().unwrap_or_else(PoisonError::into_inner));
+        let proofs = std::mem::take(&mut *self.proofs.lock());
         for proof in proofs {
             proof.await.unwrap_or_else(|error| Err(Stop::Failed(panicked(error))))?;
         }

@@ -179,7 +179,7 @@ impl ClusterSet {
 }
 
 fn start_node() -> RedisServer {
-    started("redis-server", |_| {
+    started("redis-server", || {
         // The bus has a port of its own, since the usual one, ten thousand higher, may be taken or not exist.
         let bus = free_address().port().to_string();
         let settings = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000", "--cluster-port", &bus];

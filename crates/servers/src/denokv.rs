@@ -64,7 +64,7 @@ impl DenoKvServer {
     }
 
     fn launched(clock: Option<&Arc<WallClock>>) -> Self {
-        started("denokv", |_| {
+        started("denokv", || {
             let directory = in_memory("denokv-");
             let process = Process::new(&Place::default(), clock);
             let server = Self { address: port::free_address(), process, directory };

@@ -79,7 +79,7 @@ impl EtcdCluster {
     }
 
     fn start_all(places: &[Place], settings: &[&str], clock: Option<&Arc<WallClock>>) -> Self {
-        started("etcd", |_| Self::prepared(places, settings, clock).launched())
+        started("etcd", || Self::prepared(places, settings, clock).launched())
     }
 
     /// Not running yet.

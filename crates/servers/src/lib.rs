@@ -39,7 +39,7 @@ pub use lan::{Host, Lan, Place, Side};
 pub use mysql::MysqlServer;
 pub use namespaces::{HERE, Namespaces};
 pub use network::{Condition, Network, Witness};
-pub use patience::{eventually, give_up, looks};
+pub use patience::{eventually, give_up, happens_within};
 pub use pgbouncer::PgBouncer;
 pub use postgres::{Administrator, PostgresServer, Rows};
 pub use process::KilledOnDrop;

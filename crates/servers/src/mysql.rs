@@ -59,7 +59,7 @@ impl MysqlServer {
 
     fn launched(settings: &[&str], clock: Option<&Arc<WallClock>>) -> Self {
         let settings: Vec<String> = SETTINGS.iter().chain(settings).map(|setting| (*setting).to_owned()).collect();
-        started("mariadbd", |_| {
+        started("mariadbd", || {
             let directory = in_memory("mysql-");
             give_away(directory.path());
             let (data, _templates) = (directory.path().join("data"), Templates::shared());

@@ -19,11 +19,6 @@ pub(crate) fn given_up() -> bool {
     GIVEN_UP.load(Relaxed)
 }
 
-/// So many looks at what a server is to do.
-pub fn looks(count: usize) -> impl Iterator<Item = usize> {
-    (0..count).take_while(|_| !given_up())
-}
-
 /// The pauses between looks, `limit` in all. They grow with the wait: a look costs a starting server a connection or a process,
 /// and on a busy machine these make it slower still.
 pub(crate) fn pauses(limit: Duration) -> impl Iterator<Item = Duration> {
@@ -36,16 +31,21 @@ pub(crate) fn pauses(limit: Duration) -> impl Iterator<Item = Duration> {
     pauses.take_while(|_| !given_up())
 }
 
-/// Waits for what nothing announces, such as the agreement of several servers.
-#[track_caller]
-pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    for pause in pauses(Duration::from_secs(30)) {
+/// Asks until it is so. `false` if it is not so within `limit`.
+pub fn happens_within(limit: Duration, mut is_so: impl FnMut() -> bool) -> bool {
+    for pause in pauses(limit) {
         if is_so() {
-            return;
+            return true;
         }
         thread::sleep(pause);
     }
-    panic!("not within 30 s: {what}")
+    false
+}
+
+/// Waits for what nothing announces, such as the agreement of several servers.
+#[track_caller]
+pub(crate) fn wait_until(what: &str, is_so: impl FnMut() -> bool) {
+    assert!(happens_within(Duration::from_secs(30), is_so), "not within 30 s: {what}");
 }
 
 /// Asks until it is so, for 30 s at most.

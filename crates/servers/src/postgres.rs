@@ -9,7 +9,6 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
     sync::{Arc, OnceLock},
-    thread,
     time::Duration,
 };
 
@@ -20,7 +19,7 @@ use crate::{
     in_memory,
     lan::Place,
     log,
-    patience::pauses,
+    patience::happens_within,
     process::{Process, started},
     small_disk::SmallDisk,
     templates::Templates,
@@ -257,7 +256,7 @@ impl PostgresServer {
         make: impl Fn(&Path),
     ) -> Self {
         let settings: Vec<String> = SETTINGS.iter().chain(settings).map(|setting| (*setting).to_owned()).collect();
-        started("postgres", |_| {
+        started("postgres", || {
             let directory = in_memory("postgres-");
             give_away(directory.path());
             let data = disk.map_or(directory.path(), |disk| disk.path()).join("data");
@@ -287,14 +286,10 @@ impl PostgresServer {
 
     /// Waits for a condition that nothing announces.
     pub fn wait_for(&self, condition: &str) {
-        for pause in pauses(Duration::from_secs(30)) {
-            let answer = self.try_sql("postgres", condition);
-            if answer.is_ok_and(|rows| rows.first().and_then(|row| row[0].as_deref()) == Some("t")) {
-                return;
-            }
-            thread::sleep(pause);
-        }
-        panic!("{condition} did not come true: {}", self.log());
+        let is_true = |rows: Rows| rows.first().and_then(|row| row[0].as_deref()) == Some("t");
+        let came_true =
+            happens_within(Duration::from_secs(30), || self.try_sql("postgres", condition).is_ok_and(is_true));
+        assert!(came_true, "{condition} did not come true: {}", self.log());
     }
 
     /// A program of PostgreSQL. It is in the folder `POSTGRES_BIN`, or of Debian's newest version.
@@ -346,7 +341,7 @@ mod tests {
         let server = PostgresServer::start();
         server.freeze();
         let (ended, end) = std::sync::mpsc::channel();
-        thread::spawn(move || {
+        std::thread::spawn(move || {
             drop(server);
             ended.send(())
         });

@@ -14,8 +14,8 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use crate::{lan::Place, log, patience::pauses, wall_clock::WallClock};
 
 /// Starts servers until some come up. Between looking for a free port and binding it, another server may take the port.
-pub(crate) fn started<S>(program: &str, start: impl FnMut(u32) -> Option<S>) -> S {
-    (0..10).find_map(start).unwrap_or_else(|| panic!("{program} does not answer"))
+pub(crate) fn started<S>(program: &str, mut start: impl FnMut() -> Option<S>) -> S {
+    (0..10).find_map(|_| start()).unwrap_or_else(|| panic!("{program} does not answer"))
 }
 
 /// A process of a test, which is killed when this is dropped.

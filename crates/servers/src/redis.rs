@@ -68,19 +68,19 @@ impl RedisServer {
 
     /// Starts one with settings beyond the harness's own, as on the command line.
     pub fn start_with(settings: &[&str]) -> Self {
-        started("redis-server", |_| Self::start_at(free_address(), settings))
+        started("redis-server", || Self::start_at(free_address(), settings))
     }
 
     /// Starts one on a wall clock of its own.
     pub fn start_on(clock: &Arc<WallClock>) -> Self {
-        started("redis-server", |_| Self::start_as(Process::on(clock), free_address(), &[]))
+        started("redis-server", || Self::start_as(Process::on(clock), free_address(), &[]))
     }
 
     /// Starts one on a host of a network that can be cut.
     pub fn start_in(place: &Place) -> Self {
         // Nobody but we and those on its network can reach it, and it shall serve all of them.
         let open = ["--protected-mode", "no"];
-        started("redis-server", |_| Self::start_as(Process::at(place), place.free_address(), &open))
+        started("redis-server", || Self::start_as(Process::at(place), place.free_address(), &open))
     }
 
     /// Starts one at a given address; `None` when it does not answer there.

@@ -30,7 +30,7 @@ impl SentinelSet {
 
     /// Starts one whose sentinels demand a password.
     pub fn start_with(password: Option<&str>) -> Self {
-        let start = |_| {
+        let start = || {
             let addresses: [SocketAddr; 3] = std::array::from_fn(|_| free_address());
             Self::try_start(addresses, addresses, Vec::new(), password)
         };
@@ -199,7 +199,7 @@ fn naming(service: &str, master: SocketAddr, lines: &str) -> (RedisServer, Strin
         master.ip(),
         master.port()
     );
-    let sentinel = started("redis-server", |_| RedisServer::start_sentinel(free_address(), &lines, None));
+    let sentinel = started("redis-server", || RedisServer::start_sentinel(free_address(), &lines, None));
     let url = format!("redis+sentinel://{}/{service}", sentinel.address());
     (sentinel, url)
 }

@@ -2,16 +2,17 @@
 
 use std::{
     fs,
-    process::{Child, Command, Stdio},
-    thread,
+    process::{Command, Stdio},
     time::Duration,
 };
 
-use crate::lan::Place;
+use crate::{lan::Place, patience::happens_within, process::KilledOnDrop};
 
 /// The disk of one process. As fast as before when dropped.
 #[derive(Debug)]
-pub struct SlowDisk(Child);
+pub struct SlowDisk {
+    _strace: KilledOnDrop,
+}
 
 impl SlowDisk {
     /// Makes each `fdatasync` of this process take so much longer.
@@ -22,30 +23,20 @@ impl SlowDisk {
         strace.arg(format!("inject=fdatasync:delay_enter={}", delay.as_micros())).args(["-p", &pid.to_string()]);
         strace.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let child = Place::default().spawn(&mut strace, "KILL");
-        let mut slow =
-            Self(child.map_err(|error| format!("strace cannot be run, install the package strace: {error}"))?);
-        for _ in 0..500 {
-            if is_traced(pid) {
-                return Ok(slow);
-            }
-            if slow.0.try_wait().is_ok_and(|ended| ended.is_some()) {
-                break;
-            }
-            thread::sleep(Duration::from_millis(10));
+        let child = child.map_err(|error| format!("strace cannot be run, install the package strace: {error}"))?;
+        let mut strace = KilledOnDrop(child);
+        happens_within(Duration::from_secs(5), || {
+            is_traced(pid) || strace.0.try_wait().is_ok_and(|ended| ended.is_some())
+        });
+        if !is_traced(pid) {
+            return Err("strace may not trace another process here: that needs the right to ptrace it".to_owned());
         }
-        Err("strace may not trace another process here: that needs the right to ptrace it".to_owned())
+        Ok(Self { _strace: strace })
     }
 
     /// Whether a process is held up by one.
     pub fn is_of(pid: Option<u32>) -> bool {
         pid.is_some_and(is_traced)
-    }
-}
-
-impl Drop for SlowDisk {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -9,14 +9,13 @@ use std::{
     fs::File,
     io::{ErrorKind, Write},
     path::Path,
-    thread,
     time::Duration,
 };
 
 use rustix::mount::{UnmountFlags, unmount};
 use tempfile::TempDir;
 
-use crate::namespaces::Namespaces;
+use crate::{namespaces::Namespaces, patience::happens_within};
 
 /// What lies there to leave no room.
 const FILLING: &str = "filling";
@@ -67,13 +66,8 @@ impl SmallDisk {
         std::fs::remove_file(self.path().join(FILLING))
             .map_err(|error| format!("the small disk cannot be cleared: {error}"))?;
         // A process that another thread starts just now has the file open until it has become another program.
-        for _ in 0..1000 {
-            if !self.is_full() {
-                return Ok(());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        Err("the small disk stays full".to_owned())
+        let has_room = happens_within(Duration::from_secs(10), || !self.is_full());
+        has_room.then_some(()).ok_or_else(|| "the small disk stays full".to_owned())
     }
 }
 

@@ -113,19 +113,13 @@ fn readable(path: &Path, mode: u32) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{EtcdCluster, RedisServer, Reply};
+    use crate::{EtcdCluster, RedisServer};
 
     #[test]
     fn a_server_on_a_clock_of_its_own_jumps_with_it() {
         let clock = Arc::new(WallClock::new().expect("a C compiler"));
         let server = RedisServer::start_on(&clock);
-        let seconds = || match server.command(&["TIME"]) {
-            Reply::List(parts) => match &parts[0] {
-                Reply::Text(seconds) => seconds.parse::<u64>().expect("seconds"),
-                other => panic!("{other:?}"),
-            },
-            other => panic!("{other:?}"),
-        };
+        let seconds = || server.seconds().expect("it answers");
         let before = seconds();
         clock.stand_apart(3600).expect("it jumps");
         let jumped = seconds() - before;

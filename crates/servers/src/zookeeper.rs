@@ -99,7 +99,7 @@ impl ZooKeeperServer {
     }
 
     fn start_as(process: impl Fn() -> Process, lines: &[String]) -> Self {
-        started("ZooKeeper", |_| {
+        started("ZooKeeper", || {
             let server = Self::prepared(process(), lines);
             server.spawn();
             server.answers_soon().then_some(server)

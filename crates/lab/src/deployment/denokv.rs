@@ -8,7 +8,7 @@ use std::{
 use fencepost_servers::DenoKvServer;
 use tempfile::TempDir;
 
-use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, no_snapshot};
+use super::{Deployment, Hardware, Machine, ServerFault, no_snapshot};
 use crate::{scenario::Stop, subject::StoreKind};
 
 #[derive(Debug)]
@@ -44,10 +44,7 @@ impl Deployment for Server {
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
-        match fault {
-            ServerFault::Break(lock) => holders(&self.url(), lock).map(Some),
-            _ => Ok(self.machine.shows(fault, self.server.pid(), || None)),
-        }
+        Ok(self.machine.shows(fault, self.server.pid(), || None))
     }
 
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {
@@ -66,7 +63,6 @@ impl Deployment for Server {
                 self.server.restore(snapshot.path())?;
                 self.server.launch();
             }
-            ServerFault::Break(lock) => return break_by_force(&self.url(), lock),
             _ => return self.machine.inflict(fault, self.server.pid(), || None, "a server of Deno KV"),
         }
         Ok(())

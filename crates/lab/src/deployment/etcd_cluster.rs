@@ -1,11 +1,12 @@
 //! Three etcd members.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use fencepost_servers::{EtcdCluster, Lan, Place, SlowDisk, looks};
+use fencepost_core::mutex::Mutex;
+use fencepost_servers::{EtcdCluster, Lan, Place, SlowDisk, happens_within};
 use tokio::runtime::Handle;
 
 use super::{Deployment, ServerFault, Side, move_away, needs, not_possible, places, split};
@@ -50,13 +51,9 @@ impl Members {
 
     /// One that leads and is not this one, who may still think that it does.
     fn wait_for_other_than(&self, old: usize) -> Result<(), Stop> {
-        for _ in looks(1000) {
-            if (0..self.cluster.size()).any(|member| member != old && self.cluster.leads(member)) {
-                return Ok(());
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Err(Stop::NotInstalled("the others have elected no leader".into()))
+        let another_leads = || (0..self.cluster.size()).any(|member| member != old && self.cluster.leads(member));
+        let elected = happens_within(Duration::from_secs(20), another_leads);
+        elected.then_some(()).ok_or_else(|| Stop::NotInstalled("the others have elected no leader".into()))
     }
 }
 
@@ -108,7 +105,7 @@ impl Deployment for Members {
             }
             ServerFault::SlowDisk => {
                 let slowed = SlowDisk::of(self.cluster.pid(leader), DELAY).map_err(Stop::NotInstalled)?;
-                *self.slowed.lock().unwrap_or_else(PoisonError::into_inner) = Some(slowed);
+                *self.slowed.lock() = Some(slowed);
                 return Ok(());
             }
             other => return Err(not_possible(other, "three etcd members")),

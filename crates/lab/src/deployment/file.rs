@@ -42,7 +42,7 @@ impl Deployment for Directory {
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
         Ok(match fault {
             ServerFault::RestartEmpty => Some(format!("the directory is there: {}", self.locks().exists())),
-            ServerFault::Break(lock) => Some(holders(&self.url(), lock)?),
+            ServerFault::Break => Some(holders(&self.url())?),
             _ => self.machine.shows(fault, None, || None),
         })
     }
@@ -59,7 +59,7 @@ impl Deployment for Directory {
                 fs::remove_dir_all(self.locks())?;
                 copy(&self.home.path().join(COPY), &self.locks())
             }
-            ServerFault::Break(lock) => break_by_force(&self.url(), lock),
+            ServerFault::Break => break_by_force(&self.url()),
             ServerFault::Fill | ServerFault::Clear => self.machine.inflict(fault, None, || None, ""),
             _ => Err(not_possible(fault, "a directory")),
         }

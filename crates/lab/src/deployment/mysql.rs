@@ -8,7 +8,7 @@ use std::{
 
 use fencepost_servers::MysqlServer;
 
-use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, no_snapshot};
+use super::{Deployment, Hardware, Machine, ServerFault, no_snapshot};
 use crate::{scenario::Stop, subject::StoreKind};
 
 #[derive(Debug)]
@@ -51,10 +51,7 @@ impl Deployment for Server {
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
-        match fault {
-            ServerFault::Break(lock) => holders(&self.url(), lock).map(Some),
-            _ => Ok(self.machine.shows(fault, self.server.pid(), || self.seconds())),
-        }
+        Ok(self.machine.shows(fault, self.server.pid(), || self.seconds()))
     }
 
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {
@@ -70,7 +67,6 @@ impl Deployment for Server {
                 self.server.restore(snapshot)?;
                 self.server.launch();
             }
-            ServerFault::Break(lock) => return break_by_force(&self.url(), lock),
             _ => {
                 let (pid, time) = (self.server.pid(), || self.seconds());
                 return self.machine.inflict(fault, pid, time, "a MariaDB server");

@@ -95,7 +95,7 @@ impl Deployment for Server {
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
         match fault {
-            ServerFault::Break(lock) => holders(&self.url(), lock).map(Some),
+            ServerFault::Break => holders(&self.url()).map(Some),
             _ => Ok(self.machine.shows(fault, self.server.pid(), || self.seconds())),
         }
     }
@@ -126,7 +126,7 @@ impl Deployment for Server {
                 self.server.sql(DATABASE, ends);
             }
             ServerFault::Fill => return self.fill(),
-            ServerFault::Break(lock) => return break_by_force(&self.url(), lock),
+            ServerFault::Break => return break_by_force(&self.url()),
             _ => {
                 let (pid, time) = (self.server.pid(), || self.seconds());
                 return self.machine.inflict(fault, pid, time, "a PostgreSQL server");

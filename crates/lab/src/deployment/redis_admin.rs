@@ -1,8 +1,8 @@
 //! Faults and administrators' actions that the Redis stands share.
 
-use std::{sync::OnceLock, thread, time::Duration};
+use std::{sync::OnceLock, time::Duration};
 
-use fencepost_servers::{RedisServer, Reply, looks};
+use fencepost_servers::{RedisServer, Reply, happens_within};
 use tempfile::TempDir;
 
 use super::no_snapshot;
@@ -42,25 +42,24 @@ pub(super) fn restart(server: &RedisServer, with_data: bool) -> Result<(), Stop>
 }
 
 /// A replica takes no writes: what its master sends lies in front of it.
-pub(super) fn takes_nothing(replica: &RedisServer) -> Result<(), Stop> {
+pub(crate) fn takes_nothing(replica: &RedisServer) -> Result<(), Stop> {
     tell(replica, &["CLIENT", "PAUSE", "60000", "WRITE"])
 }
 
 /// It takes writes again once it has noticed that its master is gone, and with it what lay in front of it.
 pub(super) fn forgets_its_master(replica: &RedisServer) -> Result<(), Stop> {
-    for _ in looks(1000) {
-        if let Ok(Reply::Text(info)) = replica.try_command(&["INFO", "replication"])
-            && !info.contains("master_link_status:up")
-        {
-            return tell(replica, &["CLIENT", "UNPAUSE"]);
-        }
-        thread::sleep(Duration::from_millis(5));
+    let has_noticed = || {
+        let answer = replica.try_command(&["INFO", "replication"]);
+        matches!(answer, Ok(Reply::Text(info)) if !info.contains("master_link_status:up"))
+    };
+    if !happens_within(Duration::from_secs(5), has_noticed) {
+        return Err(Stop::NotInstalled("a replica does not notice that its master is gone".into()));
     }
-    Err(Stop::NotInstalled("a replica does not notice that its master is gone".into()))
+    tell(replica, &["CLIENT", "UNPAUSE"])
 }
 
 /// Sends a command that the server must accept.
-pub(super) fn tell(server: &RedisServer, words: &[&str]) -> Result<(), Stop> {
+pub(crate) fn tell(server: &RedisServer, words: &[&str]) -> Result<(), Stop> {
     match server.try_command(words)? {
         Reply::Refused(why) => Err(Stop::NotInstalled(why)),
         _ => Ok(()),

@@ -1,8 +1,11 @@
 //! Three ZooKeeper servers.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use fencepost_servers::{Lan, Place, ZooKeeperEnsemble, ZooKeeperServer, looks};
+use fencepost_servers::{Lan, Place, ZooKeeperEnsemble, ZooKeeperServer, happens_within};
 use tokio::runtime::Handle;
 
 use super::{Deployment, ServerFault, Side, move_away, not_possible, numbered, places, split, zookeeper};
@@ -48,14 +51,10 @@ impl Servers {
     /// One that leads and is not this one, who may still think that it does. The others may elect him once more, several times
     /// even, and wait five seconds for him each time.
     fn wait_for_other_than(&self, old: usize) -> Result<(), Stop> {
-        for _ in looks(2000) {
-            let others = (0..).zip(self.ensemble.servers()).filter(|(number, _)| *number != old);
-            if others.into_iter().any(|(_, server)| server.mode().as_deref() == Some("leader")) {
-                return Ok(());
-            }
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        Err(Stop::NotInstalled("the others have elected no leader".into()))
+        let others = || (0..).zip(self.ensemble.servers()).filter(|(number, _)| *number != old);
+        let another_leads = || others().any(|(_, server)| server.mode().as_deref() == Some("leader"));
+        let elected = happens_within(Duration::from_secs(40), another_leads);
+        elected.then_some(()).ok_or_else(|| Stop::NotInstalled("the others have elected no leader".into()))
     }
 }
 

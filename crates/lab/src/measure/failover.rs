@@ -14,7 +14,7 @@ use std::{
 };
 
 use fencepost_core::clock::{BootClock, Clock, Moment};
-use fencepost_servers::{Reply, SentinelSet};
+use fencepost_servers::SentinelSet;
 use redis::{Cmd, FromRedisValue, RedisResult, aio::MultiplexedConnection};
 use tokio::task::JoinSet;
 
@@ -23,7 +23,7 @@ use super::{
     plot::{Plot, Span},
 };
 use crate::{
-    deployment,
+    deployment::{self, takes_nothing, tell},
     scenario::Stop,
     stage::{blocking, panicked, pause},
 };
@@ -163,7 +163,7 @@ async fn trial(load: Load, guard: Guard) -> Result<Trial, Stop> {
     let master = set.master().address();
     if guard == Guard::MinReplicas {
         for setting in [["min-replicas-to-write", "1"], ["min-replicas-max-lag", "1"]] {
-            accepted(set.master().try_command(&["CONFIG", "SET", setting[0], setting[1]])?)?;
+            tell(set.master(), &["CONFIG", "SET", setting[0], setting[1]])?;
         }
     }
     let ended = Arc::new(AtomicBool::new(false));
@@ -214,7 +214,7 @@ fn kill(set: &SentinelSet, lag: Duration) -> Result<Moment, Stop> {
     let (master, replicas) = (set.master(), set.replicas().collect::<Vec<_>>());
     if !lag.is_zero() {
         for replica in &replicas {
-            accepted(replica.try_command(&["CLIENT", "PAUSE", "60000", "WRITE"])?)?;
+            takes_nothing(replica)?;
         }
         std::thread::sleep(lag);
     }
@@ -222,7 +222,7 @@ fn kill(set: &SentinelSet, lag: Duration) -> Result<Moment, Stop> {
     master.kill();
     if !lag.is_zero() {
         for replica in &replicas {
-            accepted(replica.try_command(&["CLIENT", "UNPAUSE"])?)?;
+            tell(replica, &["CLIENT", "UNPAUSE"])?;
         }
     }
     Ok(killed)
@@ -291,13 +291,6 @@ async fn missing(server: SocketAddr, answered: &[Answered]) -> RedisResult<(Vec<
 
 async fn connect(server: SocketAddr) -> RedisResult<MultiplexedConnection> {
     redis::Client::open(format!("redis://{server}"))?.get_multiplexed_async_connection().await
-}
-
-fn accepted(reply: Reply) -> Result<(), Stop> {
-    match reply {
-        Reply::Refused(why) => Err(Stop::NotInstalled(why)),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -139,7 +139,7 @@ pub(super) const KLEPPMANN_PAUSE: Script = Script {
             let (new, waits) = b.begin_to_acquire(TTL, None).await?;
             if !stage.subject.expires() {
                 stage.freed(&old, "broken by force");
-                stage.inflict(ServerFault::Break(LOCK)).await?;
+                stage.inflict(ServerFault::Break).await?;
             }
             waits.done().await?;
             works(&mut b, &new).await?;

@@ -10,7 +10,7 @@ pub(super) use crate::{
     client_process::{ClientProcess, PendingOrder},
     deployment::ServerFault,
     scenario::{NotPlayed, Reached, Script, Setup, Stop, expect, not_played, reached},
-    stage::{LOCK, Stage, THINKS, TTL, pause},
+    stage::{Stage, THINKS, TTL, pause},
     subject::StoreKind::*,
     verdict::Verdict,
 };

@@ -106,6 +106,11 @@ impl Ending {
         Self { answered: true, ..Self::done() }
     }
 
+    /// Itself as an error, unless its exit code is 0.
+    pub(crate) fn or_fail(self) -> Result<(), Self> {
+        if self.exit_code == 0 { Ok(()) } else { Err(self) }
+    }
+
     /// One word and an exit code, nothing to say.
     pub(crate) fn coded(outcome: &str, exit_code: u8) -> Self {
         Self { outcome: outcome.into(), exit_code, ..Self::default() }

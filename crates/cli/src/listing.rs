@@ -182,6 +182,7 @@ async fn look(locks: &fencepost::Locks, name: &LockName) -> Result<LockState, Er
 }
 
 /// Prints an answer in words, or as JSON if that is asked for.
+#[must_use = "the answer may not have been written"]
 pub(crate) fn show<T: serde::Serialize>(global: &Global, answer: &T, in_words: impl FnOnce(&T) -> String) -> Ending {
     if global.json { print_json(answer) } else { crate::print(&in_words(answer)) }
 }

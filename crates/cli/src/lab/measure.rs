@@ -50,6 +50,6 @@ pub(super) fn measure(global: &Global, verb: &Measure) -> Result<Ending, Ending>
     if let Some(out) = &verb.out {
         measured.save(out).map_err(Ending::internal)?;
     }
-    listing::show(global, &measured, |measured| measured.table());
+    listing::show(global, &measured, |measured| measured.table()).or_fail()?;
     Ok(Ending::done())
 }

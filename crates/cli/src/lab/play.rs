@@ -64,10 +64,7 @@ pub(super) fn play(global: &Global, verb: &Run) -> Result<Ending, Ending> {
     let done = played?;
     kept(&done, verb, plan.seed)?;
     if global.json {
-        let printed = listing::print_json(&report::summary(&done));
-        if printed.exit_code != 0 {
-            return Ok(printed);
-        }
+        listing::print_json(&report::summary(&done)).or_fail()?;
     }
     Ok(ending(&done))
 }

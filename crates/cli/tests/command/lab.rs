@@ -99,6 +99,8 @@ fn a_job_that_is_not_idempotent_is_found_by_running_it_twice() {
     let differs = world.finish(&["lab", "twice", "--dir", data, "--", "sh", "-c", "echo 1 >> state"]);
     assert_eq!(differs.code, 41, "{}", differs.stderr);
     assert!(differs.stdout.contains("state: has another content"), "{}", differs.stdout);
+    let mut unwritten = world.command(&["lab", "twice", "--dir", data, "--", "true"]);
+    assert_eq!(unwritten.stdout(fs::File::create("/dev/full").unwrap()).output().unwrap().status.code(), Some(70));
     let failed = world.finish(&["lab", "twice", "--dir", data, "--", "false"]);
     assert_eq!(failed.code, 70, "{}", failed.stderr);
     for (command, code) in [("no-such-command", 127), ("/dev/null", 126)] {

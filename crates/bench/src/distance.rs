@@ -22,7 +22,10 @@ use fencepost::{
     Error, ErrorKind as Kind,
     clock::{BootClock, Clock, Moment},
     error::Operation,
-    url::StoreUrl,
+    url::{
+        StoreUrl,
+        settings::{address, host_and_port},
+    },
 };
 
 /// Puts relays before every server of the store, and answers the URL that leads through them. They end with the process.
@@ -37,7 +40,8 @@ pub(crate) fn put(text: &str, round_trip: Duration) -> Result<String, Error> {
     })?;
     let mut relays = Vec::new();
     for host in url.hosts() {
-        let relay = relay_to(&with_port(host, port), round_trip / 2);
+        let (name, port) = host_and_port(host, port)?;
+        let relay = relay_to(&address(&name, port), round_trip / 2);
         relays.push(relay.map_err(|error| refused(format!("{host} cannot be put at a distance: {error}")))?);
     }
     Ok(through(text, &relays))
@@ -51,12 +55,6 @@ fn default_port(scheme: &str) -> Option<u16> {
         "zookeeper" => Some(2181),
         _ => None,
     }
-}
-
-/// `host` as in a URL: a colon after a bracketed address, or in a name, stands before a port.
-fn with_port(host: &str, default: u16) -> String {
-    let name = host.rsplit_once(']').map_or(host, |(_, behind)| behind);
-    if name.contains(':') { host.to_owned() } else { format!("{host}:{default}") }
 }
 
 /// The URL with other hosts; logins, path and options stay.
@@ -134,10 +132,6 @@ mod tests {
         ] {
             assert_eq!(through(before, &relays), after);
         }
-        assert_eq!(
-            ["h", "h:7", "[::1]", "[::1]:7"].map(|host| with_port(host, 5)),
-            ["h:5", "h:7", "[::1]:5", "[::1]:7"]
-        );
     }
 
     #[test]

@@ -10,7 +10,16 @@ pub(crate) mod postgres;
 pub(crate) mod redis;
 mod zookeeper;
 
-use std::{fmt, future::Future, path::PathBuf, pin::Pin, process::Command};
+use std::{
+    fmt,
+    future::Future,
+    io::{self, Write},
+    net::{TcpStream, ToSocketAddrs},
+    path::PathBuf,
+    pin::Pin,
+    process::Command,
+    time::Duration,
+};
 
 use fencepost::{Error, Namespace, clock::Moment, url::StoreUrl};
 
@@ -188,4 +197,12 @@ pub(crate) fn of<'a>(url: &'a StoreUrl, namespace: &'a Namespace) -> Measuring<'
         };
         Ok((Some(floor), namespace.clone()))
     })
+}
+
+/// All that a server answers to `question`.
+fn answer_of(server: impl ToSocketAddrs, question: &[u8]) -> io::Result<String> {
+    let mut stream = TcpStream::connect(server)?;
+    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+    stream.write_all(question)?;
+    io::read_to_string(stream)
 }

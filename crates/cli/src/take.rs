@@ -8,6 +8,7 @@ use fencepost::{
     clock::{BootClock, Clock, Moment},
     error::{Operation, Retry},
 };
+use fencepost_core::backoff::Backoff;
 
 use crate::{
     arguments::{Global, Taking, Wanted},
@@ -108,12 +109,11 @@ pub(crate) async fn open(
 /// The answer of `call`, which is made again while that can help, the last time at `until`: a server restarts, or has no
 /// connection free.
 pub(crate) async fn insist<T>(until: Moment, call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
-    let mut pause = Duration::from_millis(50);
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
     loop {
         match call().await {
             Err(error) if error.retry() == Retry::Later && BootClock.now() < until => {
-                let again = BootClock.now().after(pause.mul_f64(fastrand::f64().mul_add(0.5, 0.5)));
-                pause = (pause * 2).min(Duration::from_secs(1));
+                let again = BootClock.now().after(backoff.pause());
                 BootClock.sleep_until(again.min(until)).await;
             }
             answer => return answer,

@@ -1,17 +1,12 @@
 //! The floor of etcd: the bare transaction and delete over the same kind of connection.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    process::Command,
-    time::Duration,
-};
+use std::process::Command;
 
 use fencepost::{Error, Namespace, url::StoreUrl};
 use fencepost_etcd::{BareEtcd, EtcdConfig};
 
 use crate::{
-    floor::{Beside, CONFIRMED, Commands, Floor, Measured, THROUGHPUT},
+    floor::{Beside, CONFIRMED, Commands, Floor, Measured, THROUGHPUT, answer_of},
     report::Goal,
     samples::now,
 };
@@ -45,7 +40,8 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     // A member's metrics tell of its own requests; which one the clients are connected to is not known here.
     let only = if let [only] = &config.members[..] { Some(only.clone()) } else { None };
     let count = async move || {
-        let text = only.as_ref().and_then(|member| metrics(member).ok());
+        // A member serves its metrics on the port for clients, unless it was told otherwise.
+        let text = only.as_ref().and_then(|member| answer_of(member, b"GET /metrics HTTP/1.0\r\n\r\n").ok());
         Ok(text.map(|text| read_commands(&text)))
     };
     let endpoints = config.members.join(",");
@@ -88,16 +84,6 @@ fn hand_over(holder: BareEtcd, waiter: BareEtcd, prefix: String) -> Measured {
             }
         }
     })
-}
-
-/// A member serves its metrics on the port for clients, unless it was told otherwise.
-fn metrics(member: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(member)?;
-    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
-    Ok(text)
 }
 
 /// Requests that the server has received, and what its cluster has committed. Messages on an open stream, as that of

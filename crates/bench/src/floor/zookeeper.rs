@@ -2,19 +2,14 @@
 
 mod kazoo;
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    sync::Arc,
-    time::Duration,
-};
+use std::sync::Arc;
 
 use fencepost::{Error, Namespace, url::StoreUrl};
 use fencepost_zookeeper::{BareZooKeeper, ZooKeeperConfig};
 
 use self::kazoo::Kazoo;
 use crate::{
-    floor::{CONFIRMED, Commands, Floor, Measured, THROUGHPUT},
+    floor::{CONFIRMED, Commands, Floor, Measured, THROUGHPUT, answer_of},
     samples::now,
 };
 
@@ -53,7 +48,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     // A server tells of its own requests; which one the clients are connected to is not known here.
     let only = if let [only] = &config.servers[..] { Some(only.clone()) } else { None };
     let count = async move || {
-        let text = only.as_ref().and_then(|(host, port)| figures(host, *port).ok());
+        let text = only.as_ref().and_then(|(host, port)| answer_of((host.as_str(), *port), b"srvr").ok());
         Ok(text.and_then(|text| read_commands(&text)))
     };
     let requests = requests.time_at_most(1.15).throughput_at_least(THROUGHPUT);
@@ -80,16 +75,6 @@ fn hand_over(holder: BareZooKeeper, waiter: BareZooKeeper, container: String) ->
             }
         }
     })
-}
-
-/// What the server says of itself; every server answers this much.
-fn figures(host: &str, port: u16) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect((host, port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-    stream.write_all(b"srvr")?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
-    Ok(text)
 }
 
 /// Requests that the server has received, and transactions, which its ensemble counts.

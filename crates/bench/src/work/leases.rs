@@ -3,12 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost::{
-    Acquired, Efficiency, Error, Lease, Locks,
+    Efficiency, Error, Lease, Locks,
     clock::{self, BootClock},
     store::Store,
 };
 use futures_util::future::join_all;
 
+use super::granted;
 use crate::{
     counted::Counted,
     floor::Commands,
@@ -104,10 +105,7 @@ async fn take(
     while leases.len() < count {
         let names = target.names(TAKERS.min(count - leases.len()));
         for attempt in join_all(names.iter().map(|name| locks.lock(name).ttl(ttl).acquire())).await {
-            // Nobody else uses the name.
-            if let Acquired(lease) = attempt? {
-                leases.push(lease);
-            }
+            leases.push(granted(attempt?)?);
         }
     }
     Ok(leases)

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use fencepost::{Acquired, Error};
+use fencepost::Error;
 
+use super::granted;
 use crate::{
     floor::{Cycle, cycle},
     plan::Work,
@@ -16,13 +17,7 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     let names = target.names(outcome.size);
     let locks = target.client().await?;
     let ours = cycle(async |name, until, samples| {
-        let lock = async || {
-            // Nobody else uses the name.
-            if let Acquired(mut lease) = locks.lock(name).acquire().await? {
-                lease.release().await?;
-            }
-            Ok(())
-        };
+        let lock = async || granted(locks.lock(name).acquire().await?)?.release().await.map(drop);
         samples.fill(until, lock).await
     });
     let floors = target.floor.iter().flat_map(|floor| &floor.cycles);

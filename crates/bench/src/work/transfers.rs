@@ -16,12 +16,12 @@ mod redis;
 
 use std::{cell::Cell, fmt, time::Duration};
 
-use fencepost::{Acquired, Efficiency, Error, Locks, cell::Update, clock::Moment, url::StoreUrl};
+use fencepost::{Efficiency, Error, Locks, cell::Update, clock::Moment, url::StoreUrl};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 pub use self::page::{Page, page};
-use super::broken;
+use super::{broken, granted};
 use crate::{
     floor::{Cycle, Measuring},
     plan::Plan,
@@ -121,20 +121,17 @@ pub(super) async fn measure(
     span: Duration,
 ) -> Result<Outcome, Error> {
     let mut banks = Vec::new();
-    for url in target.urls() {
-        banks.push(opened(url, target).await?);
-    }
-    for accounts in &plan.accounts {
-        let measured = between(target, &banks, outcome.size, *accounts, span / plan.accounts.len() as u32).await;
-        match measured {
-            Ok(transfers) => outcome.transfers.extend(transfers),
-            Err(error) => {
-                tidy(&banks).await.ok(); // what ended the run says more
-                return Err(error);
-            }
+    let measuring = async {
+        for url in target.urls() {
+            banks.push(opened(url, target).await?);
         }
-    }
-    tidy(&banks).await?;
+        for accounts in &plan.accounts {
+            let span = span / plan.accounts.len() as u32;
+            outcome.transfers.extend(between(target, &banks, outcome.size, *accounts, span).await?);
+        }
+        Ok(())
+    };
+    measuring.await.and(tidy(&banks).await)?; // what ended the run says more
     Ok(outcome)
 }
 
@@ -263,9 +260,7 @@ async fn locked(
     accounts: [&str; 2],
     transfer: impl Future<Output = Result<u32, Error>>,
 ) -> Result<u32, Error> {
-    let Acquired(mut both) = locks.several(accounts).acquire().await? else {
-        return Err(broken("a lock was waited for as long as it takes, and not had".into()));
-    };
+    let mut both = granted(locks.several(accounts).acquire().await?)?;
     let moved = transfer.await;
     both.release().await?;
     moved

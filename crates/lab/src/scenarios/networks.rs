@@ -52,8 +52,8 @@ pub(super) const LATE_REPLY: Script = Script {
         "B asks for it when A has its reply",
     ],
     source: "node-redlock issue 296",
-    // Nobody has the lock while A waits for its reply.
-    setup: Setup { idle_limit: LATE.saturating_mul(3), ..Setup::USUAL },
+    // Nobody has the lock while A waits for its replies. On etcd there can be four, since A also needs a session.
+    setup: Setup { idle_limit: LATE.saturating_mul(5), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (File, _) => subject.not_here("there is no network between a directory and its clients"),
         (PostgresSession, _) => {

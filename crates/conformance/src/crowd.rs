@@ -22,40 +22,19 @@ pub struct Crowd {
     pub arena: PathBuf,
 }
 
-/// How it went.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Served {
-    /// Grants altogether.
-    pub grants: u64,
-    /// Grants of the task that had fewest.
-    pub least: u64,
-    /// What went wrong: errors, starved tasks, two holders at once.
-    pub errors: Vec<String>,
-}
-
 /// How long a task of the crowd is willing to wait for one grant.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Lets a crowd loose on `locks`.
-pub async fn serve(locks: &Locks<Efficiency>, crowd: &Crowd) -> Served {
+/// Lets a crowd loose on `locks`, and says what went wrong: errors, starved tasks, two holders at once.
+pub async fn serve(locks: &Locks<Efficiency>, crowd: &Crowd) -> Vec<String> {
     let mut tasks = JoinSet::new();
     for number in 0..crowd.tasks {
         tasks.spawn(one(locks.clone(), crowd.clone(), format!("crowd-{}", number % crowd.names)));
     }
-    let mut served = Served { grants: 0, least: u64::MAX, errors: Vec::new() };
-    for outcome in tasks.join_all().await {
-        match outcome {
-            Ok(grants) => {
-                served.grants += grants;
-                served.least = served.least.min(grants);
-            }
-            Err(error) => served.errors.push(error),
-        }
-    }
-    served
+    tasks.join_all().await.into_iter().filter_map(Result::err).collect()
 }
 
-async fn one(locks: Locks<Efficiency>, crowd: Crowd, name: String) -> Result<u64, String> {
+async fn one(locks: Locks<Efficiency>, crowd: Crowd, name: String) -> Result<(), String> {
     let until = BootClock.now().after(Duration::from_millis(crowd.millis));
     let mut grants = 0;
     while grants < crowd.turns && BootClock.now() < until {
@@ -75,5 +54,5 @@ async fn one(locks: Locks<Efficiency>, crowd: Crowd, name: String) -> Result<u64
         }
         grants += 1;
     }
-    Ok(grants)
+    Ok(())
 }

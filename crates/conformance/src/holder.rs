@@ -25,11 +25,7 @@ use tokio::{
     process::{Child, ChildStdin, ChildStdout, Command},
 };
 
-use crate::{
-    crowd::{Crowd, Served},
-    site::Site,
-    steps::within,
-};
+use crate::{crowd::Crowd, site::Site, steps::within};
 
 /// What the process is told to do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -224,8 +220,8 @@ impl Holder {
         self.hear("worked").await
     }
 
-    /// Lets a crowd loose in it.
-    pub async fn crowd(&mut self, crowd: Crowd) -> Served {
+    /// Lets a crowd loose in it, and says what went wrong.
+    pub async fn crowd(&mut self, crowd: Crowd) -> Vec<String> {
         self.order(&Order::Crowd(crowd)).await;
         self.hear("served the crowd").await
     }

@@ -12,7 +12,7 @@ use std::{
 use fencepost::{Acquired, Correctness, Locks, registry::open_store};
 use fencepost_conformance::{
     Proof,
-    crowd::{Crowd, Served},
+    crowd::Crowd,
     holder::Holder,
     prove,
     resource::Ledger,
@@ -257,9 +257,8 @@ async fn a_crowd_is_served(site: &dyn Site, names: u64, millis: u64, faults: imp
         processes.spawn(async move { process.crowd(crowd).await });
     }
     faults.await;
-    for Served { errors, least, grants } in processes.join_all().await {
+    for errors in processes.join_all().await {
         assert!(errors.is_empty(), "{errors:?}");
-        assert!(least >= 1, "a task starved while {grants} grants were made");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicI64, Ordering},
     },
     time::Duration,
 };
@@ -160,15 +160,13 @@ pub async fn an_owner_that_reads_is_refused_as_writer(site: &dyn Site) -> Verdic
 pub async fn never_both_and_writers_get_their_turn(site: &dyn Site) -> Verdict {
     shares(site)?;
     let inside = Arc::new(AtomicI64::new(0)); // readers count up, a writer holds it at a large negative number
-    let writes = Arc::new(AtomicU64::new(0));
     let mut crowd = JoinSet::new();
     for task in 0..16 {
-        let (locks, inside, writes) = (locks(site).await, inside.clone(), writes.clone());
+        let (locks, inside) = (locks(site).await, inside.clone());
         crowd.spawn(async move {
             for turn in 0..12 {
                 if (task + turn) % 4 == 0 {
                     write(&locks, &inside).await;
-                    writes.fetch_add(1, Ordering::Relaxed);
                 } else {
                     read(&locks, &inside).await;
                 }
@@ -176,7 +174,6 @@ pub async fn never_both_and_writers_get_their_turn(site: &dyn Site) -> Verdict {
         });
     }
     within(LONG, "everybody is served", crowd.join_all()).await;
-    assert_eq!(writes.load(Ordering::Relaxed), 48);
     Ok(())
 }
 

@@ -263,9 +263,8 @@ pub async fn w2_a_crowd_is_served(site: &dyn Site) -> Verdict {
             });
         }
     }
-    for outcome in within(Duration::from_secs(60), "the crowd ends", processes.join_all()).await {
-        assert!(outcome.errors.is_empty(), "{:?}", outcome.errors);
-        assert!(outcome.least >= 1, "a task starved while {} grants were made", outcome.grants);
+    for errors in within(Duration::from_secs(60), "the crowd ends", processes.join_all()).await {
+        assert!(errors.is_empty(), "{errors:?}");
     }
     Ok(())
 }

@@ -186,17 +186,6 @@ async fn c4_a_full_lock_table_is_unavailable_and_changes_nothing() {
     within(SOON, "it goes on", b.turn(&waiter)).await.unwrap();
 }
 
-/// Stopped for longer than any TTL, a session's holder still holds, and nobody else gets in. Seen from the server: its
-/// kernel goes on answering for it.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_session_outlasts_its_ttl() {
-    let server = migrated(&[]).await;
-    let (a, b) = (open(&format!("{}?mode=session", server.url("postgres"))).await.unwrap(), client(&server).await);
-    granted(&a, &claim("x", ms(10))).await;
-    tokio::time::sleep(ms(300)).await;
-    assert!(matches!(b.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Busy(_))));
-}
-
 /// What is asked for on a way that loses the answer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Verb {

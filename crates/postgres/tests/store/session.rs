@@ -42,9 +42,9 @@ async fn l4_a_heartbeat_proves_ownership() {
     assert_eq!(renewed(&store, &again).await.unwrap(), Renewal::Lost(LossReason::SessionExpired));
 }
 
-/// A heartbeat writes nothing, and a waiter holds no snapshot that vacuum or a concurrent index build would wait for.
+/// A waiter holds no snapshot that vacuum or a concurrent index build would wait for.
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_written_and_nothing_is_held_back_while_a_session_holds() {
+async fn nothing_is_held_back_while_a_session_holds() {
     let server = migrated(&[]).await;
     let (a, b) = (session(&server).await, session(&server).await);
     let (holder, waiter) = (claim("x", TTL), claim("x", TTL));

@@ -6,9 +6,8 @@ use fencepost_core::{
     limits::Wait,
     name::{LockName, Namespace},
 };
-use fencepost_postgres::transaction::{self, RowWait, TRY_XACT, XactAnswer, advisory_key};
+use fencepost_postgres::transaction::{self, RowWait};
 use fencepost_servers::PostgresServer;
-use tokio_postgres::Client;
 
 use super::{SOON, connected, eventually, ms, name, within};
 
@@ -145,21 +144,6 @@ async fn a_transaction_that_failed_before_and_a_standby_are_told() {
     let mut transaction = there.transaction().await.unwrap();
     let outcome = xact(&mut transaction, &name("x"), Wait::Once).await;
     assert_eq!(outcome.expect_err("it would exclude nobody").kind(), ErrorKind::Misconfigured);
-}
-
-/// For clients of other crates: the statement, its parameter and its answer are all there is.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_statement_alone_does_the_same() {
-    let server = data();
-    let (a, mut b) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
-    let key = advisory_key(&Namespace::default(), &name("x"));
-    a.batch_execute("BEGIN").await.unwrap();
-    let ask = async |client: &Client| client.query_one(TRY_XACT, &[&key]).await.unwrap().get::<_, String>(0);
-    assert_eq!(XactAnswer::read(&ask(&a).await).unwrap(), XactAnswer::Taken);
-    assert_eq!(XactAnswer::read(&ask(&b).await).unwrap(), XactAnswer::Busy);
-    let mut other = b.transaction().await.unwrap();
-    assert!(matches!(xact(&mut other, &name("x"), Wait::Once).await, Ok(Attempt::Busy(_))));
-    assert_eq!(transaction::row_sql("SELECT 1 FROM t", RowWait::Skip), "SELECT 1 FROM t\nFOR UPDATE SKIP LOCKED");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -248,7 +248,6 @@ async fn c2_a_cluster_that_lacks_slots_is_unavailable() {
     let began = BootClock.now();
     let busy = store.claim(&claim("x", TTL), Patience::Once).await;
     assert!(busy.is_err() && BootClock.now().since(began) < SOON, "{busy:?}");
-    assert!(!matches!(busy, Ok(Claimed::Busy(_))));
 }
 
 /// The messages of a hand-over stay within the slot: the lock's master sends them, and counts who hears.

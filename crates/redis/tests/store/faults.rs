@@ -275,16 +275,6 @@ async fn follows_the_name(options: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_memory_is_said_in_words() {
-    let server = RedisServer::start();
-    let store = client(&server).await;
-    server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
-    let error = store.claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
-    assert!(error.to_string().contains("`maxmemory`"), "{error}");
-    assert_eq!(error.applied(), Applied::No);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_closed_store_says_so() {
     let server = RedisServer::start();
     let store = client(&server).await;

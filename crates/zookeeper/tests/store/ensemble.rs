@@ -88,21 +88,28 @@ async fn without_a_quorum_nothing_moves() {
     let (holder, waiter) = (claim("x", LONG), claim("x", LONG));
     let fence = granted(&store, &holder).await.fence;
     queued(&other, &waiter).await;
+    let patient = open(&ensemble.url()).await.unwrap();
+    take(&patient, "w", LONG).await;
     let alone = ensemble.follower().await;
     let dead: Vec<_> = (0..3).filter(|number| *number != alone).collect();
     dead.iter().for_each(|number| ensemble.servers()[*number].kill());
     let error = store.claim(&claim("y", LONG), Patience::Queue).await.expect_err("nobody can agree");
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(tokio::time::timeout(ms(500), other.turn(&waiter)).await.is_err(), "it waits on");
+    eventually(SOON * 2, "the last one notices", async || ensemble.servers()[alone].mode().is_none()).await;
+    let error = opening::refused(&ensemble.servers()[alone].url()).await;
+    assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("no quorum"), "{error}");
+    let error = opening::refused(&ensemble.url()).await;
+    assert!(error.to_string().contains("no quorum") && error.to_string().contains("refuses"), "{error}");
+    let refused =
+        within(SOON, "the store's own limit ends it", patient.claim(&claim("z", LONG), Patience::Queue)).await;
+    assert_eq!(refused.expect_err("nobody can agree").kind(), ErrorKind::Unavailable);
     for number in &dead {
         let server = &ensemble.servers()[*number];
         std::thread::scope(|scope| drop(scope.spawn(|| server.launch())));
     }
     assert!(ensemble.serves_within(SOON * 4).await);
-    eventually(SOON * 2, "the holder is renewed", async || {
-        matches!(&store.renew(std::slice::from_ref(&holder)).await[0], Ok(Renewal::Renewed { .. }))
-    })
-    .await;
+    renewed_again(&store, &holder, SOON * 2).await;
     store.release(&holder.holding).await.unwrap();
     let next = within(SOON * 2, "the turn comes", async {
         loop {

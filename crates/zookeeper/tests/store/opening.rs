@@ -1,7 +1,7 @@
 //! Bad input, and servers that are not what the URL says: a clear error, soon.
 
-use fencepost_core::{clock::BootClock, clock::Clock, error::ErrorKind};
-use fencepost_servers::{RedisServer, ZooKeeperEnsemble};
+use fencepost_core::error::ErrorKind;
+use fencepost_servers::RedisServer;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -9,7 +9,7 @@ use tokio::{
 
 use super::*;
 
-async fn refused(url: &str) -> Error {
+pub(super) async fn refused(url: &str) -> Error {
     within(SOON + SOON, "opening ends", open(url)).await.expect_err("it must not open")
 }
 
@@ -154,23 +154,4 @@ async fn t3_a_ttl_outside_the_servers_limits_is_granted_as_the_server_has_it() {
         true
     };
     eventually(SOON * 4, "a session of two ticks is seen", lasted).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_quorum_is_said_as_such() {
-    let ensemble = ZooKeeperEnsemble::start(3).await;
-    let store = open(&ensemble.url()).await.unwrap();
-    granted(&store, &claim("x", LONG)).await;
-    let alone = ensemble.follower().await;
-    (0..3).filter(|number| *number != alone).for_each(|number| ensemble.servers()[number].kill());
-    eventually(SOON * 2, "the last one notices", async || ensemble.servers()[alone].mode().is_none()).await;
-    let error = refused(&ensemble.servers()[alone].url()).await;
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(error.to_string().contains("no quorum"), "{error}");
-    let error = refused(&ensemble.url()).await;
-    assert!(error.to_string().contains("no quorum") && error.to_string().contains("refuses"), "{error}");
-    let before = BootClock.now();
-    let error = store.claim(&claim("y", LONG), Patience::Queue).await.expect_err("nobody can agree");
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(BootClock.now().since(before) < SOON, "bounded by the store's own limit");
 }

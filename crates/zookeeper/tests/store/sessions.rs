@@ -169,7 +169,7 @@ async fn t1_heartbeats_keep_belief_ahead() {
 }
 
 #[tokio::test]
-async fn one_session_for_each_ttl_and_none_for_long_without_use() {
+async fn one_session_for_each_ttl_and_none_after_the_close() {
     let place = Place::new();
     let store = place.store().await;
     let connections = || {

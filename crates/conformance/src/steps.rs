@@ -15,7 +15,7 @@ use fencepost_core::{
 use tokio::runtime::{Builder, Runtime};
 
 pub(crate) use self::bare::{
-    claim, claim_as, eventually, granted, ms, name, now, passed, queue, queued, release, renewed, within,
+    answered, claim, claim_as, eventually, granted, ms, name, now, passed, queue, queued, release, renewed, within,
 };
 use crate::site::{self, DoesNotApply, Site, Verdict};
 

@@ -12,7 +12,7 @@ use fencepost_servers::Condition;
 use crate::{
     site::{Site, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, is_busy, locks, locks_at, ms, name,
+        LONG, SHORT, SOON, acquired, answered, claim, eventually, expires, granted, is_busy, locks, locks_at, ms, name,
         nothing_left, queued, release, renewed, store, take, within,
     },
 };
@@ -197,13 +197,8 @@ pub async fn o3_a_release_without_an_answer_is_unknown(site: &dyn Site) -> Verdi
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::Unknown), "{error}");
     network.set(Condition::Fair);
     // A connection that swallowed replies is given up after a few of them; then the answer comes.
-    let mut answer = None;
-    eventually(limit * 2, "a repeated release is answered", async || {
-        answer = lease.release().await.ok();
-        answer.is_some()
-    })
-    .await;
-    assert!(matches!(answer, Some(Release::Released | Release::AlreadyExpired)), "{answer:?}");
+    let answer = answered(limit * 2, "a repeated release is answered", async || lease.release().await).await;
+    assert!(matches!(answer, Release::Released | Release::AlreadyExpired), "{answer:?}");
     Ok(())
 }
 

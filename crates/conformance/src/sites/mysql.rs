@@ -92,17 +92,7 @@ impl Site for MysqlSite {
                 }
                 Tampering::PlantForeign(name) => {
                     // The table may not be there yet.
-                    drop(
-                        fencepost::registry::open_store(
-                            &self.url(),
-                            self.namespace(),
-                            fencepost::clock::BootClock::shared(),
-                        )
-                        .await
-                        .expect("the store opens")
-                        .inspect(None)
-                        .await,
-                    );
+                    drop(crate::steps::store(self).await.inspect(None).await);
                     self.server.sql(&format!(
                         "REPLACE INTO fencepost_locks (namespace, name, version, served, fence, others) \
                          VALUES ('{}', '{name}', 1, 1, 1, 'foreign')",

@@ -124,6 +124,19 @@ pub(crate) async fn within<T>(limit: Duration, what: &str, future: impl Future<O
     tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("within {limit:?}: {what}"))
 }
 
+/// Asks until the store has recovered from a fault.
+pub(crate) async fn answered<T>(limit: Duration, what: &str, mut ask: impl AsyncFnMut() -> Result<T, Error>) -> T {
+    let asking = async {
+        loop {
+            match ask().await {
+                Ok(answer) => break answer,
+                Err(_) => tokio::time::sleep(ms(10)).await,
+            }
+        }
+    };
+    within(limit, what, asking).await
+}
+
 /// Waits until the client has a new connection to a server that was restarted.
 pub(crate) async fn answers_again(store: &Arc<impl Store + ?Sized>) {
     eventually(Duration::from_secs(30), "the store answers again", async || store.inspect(None).await.is_ok()).await;

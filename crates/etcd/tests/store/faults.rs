@@ -30,7 +30,7 @@ async fn a_leader_that_freezes_is_left() {
     granted_again(&a, &other, FAILOVER).await;
     assert!(losses.try_recv().is_err(), "a change of the leader is no loss");
     assert!(!turn.is_finished(), "the lock is still held");
-    within(FAILOVER, "it is given back", async { while a.release(&held.holding).await.is_err() {} }).await;
+    answered(FAILOVER, "it is given back", async || a.release(&held.holding).await).await;
     let grant = match within(FAILOVER, "the turn comes", turn).await.unwrap() {
         Ok(grant) => grant,
         // As the client does: the same claim again.
@@ -175,7 +175,7 @@ async fn a_claim_that_is_carried_out_late_has_no_effect() {
         join_all(releases).await;
         cluster.resume(follower);
         for claim in &late {
-            within(FAILOVER, "it is given back", async { while store.release(&claim.holding).await.is_err() {} }).await;
+            answered(FAILOVER, "it is given back", async || store.release(&claim.holding).await).await;
         }
         // Whatever was still in its sockets has been carried out by now.
         sleep(&BootClock, ms(500)).await;
@@ -239,7 +239,7 @@ async fn c1_a_claim_that_the_network_holds_up_has_no_effect() {
     assert_eq!([a.unwrap_err().applied(), b.unwrap_err().applied()], [Applied::Unknown; 2]);
     network.set(Condition::Fair);
     for claim in [&once, &queued] {
-        within(SOON, "it is given back", async { while store.release(&claim.holding).await.is_err() {} }).await;
+        answered(SOON, "it is given back", async || store.release(&claim.holding).await).await;
     }
     sleep(&BootClock, late + ms(1000)).await;
     let left = client(&cluster).await.inspect(None).await.unwrap();
@@ -258,7 +258,7 @@ async fn c1_a_removal_that_is_carried_out_late_takes_no_later_claim() {
     let sent = BootClock.now();
     assert_eq!(store.release(&first.holding).await.unwrap_err().applied(), Applied::Unknown);
     network.set(Condition::Fair);
-    within(SOON, "it is given back", async { while store.release(&first.holding).await.is_err() {} }).await;
+    answered(SOON, "it is given back", async || store.release(&first.holding).await).await;
     let second = claim("x", TTL);
     within(SOON, "it is free", async {
         while !matches!(store.claim(&second, Patience::Once).await, Ok(Claimed::Granted(_))) {}

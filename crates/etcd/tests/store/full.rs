@@ -32,13 +32,8 @@ async fn what_is_held_is_renewed_and_given_back_on_a_full_server() {
     network.set(Condition::Cut);
     cluster.fill().unwrap();
     network.set(Condition::Fair);
-    let mut released = None;
-    eventually(SOON, "the client connects again", async || {
-        released = ours.release(&unclear.holding).await.ok();
-        released.is_some()
-    })
-    .await;
-    assert_eq!(released, Some(Release::Released));
+    let released = answered(SOON, "the client connects again", async || ours.release(&unclear.holding).await).await;
+    assert_eq!(released, Release::Released);
     assert!(other.inspect(Some(&name("unclear"))).await.unwrap().is_empty());
     // For longer than the TTL, in which what was not given back would end the session.
     let until = BootClock.now().after(SOME + ms(2000));

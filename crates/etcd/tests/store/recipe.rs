@@ -1,10 +1,8 @@
 //! Beside `etcdctl lock`, the real one.
 
 use std::{
-    fmt::Write,
     io::{BufRead, BufReader},
     process::Stdio,
-    sync::Mutex,
 };
 
 use fencepost_core::{
@@ -118,45 +116,16 @@ async fn names_below_a_name_and_strays_do_not_block_us() {
     assert_eq!(listed, ["a", "a/b"]);
 }
 
-/// The warnings of this thread.
-#[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<String>>);
-
-impl tracing::field::Visit for Warnings {
-    fn record_debug(&mut self, _: &tracing::field::Field, value: &dyn std::fmt::Debug) {
-        writeln!(self.0.lock().unwrap(), "{value:?}").unwrap();
-    }
-}
-
-impl tracing::Subscriber for Warnings {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        *metadata.level() == tracing::Level::WARN
-    }
-
-    fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
-        tracing::span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &tracing::span::Id, _: &tracing::span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &tracing::span::Id, _: &tracing::span::Id) {}
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        event.record(&mut self.clone());
-    }
-
-    fn enter(&self, _: &tracing::span::Id) {}
-
-    fn exit(&self, _: &tracing::span::Id) {}
-}
-
 #[tokio::test]
 async fn a_client_with_another_layout_is_warned() {
     let cluster = EtcdCluster::start(1);
     let (fenceposts, etcds) = (cluster.url(), format!("{}?recipe=etcd", cluster.url()));
-    let warnings = Warnings::default();
-    let _hears = tracing::subscriber::set_default(warnings.clone());
     for (first, second) in [(&fenceposts, &etcds), (&etcds, &fenceposts)] {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber =
+            tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(log.reopen().unwrap());
+        let _hears = tracing::subscriber::set_default(subscriber.finish());
+        let warnings = || std::fs::read_to_string(log.path()).unwrap();
         let store = open(first).await.unwrap();
         let held = take(&store, "nightly/report", TTL).await;
         // Of its own layout it is told nothing.
@@ -164,12 +133,11 @@ async fn a_client_with_another_layout_is_warned() {
             open(first).await.unwrap().claim(&claim("x", TTL), Patience::Once).await,
             Ok(Claimed::Granted(_))
         ));
-        assert_eq!(*warnings.0.lock().unwrap(), "");
+        assert_eq!(warnings(), "");
         let _other = open(second).await.unwrap();
-        eventually(SOON, "a warning", async || warnings.0.lock().unwrap().contains("nightly/report")).await;
-        assert!(warnings.0.lock().unwrap().contains("recipe"));
+        eventually(SOON, "a warning", async || warnings().contains("nightly/report")).await;
+        assert!(warnings().contains("recipe"));
         cluster.etcdctl(&["del", "--prefix", "fencepost/"]);
         release(&store, &held).await;
-        warnings.0.lock().unwrap().clear();
     }
 }

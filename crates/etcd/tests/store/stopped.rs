@@ -53,7 +53,7 @@ async fn c2_a_frozen_server_costs_the_limit_at_each_call() {
     cluster.resume(0);
     // What it took or gave back while nobody heard the answer is cleared up by the same owner values.
     for claim in [&lost, &held, &queued] {
-        within(SOON * 2, "it answers again", async { while store.release(&claim.holding).await.is_err() {} }).await;
+        answered(SOON * 2, "it answers again", async || store.release(&claim.holding).await).await;
     }
     eventually(SOON * 2, "nothing is left", async || {
         store.inspect(None).await.is_ok_and(|locks| locks.iter().all(|lock| lock.name == name("z")))

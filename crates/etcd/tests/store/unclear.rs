@@ -66,13 +66,7 @@ async fn c2_a_claim_whose_connection_breaks_is_of_unknown_outcome() {
             let done = async || broken.on("x").await == (1, 0);
             broken.unanswered(&format!("{mode:?}, {patience:?}"), broken.ours.claim(&claim, patience), done).await;
             // As the client does: the same claim again answers as the first one did, or it is given back.
-            let again = within(SOON * 2, "an answer", async {
-                loop {
-                    if let Ok(claimed) = broken.ours.claim(&claim, patience).await {
-                        return claimed;
-                    }
-                }
-            });
+            let again = answered(SOON * 2, "an answer", async || broken.ours.claim(&claim, patience).await);
             assert!(matches!(again.await, Claimed::Granted(_)));
             assert_eq!(release(&broken.ours, &claim).await, Release::Released);
             assert_eq!(broken.on("x").await, (0, 0));
@@ -82,7 +76,7 @@ async fn c2_a_claim_whose_connection_breaks_is_of_unknown_outcome() {
     let (holder, waiter) = (take(&broken.ours, "x", TTL).await, claim("x", TTL));
     let done = async || broken.on("x").await == (1, 1);
     broken.unanswered("a place in the queue", broken.ours.claim(&waiter, Patience::Queue), done).await;
-    within(SOON * 2, "it is given back", async { while broken.ours.release(&waiter.holding).await.is_err() {} }).await;
+    answered(SOON * 2, "it is given back", async || broken.ours.release(&waiter.holding).await).await;
     assert_eq!(broken.on("x").await, (1, 0));
     release(&broken.looks_on, &holder).await;
 }
@@ -109,13 +103,7 @@ async fn c2_a_release_whose_connection_breaks_is_of_unknown_outcome() {
     let held = take(&broken.ours, "x", TTL).await;
     let done = async || broken.on("x").await == (0, 0);
     broken.unanswered("a release", broken.ours.release(&held.holding), done).await;
-    let again = within(SOON * 2, "an answer", async {
-        loop {
-            if let Ok(answer) = broken.ours.release(&held.holding).await {
-                return answer;
-            }
-        }
-    });
+    let again = answered(SOON * 2, "an answer", async || broken.ours.release(&held.holding).await);
     assert!(matches!(again.await, Release::AlreadyExpired | Release::Released));
 }
 

@@ -10,8 +10,8 @@ use fencepost_core::{
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{
-    SOON, TTL, answers_again, claim, claim_as, client, eventually, granted, ms, name, open, queue, release, take,
-    within,
+    SOON, TTL, answers_again, claim, claim_as, client, eventually, granted, granted_again, ms, name, open, queue,
+    release, take, within,
 };
 
 /// Each of these settings breaks programs that depend on the default.
@@ -368,9 +368,7 @@ async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
         .sql("SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'INSERT%' OR info LIKE 'UPDATE%'");
     assert!((1..=12).contains(&waiting[0].parse().unwrap()), "{waiting:?}");
     server.sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF");
-    let again = claim("x", TTL);
-    let is_granted = async || matches!(store.claim(&again, Patience::Once).await, Ok(Claimed::Granted(_)));
-    eventually(SOON, "the client takes locks again", is_granted).await;
+    granted_again(&store, &claim("x", TTL), SOON).await;
 }
 
 /// Debian's server without its extras lacks these plugins. So a script plays the first steps of the login.

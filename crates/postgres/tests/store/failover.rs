@@ -7,7 +7,10 @@ use fencepost_core::{
 };
 use fencepost_servers::{PgBouncer, PostgresServer};
 
-use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, ms, open, queued, renewed, within};
+use super::{
+    SOON, TTL, answered, claim, client, config, eventually, granted, granted_again, migrated, ms, open, queue, renewed,
+    renewed_again, within,
+};
 
 /// A client of both, whichever takes writes.
 fn both(primary: &PostgresServer, standby: &PostgresServer) -> String {
@@ -53,13 +56,8 @@ async fn f1_fences_rise_over_a_failover_that_lost_grants() {
     primary.kill();
     standby.promote();
     // The grant is lost with the primary, and its holder hears of it at the first word from the new one.
-    let mut answer = None;
-    eventually(SOON, "the new primary answers", async || {
-        answer = renewed(&store, &lost).await.ok();
-        answer.is_some()
-    })
-    .await;
-    assert_eq!(answer, Some(Renewal::Lost(LossReason::Deleted)));
+    let answer = answered(SOON, "the new primary answers", async || renewed(&store, &lost).await).await;
+    assert_eq!(answer, Renewal::Lost(LossReason::Deleted));
     let next = take("x").await;
     assert!(next > last, "fence {next} after {last}");
     assert!(take("never seen before").await > last, "new names begin above as well");
@@ -76,11 +74,7 @@ async fn w1_a_waiter_outlives_an_asynchronous_failover_that_lost_its_place() {
     cut_off(&standby);
     let (holder, waiter) = (claim("x", TTL), claim("x", TTL));
     let before = granted(&a, &holder).await;
-    queued(&b, &waiter).await;
-    let turn = tokio::spawn({
-        let (b, waiter) = (b.clone(), waiter.clone());
-        async move { b.turn(&waiter).await }
-    });
+    let turn = queue(&b, &waiter).await;
     primary.wait_for("SELECT count(*) = 1 FROM fencepost.claims WHERE client IS NOT NULL");
     primary.kill();
     standby.promote();
@@ -119,23 +113,11 @@ async fn holders_and_waiters_outlive_a_synchronous_failover() {
     let (a, b, c) = (open(&url).await.unwrap(), open(&url).await.unwrap(), open(&url).await.unwrap());
     let (holder, first, second) = (claim("x", TTL), claim("x", TTL), claim("x", TTL));
     let before = granted(&a, &holder).await;
-    queued(&b, &first).await;
-    queued(&c, &second).await;
-    let first_turn = tokio::spawn({
-        let (b, first) = (b.clone(), first.clone());
-        async move { b.turn(&first).await }
-    });
-    let second_turn = tokio::spawn({
-        let (c, second) = (c.clone(), second.clone());
-        async move { c.turn(&second).await }
-    });
+    let (first_turn, second_turn) = (queue(&b, &first).await, queue(&c, &second).await);
     standby.wait_for("SELECT count(*) = 2 FROM fencepost.claims"); // a place reaches the disk a moment later
     primary.kill();
     standby.promote();
-    eventually(SOON, "the holder is renewed by the new primary", async || {
-        matches!(renewed(&a, &holder).await, Ok(Renewal::Renewed { .. }))
-    })
-    .await;
+    renewed_again(&a, &holder, SOON).await;
     // Both listen there again, so that the first come is served first.
     standby.wait_for(
         "SELECT count(*) = 2 FROM fencepost.claims JOIN pg_locks ON objid::bigint = client AND classid = 'fencepost.locks'::regclass",
@@ -183,10 +165,7 @@ async fn t1_a_commit_that_its_standby_did_not_confirm_is_no_grant() {
     // The same claim again finds its record, and is granted once the standby has it too.
     standby.launch();
     for (store, unsure) in stores.iter().zip(&claims) {
-        eventually(SOON * 2, "the standby is back", async || {
-            matches!(store.claim(unsure, Patience::Once).await, Ok(Claimed::Granted(_)))
-        })
-        .await;
+        granted_again(store, unsure, SOON * 2).await;
     }
 }
 
@@ -295,6 +274,5 @@ async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_wr
     new.promote();
     let told = within(SOON * 2, "the holder is told", lost.recv()).await;
     assert_eq!(told, Some((*holder.owner(), LossReason::SessionExpired)));
-    let claims = async || matches!(store.claim(&claim("y", TTL), Patience::Once).await, Ok(Claimed::Granted(_)));
-    eventually(SOON * 2, "the client takes locks on the new primary", claims).await;
+    granted_again(&store, &claim("y", TTL), SOON * 2).await;
 }

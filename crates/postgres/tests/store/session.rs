@@ -11,8 +11,8 @@ use fencepost_postgres::PostgresStore;
 use fencepost_servers::PostgresServer;
 
 use super::{
-    SOON, TTL, claim, claim_as, client, config, connected, eventually, granted, losses, migrated, ms, name, open,
-    queued, release, renewed, take, within,
+    SOON, TTL, claim, claim_as, client, config, connected, eventually, granted, granted_again, losses, migrated, ms,
+    name, open, queue, queued, release, renewed, take, within,
 };
 
 async fn session(server: &PostgresServer) -> Arc<PostgresStore> {
@@ -49,11 +49,7 @@ async fn nothing_is_held_back_while_a_session_holds() {
     let (a, b) = (session(&server).await, session(&server).await);
     let (holder, waiter) = (claim("x", TTL), claim("x", TTL));
     granted(&a, &holder).await;
-    queued(&b, &waiter).await;
-    let turn = tokio::spawn({
-        let (b, waiter) = (b.clone(), waiter.clone());
-        async move { b.turn(&waiter).await }
-    });
+    let turn = queue(&b, &waiter).await;
     server.sql("postgres", "CREATE TABLE data (id integer); INSERT INTO data VALUES (1)");
     let waiting = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'fencepost %' \
                    AND (state = 'idle in transaction' OR wait_event_type = 'Lock')";
@@ -97,10 +93,7 @@ async fn a_session_that_ended_stays_ended() {
     end_sessions(&server);
     // The next claim waits for the new session.
     let other = claim("y", TTL);
-    eventually(SOON, "a new session", async || {
-        matches!(store.claim(&other, Patience::Once).await, Ok(Claimed::Granted(_)))
-    })
-    .await;
+    granted_again(&store, &other, SOON).await;
     assert_eq!(renewed(&store, &lost).await.unwrap(), Renewal::Lost(LossReason::SessionExpired));
     let next = client(&server).await;
     granted(&next, &claim("x", TTL)).await;
@@ -169,10 +162,7 @@ async fn a_number_that_another_program_has_locked_is_passed_over() {
     assert!(matches!(renewed(&second, &mine).await, Ok(Renewal::Renewed { .. })));
     assert!(matches!(second.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Busy(_))));
     first.close().await;
-    eventually(SOON, "the first session's lock comes free", async || {
-        matches!(second.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Granted(_)))
-    })
-    .await;
+    granted_again(&second, &claim("x", TTL), SOON).await;
 }
 
 /// A session's number is written. Somebody's forgotten transaction keeps it from being given, for a bounded time, and is named.
@@ -204,11 +194,7 @@ async fn l4_a_look_that_failed_ends_no_session() {
     granted(&a, &mine).await;
     granted(&b, &others).await; // by a session, so that who waits looks often
     queued(&a, &wanted).await;
-    let administrator = server.administrator();
-    let locking = std::thread::spawn(move || {
-        administrator.sql("postgres", "BEGIN; LOCK TABLE fencepost.claims; SELECT pg_sleep(3.5); COMMIT")
-    });
-    locking.join().unwrap();
+    server.sql("postgres", "BEGIN; LOCK TABLE fencepost.claims; SELECT pg_sleep(3.5); COMMIT");
     assert!(told.try_recv().is_err(), "nothing was lost");
     super::renewed_again(&a, &mine, SOON).await;
     b.release(&others.holding).await.unwrap();

@@ -15,8 +15,8 @@ use fencepost_servers::{ClusterSet, RedisServer, sentinel_naming};
 use futures_util::FutureExt;
 
 use super::{
-    SOON, claim, claim_as, eventually, is_renewed, ms, name, open as open_single, queue, release, renewed,
-    renewed_again, take, within,
+    SOON, answered, claim, claim_as, eventually, granted_again, is_renewed, ms, name, open as open_single, queue,
+    release, renewed, renewed_again, take, within,
 };
 
 const TTL: Duration = Duration::from_secs(60);
@@ -52,9 +52,7 @@ async fn nodes_without_a_host_name_are_found_by_their_addresses() {
     }
     set.fail_over(set.slot_of("x"));
     // A redirection to `?` names no node, and the node that the client asks may not know the new master yet.
-    let wanted = claim("x", TTL);
-    let granted = async || matches!(store.claim(&wanted, Patience::Once).await, Ok(Claimed::Granted(_)));
-    super::steps::eventually(SOON, "the new master grants", granted).await;
+    granted_again(&store, &claim("x", TTL), SOON).await;
 }
 
 /// One key after another is at the old master, on its way, and at the new one, which the map of no client knows yet.
@@ -350,7 +348,7 @@ async fn r1_renewals_alone_find_the_successor_of_a_frozen_master() {
     let store = open(&format!("{}?timeout=60s", set.url())).await.unwrap();
     let mine = take(&store, "x", ms(2000)).await;
     set.master_of(set.slot_of("x")).freeze();
-    within(FAILOVER, "the new master answers", async { while renewed(&store, &mine).await.is_err() {} }).await;
+    answered(FAILOVER, "the new master answers", async || renewed(&store, &mine).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,7 @@ use fencepost_core::{
 use fencepost_servers::{Condition, Network, RedisServer};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{SOON, TTL, claim, client, ms, name, open, queue, release, take, within};
+use super::{SOON, TTL, answered, claim, client, ms, name, open, queue, release, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_that_the_server_forgot_is_built_again() {
@@ -92,12 +92,7 @@ async fn c2_a_frozen_server_costs_the_limit_and_the_outcome_is_unknown() {
     assert_eq!((error.retry(), error.applied()), (Retry::Later, Applied::Unknown), "the client tries again: {error}");
     server.thaw();
     // What it took while nobody heard the answer is given back by its owner value.
-    let given_back = async {
-        while store.release(&lost.holding).await.is_err() {
-            fencepost_core::clock::sleep(&BootClock, ms(50)).await;
-        }
-    };
-    within(SOON, "the server answers again", given_back).await;
+    answered(SOON, "the server answers again", async || store.release(&lost.holding).await).await;
     take(&store, "x", TTL).await;
 }
 

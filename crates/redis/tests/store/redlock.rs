@@ -18,7 +18,7 @@ use fencepost_redis::redlock::{RedlockConfig, RedlockStore};
 use fencepost_servers::{Condition, Network, RedisServer, Reply};
 use tokio::task::JoinSet;
 
-use super::{SOON, claim, eventually, eventually_async, is_renewed, ms, renewed, within};
+use super::{SOON, claim, eventually, eventually_async, is_renewed, ms, renewed, renewed_again, within};
 
 /// A TTL that outlasts the test.
 const LONG: Duration = Duration::from_secs(60);
@@ -210,8 +210,7 @@ async fn c2_a_majority_that_is_away_is_named() {
     servers[..3].iter().for_each(RedisServer::launch);
     eventually_async(SOON, "they are found again", async || is_granted(&once(&store, &refused).await)).await;
     // One of the three may be in the pause after a vain try to connect.
-    let renewed = async || matches!(store.renew(std::slice::from_ref(&held)).await[..], [Ok(Renewal::Renewed { .. })]);
-    eventually_async(SOON, "three of five have kept it", renewed).await;
+    renewed_again(&store, &held, SOON).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

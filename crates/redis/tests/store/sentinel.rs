@@ -14,7 +14,7 @@ use fencepost_redis::{RedisStore, SentinelConfig};
 use fencepost_servers::{RedisServer, SERVICE, SentinelSet, sentinel_naming};
 use futures_util::future::join_all;
 
-use super::{SOON, claim, eventually, ms, open as open_single, queue, release, renewed, take, within};
+use super::{SOON, answered, claim, eventually, ms, open as open_single, queue, release, renewed, take, within};
 
 /// Longer than a failover takes on a loaded machine.
 const TTL: Duration = Duration::from_secs(60);
@@ -328,8 +328,7 @@ async fn r1_claims_that_queued_for_a_frozen_master_delay_no_renewal_at_the_new_o
         tokio::spawn(async move { store.claim(&claim(&number.to_string(), TTL), Patience::Once).await });
     }
     set.await_other_master(old.address());
-    let answered = async { while renewed(&store, &held).await.is_err() {} };
-    within(FAILOVER * 2, "an answer of the new master", answered).await;
+    answered(FAILOVER * 2, "an answer of the new master", async || renewed(&store, &held).await).await;
     old.thaw();
 }
 

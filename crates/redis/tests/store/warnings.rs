@@ -1,17 +1,12 @@
 //! What is said in the log, to people who would otherwise never hear of it.
 
-use std::{
-    io::{self, Write},
-    sync::{Arc, Mutex, MutexGuard},
-};
-
 use fencepost_core::{
     claim::{Patience, Release, Renewal},
     error::{Applied, ErrorKind},
     store::Store,
 };
 use fencepost_servers::{ClusterSet, RedisServer, SentinelSet, sentinel_naming};
-use tracing_subscriber::fmt::MakeWriter;
+use tempfile::NamedTempFile;
 
 use super::{
     SOON, TTL, claim, client, cluster, eventually, eventually_async, open, queue, redlock, release, sentinel, take,
@@ -19,42 +14,22 @@ use super::{
 };
 
 /// The log of this thread, and so of everything that runs on a runtime of one thread.
-#[derive(Clone, Debug, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+struct Log(NamedTempFile);
 
 impl Log {
     fn begin() -> (Self, tracing::subscriber::DefaultGuard) {
-        let log = Self::default();
-        let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(log.clone()).finish();
-        (log, tracing::subscriber::set_default(subscriber))
+        let file = NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap()).finish();
+        (Self(file), tracing::subscriber::set_default(subscriber))
     }
 
-    fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().unwrap()
+    fn text(&self) -> String {
+        std::fs::read_to_string(self.0.path()).unwrap()
     }
 
     /// How many lines warn with these words.
     fn warnings(&self, words: &str) -> usize {
-        let text = String::from_utf8(self.bytes().clone()).unwrap();
-        text.lines().filter(|line| line.contains("WARN") && line.contains(words)).count()
-    }
-}
-
-impl Write for &Log {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.bytes().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for Log {
-    type Writer = &'a Log;
-
-    fn make_writer(&'a self) -> &'a Log {
-        self
+        self.text().lines().filter(|line| line.contains("WARN") && line.contains(words)).count()
     }
 }
 
@@ -179,7 +154,7 @@ async fn masters_of_a_cluster_that_are_away_are_named() {
     // A second is enough for its replica to take over, on a machine that lets us look later than that.
     let replaced = set.masters().any(|master| master.address() == set.nodes()[3].address());
     set.nodes()[0].thaw();
-    assert!(named || replaced, "{log:?}");
+    assert!(named || replaced, "{}", log.text());
 }
 
 #[tokio::test]

@@ -80,15 +80,8 @@ async fn l1_one_session_lost_is_every_lock_on_it_lost() {
         assert!(lost.insert(owner), "once each");
     }
     assert!(!lost.contains(elsewhere.owner()), "another TTL is another session");
-    let renewed = within(SOON * 2, "an answer", async {
-        loop {
-            // The client may still be connecting again.
-            if let Ok(answer) = store.renew(std::slice::from_ref(&claims[0])).await.remove(0) {
-                return answer;
-            }
-            tokio::time::sleep(ms(10)).await;
-        }
-    });
+    // The client may still be connecting again.
+    let renewed = answered(SOON * 2, "an answer", async || steps::renewed(&store, &claims[0]).await);
     assert!(matches!(renewed.await, Renewal::Lost(_)));
     // And the same client goes on.
     let again = claim("0", ttl);
@@ -99,14 +92,7 @@ async fn l1_one_session_lost_is_every_lock_on_it_lost() {
 /// What a renewal counts from, and for how long; `None` for one that is lost. On a busy machine one may come to nothing, which
 /// a watchdog would repeat as well.
 async fn renewed(store: &Arc<ZooKeeperStore>, holder: &Arc<Claim>) -> Option<(Moment, Duration)> {
-    let repeated = async {
-        loop {
-            if let Ok(renewal) = store.renew(std::slice::from_ref(holder)).await.remove(0) {
-                return renewal;
-            }
-        }
-    };
-    match within(SOON * 2, "a renewal is answered", repeated).await {
+    match answered(SOON * 2, "a renewal is answered", async || steps::renewed(store, holder).await).await {
         Renewal::Renewed { counted_from, ttl } => Some((counted_from.moment(), ttl)),
         Renewal::Lost(_) => None,
     }
@@ -122,10 +108,7 @@ async fn t1_belief_ends_before_the_lock_passes_on() {
     while rounds < 5 {
         network.set(Condition::Fair);
         let (holder, waiter) = (claim("x", ms(1000)), claim("x", LONG));
-        eventually(SOON, "it is granted", async || {
-            matches!(store.claim(&holder, Patience::Once).await, Ok(Claimed::Granted(_)))
-        })
-        .await;
+        granted_again(&store, &holder, SOON).await;
         queued(&other, &waiter).await;
         let silencing = async {
             // Whatever of a heartbeat is under way by then.

@@ -19,6 +19,7 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -187,10 +188,14 @@ pub(crate) fn is_alive(ticket: &Path) -> Result<bool, Failure> {
     }
 }
 
-/// Whether the owner of the ticket lives; a dead one's ticket is removed.
+/// Whether the owner of the ticket lives. Removes a dead owner's ticket if this user may.
 pub(crate) fn lives(ticket: &Path) -> Result<bool, Failure> {
     if is_alive(ticket)? {
         return Ok(true);
+    }
+    // Closing a file that was open for writing is an event, which would wake this waiter again and again (W1).
+    if !may_remove(ticket) {
+        return Ok(false);
     }
     // For writing: NFS gives an exclusive lock to nobody else.
     let Some(file) = files::open(ticket)? else { return Ok(false) };
@@ -200,12 +205,20 @@ pub(crate) fn lives(ticket: &Path) -> Result<bool, Failure> {
     }
     if inode_at(ticket)? == Some(inode_of(&file, ticket)?) {
         match rustix::fs::unlink(ticket) {
-            // In a sticky directory only its own user may remove it. The owner is dead all the same.
+            // The owner is dead, also if this user may not remove its ticket.
             Ok(()) | Err(Errno::NOENT | Errno::PERM | Errno::ACCESS) => {}
             Err(errno) => return Err(Failure::system("removing", ticket)(errno)),
         }
     }
     Ok(false)
+}
+
+/// In a sticky directory, only the file's user, the directory's user and root may remove a file.
+fn may_remove(file: &Path) -> bool {
+    let (Ok(found), Some(Ok(above))) = (fs::symlink_metadata(file), file.parent().map(fs::metadata)) else {
+        return true;
+    };
+    above.mode() & 0o1000 == 0 || [0, found.uid(), above.uid()].contains(&rustix::process::geteuid().as_raw())
 }
 
 /// The live waiters, first come first, and the lock that they wait for. Changes nothing.

@@ -77,6 +77,10 @@ impl Doer {
         Self { child, _input: input, output }
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Waits until it says `word` on a line of its own.
     pub(crate) fn await_word(&mut self, word: &str) {
         while self.await_line(word) != word {}

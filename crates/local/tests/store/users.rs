@@ -5,6 +5,7 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
 use fencepost_core::{
@@ -182,6 +183,44 @@ async fn w1_a_dead_waiter_of_another_user_blocks_nobody() {
     // Nor does what the two dead ones left keep a newcomer out.
     let mut newcomer = Doer::start(&executable, Some(SOMEBODY_ELSE), TEST, "take", &locks);
     newcomer.await_word("granted");
+}
+
+#[tokio::test]
+async fn w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake() {
+    const TEST: &str = "users::w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake";
+    let permits = |count| {
+        let want = Want { name: LockName::new("x").unwrap(), mode: Mode::Permits { count, of: 2 } };
+        Claim { holding: Holding::one(want, Owner::random().unwrap()), ..claim("x") }
+    };
+    if let Some((task, directory)) = task() {
+        let (store, wanted) = (open(&directory).unwrap(), permits(task.parse().unwrap()));
+        if let Claimed::Queued(_) = store.claim(&wanted, Patience::Queue).await.unwrap() {
+            say("queued");
+            within(store.turn(&wanted)).await.unwrap();
+        }
+        say("granted");
+        return std::future::pending().await;
+    }
+    if !rustix::process::geteuid().is_root() {
+        return skip(TEST, "only root can act as several users");
+    }
+    let scene = Scene::new();
+    let executable = executable_for_all(&scene);
+    let locks = installed(&scene, 0o1777, None);
+
+    let (store, held) = (open(&locks).unwrap(), permits(1));
+    granted(&store, &held).await;
+    let mut dies = Doer::start(&executable, Some(SOMEBODY), TEST, "1", &locks);
+    dies.await_word("granted");
+    dies.kill();
+    let mut waits = Doer::start(&executable, Some(SOMEBODY_ELSE), TEST, "2", &locks);
+    waits.await_word("queued");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let counts = fs::read_to_string(format!("/proc/{}/io", waits.pid())).unwrap();
+    let reads: u32 = counts.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap();
+    assert!(reads < 200, "{reads} reads");
+    store.release(&held.holding).await.unwrap();
+    waits.await_word("granted");
 }
 
 async fn wait_as_another_user(task: &str, directory: &Path) {

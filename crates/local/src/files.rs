@@ -115,6 +115,10 @@ pub(crate) fn write_locked(
     let file = loop {
         match (rustix::fs::open(path, flags, mode), path.parent()) {
             (Ok(file), _) => break file,
+            // A link that leads nowhere takes the directory's place for ever.
+            (Err(Errno::NOENT), Some(directory)) if directory.is_symlink() => {
+                return Err(Failure::system("opening", directory)(Errno::LOOP));
+            }
             (Err(Errno::NOENT), Some(directory)) => make_directory(directory, directory_mode)?,
             (Err(errno), _) => return Err(Failure::system("creating", path)(errno)),
         }

@@ -5,13 +5,13 @@ use std::{future::pending, sync::Arc, time::Duration};
 use fencepost_core::{
     claim::{Claim, Grant, Mode},
     clock::{self, BootClock, Sent},
-    error::{Error, ErrorKind, Operation},
+    error::{Error, Operation},
 };
 
 use crate::{
     claims::{HeldBy, Taken, Tried},
     client::Client,
-    failure::{Failure, STORE, closed},
+    failure::{Failure, closed},
     holding::hold_after_wait,
     keys::LockPaths,
     lockfile::{LockFile, TakeOutcome},
@@ -43,24 +43,18 @@ const SOON: [Duration; 5] = [
 /// until the claim is released.
 pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Error> {
     let paths = client.paths(claim.name());
-    tokio::select! {
+    let answer = tokio::select! {
         biased;
-        () = client.claims.until_closed() => {}
-        answer = wait(client, claim, &paths) => {
-            if answer.is_err() {
-                // Otherwise the next claim would answer "queued", and hide an error that lasts.
-                let ticket = client.claims.state().waiting.remove(claim.owner());
-                drop(ticket);
-            }
-            match answer.map_err(|failure| failure.into_error(Operation::Wait, Some(claim.name())))? {
-                Some(grant) => return Ok(grant),
-                None if client.claims.is_closed() => return Err(closed(Operation::Wait, claim.name())),
-                None => {}
-            }
-        }
+        () = client.claims.until_closed() => Ok(None),
+        answer = wait(client, claim, &paths) => answer,
+    };
+    if answer.is_err() {
+        // Otherwise the next claim would answer "queued", and hide an error that lasts.
+        let ticket = client.claims.state().waiting.remove(claim.owner());
+        drop(ticket);
     }
-    let said = "this program has left the queue, because it closed the store";
-    Err(Error::new(ErrorKind::Closed, Operation::Wait, said).not_applied().on_lock(claim.name()).in_store(STORE))
+    let grant = answer.map_err(|failure| failure.into_error(Operation::Wait, Some(claim.name())))?;
+    grant.ok_or_else(|| closed(Operation::Wait, claim.name()))
 }
 
 /// `None` if the claim is no longer in the queue.

@@ -139,3 +139,13 @@ async fn on_a_disk_that_turns_read_only(directory: &Path) {
     assert!(remount("remount,rw"));
     assert!(fence(&store, "x").await > last);
 }
+
+#[tokio::test]
+async fn c4_a_dangling_link_in_the_place_of_a_queue_is_refused() {
+    let scene = Scene::new();
+    let store = super::open(scene.directory.path()).unwrap();
+    granted(&store, &claim("x")).await;
+    std::os::unix::fs::symlink("nowhere", scene.directory.path().join("fencepost/x.queue")).unwrap();
+    let error = store.claim(&claim("x"), Patience::Queue).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ForeignValue, "{error}");
+}

@@ -134,7 +134,7 @@ impl PostgresStore {
         let connection = &self.client.connection;
         let (live, number) = (Statement::TakeSessionLock, self.client.number().unwrap_or_default());
         let other = connection.session().await?;
-        let taken: bool = one_value(&other.query(live, &[&number]).await?)?;
+        let taken: bool = one_value(&connection.in_time(other.query(live, &[&number])).await?)?;
         if !taken {
             return Ok(());
         }

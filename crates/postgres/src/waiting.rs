@@ -61,10 +61,10 @@ pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
     let (home, client) = (&client.home, client.clone());
     home.spawn(async move {
         client.sleep(WORTH_LISTENING).await;
+        // First, so that a new grant is either seen below or starts another timer.
+        client.listens_soon.store(false, Relaxed);
         if client.claims.holds_anything() {
             listen(&client);
-        } else {
-            client.listens_soon.store(false, Relaxed);
         }
     });
 }

@@ -152,7 +152,8 @@ async fn connect(client: &Client, to: mpsc::UnboundedSender<Message>) -> Result<
             number = one_value(&connection.in_time(session.query(Statement::SessionNumber, &[])).await?)?;
         }
         if one_value(&connection.in_time(session.query(Statement::TakeSessionLock, &[&number])).await?)? {
-            session.script(&format!("SET fencepost_session.client = {number}; LISTEN fencepost_{number}")).await?;
+            let listen = format!("SET fencepost_session.client = {number}; LISTEN fencepost_{number}");
+            connection.in_time(session.script(&listen)).await?;
             client.set_number(number);
             return Ok(Some(session));
         }

@@ -7,7 +7,6 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     name::{LockName, Namespace},
     record::{Lines, Record, Records, records::Seen, waiters::Waiters},
-    store::Losses,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +29,6 @@ pub(crate) struct Client {
     pub(crate) database: Arc<Database>,
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
-    pub(crate) losses: Losses,
     lines: Lines,
     /// The number of this client's bell. Two clients with the same one would not wake each other.
     bell: u32,
@@ -59,7 +57,6 @@ impl Client {
             database: Arc::new(Database::new(config, clock.clone())?),
             namespace: namespace.clone(),
             waiters: Waiters::new(clock),
-            losses: Losses::default(),
             lines: Lines::default(),
             bell: fastrand::u32(..),
         }))

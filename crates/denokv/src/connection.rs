@@ -9,10 +9,7 @@
 use std::{
     fmt,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -82,7 +79,6 @@ pub struct Database {
     pub(crate) home: Home,
     permits: Semaphore,
     route: Mutex<Option<Arc<Route>>>,
-    closed: AtomicBool,
 }
 
 /// Where the database is, as the server says.
@@ -171,7 +167,6 @@ impl Database {
             home: Home::here(),
             permits: Semaphore::new(AT_ONCE),
             route: Mutex::default(),
-            closed: AtomicBool::new(false),
         })
     }
 
@@ -223,7 +218,7 @@ impl Database {
 
     /// Refuses all requests from now on.
     pub(crate) fn close(&self) {
-        self.closed.store(true, Relaxed);
+        self.permits.close();
     }
 
     async fn call<A: Message + Default>(
@@ -262,7 +257,7 @@ impl Database {
     }
 
     async fn in_time<T>(&self, exchange: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        if self.closed.load(Relaxed) {
+        if self.permits.is_closed() {
             return Err(closed());
         }
         let silent = |_| Err(unavailable("Deno KV did not answer in time"));

@@ -128,9 +128,8 @@ impl Store for DenoKvStore {
         Box::pin(diagnosis::diagnose(&self.client))
     }
 
-    fn report_losses(&self, to: LossReporter) {
-        self.client.losses.report_to(to);
-    }
+    /// Only a renewal finds a loss.
+    fn report_losses(&self, _: LossReporter) {}
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async { self.client.close() })

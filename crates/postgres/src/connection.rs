@@ -186,9 +186,7 @@ impl Connection {
         if useless {
             self.forget(session);
         }
-        let answer = answer.unwrap_or_else(|_| {
-            Err(Failure::new(ErrorKind::Unavailable, Applied::Unknown, "PostgreSQL did not answer in time"))
-        });
+        let answer = answer.unwrap_or_else(|_| Err(Failure::unanswered("PostgreSQL did not answer in time")));
         answer.map_err(|failure| self.primary.in_context(failure))
     }
 
@@ -262,18 +260,15 @@ impl Connection {
 }
 
 fn is_ours(version: i32, oldest: i32) -> Result<(), Failure> {
-    let other = |said: String| Err(Failure::misconfigured(said));
     if oldest > VERSION {
-        return other(format!(
-            "Fencepost's tables have version {version}, but this program supports only version {VERSION}"
-        ))
-        .map_err(|failure| failure.advise("install a newer version of Fencepost"));
+        let said =
+            format!("Fencepost's tables have version {version}, but this program supports only version {VERSION}");
+        return Err(Failure::misconfigured(said).advise("install a newer version of Fencepost"));
     }
     if version < VERSION {
-        return other(format!(
-            "Fencepost's tables have the old version {version}, but this program needs version {VERSION}"
-        ))
-        .map_err(|failure| failure.advise("run `fencepost migrate --store URL` to upgrade them"));
+        let said =
+            format!("Fencepost's tables have the old version {version}, but this program needs version {VERSION}");
+        return Err(Failure::misconfigured(said).advise("run `fencepost migrate --store URL` to upgrade them"));
     }
     Ok(())
 }

@@ -52,39 +52,32 @@ pub async fn migrate(config: &PostgresConfig) -> Result<Migrated, Error> {
 async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrated, Failure> {
     let is_up_to_date = || async { has_our_functions(&connection.unversioned().await?, &config.schema).await };
     let (done, script) = match found(connection, config).await? {
-        Found::Nothing => (Migrated::Created, script(config)),
-        Found::Version(VERSION) if is_up_to_date().await? => return Ok(Migrated::UpToDate),
-        Found::Version(other) => {
-            (Migrated::Upgraded, upgrade_script(config, other).ok_or_else(|| other_version(other))?)
-        }
+        None => (Migrated::Created, script(config)),
+        Some(VERSION) if is_up_to_date().await? => return Ok(Migrated::UpToDate),
+        Some(other) => (Migrated::Upgraded, upgrade_script(config, other).ok_or_else(|| other_version(other))?),
     };
     // If two programs migrate at once, the second one waits here, fails, and then finds the tables up to date.
     let begin = format!("BEGIN;\nSET LOCAL search_path = {PATH};\nSELECT pg_advisory_xact_lock({MIGRATION});");
     match connection.unversioned().await?.script(&format!("{begin}\n{script}\nCOMMIT;")).await {
         Ok(()) => Ok(done),
         Err(failure) => match found(connection, config).await? {
-            Found::Version(VERSION) if is_up_to_date().await? => Ok(Migrated::UpToDate),
+            Some(VERSION) if is_up_to_date().await? => Ok(Migrated::UpToDate),
             _ => Err(failure),
         },
     }
 }
 
-enum Found {
-    Nothing,
-    Version(i32),
-}
-
-/// The version of the tables in the database.
-async fn found(connection: &Connection, config: &PostgresConfig) -> Result<Found, Failure> {
+/// The version of the tables in the database. `None` if it has none.
+async fn found(connection: &Connection, config: &PostgresConfig) -> Result<Option<i32>, Failure> {
     let session = connection.unversioned().await?;
     let is_there = "SELECT pg_catalog.to_regclass($1 OPERATOR(pg_catalog.||) '.state') IS NOT NULL";
     let answer = session.query_text(is_there, &[(&config.schema, Type::TEXT)]).await?;
     if answer.first().and_then(|row| row.try_get(0).ok()) != Some(true) {
-        return Ok(Found::Nothing);
+        return Ok(None);
     }
     let known = session.query(Statement::Version, &[]).await?;
     let version = known.first().and_then(|row| row.try_get::<_, i32>(0).ok());
-    version.map(Found::Version).ok_or_else(|| {
+    version.map(Some).ok_or_else(|| {
         let said = "the version of Fencepost's tables cannot be read";
         Failure::misconfigured(said).advise("restore the one row of the table `state`, which contains it")
     })

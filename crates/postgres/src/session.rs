@@ -44,8 +44,8 @@ use crate::{
 /// A parameter of a statement.
 pub(crate) type Parameter<'a> = &'a (dyn ToSql + Sync);
 
-/// A message that the server sent by itself: channel and payload.
-pub(crate) type Message = (String, String);
+/// A message that the server sent by itself.
+pub(crate) type Message = String;
 
 /// Makes the server warn of a commit that its standby did not confirm. Behind a pooler, the role's settings could
 /// suppress the warning. No statement of ours has a condition of its own.
@@ -309,7 +309,7 @@ async fn drive<S, T>(
             Ok(AsyncMessage::Notification(heard)) => {
                 if let Some(messages) = &messages {
                     // It fails if the listener has gone, and then the session ends too.
-                    let _ = messages.send((heard.channel().to_owned(), heard.payload().to_owned()));
+                    let _ = messages.send(heard.payload().to_owned());
                 }
             }
             Ok(_) => {}

@@ -172,7 +172,7 @@ async fn receive(
     outage: &mut Outage,
 ) -> Result<(), Failure> {
     let reading = async {
-        while let Some((_, payload)) = messages.recv().await {
+        while let Some(payload) = messages.recv().await {
             read_message(client, &payload);
         }
     };

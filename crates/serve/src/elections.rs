@@ -19,7 +19,7 @@ use crate::{
     auth::Access,
     connection::Peer,
     events,
-    hold::{self, HoldEvent, Limits},
+    hold::{self, HoldEvent},
     input::{self, Name, Named, Params, Span},
     problem::{NO_LEADER, Problem, UNAVAILABLE},
     view,
@@ -100,7 +100,6 @@ pub(crate) async fn lead(
     }
     let ttl = input::ttl(candidate.ttl)?.get();
     let (wait, max_hold) = (candidate.wait.map(Duration::from), input::max_hold(candidate.max_hold)?);
-    let limits = Limits { ttl, max_hold };
     let labels = peer.labels(candidate.client.as_deref(), access)?;
     let election = app.locks.election(name.as_str())?;
     let campaign = move |wait: Wait| -> Campaign<Efficiency> {
@@ -117,7 +116,7 @@ pub(crate) async fn lead(
             Attempt::Busy(busy) => hold::wait(&app, &name, ttl, &busy, &client, campaign(limit).acquire()).await,
         };
         let Some(leadership) = leadership else { return };
-        hold::keep(&app, leadership.lease(), Some(leadership.term()), limits, &client).await;
+        hold::keep(&app, leadership.lease(), Some(leadership.term()), ttl, &client).await;
         if let Err(error) = leadership.resign().await {
             tracing::debug!(%error, "the leadership is given up in the background");
         }
@@ -163,13 +162,11 @@ pub(crate) async fn leader(
 /// Asks the store who leads.
 async fn now_leading(app: &App, name: &LockName) -> Result<Option<Leader>, Problem> {
     let mut observer = app.locks.election(name.as_str())?.observe();
-    tokio::select! {
-        leader = observer.next() => Ok(leader?),
-        () = clock::sleep(&**app.locks.clock(), ANSWER_WITHIN) => {
-            let said = format!("the store did not say within {ANSWER_WITHIN:?} who leads {name}; ask again");
-            Err(Problem::new(UNAVAILABLE, said))
-        }
-    }
+    let Some(leader) = clock::within(&**app.locks.clock(), ANSWER_WITHIN, observer.next()).await else {
+        let said = format!("the store did not say within {ANSWER_WITHIN:?} who leads {name}; ask again");
+        return Err(Problem::new(UNAVAILABLE, said));
+    };
+    Ok(leader?)
 }
 
 /// Watch who leads an election

@@ -119,21 +119,12 @@ pub(crate) async fn hold(
             }
         };
         let Some(mut lease) = lease else { return };
-        keep(&app, &lease, None, request.limits(), &client).await;
+        keep(&app, &lease, None, request.ttl, &client).await;
         // Only now that the client has been told.
         if let Err(error) = lease.release().await {
             tracing::debug!(%error, "the lock is released in the background");
         }
     }))
-}
-
-/// How long a client may hold a lock.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    /// Without a renewal.
-    pub(crate) ttl: Duration,
-    /// With all renewals.
-    pub(crate) max_hold: Option<Duration>,
 }
 
 /// A lock that a client asks for.
@@ -157,10 +148,6 @@ impl Request {
         })
     }
 
-    fn limits(&self) -> Limits {
-        Limits { ttl: self.ttl, max_hold: self.max_hold }
-    }
-
     pub(crate) fn of(&self, app: &App, wait: Wait) -> LockRequest<Efficiency, AnyMode> {
         let request = app.locks.lock_in(self.name.as_str(), self.mode).ttl(self.ttl).wait(wait);
         let request = self.max_hold.into_iter().fold(request, LockRequest::max_hold);
@@ -177,14 +164,9 @@ pub(crate) async fn first_try<L>(
 ) -> Result<(Attempt<L>, Wait), Problem> {
     let (clock, wait) = (app.locks.clock(), wait.map_or(Wait::Forever, Wait::from));
     let began = clock.now();
+    let late = || Problem::new(problem::UNAVAILABLE, "the store did not answer within the waiting time");
     let first = match wait {
-        Wait::AtMost(span) => tokio::select! {
-            biased;
-            first = once => first?,
-            () = clock.sleep_until(began.after(span.max(SLOW_ANSWER))) => {
-                return Err(Problem::new(problem::UNAVAILABLE, "the store did not answer within the waiting time"));
-            }
-        },
+        Wait::AtMost(span) => clock::within(&**clock, span.max(SLOW_ANSWER), once).await.ok_or_else(late)??,
         Wait::Once | Wait::Forever => once.await?,
     };
     app.stopping.refuse()?; // the try may have been slow
@@ -239,7 +221,7 @@ pub(crate) async fn keep<H: Hold>(
     app: &App,
     lease: &Lease<Efficiency, H>,
     term: Option<u64>,
-    Limits { ttl, max_hold }: Limits,
+    ttl: Duration,
     client: &Speaker,
 ) {
     let clock = &**app.locks.clock();
@@ -261,7 +243,7 @@ pub(crate) async fn keep<H: Hold>(
         slots: lease.slots().to_vec(),
         ttl_ms: millis(told_ttl),
     };
-    let hold_until = max_hold.map_or(Moment::END, |span| clock.now().after(span));
+    let hold_until = lease.hold_until().unwrap_or(Moment::END);
     let losing = async |reason, left| {
         client.tell("losing", &Losing { name: held.name.clone(), reason, remaining_ms: millis(left) }).await;
     };

@@ -185,11 +185,9 @@ async fn serve(app: Arc<App>, router: Router, stream: Stream, tls: Option<Arc<Se
         (Stream::Tcp(stream), None) => Box::new(stream),
         (Stream::Unix(stream), _) => Box::new(stream),
         (Stream::Tcp(stream), Some(tls)) => {
-            let accepted = tokio::select! {
-                // In a box, so that a connection without TLS takes no room for it.
-                accepted = Box::pin(TlsAcceptor::from(tls).accept(stream)) => accepted,
-                () = clock::sleep(&**app.locks.clock(), HEAD_WITHIN) => return,
-            };
+            // In a box, so that a connection without TLS takes no room for it.
+            let accepting = Box::pin(TlsAcceptor::from(tls).accept(stream));
+            let Some(accepted) = clock::within(&**app.locks.clock(), HEAD_WITHIN, accepting).await else { return };
             match accepted {
                 Ok(stream) => Box::new(stream),
                 Err(error) => return tracing::debug!(%error, "a client does not agree on TLS"),

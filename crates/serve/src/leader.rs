@@ -169,17 +169,15 @@ async fn answer(stream: TcpStream, known: Arc<Known>) {
 
 async fn observe(known: Arc<Known>, locks: Locks<Efficiency>, election: Election<Efficiency>) {
     loop {
-        let mut observer = election.observe();
-        let at = BootClock.now();
-        match observer.next().await {
-            Ok(leader) => known.saw(leader, at, &locks).await,
-            Err(error) => {
-                tracing::debug!(%error, "it is not known who leads");
-                clock::sleep(&BootClock, LOOK_AGAIN_AFTER).await;
-                continue;
-            }
+        let looked = async {
+            let (mut observer, at) = (election.observe(), BootClock.now());
+            known.saw(observer.next().await?, at, &locks).await;
+            clock::within(&BootClock, LOOK_EVERY, observer.next()).await.transpose()
+        };
+        if let Err(error) = looked.await {
+            tracing::debug!(%error, "it is not known who leads");
+            clock::sleep(&BootClock, LOOK_AGAIN_AFTER).await;
         }
-        clock::within(&BootClock, LOOK_EVERY, observer.next()).await;
     }
 }
 
@@ -197,7 +195,7 @@ impl Known {
     async fn since(&self, leader: &Leader, locks: &Locks<Efficiency>) -> Option<u64> {
         let states = locks.store().inspect(Some(&self.name)).await.ok()?;
         let mut holders = states.iter().flat_map(|state| &state.holders);
-        holders.find(|holder| holder.claimant == leader.claimant)?.since_unix_ms
+        holders.find(|holder| holder.claimant.without_process() == leader.claimant)?.since_unix_ms
     }
 
     fn answer(&self, method: &Method, path: &str) -> Response {

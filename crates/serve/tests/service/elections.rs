@@ -1,8 +1,15 @@
 //! Elections over HTTP.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{self, Write},
+    net::TcpStream,
+    time::{Duration, Instant},
+};
 
-use fencepost_servers::RedisServer;
+use fencepost::{LockName, Locks};
+use fencepost_serve::LeaderPage;
+use fencepost_servers::{RedisServer, eventually};
+use serde_json::Value;
 
 use crate::world::World;
 
@@ -40,4 +47,21 @@ fn a_load_balancer_gets_an_answer_while_the_store_hangs() {
     store.thaw();
     assert_eq!(answer.problem()["type"], "/problems/unavailable");
     assert!(asked.elapsed() < Duration::from_secs(4), "{:?}", asked.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_candidate_says_since_when_another_program_leads() {
+    let server = RedisServer::start();
+    let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
+    let _leadership = locks.election("e").unwrap().campaign("word").acquire().await.unwrap();
+    let mut page = LeaderPage::open(([127, 0, 0, 1], 0).into(), LockName::new("e").unwrap()).await.unwrap();
+    page.observe(&locks).unwrap();
+    let leader = || {
+        let mut stream = TcpStream::connect(page.address()).unwrap();
+        stream.write_all(b"GET /leader HTTP/1.0\r\n\r\n").unwrap();
+        let answer = io::read_to_string(stream).unwrap();
+        serde_json::from_str::<Value>(answer.split_once("\r\n\r\n").unwrap().1).unwrap()["leader"].take()
+    };
+    eventually(|| !leader().is_null());
+    assert!(leader()["since_unix_ms"].is_u64(), "{}", leader());
 }

@@ -21,7 +21,7 @@ use crate::{
     client::{
         Client,
         cleaner::{LastRequest, PendingWork},
-        takeover::{release_dead, release_dead_while_waiting},
+        takeover::{place_in, release_dead, release_dead_while_waiting},
     },
     lease::Lease,
     lock::{Exclusive, Hold, Role},
@@ -359,12 +359,11 @@ impl Acquire {
         let lock = busy.lock.as_ref().unwrap_or(claim.name());
         let Ok(states) = self.client.store.inspect(Some(lock)).await else { return };
         let Some(state) = states.into_iter().next() else { return };
+        busy.ahead = busy.ahead.and(place_in(&state, &claim));
         // The store may have offered the lock to this claim already.
         let mut others = state.holders.into_iter().filter(|holder| holder.owner != Some(*claim.owner()));
         let Some(holder) = others.next() else { return };
         busy.holder = Some(holder);
-        let place = state.waiters.iter().position(|waiter| waiter.claimant == *claim.claimant);
-        busy.ahead = busy.ahead.and(place).map(|ahead| ahead as u64);
         self.remember_answer(Ok(busy));
     }
 

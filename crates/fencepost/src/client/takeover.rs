@@ -164,7 +164,7 @@ fn has_ended(claimant: &Claimant) -> bool {
 }
 
 /// How many wait before a claim. `None` if the listing does not tell it from other claims of this client.
-fn place_in(state: &LockState, claim: &Claim) -> Option<u64> {
+pub(crate) fn place_in(state: &LockState, claim: &Claim) -> Option<u64> {
     let mut places = (0..).zip(&state.waiters).filter(|(_, waiter)| waiter.claimant == *claim.claimant);
     let (place, _) = places.next()?;
     places.next().is_none().then_some(place)

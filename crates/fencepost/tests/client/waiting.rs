@@ -34,3 +34,20 @@ async fn a_waiter_is_told_who_holds_the_lock_now_and_for_how_long_yet() {
     assert!(left <= Duration::from_secs(23) && left >= Duration::from_secs(20), "{left:?}");
     assert_eq!(busy.ahead, Some(0));
 }
+
+/// They look alike in a listing.
+#[tokio::test]
+async fn a_waiter_is_not_told_the_place_of_another_task_of_its_client() {
+    let clock = ManualClock::new();
+    let locks = open_on("told-place", &clock).await;
+    let _holder = held(locks.lock("a").acquire().await.unwrap());
+    let _first = tokio::spawn(locks.lock("a").acquire());
+    settle().await;
+    let second = tokio::spawn(locks.lock("a").wait(WAIT).acquire());
+    while !second.is_finished() {
+        settle().await;
+        clock.advance(Duration::from_millis(100));
+    }
+    let Attempt::Busy(busy) = second.await.unwrap().unwrap() else { panic!("it is held") };
+    assert_ne!(busy.ahead, Some(0));
+}

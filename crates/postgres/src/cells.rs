@@ -67,9 +67,7 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
 pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<Version>) -> Result<(), Error> {
     let listening = client.cells.listen(mark(client, key));
     loop {
-        let rung = listening.rung();
-        tokio::pin!(rung);
-        rung.as_mut().enable(); // first listen, then look (W1)
+        let rung = listening.rung(); // first listen, then look (W1)
         let pause = if receives_messages(client).await.map_err(of(key))? { CHECK_EVERY } else { POLL_EVERY };
         let found = read(client, key).await?;
         if found.as_ref().map(|cell| cell.version) != seen {

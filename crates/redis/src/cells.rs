@@ -77,9 +77,7 @@ pub(crate) async fn until_changed(client: &Arc<Client>, key: &LockName, seen: Op
         Messages::Received | Messages::Disconnected => (&*client.channel, LISTEN_EVERY),
     };
     loop {
-        let rung = listening.rung();
-        tokio::pin!(rung);
-        rung.as_mut().enable(); // before the client looks, so that it misses no change (W1)
+        let rung = listening.rung(); // before the client looks, so that it misses no change (W1)
         let found = watch(client, key, channel).await?;
         if found.as_ref().map(|cell| cell.version) != seen {
             return Ok(());

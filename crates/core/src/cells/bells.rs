@@ -50,7 +50,7 @@ impl Bells {
 }
 
 impl Listening<'_> {
-    /// The next ring. To miss none: pin it, enable it, and look at the cell after that (W1).
+    /// The next ring. To miss none, call this before you look at the cell (W1).
     pub fn rung(&self) -> Notified<'_> {
         self.rung.notified()
     }

@@ -78,19 +78,15 @@ impl Cells for MemorySpace {
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let bell = self.shelf.0.lock().entry(key.clone()).or_default().changed.clone();
-            let rung = bell.notified();
-            tokio::pin!(rung);
-            rung.as_mut().enable(); // first listen, then look (W1)
-            let found = self.read(key).await?;
-            if found.as_ref().map(|cell| cell.version) != seen {
-                return Ok(());
-            }
-            match found.and_then(|cell| cell.expires_in) {
-                Some(left) => tokio::select! {
+            let rung = bell.notified(); // first listen, then look (W1)
+            let now = self.now();
+            let found = self.shelf.0.lock().get(key).and_then(|entry| entry.cell(now));
+            if found.as_ref().map(|cell| cell.version) == seen {
+                let expires = found.and_then(|cell| cell.expires_in).map_or(Moment::END, |left| now.after(left));
+                tokio::select! {
                     () = rung => {}
-                    () = self.clock.sleep_until(self.now().after(left)) => {}
-                },
-                None => rung.await,
+                    () = self.clock.sleep_until(expires) => {}
+                }
             }
             Ok(())
         })

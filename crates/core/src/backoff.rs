@@ -23,6 +23,13 @@ impl Backoff {
     }
 }
 
+/// For a store that is out of reach.
+impl Default for Backoff {
+    fn default() -> Self {
+        Self::new(Duration::from_millis(20), Duration::from_secs(1))
+    }
+}
+
 /// A random number from 0 up to 1. It needs no system call, since every grant draws one.
 pub fn jitter() -> f64 {
     fastrand::f64()

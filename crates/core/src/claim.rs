@@ -164,12 +164,12 @@ impl Claimant {
 
     /// The process that the claim ends with. When it has ended, a client on the same host may release the claim (O5).
     pub fn process(&self) -> Option<Process> {
-        self.labels.iter().rfind(|(key, _)| key == PROCESS).map(|(_, process)| Process::from(process.as_str()))
+        self.label(PROCESS).map(Process::from)
     }
 
     /// The session that the claim ends with, in a store that has no other place for it.
     pub fn session(&self) -> Option<&str> {
-        self.labels.iter().rfind(|(key, _)| key == SESSION).map(|(_, session)| session.as_str())
+        self.label(SESSION)
     }
 
     /// Sets or removes the [session](Claimant::session). For stores.
@@ -181,6 +181,11 @@ impl Claimant {
     /// The same for people to read.
     pub fn without_process(&self) -> Self {
         Self { labels: self.own_labels().cloned().collect(), ..self.clone() }
+    }
+
+    /// The value of the last label of this name.
+    pub fn label(&self, name: &str) -> Option<&str> {
+        self.labels.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// The labels that the caller attached.

@@ -27,7 +27,7 @@
 
 mod raw;
 
-use std::{fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
+use std::{fmt, future::Future, sync::Arc, time::Duration};
 
 pub use fencepost_core::{
     cells::MAX_CELL_BYTES,
@@ -54,7 +54,6 @@ use crate::client::{Client, cleaner::PendingWork};
 pub struct Cell<T> {
     pub(crate) raw: RawCell,
     expires: Expires<T>,
-    value: PhantomData<fn() -> T>,
 }
 
 /// How long a value stays.
@@ -70,7 +69,7 @@ pub(crate) type Versioned<T> = Found<T, Expected>;
 impl<T> Cell<T> {
     /// The cell `name` of a primitive. An election and a latch of the same name have different cells.
     pub(crate) fn new(client: Arc<Client>, kind: &'static str, name: &LockName) -> Result<Self, Error> {
-        Ok(Self { raw: RawCell::new(client, kind, name)?, expires: Expires::Never, value: PhantomData })
+        Ok(Self { raw: RawCell::new(client, kind, name)?, expires: Expires::Never })
     }
 
     /// The same cell, but its value expires this long after each change, on the store's clock.
@@ -280,20 +279,18 @@ impl<T: Serialize + DeserializeOwned + Send> CompareAndSet for Cell<T> {
 
 impl<T> Clone for Cell<T> {
     fn clone(&self) -> Self {
-        Self { raw: self.raw.clone(), expires: self.expires.clone(), value: PhantomData }
+        Self { raw: self.raw.clone(), expires: self.expires }
     }
 }
 
 // Not derived, because that would require `T: Clone`.
 impl<T> Clone for Expires<T> {
     fn clone(&self) -> Self {
-        match self {
-            Expires::Never => Expires::Never,
-            Expires::After(ttl) => Expires::After(*ttl),
-            Expires::By(after) => Expires::By(*after),
-        }
+        *self
     }
 }
+
+impl<T> Copy for Expires<T> {}
 
 impl<T> fmt::Debug for Cell<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,7 +13,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claimant, LossReason},
+    claim::Claimant,
     clock::{self, Clock},
     error::{Error, ErrorKind, Operation},
     mutex::Mutex,
@@ -108,7 +108,7 @@ impl Client {
 
     pub(crate) async fn close(&self) {
         let _ = self.closed.set(()); // it may be closed already
-        self.watchdog.lose_all(LossReason::Closed);
+        self.watchdog.close();
         if clock::within(&*self.clock, GIVE_BACK_WITHIN, self.cleaner.idle()).await.is_none() {
             tracing::warn!("the client closed before it could release every lock; the rest expire after their TTL");
         }

@@ -203,8 +203,7 @@ impl<P: Purpose> Campaign<P> {
 }
 
 fn priority_of(claimant: &Claimant) -> i32 {
-    let stated = claimant.labels.iter().rfind(|(key, _)| key == PRIORITY);
-    stated.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
+    claimant.label(PRIORITY).and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 
 /// The leadership, while its lease lasts.

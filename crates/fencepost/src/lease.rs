@@ -86,7 +86,7 @@ impl<P: Purpose> Lease<P> {
     pub async fn downgrade(mut self) -> Result<Lease<P, Shared>, Error> {
         // Its watchers learn of it first: the store may let readers in long before it answers.
         self.start_anew(self.held.state.claim.clone())?;
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        let mut backoff = Backoff::default();
         let answer = self.run(async {
             loop {
                 match self.held.client.store.downgrade(&self.held.state.claim).await {

@@ -64,7 +64,7 @@ use tokio::sync::oneshot;
 pub use outcome::{Kept, NotKept, Ran, Refusal};
 pub use period::{Due, OncePer, Turn};
 
-use self::record::{Record, ResultCell, keep_detached, label};
+use self::record::{Record, ResultCell, keep_detached};
 use crate::{
     cell::Cell,
     lease::Lease,
@@ -326,8 +326,8 @@ impl<P: Purpose> Once<P> {
 
     /// Why there is no result while another client does the work. The label of its lease has the fingerprint.
     fn refusal(&self, mut busy: Contention) -> Refusal {
-        let theirs = busy.holder.as_ref().and_then(|holder| label(&holder.claimant, PAYLOAD));
-        if self.fingerprint.is_some() && busy.holder.is_some() && theirs != self.fingerprint.as_ref() {
+        let theirs = busy.holder.as_ref().and_then(|holder| holder.claimant.label(PAYLOAD));
+        if self.fingerprint.is_some() && busy.holder.is_some() && theirs != self.fingerprint.as_deref() {
             return Refusal::OtherPayload;
         }
         if let Some(holder) = &mut busy.holder {

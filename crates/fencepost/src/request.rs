@@ -408,17 +408,11 @@ impl Drop for Acquire {
 }
 
 /// A time in which the store does not answer.
+#[derive(Default)]
 struct Outage {
     since: Option<Moment>,
     backoff: Backoff,
     is_logged: bool,
-}
-
-impl Default for Outage {
-    fn default() -> Self {
-        let backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-        Self { since: None, backoff, is_logged: false }
-    }
 }
 
 impl Outage {

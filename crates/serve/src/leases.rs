@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Ttl, Wait,
-    claim::{Claim, Claimant, Holder, Holding, Release, Renewal, Want},
+    claim::{Claim, Holder, Holding, Release, Renewal, Want},
     clock::{Moment, wall_unix_ms},
     lock::{AnyMode, Owner},
     store::deadline,
@@ -219,7 +219,8 @@ impl App {
         let left = self.left_in_store(name, holder, asked_at)?;
         let (most, expires_in) = (self.may_be_held(holder), holder.expires_in.unwrap_or_default());
         // Never less than what is left: the client relies on that.
-        let ttl = span(&holder.claimant, TTL).unwrap_or(Ttl::DEFAULT.get()).max(expires_in).min(most);
+        let ttl =
+            holder.claimant.label(TTL).and_then(parse_span).unwrap_or(Ttl::DEFAULT.get()).max(expires_in).min(most);
         let Some(ttl) = Ttl::new(ttl).ok().filter(|ttl| ttl.get() >= expires_in) else { return Ok(left) };
         let claimant = Arc::new(holder.claimant.clone());
         let holding = Holding::one(Want { name: name.clone(), mode: holder.mode }, *owner);
@@ -258,7 +259,7 @@ impl App {
 
     /// How long the client may go on holding its lock.
     fn may_be_held(&self, holder: &Holder) -> Duration {
-        let Some(most) = span(&holder.claimant, MAX_HOLD) else { return Duration::MAX };
+        let Some(most) = holder.claimant.label(MAX_HOLD).and_then(parse_span) else { return Duration::MAX };
         // The store, or the service that granted it, may have another time of day.
         let now = wall_unix_ms(&**self.locks.clock());
         most.saturating_sub(Duration::from_millis(holder.since_unix_ms.map_or(0, |since| now.saturating_sub(since))))
@@ -285,9 +286,4 @@ fn not_handed_over(error: Error) -> Problem {
         }
         _ => error.into(),
     }
-}
-
-/// The time span in the label of this name.
-fn span(claimant: &Claimant, name: &str) -> Option<Duration> {
-    claimant.labels.iter().rfind(|(key, _)| key == name).and_then(|(_, span)| parse_span(span))
 }

@@ -187,11 +187,11 @@ impl Task {
     }
 
     pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        let mut backoff = Backoff::default();
         loop {
             if self.stream.is_none() && !self.watches.is_empty() {
                 match self.open_stream().await {
-                    Ok(()) => backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1)),
+                    Ok(()) => backoff = Backoff::default(),
                     Err(failure) => {
                         tracing::debug!(?failure, "the client has no watch stream, so waiters poll");
                         self.wake_all();

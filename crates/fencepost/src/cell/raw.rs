@@ -54,7 +54,7 @@ impl RawCell {
     /// A wait can last for hours, so each outage has its own limit: that of the read after it.
     pub(super) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
         let changed = async {
-            let mut backoff = backoff();
+            let mut backoff = Backoff::default();
             loop {
                 match self.cells().changed(&self.key, seen).await {
                     Err(error) if error.retry() == Retry::Later => {}
@@ -96,7 +96,7 @@ impl RawCell {
         mut call: impl FnMut() -> BoxFuture<'a, Result<A, Error>>,
     ) -> Result<(bool, A), Error> {
         let until = self.client.clock.now().after(self.outage_limit);
-        let mut backoff = backoff();
+        let mut backoff = Backoff::default();
         let mut unclear = false;
         loop {
             let answer = tokio::select! {
@@ -128,8 +128,4 @@ impl RawCell {
     fn cells(&self) -> &dyn Cells {
         self.client.store.cells().expect("a store that had cells when the cell was made")
     }
-}
-
-fn backoff() -> Backoff {
-    Backoff::new(Duration::from_millis(20), Duration::from_secs(1))
 }

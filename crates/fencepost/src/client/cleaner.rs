@@ -140,7 +140,7 @@ pub(crate) async fn release_with_retries<F: Future<Output = Result<Release, Erro
     clock: &dyn Clock,
     until: Moment,
 ) -> Result<(Release, bool), Error> {
-    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+    let mut backoff = Backoff::default();
     let mut unclear = false;
     loop {
         let error = match release().await {

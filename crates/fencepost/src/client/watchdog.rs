@@ -136,10 +136,10 @@ impl Watchdog {
         self.0.advance(&mut self.0.schedule.lock(), *owner, Event::Answered(Some(answer)));
     }
 
-    pub(crate) fn lose_all(&self, reason: LossReason) {
+    pub(crate) fn close(&self) {
         let mut schedule = self.0.schedule.lock();
         schedule.closed = true;
-        self.0.advance_all(&mut schedule, Event::Revoked(reason));
+        self.0.advance_all(&mut schedule, Event::Revoked(LossReason::Closed));
         schedule.unreleased.drain().for_each(|(_, claim)| self.0.cleaner.release(claim, LastRequest::Answered));
         drop(schedule);
         self.0.changed.notify_one();

@@ -74,11 +74,6 @@ impl Record {
     }
 }
 
-/// The last label of this name: the holder's program may have set others.
-pub(super) fn label<'a>(claimant: &'a Claimant, name: &str) -> Option<&'a String> {
-    claimant.labels.iter().rfind(|(key, _)| key == name).map(|(_, value)| value)
-}
-
 pub(super) async fn keep_detached(
     client: &Client,
     holding: &Holding,
@@ -96,7 +91,7 @@ pub(super) async fn keep_detached(
         let lost = Error::new(ErrorKind::Lost(LossReason::Expired), Operation::Update, said).not_applied();
         return Err(lost.on_lock(lock).in_store(client.store.capabilities().store));
     };
-    let keep_for = label(&by, KEEP_FOR).and_then(|span| parse_span(span)).unwrap_or(DEFAULT_RETENTION);
+    let keep_for = by.label(KEEP_FOR).and_then(parse_span).unwrap_or(DEFAULT_RETENTION);
     let cell = cell.expiring(keep_for)?;
     let found = cell.fetch_to_change().await?;
     let kept = match &found.value {
@@ -104,7 +99,7 @@ pub(super) async fn keep_detached(
         None => {
             let (ours, place) = (
                 value.as_ref().ok().cloned(),
-                ResultCell { fingerprint: label(&by, PAYLOAD).cloned(), cell, found, by },
+                ResultCell { fingerprint: by.label(PAYLOAD).map(str::to_owned), cell, found, by },
             );
             match (place.keep(value).await, ours) {
                 // The caller may have repeated this call while it was under way.

@@ -81,7 +81,7 @@ async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Failure
 }
 
 /// Whether the record is a grant. A vote is held since 0.
-fn is_grant(holder: &Holder) -> bool {
+pub(super) fn is_grant(holder: &Holder) -> bool {
     holder.since_unix_ms != Some(0)
 }
 

@@ -30,6 +30,7 @@ use super::{
     cleanup::{release_again, release_later},
     client::QuorumClient,
     config::STORE,
+    listing::is_grant,
     node::{Answer, Known, Node},
     pending::What,
     requests::Requests,
@@ -227,7 +228,7 @@ pub(super) fn contention(answers: &Answers<Answer>) -> Contention {
     for answer in answers.iter().flatten().flatten() {
         let (Answer::Busy(busy) | Answer::Queued(busy)) = answer else { continue };
         ahead = ahead.max(busy.ahead);
-        let Some(holder) = &busy.holder else { continue };
+        let Some(holder) = busy.holder.as_ref().filter(|holder| is_grant(holder)) else { continue };
         match holders.iter_mut().find(|(_, known)| known.owner == holder.owner) {
             Some((count, _)) => *count += 1,
             None => holders.push((1, holder)),

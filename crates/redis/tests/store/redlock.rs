@@ -18,7 +18,9 @@ use fencepost_redis::redlock::{RedlockConfig, RedlockStore};
 use fencepost_servers::{Condition, Network, RedisServer, Reply};
 use tokio::task::JoinSet;
 
-use super::{SOON, claim, eventually, eventually_async, is_renewed, ms, renewed, renewed_again, within};
+use super::{
+    SOON, claim, eventually, eventually_async, is_renewed, ms, queued, release, renewed, renewed_again, take, within,
+};
 
 /// A TTL that outlasts the test.
 const LONG: Duration = Duration::from_secs(60);
@@ -211,6 +213,19 @@ async fn c2_a_majority_that_is_away_is_named() {
     eventually_async(SOON, "they are found again", async || is_granted(&once(&store, &refused).await)).await;
     // One of the three may be in the pause after a vain try to connect.
     renewed_again(&store, &held, SOON).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_that_has_not_confirmed_is_not_named_as_the_holder() {
+    let servers = servers(3);
+    let (a, b) = (client(&servers).await, client(&servers).await);
+    let (holder, waiter) = (take(&a, "x", LONG).await, claim("x", LONG));
+    queued(&b, &waiter).await;
+    release(&a, &holder).await;
+    // On a slow machine, the offer to the waiter may be over.
+    if let Claimed::Busy(busy) = once(&a, &claim("x", LONG)).await.unwrap() {
+        assert!(busy.holder.as_ref().is_none_or(|named| named.owner != Some(*waiter.owner())), "{busy:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,12 +39,14 @@ const PART_WITHIN: Duration = Duration::from_millis(300);
 pub(crate) struct WaitingTime {
     began: Moment,
     limit: Option<Duration>,
+    /// How many answers of the store may still be missing at its end.
+    answers: u32,
 }
 
 impl WaitingTime {
     /// Begins to count.
     pub(crate) fn begin(limit: Option<Duration>) -> Self {
-        Self { began: BootClock.now(), limit }
+        Self { began: BootClock.now(), limit, answers: 1 }
     }
 
     /// How long it has lasted.
@@ -62,7 +64,7 @@ impl WaitingTime {
         tokio::select! {
             biased;
             answer = work => answer,
-            () = BootClock.sleep_until(self.began.after(limit).after(ANSWER_WITHIN)) => {
+            () = BootClock.sleep_until(self.began.after(limit).after(ANSWER_WITHIN * self.answers)) => {
                 let said = format!("the store did not answer within the waiting time of {limit:.1?}");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Wait, said).not_applied())
             }
@@ -170,7 +172,8 @@ pub(crate) async fn warned<L>(
             () = warn_of_ourselves(global, locks, names, mode) => acquiring.await,
         }
     };
-    waiting_time.bound(acquiring).await
+    // Some stores take several locks one after the other.
+    WaitingTime { answers: names.len() as u32, ..waiting_time }.bound(acquiring).await
 }
 
 /// Warns when this process waits for the command that it is part of: locks are not re-entrant (O4).

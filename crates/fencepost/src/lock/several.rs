@@ -44,7 +44,8 @@ impl<P: Purpose> SeveralRequest<P> {
 
     lease_options!();
 
-    /// Takes all the locks or none. The waiting time is for all of them together.
+    /// Takes all the locks or none. The waiting time is for all of them together. After it, the client tries each remaining
+    /// lock once, within the store's limit for one call.
     ///
     /// Some stores take them in one step, some do so only if all are free. Otherwise the client takes them one after
     /// the other, sorted by name, and holds the earlier ones while it waits for a later one. Because of the order, two
@@ -90,7 +91,11 @@ impl<P: Purpose> SeveralRequest<P> {
             let options = LeaseOptions { wait: rest(), ..self.options.clone() };
             let lock = name.clone();
             let taking = acquire_lease(client.clone(), options, |owner| Holding::exclusive(name, owner));
-            let attempt = if several.leases.is_empty() { taking.await? } else { several.run(taking).await?? };
+            let attempt = if several.leases.is_empty() {
+                taking.await?
+            } else {
+                several.run(taking).await.map_err(|lost| lost_while_waiting(lost, &lock))??
+            };
             match attempt {
                 Attempt::Acquired(lease) => several.leases.push(lease),
                 Attempt::Busy(busy) => return Ok(Attempt::Busy(Contention { lock: Some(lock), ..busy })),
@@ -189,6 +194,15 @@ impl<P: Purpose> Several<P> {
         let answers: Result<Vec<_>, Error> = answers.await.into_iter().collect();
         Ok(answers?.into_iter().flatten().collect())
     }
+}
+
+/// The error for a caller whose work has not begun.
+fn lost_while_waiting(lost: Error, wanted: &LockName) -> Error {
+    let ErrorKind::Lost(reason) = lost.kind() else { return lost };
+    let said = format!("the lease was lost while the client waited for the lock {wanted:?}: {reason}");
+    Error::new(lost.kind(), Operation::Run, said)
+        .about(lost.lock())
+        .advise("ask again; the client releases all of them")
 }
 
 /// The checked names, in the order in which the client takes the locks.

@@ -28,7 +28,9 @@ async fn l1_waiting_for_the_rest_ends_when_what_is_held_is_lost() {
     }
     admin.store().force(&LockName::new("a").unwrap(), None).await.unwrap();
     let ended = tokio::time::timeout(Duration::from_secs(10), waiting).await.expect("it waits no longer");
-    assert_eq!(ended.unwrap().unwrap_err().kind(), ErrorKind::Lost(LossReason::Deleted));
+    let error = ended.unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Lost(LossReason::Deleted));
+    assert!(error.to_string().contains(r#"waited for the lock "b""#), "{error}");
     while waiters().await > 0 {
         tokio::task::yield_now().await;
     }

@@ -81,12 +81,13 @@ class _LastHandler:
 
 def _finish_after_threads() -> None:
     """Wait for the threads that may still work under a lock. `multiprocessing` does so only after its finalizers."""
-    if _has_called:
-        threading._shutdown()  # type: ignore[attr-defined]
-        _finish()
+    threading._shutdown()  # type: ignore[attr-defined]
+    _finish()
 
 
 def _finish_with_child(finish: Callable[[], None]) -> None:
+    if sys.modules["multiprocessing"].get_start_method(allow_none=True) == "spawn":
+        return  # it ends with `atexit`
     # Below 0, `multiprocessing` first waits for the workers of this child. They may still work under its locks.
     sys.modules["multiprocessing.util"].Finalize(None, finish, exitpriority=-1)
 
@@ -101,14 +102,10 @@ def _before_fork() -> None:
 
 
 def _on_import() -> None:
-    """A child of `multiprocessing` may be the first to import this package. With `spawn`, it ends with `atexit`."""
-    if "multiprocessing.util" not in sys.modules:
-        return
-    multiprocessing = sys.modules["multiprocessing"]
-    if multiprocessing.get_start_method(allow_none=True) != "spawn":
-        _before_fork()  # a child of `forkserver` imports the script before it runs these hooks
-        if multiprocessing.parent_process() is not None:
-            _finish_with_child(_finish_after_threads)
+    """A child of `multiprocessing` may be the first to import this package."""
+    _before_fork()  # a child of `forkserver` imports the script before it runs these hooks
+    if "multiprocessing.util" in sys.modules and sys.modules["multiprocessing"].parent_process() is not None:
+        _finish_with_child(_finish_after_threads)
 
 
 def _in_child() -> None:

@@ -131,12 +131,30 @@ def test_a_child_of_multiprocessing_releases_its_locks_after_its_own_workers(
             multiprocessing.get_context("fork").Process(target=work, args=(locks,)).start()
 
         if __name__ == "__main__":
+            multiprocessing.set_start_method("spawn")
             child = multiprocessing.get_context({method!r}).Process(target=hold)
             child.start()
             child.join()
     """
     script.write_text(textwrap.dedent(text))
     assert subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=30).stdout == "1\n"
+    assert redis_locks.states() == []
+
+
+def test_a_child_releases_what_a_thread_takes_after_the_target_has_returned(
+    redis_locks: fencepost.Locks, redis_url: str, namespace: str
+) -> None:
+    text = f"""
+        import fencepost, multiprocessing, threading
+
+        def hold():
+            globals()["held"] = fencepost.open({redis_url!r}, namespace={namespace!r}).lock("a", ttl=60).acquire()
+            print("held", flush=True)
+
+        multiprocessing.get_context("fork").Process(target=lambda: threading.Timer(0.3, hold).start()).start()
+    """
+    words = [sys.executable, "-c", textwrap.dedent(text)]
+    assert subprocess.run(words, capture_output=True, text=True, timeout=30).stdout == "held\n"
     assert redis_locks.states() == []
 
 

@@ -230,7 +230,13 @@ pub(super) fn contention(answers: &Answers<Answer>) -> Contention {
         ahead = ahead.max(busy.ahead);
         let Some(holder) = busy.holder.as_ref().filter(|holder| is_grant(holder)) else { continue };
         match holders.iter_mut().find(|(_, known)| known.owner == holder.owner) {
-            Some((count, _)) => *count += 1,
+            Some((count, known)) => {
+                *count += 1;
+                // A restored record has no fence.
+                if known.fence.is_none() {
+                    *known = holder;
+                }
+            }
             None => holders.push((1, holder)),
         }
     }

@@ -15,7 +15,7 @@ use super::{
     pending::What,
     requests::Requests,
 };
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 
 /// How often the client asks a server that does not answer, if a repeated request changes nothing.
 pub(super) const TRIES: u32 = 4;
@@ -48,26 +48,35 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
     let needed = client.quorum.needed();
     let mut asked = Requests::new();
     client.nodes.iter().for_each(|node| asked.push(ask(node, 1)));
-    let limit = tokio::time::sleep(client.quorum.node_limit * TRIES);
+    let span = client.quorum.node_limit * TRIES;
+    let limit = tokio::time::sleep(span);
     tokio::pin!(limit);
     let mut outcome = Outcome::default();
+    let mut silent: Vec<_> = (0..client.nodes.len()).collect();
     while outcome.agreed(needed).is_none() {
-        tokio::select! {
+        let answered = tokio::select! {
             biased;
-            Some((node, answer, tries)) = asked.next() => match answer {
-                // A busy server may only need more time.
-                Err(failure) if failure.kind == ErrorKind::Unavailable && tries < TRIES => {
-                    asked.push(ask(&client.nodes[node], tries + 1));
-                }
-                answer => outcome.note(node, answer, tries),
-            },
-            () = &mut limit => break,
-            else => break,
+            answered = asked.next() => answered,
+            () = &mut limit => None,
+        };
+        match answered {
+            // A busy server may only need more time.
+            Some((node, Err(failure), tries)) if failure.kind == ErrorKind::Unavailable && tries < TRIES => {
+                asked.push(ask(&client.nodes[node], tries + 1));
+            }
+            Some((node, answer, tries)) => {
+                silent.retain(|other| *other != node);
+                outcome.note(node, answer, tries);
+            }
+            None => break,
         }
     }
     asked.finish_in_background(client.releasing.subscribe());
     let release = outcome.agreed(needed).or_else(|| outcome.mixed(needed));
-    release.ok_or_else(|| client.failed(Operation::Release, Some(name), &outcome.failures))
+    release.ok_or_else(|| {
+        outcome.failures.extend(silent.into_iter().map(|node| (node, failure::timeout(span))));
+        client.failed(Operation::Release, Some(name), &outcome.failures)
+    })
 }
 
 /// Waits a short time for the servers that have not answered a release yet. A release can need a second request, and without

@@ -229,6 +229,17 @@ async fn a_waiter_that_has_not_confirmed_is_not_named_as_the_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_release_ends_with_the_last_answer_although_the_servers_disagree() {
+    let servers = servers(3);
+    let store = open(&url(&servers, "node_timeout=5s&restart_guard=0")).await.unwrap();
+    let held = take(&store, "x", LONG).await;
+    eventually(SOON, "all have it", || keys(&servers).len() == 3).await;
+    servers[1].cli(&["FLUSHALL"]);
+    servers[2].kill();
+    assert_eq!(within(SOON * 2, "the release ends", release(&store, &held)).await, Release::Released);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_stall_does_not_keep_the_store_from_opening() {
     let servers = servers(3);
     servers.iter().for_each(|server| drop(server.command(&["CLIENT", "PAUSE", "3000", "ALL"])));

@@ -179,16 +179,15 @@ class Cell:
         If another client changes it first, `change` is called again with the newer value. If it raises,
         nothing changes.
         """
-        found, tries = await run(_native.read_cell(self._client, self._name)), 0
-        while found is not None:
-            value, seen = found
+        pause = 0.0
+        while True:
+            value, seen = await run(_native.read_cell(self._client, self._name))
             new = change(value and json.loads(value))
             text = None if new is None else encode(new)
-            found = await run(_native.set_cell(self._client, self._name, seen, text, self._ttl))
-            if found is not None:
-                tries += 1
-                await asyncio.sleep(random.uniform(0, min(0.02, 0.0002 * tries)))
-        return new
+            if await run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
+                return new
+            pause = min(0.02, pause + 0.0002)
+            await asyncio.sleep(random.uniform(0, pause))
 
     async def write(self, value: Any) -> None:
         """Replace the value, whatever it is. None removes it."""

@@ -167,16 +167,15 @@ class Cell:
         If another client changes it first, `change` is called again with the newer value. If it raises,
         nothing changes.
         """
-        found, tries = run(_native.read_cell(self._client, self._name)), 0
-        while found is not None:
-            value, seen = found
+        pause = 0.0
+        while True:
+            value, seen = run(_native.read_cell(self._client, self._name))
             new = change(value and json.loads(value))
             text = None if new is None else encode(new)
-            found = run(_native.set_cell(self._client, self._name, seen, text, self._ttl))
-            if found is not None:
-                tries += 1
-                time.sleep(random.uniform(0, min(0.02, 0.0002 * tries)))
-        return new
+            if run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
+                return new
+            pause = min(0.02, pause + 0.0002)
+            time.sleep(random.uniform(0, pause))
 
     def write(self, value: Any) -> None:
         """Replace the value, whatever it is. None removes it."""

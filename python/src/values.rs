@@ -9,7 +9,7 @@ use fencepost::{
     error::Operation,
     fork::PerProcess,
     once::{Begun, Due, OnceGuard},
-    patterns::update::{Found, Set},
+    patterns::update::Set,
     store::cells::{Expected, Version},
 };
 use pyo3::prelude::*;
@@ -24,16 +24,18 @@ use crate::{
     spans::Span,
 };
 
-/// The value of a cell as JSON, and its version. Both are `None` if the cell is empty.
-type Read = (Option<String>, Option<u64>);
-
+/// Answers the value of a cell as JSON, and its version. Both are `None` if the cell is empty.
 #[pyfunction]
 pub(crate) fn read_cell(client: &Client, name: String) -> Call {
     let store = client.0.clone();
-    Call::new(async move { read(&mut store.locks().await?.cell(name)?).await })
+    Call::new(async move {
+        let mut cell: Cell<Value> = store.locks().await?.cell(name)?;
+        let found = CompareAndSet::read(&mut cell).await?.map_err(|refusal| invalid(refusal.to_string()))?;
+        Ok((found.value.as_ref().map(json), found.seen.version().map(|version| version.0)))
+    })
 }
 
-/// Writes `value` if the cell still has the version `seen`. Otherwise answers what it has now.
+/// Writes `value` if the cell still has the version `seen`. Answers whether it had.
 #[pyfunction]
 pub(crate) fn set_cell(
     client: &Client,
@@ -50,11 +52,7 @@ pub(crate) fn set_cell(
         }
         let value = value.as_deref().map(parsed).transpose()?;
         let seen = seen.map_or(Expected::Absent, |seen| Expected::Version(Version(seen)));
-        match cell.set(seen, value.as_ref()).await? {
-            Set::Done => Ok(None),
-            Set::Conflict(Some(found)) => Ok(Some(shown(found))),
-            Set::Conflict(None) => read(&mut cell).await.map(Some),
-        }
+        Ok(matches!(cell.set(seen, value.as_ref()).await?, Set::Done))
     })
 }
 
@@ -104,21 +102,6 @@ pub(crate) fn once_per(client: &Client, name: String, period: Span) -> Call {
             Due::Later { .. } => None,
         })
     })
-}
-
-async fn read(cell: &mut Cell<Value>) -> Result<Read, Error> {
-    match CompareAndSet::read(cell).await? {
-        Ok(found) => Ok(shown(found)),
-        Err(refusal) => Err(invalid(refusal.to_string())),
-    }
-}
-
-fn shown(found: Found<Value, Expected>) -> Read {
-    let version = match found.seen {
-        Expected::Absent => None,
-        Expected::Version(Version(version)) => Some(version),
-    };
-    (found.value.as_ref().map(json), version)
 }
 
 fn parsed(text: &str) -> Result<Value, Error> {

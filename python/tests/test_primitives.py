@@ -45,6 +45,21 @@ def test_a_cell_changes_by_compare_and_set(locks: fencepost.Locks) -> None:
     assert stock.read() is None
 
 
+def test_a_write_during_the_pause_after_a_conflict_is_no_new_conflict(monkeypatch: pytest.MonkeyPatch) -> None:
+    cell = fencepost.open("memory:pauses").cell("c")
+    seen: list[int | None] = []
+
+    def change(value: int | None) -> int:
+        seen.append(value)
+        if value is None:
+            cell.write(1)
+        return 10
+
+    pauses = iter([2])
+    monkeypatch.setattr("time.sleep", lambda _: cell.write(next(pauses)))
+    assert (cell.update(change), seen) == (10, [None, 2])
+
+
 def test_a_cell_keeps_every_json_value(redis_locks: fencepost.Locks) -> None:
     cell = redis_locks.cell("a")
     values: list[object] = [False, "", [], {"a": [1.5, None, "ü\u0000"]}, 2**64 - 1, -(2**63)]

@@ -10,7 +10,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from fencepost import _native
 from fencepost._base import (
@@ -339,9 +339,11 @@ async def run(call: _native.Call) -> Any:
     """Await a call to the store. If the task is cancelled, so is the call."""
     forward_log()
     loop = asyncio.get_running_loop()
-    answers = _answers.get(loop)
+    answers = _answers[loop]() if loop in _answers else None
     if answers is None:
-        answers = _answers[loop] = _Answers(loop)
+        answers = _Answers(loop)
+        # The loop keeps it until it is closed. A strong reference would keep the loop's waiting tasks, and their locks.
+        _answers[loop] = ref(answers)
     return await answers.run(call)
 
 
@@ -378,7 +380,7 @@ class _Answers:
                 future.set_exception(value)
 
 
-_answers: WeakKeyDictionary[asyncio.AbstractEventLoop, _Answers] = WeakKeyDictionary()
+_answers: WeakKeyDictionary[asyncio.AbstractEventLoop, ref[_Answers]] = WeakKeyDictionary()
 
 
 async def _until_ended(*tasks: asyncio.Future[Any]) -> None:

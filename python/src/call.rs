@@ -217,7 +217,7 @@ impl Mailbox {
 
     /// Runs `call`. The answer is a `Ticket`, or the result itself if the call did not have to wait.
     fn start(&self, py: Python<'_>, call: &Call) -> PyResult<Py<PyAny>> {
-        let mut work = call.take()?;
+        let (arrived, mut work) = (self.arrived()?.clone(), call.take()?);
         let runtime = blocking::handle().map_err(|error| errors::raised(py, &error))?;
         let now = py.detach(|| {
             let _inside = runtime.enter();
@@ -227,7 +227,6 @@ impl Mailbox {
             return answer(py);
         }
         let number = self.last.fetch_add(1, Ordering::Relaxed);
-        let arrived = self.arrived()?.clone();
         let task = blocking::spawn(async move { arrived.put(number, work.await) });
         let handle = task.map_err(|error| errors::raised(py, &error))?;
         Ticket { number, task: Own::new(Task { handle, finishes: call.finishes }) }.into_py_any(py)
@@ -235,8 +234,9 @@ impl Mailbox {
 
     /// What has arrived: for each call its number, whether it succeeded, and the result or the exception.
     fn take(&self, py: Python<'_>) -> PyResult<Vec<(u64, bool, Py<PyAny>)>> {
+        let arrived = self.arrived()?; // first: a child must not take its parent's wake-up
         let _ = (&self.wakes).read(&mut [0; 64]);
-        let answers = std::mem::take(&mut *self.arrived()?.answers());
+        let answers = std::mem::take(&mut *arrived.answers());
         let translated = answers.into_iter().map(|(number, answer)| match answer(py) {
             Ok(value) => (number, true, value),
             Err(error) => (number, false, error.into_value(py).into_any()),

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import random
 
@@ -167,3 +168,21 @@ def test_l2_work_does_not_begin_under_a_lost_lease(redis_locks: fencepost.Locks)
 
     asyncio.run(late())
     assert not begun
+
+
+def test_c1_a_task_of_a_closed_loop_keeps_no_lock() -> None:
+    locks = fencepost.open("memory:closed-loop")
+    holder = locks.lock("a").acquire()
+
+    async def wait() -> None:
+        async with locks.aio.lock("a"):
+            pass
+
+    loop = asyncio.new_event_loop()
+    task = loop.create_task(wait())
+    loop.run_until_complete(asyncio.sleep(0.1))
+    loop.close()
+    del loop, task
+    gc.collect()
+    holder.release()
+    locks.lock("a", wait=10).acquire().release()

@@ -9,6 +9,8 @@ mod intervals;
 mod overlaps;
 mod stale;
 
+use std::collections::BTreeMap;
+
 use crate::{
     finding::{Finding, Findings, Kind, Measures},
     history::{History, Name},
@@ -41,7 +43,7 @@ pub fn check(history: &History, options: &Options) -> Findings {
         history,
         timeline: &timeline,
         options,
-        order: Order::of(&timeline),
+        order: by_lock(&timeline),
         list: Vec::new(),
         measures: Measures {
             grants: timeline.holds.len() as u64,
@@ -75,7 +77,7 @@ struct Pass<'a> {
     history: &'a History,
     timeline: &'a Timeline,
     options: &'a Options,
-    order: Order,
+    order: BTreeMap<Name, Vec<u32>>,
     list: Vec<Finding>,
     measures: Measures,
 }
@@ -98,39 +100,13 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// The holds of each lock, in the order in which they were granted.
-struct Order {
-    places: Vec<u32>,
-    /// Where each lock's part begins and ends, in the order of the locks' names.
-    parts: Vec<(Name, std::ops::Range<usize>)>,
-}
-
-impl Order {
-    fn of(timeline: &Timeline) -> Self {
-        // Holds are in the order of their grants already, and the sort keeps that within each lock.
-        let mut places: Vec<u32> = (0..).take(timeline.holds.len()).collect();
-        places.sort_by_key(|place| timeline.holds[*place as usize].lock);
-        let mut parts = Vec::new();
-        let mut begin = 0;
-        for part in places.chunk_by(|a, b| timeline.holds[*a as usize].lock == timeline.holds[*b as usize].lock) {
-            let end = begin + part.len();
-            parts.push((timeline.holds[part[0] as usize].lock, begin..end));
-            begin = end;
-        }
-        Self { places, parts }
+/// The places of the holds of each lock, in the order in which they were granted.
+fn by_lock(timeline: &Timeline) -> BTreeMap<Name, Vec<u32>> {
+    let mut order: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (place, hold) in (0..).zip(&timeline.holds) {
+        order.entry(hold.lock).or_default().push(place);
     }
-
-    /// The holds of one lock, by their places.
-    fn of_lock(&self, lock: Name) -> &[u32] {
-        match self.parts.binary_search_by_key(&lock, |part| part.0) {
-            Ok(found) => &self.places[self.parts[found].1.clone()],
-            Err(_) => &[],
-        }
-    }
-
-    fn locks(&self) -> impl Iterator<Item = &[u32]> {
-        self.parts.iter().map(|part| &self.places[part.1.clone()])
-    }
+    order
 }
 
 /// A moment of the history in words: milliseconds since its first event.

@@ -36,20 +36,20 @@ pub enum What<N = String> {
         /// What it says.
         answer: Answer,
         /// The fence, with a grant.
-        #[serde(default = "nothing", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         fence: Option<u64>,
         /// With a grant or a renewal: how long the store keeps the lock for the client. Absent if leases do not expire.
-        #[serde(default = "nothing", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<u64>,
         /// The moment from which the TTL counts: just before the request that the store answered. Absent if that is the
         /// time of this question; it is later if the client had to wait.
-        #[serde(default = "nothing", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         from: Option<u64>,
         /// Until when the client believes that it holds the lock. Absent if it believes so until it learns otherwise.
-        #[serde(default = "nothing", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         until: Option<u64>,
         /// With a grant of permits: their slots.
-        #[serde(default = "no_slots", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         slots: Option<Box<[u32]>>,
     },
     /// The request failed and changed nothing in the store.
@@ -83,7 +83,7 @@ pub enum What<N = String> {
         /// The lock.
         lock: N,
         /// The holder's grant; absent when nobody held it.
-        #[serde(default = "absent", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         grant: Option<N>,
         /// When the observer began to read. It saw the store at some moment between this and `at`.
         asked: u64,
@@ -93,7 +93,7 @@ pub enum What<N = String> {
         /// Under which grant.
         grant: N,
         /// The fence that came along.
-        #[serde(default = "nothing", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         fence: Option<u64>,
         /// The version that was read.
         version: u64,
@@ -105,7 +105,7 @@ pub enum What<N = String> {
         /// Under which grant.
         grant: N,
         /// The fence that came along.
-        #[serde(default = "nothing", skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         fence: Option<u64>,
         /// The version that the writer had read.
         basis: u64,
@@ -208,19 +208,6 @@ pub enum Phase {
     Begin,
     /// It ends.
     End,
-}
-
-// Named because a generic type would otherwise ask for `N: Default`.
-fn nothing() -> Option<u64> {
-    None
-}
-
-fn no_slots() -> Option<Box<[u32]>> {
-    None
-}
-
-fn absent<N>() -> Option<N> {
-    None
 }
 
 impl<N> Event<N> {

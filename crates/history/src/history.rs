@@ -29,7 +29,6 @@ pub struct Recorded {
 pub struct History {
     names: IndexSet<Box<str>>,
     events: Vec<Recorded>,
-    sorted: bool,
 }
 
 impl History {
@@ -46,16 +45,12 @@ impl History {
     pub(crate) fn push(&mut self, event: Event<impl AsRef<str> + Into<String>>, line: u32) {
         let event = event.map(|name| self.intern(name));
         self.events.push(Recorded { event, line });
-        self.sorted = false;
     }
 
     /// Processes write their lines when they get to it: only the times say what came first. Equal times keep the order
     /// of their lines.
     pub(crate) fn sort(&mut self) {
-        if !self.sorted {
-            self.events.sort_by_key(|recorded| recorded.event.at);
-            self.sorted = true;
-        }
+        self.events.sort_by_key(|recorded| recorded.event.at);
     }
 
     /// The events, earliest first.

@@ -17,7 +17,6 @@ pub(super) fn bypass(pass: &mut Pass<'_>) {
             by_lock.entry(attempt.lock).or_default().push(attempt);
         }
     }
-    let mut too_often = Vec::new();
     for attempts in by_lock.values() {
         let mut times: Vec<u64> = attempts.iter().map(|attempt| attempt.asked).collect();
         times.sort_unstable();
@@ -29,18 +28,15 @@ pub(super) fn bypass(pass: &mut Pass<'_>) {
             served.add(rank.saturating_sub(1));
             pass.measures.most_bypassed = pass.measures.most_bypassed.max(passed);
             if pass.options.most_bypassed.is_some_and(|most| passed > most) {
-                too_often.push((*attempt, passed));
+                let said = format!(
+                    "{} waited for {} from {} on, and {passed} who came later were served first",
+                    pass.text(attempt.by),
+                    pass.text(attempt.lock),
+                    ms(pass.history, attempt.asked),
+                );
+                pass.found(Kind::Bypassed, attempt.ended, &[attempt.line], said);
             }
         }
-    }
-    for (attempt, passed) in too_often {
-        let said = format!(
-            "{} waited for {} from {} on, and {passed} who came later were served first",
-            pass.text(attempt.by),
-            pass.text(attempt.lock),
-            ms(pass.history, attempt.asked),
-        );
-        pass.found(Kind::Bypassed, attempt.ended, &[attempt.line], said);
     }
 }
 
@@ -119,20 +115,17 @@ fn packed(lock: Name, at: u64, change: u32) -> u128 {
 /// The time from each holder's death to the next grant of his lock.
 pub(super) fn recovery(pass: &mut Pass<'_>) {
     let timeline = pass.timeline;
-    let mut slow = Vec::new();
     for (place, died) in &timeline.deaths {
         let hold = &timeline.holds[*place];
-        let part = pass.order.of_lock(hold.lock);
+        let part = &pass.order[&hold.lock];
         let next = part.partition_point(|other| timeline.holds[*other as usize].granted <= *died);
         let Some(next) = part.get(next).map(|next| &timeline.holds[*next as usize]) else { continue };
         let took = next.granted - died;
         pass.measures.slowest_recovery = pass.measures.slowest_recovery.max(Some(took));
         if pass.options.slowest_recovery.is_some_and(|most| took > most) {
-            slow.push((hold, next, took));
+            let said =
+                format!("{} came free {} after {} had died", pass.text(hold.lock), span(took), pass.called(hold));
+            pass.found(Kind::SlowRecovery, next.granted, &[hold.line, next.line], said);
         }
-    }
-    for (dead, next, took) in slow {
-        let said = format!("{} came free {} after {} had died", pass.text(dead.lock), span(took), pass.called(dead),);
-        pass.found(Kind::SlowRecovery, next.granted, &[dead.line, next.line], said);
     }
 }

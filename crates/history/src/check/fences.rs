@@ -64,7 +64,7 @@ pub(super) fn uniqueness(pass: &mut Pass<'_>) {
 /// The holds that share a sequence of fences: of each lock, and of each slot of those with permits.
 fn lines(pass: &Pass<'_>) -> Vec<Vec<u32>> {
     let mut lines = Vec::new();
-    for part in pass.order.locks() {
+    for part in pass.order.values() {
         let mut slots: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         let mut whole = Vec::with_capacity(part.len());
         for place in part {

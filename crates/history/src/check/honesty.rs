@@ -45,7 +45,7 @@ fn held_by_another(pass: &mut Pass<'_>, asked: &Asked, answer: &str) {
     let Some(place) = timeline.hold_of(asked.grant) else { return };
     let hold = &timeline.holds[place];
     // The newest grant that was there before the question.
-    let part = pass.order.of_lock(hold.lock);
+    let part = &pass.order[&hold.lock];
     let before = part.partition_point(|other| timeline.holds[*other as usize].granted <= asked.asked);
     let Some(other) = before.checked_sub(1).map(|last| &timeline.holds[part[last] as usize]) else { return };
     let tolerance = pass.options.tolerance;

@@ -68,7 +68,7 @@ impl Pair {
 fn two_at_once(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<Pair> {
     let holds = &pass.timeline.holds;
     let mut pairs = Vec::new();
-    for part in pass.order.locks() {
+    for part in pass.order.values() {
         let mut longest = Foremost::default();
         for later in part.iter().map(|place| *place as usize) {
             let hold = &holds[later];
@@ -106,7 +106,7 @@ pub(super) fn too_many_permits(pass: &mut Pass<'_>) {
 fn permits_beyond(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<(usize, u64)> {
     let holds = &pass.timeline.holds;
     let mut beyond = Vec::new();
-    for part in pass.order.locks() {
+    for part in pass.order.values() {
         let mut ends: BinaryHeap<Reverse<(u64, u32)>> = BinaryHeap::new();
         let mut held = 0u64;
         for place in part.iter().map(|place| *place as usize) {
@@ -153,7 +153,7 @@ pub(super) fn against_sightings(pass: &mut Pass<'_>) {
     }
     // A look shows one holder, which says nothing against others that may be beside it.
     let mut believed: HashMap<Name, Intervals> = HashMap::new();
-    for part in pass.order.locks() {
+    for part in pass.order.values() {
         let of = |place: &u32| {
             let hold = &timeline.holds[*place as usize];
             let until = hold.reader_since.map_or(hold.believed_until, |since| since.min(hold.believed_until));

@@ -21,7 +21,7 @@ pub(super) fn operations(pass: &mut Pass<'_>) {
             continue;
         };
         let hold = &timeline.holds[place];
-        let part = pass.order.of_lock(hold.lock);
+        let part = &pass.order[&hold.lock];
         let (count, newest) = granted.entry(hold.lock).or_default();
         while let Some(next) = part.get(*count).map(|next| *next as usize) {
             let one = &timeline.holds[next];

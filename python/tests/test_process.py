@@ -135,9 +135,11 @@ def test_a_child_of_multiprocessing_releases_its_locks_after_its_own_workers(
             child = multiprocessing.get_context({method!r}).Process(target=hold)
             child.start()
             child.join()
+            print("exit code", child.exitcode)
     """
     script.write_text(textwrap.dedent(text))
-    assert subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=30).stdout == "1\n"
+    ended = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=30)
+    assert ended.stdout == "1\nexit code 0\n"
     assert redis_locks.states() == []
 
 

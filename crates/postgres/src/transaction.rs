@@ -297,6 +297,11 @@ impl Retries {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_clause_that_locks_a_row_has_a_line_of_its_own() {
+        assert_eq!(row_sql("SELECT 1 FROM t", RowWait::Skip), "SELECT 1 FROM t\nFOR UPDATE SKIP LOCKED");
+    }
+
     /// Fixed for ever: other versions and other programs compute the same.
     #[test]
     fn c3_keys_of_names_are_golden() {

@@ -337,7 +337,7 @@ async fn l4_a_replaced_master_puts_every_grant_in_doubt() {
     })
     .await;
     set.fail_over(set.slot_of("x"));
-    renewed_again(&store, &mine, SOON).await; // which finds the new master
+    assert!(is_renewed(&renewed(&store, &mine).await), "which finds the new master");
     within(SOON, "every grant is in doubt", reporter.doubted()).await;
 }
 

@@ -217,7 +217,7 @@ impl Mailbox {
 
     /// Runs `call`. The answer is a `Ticket`, or the result itself if the call did not have to wait.
     fn start(&self, py: Python<'_>, call: &Call) -> PyResult<Py<PyAny>> {
-        let (arrived, mut work) = (self.arrived()?.clone(), call.take()?);
+        let (arrived, mut work) = (self.arrived()?, call.take()?);
         let runtime = blocking::handle().map_err(|error| errors::raised(py, &error))?;
         let now = py.detach(|| {
             let _inside = runtime.enter();
@@ -227,6 +227,7 @@ impl Mailbox {
             return answer(py);
         }
         let number = self.last.fetch_add(1, Ordering::Relaxed);
+        let arrived = arrived.clone();
         let task = blocking::spawn(async move { arrived.put(number, work.await) });
         let handle = task.map_err(|error| errors::raised(py, &error))?;
         Ticket { number, task: Own::new(Task { handle, finishes: call.finishes }) }.into_py_any(py)

@@ -9,7 +9,9 @@ use fencepost_core::{
     error::Error,
     quorum::{Defeat, Verdict},
 };
+use futures_util::future::join_all;
 use redis::Cmd;
+use tokio::time::{sleep, timeout};
 
 use super::{
     client::{QuorumClient, only_exclusive},
@@ -39,7 +41,7 @@ pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patien
             Tried::Decided(claimed) => return Ok(claimed),
             Tried::Split(busy) if rounds == ROUNDS => return Ok(Claimed::Busy(busy)),
             // If all took that for "busy", a job that starts on several hosts at once would run on none.
-            Tried::Split(_) => tokio::time::sleep(client.quorum.node_limit.mul_f64(jitter())).await,
+            Tried::Split(_) => sleep(client.quorum.node_limit.mul_f64(jitter())).await,
         }
         rounds += 1;
     }
@@ -132,14 +134,17 @@ async fn answered_once(
     };
     retract(client, claim, round, &answers, trace_of_claim).await;
     match defeat {
-        Defeat::Outvoted if is_split(client, claim, &answers) => Ok(Tried::Split(contention(&answers))),
+        Defeat::Outvoted if is_split(client, claim, &answers).await => Ok(Tried::Split(contention(&answers))),
         Defeat::Outvoted => Ok(Tried::Decided(Claimed::Busy(contention(&answers)))),
         defeat => Err(undecided(client, defeat, claim, &answers)),
     }
 }
 
 /// Whether no claim has the votes of a quorum. A server that has just restarted counts for none.
-fn is_split(client: &QuorumClient, claim: &Claim, answers: &Answers<Answer>) -> bool {
+async fn is_split(client: &QuorumClient, claim: &Claim, answers: &Answers<Answer>) -> bool {
+    // A round asks only the servers that vote for the claim since when they have been up.
+    let answered = answers.iter().zip(&client.nodes).filter(|(answer, _)| matches!(answer, Some(Ok(_))));
+    let _ = timeout(client.quorum.node_limit, join_all(answered.map(|(_, node)| node.eligibility()))).await;
     let (mut votes, longest) = (HashMap::<_, usize>::new(), client.guard.span(claim.ttl.get()));
     let counted = answers.iter().zip(&client.nodes).filter(|(_, node)| node.restarted_recently(longest).is_none());
     for answer in counted.filter_map(|(answer, _)| answer.as_ref()?.as_ref().ok()) {

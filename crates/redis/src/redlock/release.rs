@@ -48,8 +48,12 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
     let needed = client.quorum.needed();
     let mut asked = Requests::new();
     client.nodes.iter().for_each(|node| asked.push(ask(node, 1)));
-    let span = client.quorum.node_limit * TRIES;
-    let limit = tokio::time::sleep(span);
+    // In parts, so that a pause of this process uses up only one of them.
+    let limit = async {
+        for _ in 0..TRIES {
+            tokio::time::sleep(client.quorum.node_limit).await;
+        }
+    };
     tokio::pin!(limit);
     let mut outcome = Outcome::default();
     let mut silent: Vec<_> = (0..client.nodes.len()).collect();
@@ -74,6 +78,7 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
     asked.finish_in_background(client.releasing.subscribe());
     let release = outcome.agreed(needed).or_else(|| outcome.mixed(needed));
     release.ok_or_else(|| {
+        let span = client.quorum.node_limit * TRIES;
         outcome.failures.extend(silent.into_iter().map(|node| (node, failure::timeout(span))));
         client.failed(Operation::Release, Some(name), &outcome.failures)
     })

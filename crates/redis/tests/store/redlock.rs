@@ -288,6 +288,19 @@ async fn o3_a_release_outlasts_a_moment_of_silence() {
     eventually(SOON, "nothing is left", || keys(&servers).is_empty()).await;
 }
 
+#[tokio::test]
+async fn o3_a_release_outlasts_a_pause_of_its_client() {
+    let servers = servers(3);
+    let store = open(&url(&servers, "node_timeout=400ms&restart_guard=0")).await.unwrap();
+    let held = claim("x", LONG);
+    assert!(is_granted(&once(&store, &held).await));
+    eventually(SOON, "it is everywhere", || keys(&servers).len() == 3).await;
+    let pause = async { std::thread::sleep(ms(2_000)) };
+    let (released, ()) = tokio::join!(biased; store.release(&held.holding), pause);
+    assert!(matches!(released, Ok(Release::Released | Release::AlreadyExpired)), "{released:?}");
+    eventually(SOON, "nothing is left", || keys(&servers).is_empty()).await;
+}
+
 /// What comes late must not undo what came after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn o2_a_late_give_back_of_a_lost_round_changes_nothing_of_a_later_one() {

@@ -227,15 +227,9 @@ async fn c2_the_vote_of_a_restarted_server_makes_no_free_lock_busy() {
     eventually_async(SOON, "the servers count", async || is_granted(&once(&store, &claim("y", ttl)).await)).await;
     servers[0].kill();
     servers[0].launch();
-    let seen = async || {
-        let probe = claim("z", ttl);
-        let seen = once(&store, &probe).await.is_ok() && !servers[0].cli(&["GET", "fencepost:{z}"]).is_empty();
-        // Otherwise the next probe would wait for a TTL, and the restarted server would count again.
-        drop(store.release(&probe.holding).await);
-        seen
-    };
-    eventually_async(SOON, "the client reaches the restarted server", seen).await;
-    store.diagnose().await.unwrap(); // asks each server for its uptime; a round can end before it has done so
+    // The client connects to it again, by a request that needs no vote.
+    let connected = async || store.inspect(None).await.is_ok() && servers[0].calls("scan") > 0;
+    eventually_async(SOON, "the client reaches the restarted server", connected).await;
     // The other claim has the restarted server and one more, and withdraws in a moment.
     let (ours, theirs) = (claim("x", ttl), claim("x", LONG));
     assert!(is_granted(&once(&other, &theirs).await));

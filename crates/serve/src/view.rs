@@ -91,15 +91,16 @@ pub(crate) enum How {
     Permits,
 }
 
-/// A name for the grant of a holder.
-pub(crate) fn id(holder: &Holder) -> String {
-    let grant = match holder {
-        // The fence names one grant (F1), and it is in every answer. PostgreSQL shows the owner value only in listings.
-        Holder { mode: Mode::Exclusive, fence: Some(fence), .. } => fence.to_string(),
-        Holder { owner: Some(owner), .. } => owner.to_string(),
-        Holder { fence, since_unix_ms, .. } => format!("{fence:?} {since_unix_ms:?}"),
-    };
+/// A name for the grant of a holder, made from its owner value if that is known.
+fn id(holder: &Holder) -> String {
+    let Holder { owner, fence, since_unix_ms, .. } = holder;
+    let grant = owner.map_or_else(|| format!("{fence:?} {since_unix_ms:?}"), |owner| owner.to_string());
     Sha256::digest(grant)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Whether any answer can give a listed holder this id. PostgreSQL leaves the owner value out when it answers "busy".
+pub(crate) fn has_id(holder: &Holder, given: &str) -> bool {
+    given == id(holder) || given == id(&Holder { owner: None, ..holder.clone() })
 }
 
 impl Lock {

@@ -38,6 +38,23 @@ pub(crate) fn with_tables(server: &PostgresServer) -> String {
     url
 }
 
+#[test]
+fn a_lock_is_broken_by_the_id_in_busy_during_a_move() {
+    let (old, new) = (tempfile::tempdir().unwrap(), RedisServer::start());
+    let store = format!("file:{}?moving_to={}", old.path().display(), new.url());
+    breaks_by_the_id_in_busy(&World::on(&store), &store);
+}
+
+fn breaks_by_the_id_in_busy(world: &World, store: &str) {
+    for (lock, how) in [("/v1/locks/alone", ""), ("/v1/locks/read", r#"{"shared": true}"#)] {
+        assert_eq!(world.post(&format!("{lock}/take"), how).status, 201, "{store}");
+        let busy = world.post(&format!("{lock}/take"), "").problem();
+        let seen = json!({ "if_holders": [busy["holder"]["id"]] });
+        let answer = world.post(&format!("{lock}/break"), &seen.to_string());
+        assert_eq!(answer.json()["broken"], true, "{store} {lock}: {answer:?}");
+    }
+}
+
 fn serves(store: &str, successor: Successor) {
     let mut world = World::on(store);
     // Longer than any session of ZooKeeper: that is no reason for an alarm.
@@ -49,10 +66,9 @@ fn serves(store: &str, successor: Successor) {
     drop(first);
     second.expect("held");
 
+    breaks_by_the_id_in_busy(&world, store);
+
     let lease = world.post("/v1/locks/b/take", r#"{"ttl": "20s"}"#).json();
-    // `break` takes the id from either answer.
-    let (busy, listed) = (world.post("/v1/locks/b/take", "").problem(), world.get("/v1/locks/b").json());
-    assert_eq!(busy["holder"]["id"].as_str().unwrap(), listed["holders"][0]["id"], "{store}");
     let mine = json!({ "owner": lease["owner"] }).to_string();
     for verb in ["check", "renew"] {
         let answer = world.post(&format!("/v1/locks/b/{verb}"), &mine);

@@ -352,15 +352,16 @@ class _Answers:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._mailbox = _native.Mailbox()
-        self._expected: dict[int, asyncio.Future[Any]] = {}
-        loop.add_reader(self._mailbox.fileno(), self._deliver)
+        self._expected: dict[int, tuple[_native.Ticket, asyncio.Future[Any]]] = {}
+        loop.add_reader(self._mailbox.fileno(), _Reader(self))
 
     async def run(self, call: _native.Call) -> Any:
         answer = self._mailbox.start(call)
         if not isinstance(answer, _native.Ticket):
             return answer
         number = answer.number
-        future = self._expected[number] = asyncio.get_running_loop().create_future()
+        future = asyncio.get_running_loop().create_future()
+        self._expected[number] = answer, future
         try:
             return await future
         finally:
@@ -369,15 +370,34 @@ class _Answers:
             # The traceback of a cancelled task may live on, and must not keep a lease that nobody gets.
             del future, answer
 
-    def _deliver(self) -> None:
+    def deliver(self) -> None:
         for number, succeeded, value in self._mailbox.take():
-            future = self._expected.get(number)
+            _, future = self._expected.get(number, (None, None))
             if future is None or future.done():
                 continue  # its task was cancelled; a lease is released as it is dropped here
             if succeeded:
                 future.set_result(value)
             else:
                 future.set_exception(value)
+
+    def abandon(self) -> None:
+        """Cancel the calls, and drop the answers that have arrived. That releases their leases."""
+        for ticket, _ in list(self._expected.values()):
+            ticket.cancel()
+        del self._mailbox
+
+
+class _Reader:
+    """Only the event loop refers to this, so it ends as the loop is closed. The loop's tasks can live on for long."""
+
+    def __init__(self, answers: _Answers) -> None:
+        self._answers = answers
+
+    def __call__(self) -> None:
+        self._answers.deliver()
+
+    def __del__(self) -> None:
+        self._answers.abandon()
 
 
 _answers: WeakKeyDictionary[asyncio.AbstractEventLoop, ref[_Answers]] = WeakKeyDictionary()

@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import os
 import random
 
@@ -182,7 +181,6 @@ def test_c1_a_task_of_a_closed_loop_keeps_no_lock() -> None:
     task = loop.create_task(wait())
     loop.run_until_complete(asyncio.sleep(0.1))
     loop.close()
-    del loop, task
-    gc.collect()
     holder.release()
     locks.lock("a", wait=10).acquire().release()
+    assert not task.done()  # the program still has it

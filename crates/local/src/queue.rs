@@ -28,6 +28,8 @@ use fencepost_core::{
     name::LockName,
     owner::Owner,
 };
+#[cfg(target_os = "linux")]
+use rustix::thread::{CapabilitySet, capabilities};
 use rustix::{fd::OwnedFd, fs::FlockOperation, io::Errno};
 use serde::{Deserialize, Serialize};
 
@@ -213,12 +215,17 @@ pub(crate) fn lives(ticket: &Path) -> Result<bool, Failure> {
     Ok(false)
 }
 
-/// In a sticky directory, only the file's user, the directory's user and root may remove a file.
+/// In a sticky directory, only the file's user, the directory's user and a privileged process may remove a file.
 fn may_remove(file: &Path) -> bool {
     let (Ok(found), Some(Ok(above))) = (fs::symlink_metadata(file), file.parent().map(fs::metadata)) else {
         return true;
     };
-    above.mode() & 0o1000 == 0 || [0, found.uid(), above.uid()].contains(&rustix::process::geteuid().as_raw())
+    let user = rustix::process::geteuid();
+    #[cfg(target_os = "linux")] // in a container, root may lack the capability
+    let is_privileged = || capabilities(None).is_ok_and(|has| has.effective.contains(CapabilitySet::FOWNER));
+    #[cfg(not(target_os = "linux"))]
+    let is_privileged = || user.is_root();
+    above.mode() & 0o1000 == 0 || [found.uid(), above.uid()].contains(&user.as_raw()) || is_privileged()
 }
 
 /// The live waiters, first come first, and the lock that they wait for. Changes nothing.

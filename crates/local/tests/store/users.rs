@@ -17,6 +17,7 @@ use fencepost_core::{
     store::Store,
 };
 use fencepost_local::DirectoryStore;
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use super::{
     Scene, claim,
@@ -193,6 +194,9 @@ async fn w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake() {
         Claim { holding: Holding::one(want, Owner::random().unwrap()), ..claim("x") }
     };
     if let Some((task, directory)) = task() {
+        let mut has = capabilities(None).unwrap();
+        has.effective -= CapabilitySet::FOWNER; // as root in a container
+        set_capabilities(None, has).unwrap();
         let (store, wanted) = (open(&directory).unwrap(), permits(task.parse().unwrap()));
         if let Claimed::Queued(_) = store.claim(&wanted, Patience::Queue).await.unwrap() {
             say("queued");
@@ -204,23 +208,23 @@ async fn w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake() {
     if !rustix::process::geteuid().is_root() {
         return skip(TEST, "only root can act as several users");
     }
-    let scene = Scene::new();
-    let executable = executable_for_all(&scene);
-    let locks = installed(&scene, 0o1777, None);
-
-    let (store, held) = (open(&locks).unwrap(), permits(1));
-    granted(&store, &held).await;
-    let mut dies = Doer::start(&executable, Some(SOMEBODY), TEST, "1", &locks);
-    dies.await_word("granted");
-    dies.kill();
-    let mut waits = Doer::start(&executable, Some(SOMEBODY_ELSE), TEST, "2", &locks);
-    waits.await_word("queued");
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let counts = fs::read_to_string(format!("/proc/{}/io", waits.pid())).unwrap();
-    let reads: u32 = counts.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap();
-    assert!(reads < 200, "{reads} reads");
-    store.release(&held.holding).await.unwrap();
-    waits.await_word("granted");
+    for waiter in [Some(SOMEBODY_ELSE), None] {
+        let scene = Scene::new();
+        let (executable, locks) = (executable_for_all(&scene), installed(&scene, 0o1777, None));
+        let mut dies = Doer::start(&executable, Some(SOMEBODY), TEST, "1", &locks);
+        dies.await_word("granted");
+        let (store, held) = (open(&locks).unwrap(), permits(1));
+        granted(&store, &held).await;
+        dies.kill();
+        let mut waits = Doer::start(&executable, waiter, TEST, "2", &locks);
+        waits.await_word("queued");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let counts = fs::read_to_string(format!("/proc/{}/io", waits.pid())).unwrap();
+        let reads: u32 = counts.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap();
+        assert!(reads < 200, "{waiter:?}: {reads} reads");
+        store.release(&held.holding).await.unwrap();
+        waits.await_word("granted");
+    }
 }
 
 async fn wait_as_another_user(task: &str, directory: &Path) {

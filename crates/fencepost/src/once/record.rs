@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{DEFAULT_RETENTION, KEEP_FOR, Kept, NotKept, Once, PAYLOAD, Refusal};
 use crate::{
-    cell::{Cell, Versioned},
+    cell::{Cell, MAX_CELL_BYTES, Versioned},
     client::{Client, cleaner::release_with_retries},
     lease::RELEASE_TIMEOUT,
 };
@@ -25,7 +25,7 @@ pub(super) struct ResultCell {
 }
 
 /// The value in the cell of a key whose work is done.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fingerprint: Option<String>,
@@ -34,7 +34,7 @@ pub(super) struct Record {
     outcome: Outcome,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Outcome {
     Result(serde_json::Value),
@@ -51,8 +51,17 @@ impl Record {
     fn compare(&self, value: &serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
         match (&self.outcome, value) {
             (Outcome::Result(kept), Ok(value)) if kept == value => Ok(()),
+            (Outcome::NotKept, value) if !value.as_ref().is_ok_and(|value| self.has_room_for(value)) => {
+                let said = "the result is too long for a cell, or cannot be written as JSON";
+                Err(NotKept::Unfit(Error::new(ErrorKind::InvalidInput, Operation::Update, said).not_applied()))
+            }
             _ => Err(NotKept::AnotherWas),
         }
+    }
+
+    fn has_room_for(&self, value: &serde_json::Value) -> bool {
+        let record = Self { outcome: Outcome::Result(value.clone()), ..self.clone() };
+        serde_json::to_vec(&record).is_ok_and(|json| json.len() <= MAX_CELL_BYTES)
     }
 
     pub(super) fn answer<P, T: DeserializeOwned>(self, call: &Once<P>) -> Result<Result<Kept<T>, Refusal>, Error> {

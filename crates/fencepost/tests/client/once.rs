@@ -107,6 +107,20 @@ async fn a_repeated_keep_finds_its_own_result() {
     assert!(matches!(locks.once("sum").keep(&owner, &8).await, Err(NotKept::AnotherWas)));
 }
 
+#[tokio::test]
+async fn a_repeated_keep_of_a_long_result_blames_no_other_client() {
+    let locks = open("once-repeated-long").await.without_takeover();
+    let Begun::<_, String>::Ours(guard) = locks.once("text").begin().await.unwrap() else { panic!("the key is new") };
+    let lease = guard.into_lease();
+    let (owner, long) = (*lease.owner(), "x".repeat(fencepost::cell::MAX_CELL_BYTES));
+    lease.detach().await.unwrap();
+    for _ in 0..2 {
+        let kept = locks.once("text").keep(&owner, &long).await;
+        assert!(matches!(kept, Err(NotKept::Unfit(_))), "{kept:?}");
+    }
+    assert!(matches!(locks.once("text").keep(&owner, &"short").await, Err(NotKept::AnotherWas)));
+}
+
 /// In JSON it is `null`, which no repetition could read as a number.
 #[tokio::test]
 async fn a_result_that_cannot_be_read_again_is_not_kept() {

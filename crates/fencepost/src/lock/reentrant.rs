@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Contention, Release},
+    claim::{Contention, Holder, LockState, Release},
     clock,
     error::Error,
     limits::Wait,
@@ -95,15 +95,18 @@ impl<P: Decided> Reentrant<P> {
             Wait::Once => within(FIRST_ANSWER_WITHIN).await,
             Wait::Forever => Some(slot.claiming.lock().await),
         };
-        if claiming.is_none() {
+        let Some(_claiming) = claiming else {
             // The other entry waits for the lock, or for the store. Only an answer shows which (C2).
-            self.locks.store().inspect(Some(&name)).await?;
-        }
+            let states = self.locks.store().inspect(Some(&name)).await;
+            return Ok(match slot.enter_again()? {
+                Some(entry) => Attempt::Acquired(entry),
+                None => Attempt::Busy(contention(states?)),
+            });
+        };
         // Another entry may have got the lock meanwhile.
         if let Some(entry) = slot.enter_again()? {
             return Ok(Attempt::Acquired(entry));
         }
-        let Some(_claiming) = claiming else { return Ok(Attempt::Busy(Contention::default())) };
         let left = wait.left_after(self.locks.clock().now().since(started));
         match self.locks.lock(name.as_str()).ttl(ttl).wait(left).acquire().await? {
             Attempt::Acquired(lease) => {
@@ -114,6 +117,12 @@ impl<P: Decided> Reentrant<P> {
             Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
         }
     }
+}
+
+fn contention(states: Vec<LockState>) -> Contention {
+    let holder = states.into_iter().flat_map(|state| state.holders).next();
+    let holder = holder.map(|holder| Holder { claimant: holder.claimant.without_process(), ..holder });
+    Contention { holder, ..Contention::default() }
 }
 
 impl<P: Purpose> Entry<P> {

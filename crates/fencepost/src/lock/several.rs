@@ -94,7 +94,8 @@ impl<P: Purpose> SeveralRequest<P> {
             let attempt = if several.leases.is_empty() {
                 taking.await?
             } else {
-                several.run(taking).await.map_err(|lost| lost_while_waiting(lost, &lock))??
+                let store = client.store.capabilities().store;
+                several.run(taking).await.map_err(|lost| lost_while_waiting(lost, &lock).in_store(store))??
             };
             match attempt {
                 Attempt::Acquired(lease) => several.leases.push(lease),

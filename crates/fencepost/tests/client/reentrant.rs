@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use fencepost::{Acquired, ErrorKind, LockName, Wait, claim::LossReason, clock::BootClock};
+use fencepost::{Acquired, Busy, ErrorKind, LockName, Wait, claim::LossReason, clock::BootClock};
 
 use crate::{
     faults::{Call, Fate, Faulty, settle},
@@ -46,6 +46,19 @@ async fn c2_an_entry_behind_another_hears_of_an_outage() {
         first = owner.enter("a", TTL, Wait::Forever) => panic!("it goes on trying: {first:?}"),
         second = owner.enter("a", TTL, Wait::Once) => assert_eq!(second.unwrap_err().kind(), ErrorKind::Unavailable),
     }
+}
+
+#[tokio::test]
+async fn an_entry_behind_another_learns_who_holds_the_lock() {
+    let locks = open("reentrant-behind").await;
+    let (owner, other) = (locks.reentrant(), held(locks.lock("a").acquire().await.unwrap()));
+    let second = tokio::select! {
+        biased;
+        first = owner.enter("a", TTL, Wait::Forever) => panic!("it waits: {first:?}"),
+        second = owner.enter("a", TTL, Wait::Once) => second.unwrap(),
+    };
+    let Busy(busy) = second else { panic!("another owner has it") };
+    assert_eq!(busy.holder.unwrap().fence, Some(other.fence()));
 }
 
 #[tokio::test]

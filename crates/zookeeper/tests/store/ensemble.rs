@@ -87,7 +87,7 @@ async fn without_a_quorum_nothing_moves() {
     let other = open(&format!("{}?timeout=1s", ensemble.url())).await.unwrap();
     let (holder, waiter) = (claim("x", LONG), claim("x", LONG));
     let fence = granted(&store, &holder).await.fence;
-    queued(&other, &waiter).await;
+    let turn = queue(&other, &waiter).await;
     let patient = open(&ensemble.url()).await.unwrap();
     take(&patient, "w", LONG).await;
     let alone = ensemble.follower().await;
@@ -95,7 +95,9 @@ async fn without_a_quorum_nothing_moves() {
     dead.iter().for_each(|number| ensemble.servers()[*number].kill());
     let error = store.claim(&claim("y", LONG), Patience::Queue).await.expect_err("nobody can agree");
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(tokio::time::timeout(ms(500), other.turn(&waiter)).await.is_err(), "it waits on");
+    tokio::time::sleep(ms(500)).await;
+    assert!(!turn.is_finished(), "it waits on: {:?}", turn.await);
+    turn.abort();
     eventually(SOON * 2, "the last one notices", async || ensemble.servers()[alone].mode().is_none()).await;
     let error = opening::refused(&ensemble.servers()[alone].url()).await;
     assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("no quorum"), "{error}");

@@ -10,14 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
     in_memory,
     lan::Place,
-    log, port,
-    process::{Process, started},
+    port,
+    process::{Process, controls, started},
     restore, snapshot,
     wall_clock::WallClock,
 };
@@ -85,15 +84,7 @@ impl DenoKvServer {
         self.directory.path().join("sqlite")
     }
 
-    /// The process id while it runs.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Where it listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
+    controls!();
 
     /// Its URL for clients.
     pub fn url(&self) -> String {
@@ -103,21 +94,6 @@ impl DenoKvServer {
     /// Its access token.
     pub fn token(&self) -> &'static str {
         TOKEN
-    }
-
-    /// Ends it as a crash does. Its data stay.
-    pub fn kill(&self) {
-        self.process.kill();
-    }
-
-    /// Stops it as a frozen machine would stop: connections stay open and nothing is answered.
-    pub fn freeze(&self) {
-        self.process.signal(Signal::STOP);
-    }
-
-    /// Lets it run on.
-    pub fn thaw(&self) {
-        self.process.signal(Signal::CONT);
     }
 
     /// Starts it again on the same address with the data it had.
@@ -141,10 +117,5 @@ impl DenoKvServer {
     /// Puts a copy in the place of its data. For a server that was killed.
     pub fn restore(&self, backup: &Path) -> io::Result<()> {
         restore(backup, &self.data())
-    }
-
-    /// What it wrote to its log, or the end of that.
-    pub fn log(&self) -> String {
-        log::read(self.directory.path())
     }
 }

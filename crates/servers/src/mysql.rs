@@ -8,14 +8,12 @@ use std::{
     sync::Arc,
 };
 
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
     in_memory,
     lan::Place,
-    log,
-    process::{Process, started},
+    process::{Process, controls, started},
     templates::Templates,
     unprivileged::{give_away, run, unprivileged_program},
     wall_clock::WallClock,
@@ -101,34 +99,11 @@ impl MysqlServer {
         fs::rename(backup, &self.data)
     }
 
-    /// The process id while it runs.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Where it listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
+    controls!();
 
     /// The URL of its database for clients.
     pub fn url(&self) -> String {
         format!("mysql://root@{}/test", self.address)
-    }
-
-    /// Ends it as a crash does. Its data stay.
-    pub fn kill(&self) {
-        self.process.kill();
-    }
-
-    /// Stops it as a frozen machine would stop: connections stay open and nothing is answered.
-    pub fn freeze(&self) {
-        self.process.signal(Signal::STOP);
-    }
-
-    /// Lets it run on.
-    pub fn thaw(&self) {
-        self.process.signal(Signal::CONT);
     }
 
     /// Starts it again on the same address with the data it had.
@@ -155,11 +130,6 @@ impl MysqlServer {
             true => Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()),
             false => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
         }
-    }
-
-    /// What it wrote to its log, or the end of that.
-    pub fn log(&self) -> String {
-        log::read(self.directory.path())
     }
 
     /// The server's program: that of MariaDB, or what the variable `MYSQLD` names.

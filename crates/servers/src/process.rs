@@ -30,6 +30,42 @@ impl Drop for KilledOnDrop {
     }
 }
 
+/// What a test does with any server, for a type with the fields `address`, `process` and `directory`.
+macro_rules! controls {
+    () => {
+        /// Where it listens to clients.
+        pub fn address(&self) -> std::net::SocketAddr {
+            self.address
+        }
+
+        /// Its process id while it runs.
+        pub fn pid(&self) -> Option<u32> {
+            self.process.id()
+        }
+
+        /// Ends it as `kill -9` does. Its data stay.
+        pub fn kill(&self) {
+            self.process.kill();
+        }
+
+        /// Stops it as a frozen machine would stop: connections stay open and nothing is answered.
+        pub fn freeze(&self) {
+            self.process.signal(rustix::process::Signal::STOP);
+        }
+
+        /// Lets it run on.
+        pub fn thaw(&self) {
+            self.process.signal(rustix::process::Signal::CONT);
+        }
+
+        /// What it wrote to its log, or the end of that.
+        pub fn log(&self) -> String {
+            $crate::log::read(self.directory.path())
+        }
+    };
+}
+pub(crate) use controls;
+
 /// A server's process, or the place for one. It ends when this is dropped: declare it before the directory of its files.
 #[derive(Debug, Default)]
 pub(crate) struct Process {

@@ -7,15 +7,13 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
     in_memory,
     lan::Place,
-    log,
     port::free_address,
-    process::{Process, started},
+    process::{Process, controls, started},
     restore, snapshot,
     wall_clock::WallClock,
 };
@@ -112,34 +110,11 @@ impl RedisServer {
         server.try_launch().then_some(server)
     }
 
-    /// Where it listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
+    controls!();
 
     /// Its URL for clients.
     pub fn url(&self) -> String {
         format!("redis://{}", self.address)
-    }
-
-    /// Its process id while it runs.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Ends it as `kill -9` does. Its data stay.
-    pub fn kill(&self) {
-        self.process.kill();
-    }
-
-    /// Stops it as a frozen machine would stop: connections stay open and nothing is answered.
-    pub fn freeze(&self) {
-        self.process.signal(Signal::STOP);
-    }
-
-    /// Lets it run on.
-    pub fn thaw(&self) {
-        self.process.signal(Signal::CONT);
     }
 
     /// Starts it again on the same address with the data it had.
@@ -150,11 +125,6 @@ impl RedisServer {
     /// Removes its data. For a server that was killed.
     pub fn forget(&self) {
         let _ = std::fs::remove_dir_all(self.directory.path().join(DATA));
-    }
-
-    /// What it said, or the end of that.
-    pub fn log(&self) -> String {
-        log::read(self.directory.path())
     }
 
     /// A copy of its data as they are.

@@ -13,7 +13,6 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 pub use crate::zookeeper::{
@@ -23,8 +22,7 @@ pub use crate::zookeeper::{
 use crate::{
     in_memory,
     lan::Place,
-    log,
-    process::{Process, started},
+    process::{Process, controls, started},
     restore,
     shared::Shared,
     small_disk::SmallDisk,
@@ -133,10 +131,7 @@ impl ZooKeeperServer {
         Self { address, directory, process, disk: None }
     }
 
-    /// Where it listens to clients.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
+    controls!();
 
     /// Its URL for clients.
     pub fn url(&self) -> String {
@@ -146,16 +141,6 @@ impl ZooKeeperServer {
     /// Where its data are.
     pub fn directory(&self) -> &Path {
         self.directory.path()
-    }
-
-    /// Its process id while it runs.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Ends it as `kill -9` does. Its data stay.
-    pub fn kill(&self) {
-        self.process.kill();
     }
 
     /// Removes its data. For a server that was killed.
@@ -171,16 +156,6 @@ impl ZooKeeperServer {
     /// Puts the data of a copy in the place of its own. For a server that was killed.
     pub fn restore(&self, copy: &Path) -> std::io::Result<()> {
         restore(copy, &self.directory.path().join(DATA))
-    }
-
-    /// Stops it as SIGSTOP does: its connections stay open and say nothing.
-    pub fn freeze(&self) {
-        self.process.signal(Signal::STOP);
-    }
-
-    /// Lets it go on.
-    pub fn thaw(&self) {
-        self.process.signal(Signal::CONT);
     }
 
     /// Starts it again on the same address with the data it had, and waits until it serves.
@@ -210,11 +185,6 @@ impl ZooKeeperServer {
     pub fn mode(&self) -> Option<String> {
         let answer = self.command("srvr")?;
         answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
-    }
-
-    /// What it said, or the end of that.
-    pub fn log(&self) -> String {
-        log::read(self.directory.path())
     }
 
     /// A client for an administrator's errands.

@@ -39,8 +39,7 @@ fn a_fencepost_inside_the_command_uses_the_same_store_and_namespace() {
 fn o4_who_asks_for_the_lock_that_its_command_runs_under_is_told_that_it_waits_for_itself() {
     let world = World::new();
     for verb in ["run --wait 2s a -- true", "acquire --wait 100ms a"] {
-        let finished = world.run(&[], "a", &format!("$FENCEPOST {verb}; exit $?")).ended();
-        assert_eq!(finished.code, 75, "{}", finished.stderr);
+        let finished = world.run(&[], "a", &format!("$FENCEPOST {verb}; exit $?")).ended().with_code(75);
         assert!(finished.stderr.contains("waits for itself"), "{verb}: {}", finished.stderr);
         // The same name is another lock in another namespace.
         let elsewhere = world.run(&[], "a", &format!("$FENCEPOST --namespace other {verb}")).ended();
@@ -84,8 +83,7 @@ fn a_state_directory_with_an_invisible_end_is_refused() {
     for variable in ["XDG_STATE_HOME", "HOME"] {
         let mut command = world.command(&["run", "a", "--", "true"]);
         command.env_remove("FENCEPOST_STORE").env_remove("XDG_STATE_HOME");
-        let finished = Running::of(command.env(variable, world.directory.path().join("state\r"))).ended();
-        assert_eq!(finished.code, 64, "{}", finished.stderr);
+        let finished = Running::of(command.env(variable, world.directory.path().join("state\r"))).ended().with_code(64);
         assert!(finished.stderr.contains(&format!("{variable} ends with a carriage return")), "{}", finished.stderr);
     }
 }
@@ -99,8 +97,7 @@ fn the_store_is_a_directory_in_the_users_state_directory_unless_said_otherwise()
         command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", &state);
         Running::of(&mut command).ended()
     };
-    let finished = by_default(&["run", "a", "--", "true"]);
-    assert_eq!(finished.code, 0, "{}", finished.stderr);
+    by_default(&["run", "a", "--", "true"]).with_code(0);
     let directory = state.join("fencepost");
     assert!(directory.is_dir());
     // Somebody who forgot the job's store finds out why the lock seems to be free.

@@ -262,8 +262,7 @@ fn case_3_a_store_that_cannot_be_reached_or_does_not_answer_is_unavailable_withi
         let world = World::on(format!("redis://someone:hunter2@{address}"));
         for wait in ["1s", "0s"] {
             let began = Instant::now();
-            let finished = world.finish(&["--json", "run", "--wait", wait, "a", "--", "true"]);
-            assert_eq!(finished.code, 69, "{}", finished.stderr);
+            let finished = world.finish(&["--json", "run", "--wait", wait, "a", "--", "true"]).with_code(69);
             assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
             assert_eq!(finished.ending()["outcome"], "unavailable");
             assert!(!finished.stderr.contains("hunter2"), "{}", finished.stderr);

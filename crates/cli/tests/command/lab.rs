@@ -74,8 +74,7 @@ fn a_history_is_judged_and_broken_lines_are_named() {
     let file = world.directory.path().join("history.jsonl");
     let name = file.to_str().unwrap();
     fs::write(&file, DOUBLE).unwrap();
-    let judged = world.finish(&["lab", "check", name]);
-    assert_eq!(judged.code, 40, "{}", judged.stderr);
+    let judged = world.finish(&["lab", "check", name]).with_code(40);
     assert!(judged.stdout.starts_with("lines 2 and 4: "), "{}", judged.stdout);
 
     fs::write(&file, format!("{DOUBLE}{{\"at\":5000,\"by\":\"b\"")).unwrap();
@@ -84,8 +83,7 @@ fn a_history_is_judged_and_broken_lines_are_named() {
     assert!(refused.stderr.contains("line 5: it ends in the middle"), "{}", refused.stderr);
     assert_eq!(world.finish(&["lab", "check", "--rest", name]).code, 40);
 
-    let missing = world.finish(&["lab", "check", "/no/such/file"]);
-    assert_eq!(missing.code, 64, "{}", missing.stderr);
+    world.finish(&["lab", "check", "/no/such/file"]).with_code(64);
 }
 
 #[test]
@@ -96,13 +94,11 @@ fn a_job_that_is_not_idempotent_is_found_by_running_it_twice() {
     let data = data.to_str().unwrap();
     let same = world.finish(&["lab", "twice", "--dir", data, "--", "sh", "-c", "echo 1 > state"]);
     assert_eq!(same.code, 0, "{}{}", same.stdout, same.stderr);
-    let differs = world.finish(&["lab", "twice", "--dir", data, "--", "sh", "-c", "echo 1 >> state"]);
-    assert_eq!(differs.code, 41, "{}", differs.stderr);
+    let differs = world.finish(&["lab", "twice", "--dir", data, "--", "sh", "-c", "echo 1 >> state"]).with_code(41);
     assert!(differs.stdout.contains("state: has another content"), "{}", differs.stdout);
     let mut unwritten = world.command(&["lab", "twice", "--dir", data, "--", "true"]);
     assert_eq!(unwritten.stdout(fs::File::create("/dev/full").unwrap()).output().unwrap().status.code(), Some(70));
-    let failed = world.finish(&["lab", "twice", "--dir", data, "--", "false"]);
-    assert_eq!(failed.code, 70, "{}", failed.stderr);
+    world.finish(&["lab", "twice", "--dir", data, "--", "false"]).with_code(70);
     for (command, code) in [("no-such-command", 127), ("/dev/null", 126)] {
         assert_eq!(world.finish(&["lab", "twice", "--dir", data, "--", command]).code, code, "{command}");
     }
@@ -185,16 +181,14 @@ fn somebodys_own_history_becomes_a_page() {
     let file = world.directory.path().join("mine.jsonl");
     let name = file.to_str().unwrap();
     fs::write(&file, DOUBLE.replace("\"by\":\"a\"", "\"by\":\"<script>\"")).unwrap();
-    let drawn = world.finish(&["lab", "report", name]);
-    assert_eq!(drawn.code, 0, "{}", drawn.stderr);
+    world.finish(&["lab", "report", name]).with_code(0);
     let page = fs::read_to_string(format!("{name}.html")).unwrap();
     assert!(page.contains("DOUBLE-GRANT") && page.contains("lines 2 and 4: ") && page.contains("<svg"), "{page}");
     assert!(!page.contains("<script"), "names are text");
     let elsewhere = world.directory.path().join("page.html");
     assert_eq!(world.finish(&["lab", "report", name, "--out", elsewhere.to_str().unwrap()]).code, 0);
     assert_eq!(fs::read_to_string(elsewhere).unwrap(), page);
-    let nowhere = world.finish(&["lab", "report", name, "--out", "/no/such/directory/page.html"]);
-    assert_eq!(nowhere.code, 70, "{}", nowhere.stderr);
+    world.finish(&["lab", "report", name, "--out", "/no/such/directory/page.html"]).with_code(70);
 }
 
 #[test]
@@ -297,8 +291,7 @@ fn an_interrupted_laboratory_ends_quietly_with_all_that_it_started() {
         let running = Running::of(command.env("TMPDIR", world.directory.path()).process_group(0));
         eventually(|| child_called(first, running.pid()).is_some());
         kill_process_group(running.pid(), Signal::INT).unwrap();
-        let ended = running.ended();
-        assert_eq!(ended.code, 130, "{}", ended.stderr);
+        let ended = running.ended().with_code(130);
         let foreign: Vec<_> = ended.stderr.lines().filter(|line| !line.starts_with("fencepost: ")).collect();
         assert!(foreign.is_empty(), "{foreign:#?}");
         let ours = world.directory.path().as_os_str().as_encoded_bytes();

@@ -112,8 +112,7 @@ fn looking_at_a_directory_that_is_not_there_says_so() {
     let world = World::new();
     for look in [&["ls"][..], &["who", "a"]] {
         let typo = World::new();
-        let finished = typo.finish(look);
-        assert_eq!(finished.code, 0, "{}", finished.stderr);
+        let finished = typo.finish(look).with_code(0);
         assert!(finished.stderr.contains("/locks does not exist"), "{}", finished.stderr);
     }
     assert_eq!(world.finish(&["run", "a", "--", "true"]).code, 0);

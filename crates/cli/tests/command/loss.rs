@@ -30,8 +30,7 @@ fn case_40_a_broken_lock_ends_the_whole_tree_and_the_code_says_lost() {
     let (grandchild, child) = (running.line_pid(), running.line_pid());
     assert_eq!(world.finish(&["break", "a"]).code, 0);
     assert!(ends_within(child, LONG) && ends_within(grandchild, LONG));
-    let finished = running.ended();
-    assert_eq!(finished.code, 76, "{}", finished.stderr);
+    let finished = running.ended().with_code(76);
     assert_eq!(finished.ending()["outcome"], "lost");
     assert!(finished.stderr.contains("somebody broke the lock"), "{}", finished.stderr);
 }
@@ -71,8 +70,7 @@ fn a_killed_guardian_takes_the_command_with_it_before_the_lock_is_free() {
     let mut running = world.run(&[], "a", STUBBORN);
     let (grandchild, child) = (running.line_pid(), running.line_pid());
     rustix::process::kill_process(running.guardian(), Signal::KILL).unwrap();
-    let finished = running.ended();
-    assert_eq!(finished.code, 70, "{}", finished.stderr);
+    running.ended().with_code(70);
     assert!(!is_alive(child) && !is_alive(grandchild));
     assert_eq!(world.run(&["--wait", "0s"], "a", "true").ended().code, 0);
 }
@@ -170,8 +168,7 @@ fn max_hold_ends_a_command_that_takes_too_long() {
     let began = Instant::now();
     let mut running = world.run(&["--max-hold", "1s", "--grace", "200ms"], "a", "echo $$; exec sleep 1000");
     let child = running.line_pid();
-    let finished = running.ended();
-    assert_eq!(finished.code, 76, "{}", finished.stderr);
+    let finished = running.ended().with_code(76);
     assert!(finished.stderr.contains("--max-hold"), "{}", finished.stderr);
     assert!(began.elapsed() >= Duration::from_millis(700) && began.elapsed() < Duration::from_secs(10));
     assert!(!is_alive(child));
@@ -185,8 +182,7 @@ fn max_hold_is_named_if_the_wait_for_a_later_lock_has_used_it_up() {
     world.await_waiters("b", 1);
     std::thread::sleep(Duration::from_millis(1_100));
     holder.signal(Signal::TERM);
-    let finished = running.ended();
-    assert_eq!(finished.code, 76, "{}", finished.stderr);
+    let finished = running.ended().with_code(76);
     assert!(finished.stderr.contains("--max-hold"), "{}", finished.stderr);
 }
 

@@ -234,8 +234,7 @@ fn a_command_that_has_ended_in_time_counts_although_its_lease_ends_during_a_paus
     std::thread::sleep(std::time::Duration::from_secs(3));
     for running in all {
         running.signal(Signal::CONT);
-        let finished = running.ended();
-        assert_eq!(finished.code, 0, "{}", finished.stderr);
+        running.ended().with_code(0);
     }
     for key in 0..6 {
         assert_eq!(once(&world, &["--json"], &key.to_string(), script).ended().ending()["outcome"], "repeated");

@@ -15,13 +15,11 @@ fn a_database_is_migrated_and_jobs_run_under_its_fences() {
     let world = World::on(server.url("postgres"));
     let run = ["run", "report", "--", "sh", "-c", "echo $FENCEPOST_FENCE"];
 
-    let missing = world.finish(&run);
-    assert_eq!(missing.code, 78, "{}", missing.stderr);
+    let missing = world.finish(&run).with_code(78);
     assert!(missing.stderr.contains("fencepost migrate"), "{}", missing.stderr);
 
     for (wanted, said) in [(0, "are created"), (0, "are up to date")] {
-        let migrated = world.finish(&["migrate"]);
-        assert_eq!(migrated.code, wanted, "{}", migrated.stderr);
+        let migrated = world.finish(&["migrate"]).with_code(wanted);
         assert!(migrated.stderr.contains(said), "{}", migrated.stderr);
     }
     let fences: Vec<u64> = (0..3).map(|_| world.finish(&run).stdout.trim().parse().unwrap()).collect();
@@ -33,8 +31,7 @@ fn a_database_is_migrated_and_jobs_run_under_its_fences() {
 fn the_printed_tables_work_in_another_schema() {
     let server = PostgresServer::start();
     let world = World::on(format!("{}?schema=locks_of_ours", server.url("postgres")));
-    let printed = world.finish(&["migrate", "--print"]);
-    assert_eq!(printed.code, 0, "{}", printed.stderr);
+    let printed = world.finish(&["migrate", "--print"]).with_code(0);
     assert!(printed.stdout.contains("GRANT"), "it says which rights are needed");
     server.sql("postgres", &printed.stdout);
     assert_eq!(world.finish(&["run", "x", "--", "true"]).code, 0);
@@ -57,8 +54,7 @@ fn a_fenced_table_refuses_the_fence_of_an_earlier_run() {
     assert_eq!(world.finish(&["migrate"]).code, 0);
     let printed = world.finish(&["fence-table", "orders", "--print"]).stdout;
     assert!(printed.contains("CREATE TRIGGER"), "{printed}");
-    let done = world.finish(&["fence-table", "orders"]);
-    assert_eq!(done.code, 0, "{}", done.stderr);
+    world.finish(&["fence-table", "orders"]).with_code(0);
     let fence =
         || world.finish(&["run", "orders/1", "--", "sh", "-c", "echo $FENCEPOST_FENCE"]).stdout.trim().to_owned();
     let (old, new) = (fence(), fence());
@@ -105,8 +101,7 @@ fn a_role_that_may_read_locks_alone_is_shown_them() {
     let (login, rest) = world.store.split_once('@').unwrap();
     let looker = World::on(format!("{}://looker@{rest}", login.split_once(':').unwrap().0));
     for look in [&["ls"][..], &["who", "a"]] {
-        let finished = looker.finish(look);
-        assert_eq!(finished.code, 0, "{}", finished.stderr);
+        let finished = looker.finish(look).with_code(0);
         assert!(finished.stdout.contains("held"), "{}", finished.stdout);
     }
 }

@@ -71,8 +71,7 @@ fn a_lease_that_ended_meanwhile_starts_nothing() {
 #[test]
 fn a_lease_is_renewed_for_as_long_as_the_command_runs() {
     let (_server, world) = World::on_redis(&[]);
-    let finished = world.run(&["--ttl", "600ms", "--grace", "100ms"], "a", "sleep 2; exit 4").ended();
-    assert_eq!(finished.code, 4, "{}", finished.stderr);
+    world.run(&["--ttl", "600ms", "--grace", "100ms"], "a", "sleep 2; exit 4").ended().with_code(4);
 }
 
 #[test]
@@ -164,8 +163,7 @@ fn t1_renew_does_not_shorten_a_lease_behind_the_back_of_its_holder() {
 #[test]
 fn without_a_keeper_a_lock_lasts_for_its_ttl_unless_renewed() {
     let (_server, world) = World::on_redis(&[]);
-    let finished = world.finish(&["acquire", "--no-keep", "--ttl", "1500ms", "a"]);
-    assert_eq!(finished.code, 0, "{}", finished.stderr);
+    let finished = world.finish(&["acquire", "--no-keep", "--ttl", "1500ms", "a"]).with_code(0);
     let owner = finished.stdout.trim_end();
     assert_eq!(owner.len(), 40, "an owner value and no fence");
     assert_eq!(world.finish(&["renew", "a", "--owner", owner, "--ttl", "3s"]).code, 0);
@@ -263,8 +261,7 @@ fn c4_authorities_that_cannot_be_read_are_no_outage() {
     let tls = format!("--tls-port {port} --tls-cert-file {cert} --tls-key-file {key} --tls-auth-clients no");
     let _server = World::on_redis(&tls.split(' ').collect::<Vec<_>>());
     let world = World::on(format!("rediss://127.0.0.1:{port}?ca={}", files.at("ca.pem")));
-    let finished = crate::world::finish(world.command(&["ls"]).env("SSL_CERT_FILE", "/nowhere.pem"));
-    assert_eq!(finished.code, 78, "{}", finished.stderr);
+    let finished = crate::world::finish(world.command(&["ls"]).env("SSL_CERT_FILE", "/nowhere.pem")).with_code(78);
     assert!(
         finished.stderr.contains("/nowhere.pem") && finished.stderr.contains("SSL_CERT_FILE"),
         "{}",

@@ -4,8 +4,7 @@ use crate::world::{Running, World, eventually};
 
 /// The test program holds it, so that the lock lasts until it is released.
 fn acquire(world: &World, name: &str) -> (String, String) {
-    let finished = world.finish(&["acquire", name]);
-    assert_eq!(finished.code, 0, "{}", finished.stderr);
+    let finished = world.finish(&["acquire", name]).with_code(0);
     let (owner, fence) = finished.stdout.trim_end().split_once(' ').expect("an owner and a fence");
     (owner.to_owned(), fence.to_owned())
 }

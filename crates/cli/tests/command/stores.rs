@@ -47,8 +47,7 @@ fn the_grace_fits_the_ttl_that_the_store_has_granted() {
     let world = World::on(server.url());
     let run = |(ttl, grace)| world.run(&["--ttl", ttl, "--grace", grace], ttl, "sleep 7");
     for running in [("5m", "1m"), ("12s", "6s")].map(run) {
-        let finished = running.ended();
-        assert_eq!(finished.code, 0, "{}", finished.stderr);
+        running.ended().with_code(0);
     }
 }
 

@@ -25,8 +25,7 @@ fn one_broken_lock_of_several_ends_the_command_and_is_named() {
     let command = running.line_pid();
     assert_eq!(world.finish(&["break", "b"]).code, 0);
     assert!(ends_within(command, LONG));
-    let finished = running.ended();
-    assert_eq!(finished.code, 76, "{}", finished.stderr);
+    let finished = running.ended().with_code(76);
     assert!(finished.stderr.contains(r#"lock "b": the lease is lost"#), "{}", finished.stderr);
     assert_eq!(world.run(&["--wait", "20s"], "a", "true").ended().code, 0, "the other one was given back");
 }
@@ -40,8 +39,7 @@ fn as_many_locks_as_one_message_takes_are_held_at_once() {
         r#"echo "$FENCEPOST_LOCK" | wc -l; echo "$FENCEPOST_FENCE" | wc -l; ls -l /proc/$PPID/fd | grep -c locks"#;
     let finished = world.finish(&[&["run"], &names[..], &["--", "sh", "-c", script]].concat());
     assert_eq!((finished.code, finished.stdout.as_str()), (0, "250\n250\n250\n"), "{}", finished.stderr);
-    let one_more = world.finish(&[&["run", "more"], &names[..], &["--", "true"]].concat());
-    assert_eq!(one_more.code, 64, "{}", one_more.stderr);
+    world.finish(&[&["run", "more"], &names[..], &["--", "true"]].concat()).with_code(64);
 }
 
 /// On the memory store, which every build has and which gives all of it.

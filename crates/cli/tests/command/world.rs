@@ -108,8 +108,7 @@ impl World {
 
     /// What `who --json` says.
     pub(crate) fn who(&self, name: &str) -> Value {
-        let finished = self.finish(&["who", "--json", name]);
-        assert_eq!(finished.code, 0, "{}", finished.stderr);
+        let finished = self.finish(&["who", "--json", name]).with_code(0);
         serde_json::from_str(&finished.stdout).unwrap()
     }
 
@@ -206,6 +205,13 @@ impl Drop for Running {
 }
 
 impl Finished {
+    /// Checks its exit code.
+    #[track_caller]
+    pub(crate) fn with_code(self, code: i32) -> Self {
+        assert_eq!(self.code, code, "{}", self.stderr);
+        self
+    }
+
     /// The last line on stderr, as JSON.
     pub(crate) fn ending(&self) -> Value {
         serde_json::from_str(self.stderr.lines().last().unwrap()).unwrap()

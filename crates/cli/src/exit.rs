@@ -107,6 +107,7 @@ impl Ending {
     }
 
     /// Itself as an error, unless its exit code is 0.
+    #[cfg(feature = "lab")]
     pub(crate) fn or_fail(self) -> Result<(), Self> {
         if self.exit_code == 0 { Ok(()) } else { Err(self) }
     }

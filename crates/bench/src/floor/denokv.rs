@@ -1,7 +1,5 @@
 //! The floor of Deno KV: a value such as a lock's is read and changed twice, on the same kind of connection.
 
-use std::sync::Arc;
-
 use fencepost::{Error, Namespace, url::StoreUrl};
 use fencepost_denokv::{Database, DenoKvConfig};
 

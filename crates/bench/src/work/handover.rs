@@ -18,8 +18,6 @@ use crate::{
 
 /// The most hand-overs in one batch: with 1,000 waiting there are never fewer than 900.
 const MOST: usize = 100;
-/// The hand-overs within the holder's client that come before the measured ones.
-const WARM_UP: usize = 3;
 /// A floor has as long as the batch before it, and at least this.
 const FLOOR_TURN: Duration = Duration::from_millis(10);
 
@@ -35,8 +33,10 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     let mut floors: Vec<_> = floors.map(|floor| (floor, Samples::default(), Vec::new())).collect();
     let mut ours = Samples::default();
     while ours.count() == 0 || now() < until {
-        let mut batch = Batch::begin(target, &holder, &[(&holder, WARM_UP), (&waiters, outcome.size)]).await?;
-        for _ in 0..WARM_UP {
+        // The first hand-overs do not count. They warm up both clients, and end at the holder's.
+        let warm_up = [(&holder, 1), (&waiters, 1), (&holder, 1)];
+        let mut batch = Batch::begin(target, &holder, &[&warm_up[..], &[(&waiters, outcome.size)]].concat()).await?;
+        for _ in warm_up {
             batch.pass_on().await?;
         }
         let began = now();

@@ -15,7 +15,7 @@ use fencepost_core::{
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use redis::{RedisError, cmd};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 use super::{
     config::ClusterConfig,
@@ -51,8 +51,8 @@ pub(crate) struct Cluster {
     state: Mutex<State>,
     /// When the client asked for the map last, and the outcome. The task that asks holds the lock.
     asked: tokio::sync::Mutex<Option<(Moment, Result<(), Failure>)>>,
-    /// Counts masters that were replaced.
-    replaced: watch::Sender<u64>,
+    /// Tells the listener that a master was replaced, also if it is still connecting.
+    replaced: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +73,10 @@ struct Map {
 }
 
 impl Map {
+    fn has_master(&self, node: &Arc<Connection>) -> bool {
+        self.masters.iter().any(|master| Arc::ptr_eq(master, node))
+    }
+
     fn master_of(&self, slot: u16) -> Option<Arc<Connection>> {
         let place = (*self.owners.get(usize::from(slot))?)?;
         self.masters.get(usize::from(place)).cloned()
@@ -93,7 +97,7 @@ impl Cluster {
             clock,
             state: Mutex::new(state),
             asked: tokio::sync::Mutex::default(),
-            replaced: watch::Sender::new(0),
+            replaced: Notify::new(),
         };
         cluster.update_map(None).await?;
         Ok(cluster)
@@ -135,8 +139,7 @@ impl Cluster {
 
     /// Completes when a master was replaced: its successor may lack some of the data. Cancel safe.
     pub(crate) async fn until_master_replaced(&self) {
-        // The sender lives in `self`, so that the wait cannot fail.
-        let _ = self.replaced.subscribe().changed().await;
+        self.replaced.notified().await;
     }
 
     pub(crate) fn connect_timeout(&self) -> Duration {
@@ -175,13 +178,14 @@ impl Cluster {
     pub(crate) async fn update_map(&self, first: Option<&Arc<Connection>>) -> Result<(), Failure> {
         let came = self.clock.now();
         let mut last = self.asked.lock().await;
+        let is_new_master = first.is_some_and(|first| !self.state.lock().map.has_master(first));
         // Callers share a failure too. Otherwise they would wait for one time limit after another.
         if let Some((at, outcome)) = &*last
-            && (*at > came || came.since(*at) < MAP_PAUSE)
+            && (*at > came || came.since(*at) < MAP_PAUSE && !is_new_master)
         {
             return outcome.clone();
         }
-        let asked = tokio::time::timeout(self.node.connect_timeout, self.ask_for_maps(first)).await;
+        let asked = tokio::time::timeout(self.node.connect_timeout, Box::pin(self.ask_for_maps(first))).await;
         let silent = || Failure::unavailable("no node of the cluster answered in time");
         let outcome = asked.unwrap_or_else(|_| Err(silent())).and_then(|ranges| self.adopt(ranges));
         *last = Some((self.clock.now(), outcome.clone()));
@@ -281,9 +285,9 @@ impl Cluster {
         let mut state = self.state.lock();
         if !state.closed {
             // When slots merely move, all masters stay.
-            let gone = |old: &Arc<Connection>| !map.masters.iter().any(|new| Arc::ptr_eq(new, old));
+            let gone = |old| !map.has_master(old);
             if state.map.masters.iter().any(gone) {
-                self.replaced.send_modify(|count| *count += 1);
+                self.replaced.notify_one();
             }
             state.map = map;
             state.known = known;

@@ -52,12 +52,20 @@ use crate::{
 /// Takes what a claim wants, or a place in the queue.
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     match claim.holding.wants() {
+        [Want { name, mode: Mode::Exclusive }] if patience == Patience::Queue && is_known_busy(client, name) => {
+            Box::pin(join_queue(client, claim)).await
+        }
         [Want { name, mode: Mode::Exclusive }] if !client.is_fenced() => {
             claim_exclusive(client, claim, name, patience).await
         }
         [want] => Box::pin(claim_by_script(client, claim, want, patience)).await,
         _ => Box::pin(claim_several(client, claim)).await,
     }
+}
+
+/// Whether the client has waiters at the lock and gets their messages. A first try would then only cost a round trip.
+fn is_known_busy(client: &Client, name: &LockName) -> bool {
+    client.claims.is_awaited(name) && *client.claims.messages.borrow() == Messages::Received
 }
 
 /// By `SET NX`. Only if that fails, a script looks at the queue.

@@ -56,7 +56,9 @@ pub(crate) async fn release_one(
         Batched::Done(false) => false,
         Batched::Alone { unclear } => unclear,
     };
-    if let Some((key, command)) = client.ifeq.release(|| client.keys.lock(name), owner) {
+    if let Some((key, command)) = client.ifeq.release(|| client.keys.lock(name), owner)
+        && !client.claims.is_awaited(name)
+    {
         let answer = client.servers.send(&key, Request::Command(&command), Delivery::Repeatable).await;
         match after_unclear(unclear, answer) {
             Ok(Reply { value: Value::Int(1), .. }) => return Ok(Release::Released),

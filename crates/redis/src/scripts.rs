@@ -29,8 +29,8 @@ impl Script {
 }
 
 fn call(command: &str, script: &str, keys: &[String], arguments: &[impl AsRef<[u8]>]) -> Cmd {
-    // Enough for one lock without a second allocation.
-    let mut call = Cmd::with_capacity(16, 512);
+    let lengths = keys.iter().map(String::len).chain(arguments.iter().map(|argument| argument.as_ref().len()));
+    let mut call = Cmd::with_capacity(3 + keys.len() + arguments.len(), 16 + script.len() + lengths.sum::<usize>());
     call.arg(command).arg(script).arg(keys.len()).arg(keys);
     for argument in arguments {
         call.arg(argument.as_ref());

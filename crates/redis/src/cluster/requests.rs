@@ -171,7 +171,7 @@ impl Cluster {
         until: Moment,
     ) -> Vec<Result<Reply, Failure>> {
         let sent = match master {
-            Some(master) => {
+            Some(master) if batch.len() > 1 => {
                 // The first call has the script's text. A node that does not know the script would refuse them all.
                 let commands = batch.iter().enumerate().map(|(place, (keys, arguments))| match place {
                     0 => script.by_text(keys, arguments),
@@ -182,7 +182,7 @@ impl Cluster {
                     Err(late) => return batch.iter().map(|_| Err(late.clone())).collect(),
                 }
             }
-            None => None,
+            _ => None, // a single call needs no text
         };
         let (values, unreplicated) = sent.unwrap_or_default();
         let mut values = values.into_iter();

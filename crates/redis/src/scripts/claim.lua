@@ -1,5 +1,5 @@
 -- Takes the lock, or a place in its queue. For an exclusive lock, a client without fences calls this only after a plain SET NX
--- failed.
+-- failed, or if it has waiters at the lock.
 --
 -- KEYS     lock, queue, waiters; with fences, also the last fence
 -- ARGV     1 owner value, 2 TTL in ms, 3 'once' or 'queue', 4 mode, 5 channel of the client, 6 JSON,

@@ -337,8 +337,20 @@ async fn l4_a_replaced_master_puts_every_grant_in_doubt() {
     })
     .await;
     set.fail_over(set.slot_of("x"));
-    assert!(is_renewed(&renewed(&store, &mine).await), "which finds the new master");
+    renewed_again(&store, &mine, SOON).await; // which finds the new master
     within(SOON, "every grant is in doubt", reporter.doubted()).await;
+}
+
+/// A waiter confirms a hand-over by such a renewal.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_renewal_does_not_send_the_text_of_its_script_again() {
+    let set = ClusterSet::start();
+    let store = open(&set.url()).await.unwrap();
+    let mine = take(&store, "x", TTL).await;
+    for _ in 0..3 {
+        assert!(is_renewed(&renewed(&store, &mine).await));
+    }
+    assert!(set.master_of(set.slot_of("x")).calls("eval") <= 1);
 }
 
 /// Each renewal gives up long before the time limit of a request.

@@ -175,3 +175,14 @@ async fn w2_readers_of_a_dead_client_are_passed_over_once_for_all_behind_them() 
     release(&alive, &holder).await;
     assert!((200..2000).contains(&server.calls("hget")), "{}", server.calls("hget"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_waits_already_does_not_try_whether_the_lock_is_free() {
+    let server = RedisServer::start();
+    let store = open(&server.url()).await.unwrap();
+    take(&store, "x", TTL).await;
+    queued(&store, &claim("x", TTL)).await;
+    let before = server.calls("set");
+    queued(&store, &claim("x", TTL)).await;
+    assert_eq!(server.calls("set") - before, 1, "only the script writes the record");
+}

@@ -95,8 +95,8 @@ pub(crate) enum Statement {
     TakeSeveral,
     Claim,
     Release,
-    /// As `Release`, for readers and permits.
-    ReleaseShared,
+    /// As `Release`, without its first try for an exclusive lock that nobody waits for.
+    ReleaseAny,
     ReleaseSeveral,
     Batch,
     /// Never behind a pooler, since it relies on the `search_path`.
@@ -167,7 +167,7 @@ impl Statement {
                 &[TEXT, TEXT, BYTES, LONG, TEXT, INT, TEXT, BOOL, BOOL, BOOL, INT, INT],
             ),
             Self::Release => ("SELECT fencepost.release($1, $2, $3)", &[TEXT, TEXT, BYTES]),
-            Self::ReleaseShared => ("SELECT fencepost.give_back($1, $2, $3)", &[TEXT, TEXT, BYTES]),
+            Self::ReleaseAny => ("SELECT fencepost.give_back($1, $2, $3)", &[TEXT, TEXT, BYTES]),
             Self::ReleaseSeveral => ("SELECT fencepost.release_several($1, $2, $3)", &[TEXT, EACH_TEXT, BYTES]),
             Self::Batch => (
                 "SELECT place, issued FROM fencepost.batch($1, $2, $3, $4, $5, $6)",

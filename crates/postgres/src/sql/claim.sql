@@ -127,7 +127,12 @@ BEGIN
 
         -- The first claim decides what kind of lock the name is.
         IF l.permits IS DISTINCT FROM a_of THEN
-            PERFORM fencepost.first_in_reach(l, a_owner) WHERE l.waiters > 0; -- removes dead waiters
+            -- Waiters that are out of reach do not keep a free name.
+            IF l.waiters > 0 AND l.owner IS NULL AND l.readers = 0 AND (fencepost.first_in_reach(l, a_owner)).ticket IS NULL THEN
+                DELETE FROM fencepost.claims AS q WHERE q.namespace = a_namespace AND q.name = a_name;
+                UPDATE fencepost.locks AS k SET waiters = 0 WHERE k.namespace = a_namespace AND k.name = a_name;
+                l.waiters := 0;
+            END IF;
             IF l.owner IS NULL AND l.readers = 0 AND NOT EXISTS (
                 SELECT FROM fencepost.claims AS q
                 WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner <> a_owner

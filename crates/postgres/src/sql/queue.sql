@@ -142,6 +142,8 @@ BEGIN
         RETURN c.shared OR l.readers = 0;
     ELSIF l.readers = 0 THEN
         RETURN l.permits >= c.permits;
+    ELSIF l.permits < c.permits + l.readers THEN
+        RETURN false; -- each holder has a permit at least
     END IF;
     RETURN l.permits >= c.permits + (
         SELECT coalesce(sum(q.permits), 0) FROM fencepost.claims AS q

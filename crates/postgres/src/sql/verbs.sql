@@ -180,7 +180,7 @@ BEGIN
     END IF;
     IF l.owner = a_owner THEN
         held := fencepost.is_held_alone(l);
-        PERFORM fencepost.pass_on(l);
+        l := fencepost.pass_on(l); -- PERFORM would start the executor
         RETURN CASE WHEN held THEN 'released' ELSE 'expired' END;
     END IF;
     DELETE FROM fencepost.claims AS q
@@ -196,7 +196,7 @@ BEGIN
         WHERE k.namespace = a_namespace AND k.name = a_name
         RETURNING k.* INTO l;
         IF l.waiters > 0 THEN
-            PERFORM fencepost.serve(l); -- also those who waited only for one that waited
+            l := fencepost.serve(l); -- also those who waited only for one that waited
         END IF;
         RETURN 'released';
     END IF;
@@ -220,7 +220,8 @@ BEGIN
             l := fencepost.pass_on(l);
         END IF;
     END IF;
-    RETURN fencepost.left_of(l);
+    -- Without waiters, a lease that has ended stays in the row. The caller would ask again at once, and for ever.
+    RETURN nullif(fencepost.left_of(l), CASE WHEN l.waiters = 0 THEN 0 END);
 END $$;
 
 -- Takes a lock from all who hold it and tells them. Waiters keep their places, and the first ones get it.

@@ -125,9 +125,22 @@ async fn a_dead_waiter_does_not_keep_a_name_a_semaphore() {
     server.sql(
         "postgres",
         "UPDATE fencepost.locks SET waiters = 1; \
-         INSERT INTO fencepost.claims (namespace, name, ticket, owner, permits, ttl, since, seen_until, missing, claimant) \
-         SELECT namespace, name, tickets, decode(repeat('07', 20), 'hex'), 1, 1000, long_ago, long_ago, long_ago, '{}' \
+         INSERT INTO fencepost.claims (namespace, name, ticket, owner, permits, ttl, since, seen_until, claimant) \
+         SELECT namespace, name, tickets, decode(repeat('07', 20), 'hex'), 1, 1000, long_ago, long_ago, '{}' \
          FROM fencepost.locks, LATERAL (SELECT now() - interval '1 minute' AS long_ago) AS times",
     );
     take(&store, "x", TTL).await;
+}
+
+/// The client of a waiter that has missed its turn asks when the lease ends.
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_lease_that_has_ended_is_no_reason_to_ask_again() {
+    let server = migrated(&[]).await;
+    let store = client(&server).await;
+    take(&store, "alone", ms(500)).await;
+    granted(&store, &reader(ms(500))).await;
+    granted(&store, &reader(TTL)).await;
+    for name in ["alone", "x"] {
+        server.wait_for(&format!("SELECT fencepost.settle('fencepost', '{name}') IS NULL"));
+    }
 }

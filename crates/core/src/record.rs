@@ -34,6 +34,8 @@ use crate::{
 
 /// How long a waiter has to confirm a lock that was handed to it.
 pub const CONFIRM_WITHIN: Duration = Duration::from_secs(1);
+/// Waiters that get the lock together confirm one after the other. So all have this much longer for each further one (W3).
+const LONGER_FOR_EACH: Duration = Duration::from_millis(25);
 /// How long a place in the queue lasts after the last sign of its client.
 pub const PLACE_LASTS: Duration = Duration::from_secs(30);
 /// The most holders and waiters of one lock. All of them are in one row, which each change writes anew.
@@ -316,11 +318,14 @@ impl Record {
     /// Offers the lock to the waiters that can have it now: one that wants it alone, all readers before the next of those, or
     /// as many as there are permits for (W2).
     fn serve(&mut self, now: Now) -> Result<(), Full> {
+        let before = self.holders.len();
         while self.waiters.first().is_some_and(|first| self.fits(first.mode)) {
             let first = self.waiters.remove(0);
-            let until = now.after(CONFIRM_WITHIN.min(Duration::from_millis(first.ttl)));
-            self.grant(now, first, until)?;
+            self.grant(now, first, 0)?;
         }
+        let served = &mut self.holders[before..];
+        let offer = CONFIRM_WITHIN + LONGER_FOR_EACH * served.len().saturating_sub(1) as u32;
+        served.iter_mut().for_each(|hold| hold.expires = now.after(offer.min(Duration::from_millis(hold.ttl))));
         if !self.is_in_use() {
             self.limit = None;
         }

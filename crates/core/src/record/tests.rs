@@ -43,6 +43,19 @@ fn w1_an_offer_that_nobody_confirms_passes_to_the_next() {
 }
 
 #[test]
+fn w3_a_crowd_of_readers_has_time_to_confirm() {
+    let (mut record, holder) = (Record::default(), claim(Mode::Exclusive));
+    let readers = [(); 500].map(|()| claim(Mode::Shared));
+    granted(&mut record, at(0), &holder);
+    readers.iter().for_each(|reader| queued(&mut record, at(0), reader));
+    queued(&mut record, at(0), &claim(Mode::Exclusive));
+    record.release(at(0), holder.owner()).unwrap();
+    for (reader, commits) in readers.iter().zip(1..) {
+        granted(&mut record, at(commits * 10), reader);
+    }
+}
+
+#[test]
 fn w1_the_places_of_a_client_that_is_gone_end() {
     let (mut record, holder, gone) = (Record::default(), claim(Mode::Exclusive), claim(Mode::Exclusive));
     granted(&mut record, at(0), &holder);

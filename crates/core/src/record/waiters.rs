@@ -80,7 +80,9 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
             return false;
         }
         (self.version, self.noted) = (seen.version.clone(), now);
-        self.look_at = now.after(seen.record.ends_in(seen.now) + AFTER_THE_END);
+        // At a lock that nobody uses, all waiters are woken. Their callers may come much later.
+        let ends = now.after(seen.record.ends_in(seen.now) + AFTER_THE_END);
+        self.look_at = if seen.record.is_in_use() { ends } else { Moment::END };
         true
     }
 
@@ -297,6 +299,15 @@ mod tests {
             waiters.note(&name, &Seen { version: Some(version), ..seen.clone() });
         }
         assert_eq!(waiters.due(clock.now()), [(name, vec![owner])]);
+    }
+
+    #[test]
+    fn w1_a_waiter_that_has_missed_its_turn_causes_no_polling() {
+        let clock = Arc::new(ManualClock::new());
+        let (waiters, owner, name, seen) = one_queued(&clock);
+        waiters.add(&owner, &name, &seen);
+        waiters.note(&name, &Seen { version: Some(1), record: Record::default(), ..seen });
+        assert_eq!(waiters.next_due(), clock.now().after(REFRESH_EVERY));
     }
 
     #[test]

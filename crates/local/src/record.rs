@@ -41,7 +41,7 @@ const MAGIC: [u8; 8] = *b"FENCELCK";
 const VERSION: u32 = 1;
 const NAME: usize = 128;
 const ISSUED_BYTES: usize = 72;
-/// The longest JSON. The store leaves out labels if it would be longer.
+/// The longest JSON. The store leaves out the longest labels if it would be longer.
 const LONGEST_JSON: usize = PAGE - TAKERS_PART;
 
 /// The boot of this kernel. Until it ends, every process can read what another wrote, synced or not.
@@ -240,13 +240,18 @@ pub(crate) fn claimant_in(bytes: &[u8]) -> Option<&[u8]> {
 
 /// The claimant as JSON, short enough for the page.
 pub(crate) fn claimant_json(claimant: &Claimant) -> String {
-    let json = |claimant: &Claimant| serde_json::to_string(claimant).unwrap_or_default();
-    let whole = json(claimant);
-    if whole.len() <= LONGEST_JSON {
-        return whole;
+    let mut claimant = claimant.clone();
+    loop {
+        let json = serde_json::to_string(&claimant).unwrap_or_default();
+        if json.len() <= LONGEST_JSON {
+            return json;
+        }
+        // The short labels stay, since the client has some of its own, such as the payload of `once`.
+        let labels = &mut claimant.labels;
+        let longest = (0..labels.len()).max_by_key(|at| labels[*at].0.len() + labels[*at].1.len());
+        let Some(longest) = longest else { return String::new() };
+        labels.remove(longest);
     }
-    let short = json(&Claimant { labels: Vec::new(), ..claimant.clone() });
-    if short.len() <= LONGEST_JSON { short } else { String::new() }
 }
 
 fn corrupt(path: &Path, found: &str) -> Failure {
@@ -294,6 +299,14 @@ mod tests {
             owner: Owner::from_bytes([9; 20]),
             seats: Seats::None,
         }
+    }
+
+    #[test]
+    fn a_label_that_is_too_long_takes_no_other_one_with_it() {
+        let short = ("payload".to_owned(), "abc".to_owned());
+        let labels = vec![("request".to_owned(), "x".repeat(PAGE)), short.clone()];
+        let json = claimant_json(&Claimant { labels, ..Claimant::here() });
+        assert_eq!(serde_json::from_str::<Claimant>(&json).unwrap().labels, [short]);
     }
 
     proptest! {

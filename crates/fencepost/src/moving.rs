@@ -62,6 +62,8 @@ pub(crate) struct MovingStore {
     capabilities: Capabilities,
     /// Whether this client knows that fences come from the new store.
     switched: AtomicBool,
+    /// Whether this client has written the mark that says so. It expires, so each client of step 3 writes it again.
+    has_marked: AtomicBool,
     /// The new store issues no fence up to this one.
     floor: AtomicU64,
     /// The claims that wait in one of the stores.
@@ -75,8 +77,8 @@ impl MovingStore {
     pub(crate) fn new(step: Step, main: Arc<dyn Store>, other: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         let capabilities = capabilities(step, main.capabilities(), other.capabilities());
         let (old, new) = step.old_and_new(main, other);
-        let (switched, floor, waiting, half_way) = Default::default();
-        Self { old, new, step, clock, capabilities, switched, floor, waiting, half_way }
+        let (switched, has_marked, floor, waiting, half_way) = Default::default();
+        Self { old, new, step, clock, capabilities, switched, has_marked, floor, waiting, half_way }
     }
 
     /// The store that the URL names first.

@@ -74,10 +74,11 @@ impl MovingStore {
 
     /// Tells the clients of step 2 that fences come from the new store, while this client still has the lock in the old one.
     async fn switch(&self) -> Result<(), Error> {
-        if !self.switched.load(Relaxed) {
+        if self.step == Step::Three && !self.has_marked.load(Relaxed) {
             mark(&*self.old, true).await?;
             // Left by an earlier move in the other direction.
             mark(&*self.new, false).await?;
+            self.has_marked.store(true, Relaxed);
             self.switched.store(true, Relaxed);
         }
         Ok(())

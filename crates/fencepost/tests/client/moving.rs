@@ -1,11 +1,11 @@
 //! Clients that move from one store to another, in four steps.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use fencepost::{
     Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks, Ttl,
     claim::{Claim, Claimant, Forced, Holding, Patience, Release},
-    clock::{BootClock, sleep},
+    clock::{BootClock, ManualClock, sleep},
     error::Applied,
     lock::Owner,
 };
@@ -80,6 +80,23 @@ async fn f1_fences_rise_through_all_steps_and_for_locks_that_nobody_took_meanwhi
         assert!(fence > last, "back, step {step}: {fence:?} after {last:?}");
         last = fence;
     }
+}
+
+#[tokio::test]
+async fn f1_each_client_of_step_3_renews_the_mark_also_after_a_listing() {
+    let (urls, clock, days) = (steps("mark"), ManualClock::new(), |days: u64| Duration::from_secs(days * 86_400));
+    let fence_in = async |step: usize| {
+        let locks = Locks::builder(&urls[step]).clock(Arc::new(clock.clone())).open().await.unwrap().fenced().unwrap();
+        locks.store().inspect(None).await.unwrap();
+        let mut lease = held(locks.lock("x").acquire().await.unwrap());
+        lease.release().await.unwrap();
+        lease.fence()
+    };
+    fence_in(2).await;
+    clock.advance(days(20));
+    let last = fence_in(2).await;
+    clock.advance(days(20));
+    assert!(fence_in(1).await > last);
 }
 
 #[tokio::test]

@@ -266,7 +266,8 @@ impl<P: Purpose> Member<P> {
     }
 
     /// The ids of all members, as this member sees them. Its own id is missing while the others may take it for dead,
-    /// because the store has confirmed no heartbeat for its TTL, and after its locks are closed.
+    /// because the store has confirmed no heartbeat for its TTL. It is also missing while another process
+    /// has joined under this id since then, and after its locks are closed.
     pub fn present(&self) -> BTreeSet<String> {
         self.view.borrow().clone()
     }

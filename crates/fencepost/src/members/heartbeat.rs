@@ -96,7 +96,8 @@ impl Heartbeat {
                         Beat::Shown => {}
                         // The others may have left meanwhile, and the last of them has taken the group off the list.
                         Beat::Back => self.list_group(),
-                        Beat::Replaced => return self.hide_self(),
+                        // The heartbeats go on, so this member is back when the other process is gone.
+                        Beat::Replaced => self.hide_self(),
                     }
                 }
                 changed = changed => if changed.is_err() {

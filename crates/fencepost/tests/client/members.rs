@@ -218,6 +218,24 @@ async fn a_member_that_is_cut_off_owns_nothing_once_the_others_take_it_for_dead(
 }
 
 #[tokio::test]
+async fn a_member_is_back_when_the_process_that_took_its_id_is_gone() {
+    let clock = ManualClock::new();
+    let (away, locks) = deaf("members-replaced", &clock).await;
+    let first = locks.members("group").unwrap().join("a", TTL).await.unwrap();
+    away.store(true, Relaxed);
+    let members = open_on("members-replaced", &clock).await.members("group").unwrap();
+    let joining = tokio::spawn(async move { members.join("a", TTL).await });
+    pass(&clock, TTL * 2).await;
+    let second = joining.await.unwrap().unwrap();
+    away.store(false, Relaxed);
+    pass(&clock, TTL * 2).await;
+    assert!(second.owns("key") && !first.owns("key"));
+    drop(second);
+    pass(&clock, TTL).await;
+    assert!(first.owns("key"));
+}
+
+#[tokio::test]
 async fn after_an_outage_the_first_member_that_is_back_does_not_drop_the_others() {
     let clock = ManualClock::new();
     let mut members = Vec::new();

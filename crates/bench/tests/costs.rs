@@ -102,8 +102,8 @@ fn etcd_costs_no_more() {
 fn zookeeper_costs_no_more() {
     let server = ZooKeeperServer::start();
     let limits = Limits {
-        take_and_release: [2, 520, 41, 3],
-        eight_tasks: [8, 4200, 325, 12],
+        take_and_release: [2, 520, 36, 3],
+        eight_tasks: [8, 4200, 290, 12],
         hand_over: [3, 800, 90, 7],
         hundred_renewals: Some([1, 40, 20, 1]),
         lease: 600,

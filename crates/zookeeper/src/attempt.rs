@@ -30,7 +30,7 @@ impl<'a> Attempt<'a> {
 
     /// The path of a node in the lock's queue.
     pub(crate) fn path(self, node: &str) -> String {
-        format!("{}/{node}", self.lock)
+        [self.lock, node].join("/")
     }
 
     /// The request that adds a node for the claim to the queue.

@@ -1,6 +1,6 @@
 //! Takes a lock: at once if it is free, or when it is the claim's turn.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, Claimed, Contention, Grant, Mode, Patience},
@@ -12,7 +12,7 @@ use tokio::sync::SemaphorePermit;
 
 use crate::{
     attempt::Attempt,
-    claims::{Granted, OwnNode, path_bytes},
+    claims::{Granted, OwnClaim, OwnNode, path_bytes},
     client::{Client, on_another_connection},
     container::{self, Container},
     failure::{self, Failure},
@@ -58,36 +58,49 @@ async fn take(client: &Client, claim: &Claim, patience: Patience) -> Result<Clai
     claims.until_settled(claim.owner()).await;
     let earlier = claims.attend(claim.owner());
     let is_first_try = earlier.is_none();
+    if let Some((earlier, attendance)) = earlier
+        && let Some(claimed) = attendance.caller.awaits(pin!(repeat(attempt, earlier, patience))).await?
+    {
+        return Ok(claimed);
+    }
+    let attendance = claims.add(*claim.owner(), &session, &lock, attempt.mode());
+    attendance.caller.awaits(pin!(join(attempt, patience, is_first_try))).await
+}
+
+/// The answer to a claim that has its node from an earlier try. `None` if it has none.
+async fn repeat(attempt: Attempt<'_>, earlier: OwnClaim, patience: Patience) -> Result<Option<Claimed>, Failure> {
+    let Attempt { client, claim, session, lock } = attempt;
+    let Some(node) = earlier.node.filter(|_| Arc::ptr_eq(&earlier.session, session)) else { return Ok(None) };
+    let queue = Queue::read(&client.keys, session, lock).await?;
+    if queue.position(&node.name).is_none() {
+        client.claims.remove(claim.owner());
+        return Ok(None);
+    }
+    let granted = match (earlier.granted, earlier.mode) {
+        (None, Mode::Permits { .. }) => permits::granted_before(attempt, &node).await?,
+        (granted, _) => granted,
+    };
+    Ok(Some(match granted {
+        Some(granted) => Claimed::Granted(attempt.grant(granted)?),
+        None => answer(attempt, Placed { node, queue, container: None }, patience).await?,
+    }))
+}
+
+/// Adds a node for the claim to the queue, and answers the claim.
+async fn join(attempt: Attempt<'_>, patience: Patience, is_first_try: bool) -> Result<Claimed, Failure> {
+    let Attempt { client, claim, session, lock } = attempt;
     // Only a listing shows whether an earlier try has created a node.
     let may_join_long_queue = is_first_try && patience == Patience::Queue && attempt.mode() == Mode::Exclusive;
-    if let Some((earlier, _attendance)) = earlier
-        && let Some(node) = earlier.node
-        && Arc::ptr_eq(&earlier.session, &session)
-    {
-        let queue = Queue::read(&client.keys, &session, &lock).await?;
-        if queue.position(&node.name).is_some() {
-            let granted = match (earlier.granted, earlier.mode) {
-                (None, Mode::Permits { .. }) => permits::granted_before(attempt, &node).await?,
-                (granted, _) => granted,
-            };
-            return match granted {
-                Some(granted) => attempt.grant(granted).map(Claimed::Granted),
-                None => answer(attempt, Placed { node, queue, container: None }, patience).await,
-            };
-        }
-        claims.remove(claim.owner());
-    }
-    let _attendance = claims.add(*claim.owner(), &session, &lock, attempt.mode());
     // The claim waits for the permit to list first, since the queue can become long meanwhile.
-    let listing = session.turn_to_list(&lock).await?;
+    let listing = session.turn_to_list(lock).await?;
     if may_join_long_queue
-        && let Some(long) = claims.long_queue(&lock)
+        && let Some(long) = client.claims.long_queue(lock)
         && let Some(busy) = Box::pin(long_queue::join(attempt, &long)).await?
     {
         return Ok(Claimed::Queued(busy));
     }
     let placed = place(attempt, listing, is_first_try).await?;
-    claims.set_node(claim.owner(), placed.node.clone());
+    client.claims.set_node(claim.owner(), placed.node.clone());
     answer(attempt, placed, patience).await
 }
 
@@ -248,13 +261,17 @@ pub(crate) async fn turn(client: &Client, claim: &Claim) -> Result<Grant, Failur
         biased;
         // The waiter itself keeps the session alive, but nobody looks after the claim any more.
         () = client.sessions.closed() => Err(Failure::closed()),
-        turn = wait_for_turn(client, claim) => turn,
+        turn = attend(client, claim) => turn,
     }
 }
 
-async fn wait_for_turn(client: &Client, claim: &Claim) -> Result<Grant, Failure> {
+async fn attend(client: &Client, claim: &Claim) -> Result<Grant, Failure> {
+    let (own, attendance) = client.claims.attend(claim.owner()).ok_or_else(|| client.place_lost(claim.owner()))?;
+    attendance.caller.awaits(pin!(wait_for_turn(client, claim, &own))).await
+}
+
+async fn wait_for_turn(client: &Client, claim: &Claim, own: &OwnClaim) -> Result<Grant, Failure> {
     let lost = || client.place_lost(claim.owner());
-    let Some((own, _attendance)) = client.claims.attend(claim.owner()) else { return Err(lost()) };
     let Some(node) = &own.node else { return Err(lost()) };
     let attempt = Attempt { client, claim, session: &own.session, lock: &own.lock };
     let mut waiting = Waiting { attempt, node, ahead: own.ahead.clone(), writer: None };

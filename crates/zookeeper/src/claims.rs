@@ -18,7 +18,7 @@ use fencepost_core::{
 use percent_encoding::percent_decode_str;
 use tokio::sync::Notify;
 
-use crate::{keys::ClaimNode, queue::Queue, session::Session};
+use crate::{caller::Caller, keys::ClaimNode, queue::Queue, session::Session};
 
 #[derive(Debug)]
 pub(crate) struct Claims {
@@ -95,10 +95,12 @@ impl Granted {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// The client asks for the lock or waits for it. `unattended` is the time since which no caller does.
-    Waiting { unattended: Option<Moment> },
+    /// A caller asks for the lock or waits for it.
+    Awaited(Arc<Caller>),
+    /// No caller has done so since this moment.
+    Unattended(Moment),
     /// The client holds the lock.
     Held {
         since: Moment,
@@ -127,7 +129,7 @@ impl OwnClaim {
     pub(crate) fn held_for(&self, clock: &dyn Clock) -> Duration {
         match self.stage {
             Stage::Held { since, .. } => clock.now().since(since),
-            Stage::Waiting { .. } => Duration::ZERO,
+            Stage::Awaited(_) | Stage::Unattended(_) => Duration::ZERO,
         }
     }
 }
@@ -153,6 +155,11 @@ impl Claims {
         self.get(owner).filter(OwnClaim::is_held)
     }
 
+    /// Whether this owner value has a claim on another lock than `name`.
+    pub(crate) fn is_elsewhere(&self, owner: &Owner, name: &LockName) -> bool {
+        self.state.lock().claims.get(owner).is_some_and(|claim| !claim.is_on(name))
+    }
+
     pub(crate) fn remove(&self, owner: &Owner) -> Option<OwnClaim> {
         self.state.lock().remove(owner)
     }
@@ -163,14 +170,14 @@ impl Claims {
         let now = self.clock.now();
         let mut state = self.state.lock();
         let claim = state.claims.get_mut(owner)?;
-        claim.stage = Stage::Waiting { unattended: Some(now) };
+        claim.stage = Stage::Unattended(now);
         self.changed.notify_one();
         Some((**claim).clone())
     }
 
     /// Puts back a claim whose node could not be deleted, unless there is a new one of this owner.
     pub(crate) fn put_back(&self, owner: Owner, claim: OwnClaim) {
-        let stage = Stage::Waiting { unattended: Some(self.clock.now()) };
+        let stage = Stage::Unattended(self.clock.now());
         let mut state = self.state.lock();
         if !state.claims.contains_key(&owner) {
             state.insert(owner, OwnClaim { stage, ..claim });
@@ -180,6 +187,7 @@ impl Claims {
 
     /// Adds a claim, before the client sends anything for it.
     pub(crate) fn add(self: &Arc<Self>, owner: Owner, session: &Arc<Session>, lock: &str, mode: Mode) -> Attendance {
+        let caller = Caller::new(self.clock.clone());
         let claim = OwnClaim {
             session: session.clone(),
             lock: lock.into(),
@@ -187,20 +195,21 @@ impl Claims {
             node: None,
             ahead: None,
             granted: None,
-            stage: Stage::Waiting { unattended: None },
+            stage: Stage::Awaited(caller.clone()),
         };
         self.state.lock().insert(owner, claim);
-        Attendance { claims: self.clone(), owner }
+        Attendance { claims: self.clone(), owner, caller }
     }
 
     /// The claim of a caller that asks for its lock again, or waits for its turn.
     pub(crate) fn attend(self: &Arc<Self>, owner: &Owner) -> Option<(OwnClaim, Attendance)> {
         let mut state = self.state.lock();
         let claim = state.claims.get_mut(owner)?;
-        if let Stage::Waiting { unattended } = &mut claim.stage {
-            *unattended = None;
+        let caller = Caller::new(self.clock.clone());
+        if !matches!(claim.stage, Stage::Held { .. }) {
+            claim.stage = Stage::Awaited(caller.clone());
         }
-        Some(((**claim).clone(), Attendance { claims: self.clone(), owner: *owner }))
+        Some(((**claim).clone(), Attendance { claims: self.clone(), owner: *owner, caller }))
     }
 
     pub(crate) fn set_node(&self, owner: &Owner, node: OwnNode) {
@@ -385,19 +394,20 @@ impl State {
     }
 }
 
-/// A caller asks for a lock, or waits for its turn. If it is dropped without a grant, the client removes the claim a
-/// moment later (C1).
+/// A caller asks for a lock, or waits for its turn. If it is dropped without a grant, or stops polling, the client
+/// removes the claim a moment later (C1).
 #[derive(Debug)]
 pub(crate) struct Attendance {
     claims: Arc<Claims>,
     owner: Owner,
+    pub(crate) caller: Arc<Caller>,
 }
 
 impl Drop for Attendance {
     fn drop(&mut self) {
         let now = self.claims.clock.now();
-        if let Some(Stage::Waiting { unattended }) = self.claims.state.lock().stage(&self.owner) {
-            *unattended = Some(now);
+        if let Some(stage @ (Stage::Awaited(_) | Stage::Unattended(_))) = self.claims.state.lock().stage(&self.owner) {
+            *stage = Stage::Unattended(now);
             self.claims.changed.notify_one();
         }
     }

@@ -36,6 +36,7 @@
 
 mod attempt;
 mod bare;
+mod caller;
 mod cells;
 mod claiming;
 mod claims;

@@ -19,7 +19,7 @@ use crate::{
 };
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Failure> {
-    if client.claims.get(&holding.owner).is_some_and(|own| !own.is_on(holding.name())) {
+    if client.claims.is_elsewhere(&holding.owner, holding.name()) {
         return on_another_connection(|| delete_nodes(client, holding, None, false)).await;
     }
     let claim = client.claims.give_up(&holding.owner);
@@ -42,11 +42,12 @@ async fn delete_nodes(
         Some(claim) => claim.session.clone(),
         None => client.any_session().await?,
     };
-    let lock = client.keys.lock(holding.name());
     let (owner, mode) = (&holding.owner, holding.wants()[0].mode);
     let leaving = match claim {
         Some(claim) => Leaving { session: &session, ..Leaving::of(owner, claim) },
-        None => Leaving { session: &session, lock: &lock, owner, mode, node: None, slots: None },
+        None => {
+            Leaving { session: &session, lock: &client.keys.lock(holding.name()), owner, mode, node: None, slots: None }
+        }
     };
     Ok(match leaving.leave(&client.keys).await? {
         Left { was_there: true, .. } => Release::Released,
@@ -123,7 +124,7 @@ impl<'a> Leaving<'a> {
     /// there.
     pub(crate) async fn delete(self, node: &str) -> Result<bool, Failure> {
         let Self { session, lock, .. } = self;
-        let path = format!("{lock}/{node}");
+        let path = [lock, node].join("/");
         if !matches!(self.mode, Mode::Permits { .. }) {
             return delete_node(session, &path).await;
         }

@@ -64,7 +64,7 @@ async fn prove(client: &Client, session: &Session, claims: &[&Claim]) -> Result<
     }
     let counted_from = owners.filter_map(|owner| match client.claims.get(owner)?.stage {
         Stage::Held { counted_from, .. } => Some(counted_from),
-        Stage::Waiting { .. } => None,
+        Stage::Awaited(_) | Stage::Unattended(_) => None,
     });
     let Some(counted_from) = counted_from.min() else { return Ok(session.state().proven) }; // all of them are lost
     let limit = session.timeout * 3 / 10;

@@ -175,17 +175,17 @@ impl Sessions {
     pub(crate) fn close_idle(&self) {
         let now = self.clock.now();
         let mut slots = self.slots.lock();
-        let mut live = slots.values().filter_map(Slot::live_session).count();
+        let mut live = slots.iter().filter(|(key, slot)| **key != APART && slot.live_session().is_some()).count();
         let mut ended = Vec::new();
-        slots.retain(|_, slot| {
+        slots.retain(|key, slot| {
             if slot.is_used() {
                 slot.idle_since = None;
                 return true;
             }
             let idle = now.since(*slot.idle_since.get_or_insert(now)) >= IDLE;
             match slot.live_session() {
-                Some(session) if idle && live > 1 => {
-                    live -= 1;
+                Some(session) if idle && (live > 1 || *key == APART) => {
+                    live -= usize::from(*key != APART);
                     ended.push(session.clone());
                     false
                 }

@@ -48,6 +48,7 @@ pub(crate) async fn run(client: Weak<Client>) {
             return;
         };
         tokio::select! {
+            biased;
             () = claims.changed.notified() => {}
             () = clock.sleep_until(next) => {}
         }
@@ -66,8 +67,9 @@ fn round(client: &Arc<Client>) -> Moment {
         now >= moment
     };
     client.claims.retain(|owner, claim| {
-        let remove = match claim.stage {
-            Stage::Waiting { unattended } => unattended.is_some_and(|since| is_due(since.after(UNATTENDED))),
+        let remove = match &claim.stage {
+            Stage::Awaited(caller) => caller.absent_since().is_some_and(|since| is_due(since.after(UNATTENDED))),
+            Stage::Unattended(since) => is_due(since.after(UNATTENDED)),
             Stage::Held { counted_from, .. } => is_due(counted_from.moment().after(claim.session.timeout)),
         };
         if remove {

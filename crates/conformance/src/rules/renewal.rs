@@ -60,6 +60,10 @@ pub async fn r1_futures_that_nobody_polls_cost_no_lease(site: &dyn Site) -> Verd
     poll(&mut renewal, 1).await;
     sleep(&BootClock, ttl + ms(500)).await;
     lease.check().expect("renewed");
+    // Nor do they keep the others out (W1).
+    for lock in (1..=4).map(|polls| format!("awaited/{polls}")).chain(["free/0".to_owned()]) {
+        drop(acquired(b.lock(lock).wait(SOON * 10).acquire().await));
+    }
     Ok(())
 }
 

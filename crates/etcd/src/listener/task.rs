@@ -2,7 +2,7 @@
 //!
 //! A broken stream does not recover. When it breaks, or the client gives up its channel, a new one continues from the
 //! last revision that the old one saw, so it misses no deletion. If etcd has compacted that revision away, the task
-//! reads the key again. Waiters that wait for a deletion always do that, see `waiter`.
+//! reads the key again. Waiters always do that, see `waiter`.
 //!
 //! The client numbers the watches of a stream itself, in the order of its requests. A member that gives out the next
 //! free number does the same, and so does `etcd grpc-proxy`, which ignores the requested numbers and confirms in any
@@ -65,7 +65,7 @@ pub(super) enum Command {
         id: u64,
         from: Option<i64>,
     },
-    /// The key that a waiter watches was deleted before its watch began.
+    /// What a waiter waits for has happened before its watch began.
     Missed {
         id: u64,
     },
@@ -131,16 +131,13 @@ impl Numbers {
 impl Watch {
     /// `None` if the client has forgotten the claim.
     fn create(&self, claims: &Claims) -> Option<WatchRequest> {
-        let (key, event) = match &self.watcher {
-            Watcher::Waiter(waiter) => (waiter.key.clone(), waiter.event),
+        let (key, event, start_revision) = match &self.watcher {
+            Watcher::Waiter(waiter) => (waiter.key.clone(), waiter.event, FROM_NOW),
             // Writes matter too: after a write without the session's lease, the key would stay for ever.
-            Watcher::Holder { owner, lock } => (claims.key_at(owner, usize::from(*lock))?, Event::Change),
+            Watcher::Holder { owner, lock } => (claims.key_at(owner, usize::from(*lock))?, Event::Change, self.from),
         };
-        let (filters, range_end, start_revision) = match event {
-            Event::Deletion => (vec![NO_PUTS], Vec::new(), FROM_NOW),
-            Event::ChangeBelow => (Vec::new(), end_of(&key), self.from),
-            Event::Change => (Vec::new(), Vec::new(), self.from),
-        };
+        let filters = if event == Event::Deletion { vec![NO_PUTS] } else { Vec::new() };
+        let range_end = if event == Event::ChangeBelow { end_of(&key) } else { Vec::new() };
         let create = WatchCreateRequest { key, range_end, start_revision, filters, watch_id: self.number };
         Some(WatchRequest { create: Some(create), cancel: None })
     }
@@ -385,18 +382,18 @@ impl Task {
         }
     }
 
-    /// A watch reports the events after the revision `began`. This finds an earlier deletion.
+    /// A watch reports the events after the revision `began`. This finds an earlier one.
     fn look_back(&self, id: u64, began: i64) {
         let Some(Watch { from, watcher: Watcher::Waiter(waiter), .. }) = self.watches.get(&id) else { return };
-        if waiter.event != Event::Deletion || began < *from {
+        if began < *from {
             return;
         }
         let (waiter, from, reading) = (waiter.clone(), *from, self.reading.clone());
         let (connection, commands) = (self.connection.clone(), self.commands.clone());
         task::spawn(async move {
             let _reading = reading.acquire().await;
-            match (waiter.key_has_stayed(&connection, from).await, commands.upgrade()) {
-                (Ok(false), Some(commands)) => drop(commands.send(Command::Missed { id })),
+            match (waiter.has_missed(&connection, from).await, commands.upgrade()) {
+                (Ok(true), Some(commands)) => drop(commands.send(Command::Missed { id })),
                 (Err(_), _) => waiter.happened.notify_one(), // it looks for itself
                 _ => {}
             }

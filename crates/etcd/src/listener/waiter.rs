@@ -2,8 +2,8 @@
 //!
 //! # Design
 //!
-//! **A watch for a deletion begins in the present.** If anybody has written to the cluster since the waiter last looked, one read
-//! shows whether the key is still there. Rejected: a watch from the revision of that look. etcd serves watches that begin in the
+//! **The watch begins in the present.** If anybody has written to the cluster since the waiter last looked, one read shows
+//! whether it has missed its event. Rejected: a watch from the revision of that look. etcd serves watches that begin in the
 //! past only every 100 ms, so on a busy cluster each short hold would delay its successor by up to that time.
 
 use std::sync::Arc;
@@ -11,7 +11,12 @@ use std::sync::Arc;
 use fencepost_core::{clock::Clock, owner::Owner};
 use tokio::sync::Notify;
 
-use crate::{api::exactly, claims::Claims, connection::Connection, failure::Failure};
+use crate::{
+    api::{KeyValue, RangeRequest, below, exactly},
+    claims::Claims,
+    connection::Connection,
+    failure::Failure,
+};
 
 /// A waiter, and the key that it watches.
 #[derive(Clone, Debug)]
@@ -40,9 +45,20 @@ impl Waiter {
         self.happened.notify_one();
     }
 
-    /// Whether nobody has deleted the key from this revision on.
-    pub(super) async fn key_has_stayed(&self, connection: &Connection, from: i64) -> Result<bool, Failure> {
-        let read = connection.range(exactly(&self.key).keys_only()).await?;
-        Ok(read.kvs.first().is_some_and(|kv| kv.create_revision < from))
+    /// Whether its event has happened at the revision `from` or later.
+    pub(super) async fn has_missed(&self, connection: &Connection, from: i64) -> Result<bool, Failure> {
+        let is_as_it_was = |kv: &&KeyValue| match self.event {
+            Event::Deletion => kv.create_revision < from,
+            Event::Change | Event::ChangeBelow => kv.mod_revision < from,
+        };
+        let (keys, before) = match self.event {
+            Event::Deletion | Event::Change => (exactly(&self.key), 1),
+            Event::ChangeBelow => {
+                let then = RangeRequest { revision: from - 1, ..below(&self.key).count_only() };
+                (below(&self.key), connection.range(then).await?.count)
+            }
+        };
+        let now = connection.range(keys.keys_only()).await?;
+        Ok((now.kvs.iter().filter(is_as_it_was).count() as i64) < before)
     }
 }

@@ -115,20 +115,23 @@ async fn a_claim_that_a_newer_version_wrote_is_refused_and_left_alone() {
 async fn w1_a_release_before_the_watch_begins_is_noticed_at_once() {
     let cluster = EtcdCluster::start(1);
     let store = client(&cluster).await;
-    let mut holder = take(&store, "x", TTL).await;
-    let mut times = Vec::new();
-    for _ in 0..21 {
-        let waiter = claim("x", TTL);
-        queued(&store, &waiter).await;
-        release(&store, &holder).await;
-        let began = now();
-        within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
-        times.push(now().since(began));
-        holder = waiter;
+    let permit = Mode::Permits { count: 1, of: 1 };
+    for (held, wanted) in [(Mode::Exclusive, Mode::Exclusive), (Mode::Exclusive, Mode::Shared), (permit, permit)] {
+        let mut times = Vec::new();
+        for _ in 0..21 {
+            let (holder, waiter) = (claim_as("x", TTL, held), claim_as("x", TTL, wanted));
+            granted(&store, &holder).await;
+            queued(&store, &waiter).await;
+            release(&store, &holder).await;
+            let began = now();
+            within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
+            times.push(now().since(began));
+            release(&store, &waiter).await;
+        }
+        times.sort();
+        // A busy machine only adds time, so the fastest quarter counts.
+        assert!(times[times.len() / 4] < ms(60), "{wanted:?}: {times:?}");
     }
-    times.sort();
-    // A busy machine only adds time, so the fastest quarter counts.
-    assert!(times[times.len() / 4] < ms(60), "{times:?}");
 }
 
 /// A thousand at once would pass their time limit, and their repeats would overload the server.

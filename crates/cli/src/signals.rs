@@ -12,6 +12,7 @@ use nix::{
         signalfd::{SfdFlags, SignalFd},
     },
 };
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::{fork, readable::Readable};
 
@@ -68,8 +69,8 @@ pub(crate) fn of_children() -> io::Result<SignalFd> {
 
 /// Stops this process as the terminal's stop key would.
 ///
-/// Answers when it is continued, or at once when the system finds that nobody could continue it.
-pub(crate) fn stop_this_process() {
+/// Answers `true` when it is continued, or `false` at once when the system finds that nobody could continue it.
+pub(crate) fn stop_this_process() -> bool {
     let mut stop = SigSet::empty();
     stop.add(Signal::SIGTSTP);
     // Let through for a moment; nothing else of ours reads it meanwhile.
@@ -78,6 +79,13 @@ pub(crate) fn stop_this_process() {
     if let_through.is_ok() {
         let _ = stop.thread_block();
     }
+    is_pending(Signal::SIGCONT)
+}
+
+/// Whether a signal that is held back has come. It stays there to be read.
+fn is_pending(signal: Signal) -> bool {
+    let has_one = |signals: SignalFd| poll(&mut [PollFd::new(&signals, PollFlags::IN)], Some(&Timespec::default()));
+    SignalFd::with_flags(&signal.into(), SfdFlags::SFD_CLOEXEC).is_ok_and(|signals| has_one(signals) == Ok(1))
 }
 
 /// The stream of signals that were held back.
@@ -125,7 +133,7 @@ impl Signals {
         loop {
             let caught = self.next().await;
             match caught.number {
-                libc::SIGTSTP => stop_this_process(),
+                libc::SIGTSTP => _ = stop_this_process(),
                 libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
                 _ => return caught,
             }

@@ -46,6 +46,9 @@ use crate::{
     wire::{Ended, Line, Order, Report, Start, Told},
 };
 
+/// A command that ignores HUP can stop again and again. This pause keeps that from using the processor.
+const AFTER_HANG_UP: Duration = Duration::from_millis(100);
+
 /// The process that holds, beside the guardian that runs.
 pub(crate) struct Supervisor<'a> {
     pub(crate) job: Job<'a>,
@@ -237,7 +240,7 @@ impl Supervisor<'_> {
     async fn attend(&self, held: &dyn AnyLease, mut place: RunsIn) -> Outcome {
         let mut lost = None;
         let mut told = held.deadline();
-        let mut came = Vec::new();
+        let (mut came, mut has_started) = (Vec::new(), false);
         let mut came_while_it_ran = None;
         loop {
             tokio::select! {
@@ -251,13 +254,15 @@ impl Supervisor<'_> {
                         undo_stop_key(caught.number, place); // the command may ignore the key
                     }
                     came.push(caught);
-                    if !(caught.by_key && place == RunsIn::InThisJob) {
+                    let command_got_it = caught.by_key && place == RunsIn::InThisJob && has_started;
+                    if !command_got_it {
                         self.tell(&Order::Signal(caught.number));
                         self.wake_guardian();
                     }
                 }
                 report = self.line.next() => match report {
                     Some(Report::Started(pid)) => {
+                        has_started = true;
                         if let RunsIn::Own(group) = &mut place {
                             *group = Pid::from_raw(pid);
                         }
@@ -265,7 +270,7 @@ impl Supervisor<'_> {
                     Some(Report::NotStarted(error)) => return self.not_started(error),
                     Some(Report::TooLate) => return Outcome { by_our_signal: asked_to_end(&came, None), ..self.too_late() },
                     Some(Report::Lingering) => came_while_it_ran = Some(came.len()),
-                    Some(Report::Stopped(signal)) => self.stop_as_well(signal, place),
+                    Some(Report::Stopped(signal)) => self.stop_as_well(signal, place).await,
                     Some(Report::Ended(ended)) => {
                         let interrupted = |caught: &Caught| caught.by_key && caught.number == Signal::INT.as_raw();
                         let by_key = self.take_terminal_back(place) || came.iter().any(interrupted);
@@ -390,7 +395,7 @@ impl Supervisor<'_> {
 
     /// The command was stopped from the terminal or for reaching for it: this process stops as well, so that the shell notices.
     /// The guardian's deadline goes on.
-    fn stop_as_well(&self, signal: i32, place: RunsIn) {
+    async fn stop_as_well(&self, signal: i32, place: RunsIn) {
         let by_terminal = [Signal::TSTP, Signal::TTIN, Signal::TTOU].map(Signal::as_raw);
         if !by_terminal.contains(&signal) {
             return; // somebody stopped the command alone; the lease is renewed meanwhile
@@ -398,18 +403,32 @@ impl Supervisor<'_> {
         if undo_stop_key(signal, place) {
             return;
         }
+        let wants_terminal = signal != Signal::TSTP.as_raw();
+        // After `fg` of a job that runs, the shell sends no signal. So the command has not got the terminal yet.
+        if wants_terminal && self.lend_terminal(place) {
+            return self.tell(&Order::Signal(Signal::CONT.as_raw()));
+        }
         self.take_terminal_back(place);
-        signals::stop_this_process();
+        if signals::stop_this_process() {
+            return; // the command gets the CONT like any other signal, and so after a TERM that came with it
+        }
         self.lend_terminal(place);
+        if wants_terminal {
+            // The shell is gone. The system hangs up on such a job too, and the command would only stop again.
+            self.tell(&Order::Signal(Signal::HUP.as_raw()));
+            clock::sleep(&BootClock, AFTER_HANG_UP).await;
+        }
         self.tell(&Order::Signal(Signal::CONT.as_raw()));
     }
 
-    fn lend_terminal(&self, place: RunsIn) {
-        if let (Some(terminal), RunsIn::Own(Some(group))) = (&self.terminal, place)
-            && terminal.is_ours()
-        {
+    /// Answers whether this job had it to lend.
+    fn lend_terminal(&self, place: RunsIn) -> bool {
+        let (Some(terminal), RunsIn::Own(Some(group))) = (&self.terminal, place) else { return false };
+        let is_ours = terminal.is_ours();
+        if is_ours {
             terminal.lend(group);
         }
+        is_ours
     }
 
     /// Answers whether the command's own group had it.

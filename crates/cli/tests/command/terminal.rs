@@ -5,7 +5,8 @@ use std::{
     process::Stdio,
 };
 
-use fencepost_servers::KilledOnDrop;
+use fencepost_servers::{KilledOnDrop, eventually};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::world::{LONG, World, within};
 
@@ -90,6 +91,52 @@ fn a_command_in_the_background_that_reads_is_stopped_and_fg_gives_it_the_termina
     typist.types("fg\n");
     typist.types("late\n");
     typist.sees("got late");
+}
+
+/// Reads the terminal when the file `go` is there.
+const READS_LATER: &str =
+    "$FENCEPOST run a -- sh -c 'echo rea\"\"dy; until [ -e go ]; do sleep 0.01; done; read x; echo got $x'";
+
+#[test]
+fn fg_gives_the_terminal_to_a_command_that_runs() {
+    let world = World::new();
+    let mut typist = Typist::at(&world);
+    typist.types(&format!("cd {}; {READS_LATER} &\n", world.directory.path().display()));
+    typist.sees("ready");
+    // The shell has given the terminal away when this loop ends.
+    let is_in_front = "[ $(cut -d ' ' -f 8 /proc/$job/stat) = $job ]";
+    typist.types(&format!("job=$!; (until {is_in_front}; do sleep 0.01; done; touch go) & fg %1\n"));
+    typist.types("late\n");
+    typist.sees("got late");
+}
+
+#[test]
+fn a_command_that_reads_the_terminal_after_its_shell_has_ended_keeps_no_lock() {
+    let world = World::new();
+    let mut typist = Typist::at(&world);
+    typist.types(&format!("cd {}; bash --norc -i; touch go\n", world.directory.path().display()));
+    typist.types(&format!("{READS_LATER} &\n"));
+    typist.sees("ready");
+    typist.types("exit\n");
+    world.await_free("a");
+}
+
+#[test]
+fn the_interrupt_key_counts_before_the_command_has_started() {
+    let world = World::new();
+    let lines = "$FENCEPOST run a -- sleep 1000\necho went on\n";
+    std::fs::write(world.directory.path().join("script"), lines).unwrap();
+    let (holder, mut typist) = (world.hold(&[], "a"), Typist::at(&world));
+    typist.types(&format!("cd {}; bash script\n", world.directory.path().display()));
+    world.await_waiters("a", 1);
+    let waiter = world.who("a")["waiters"][0]["pid"].clone();
+    let guardian = std::fs::read_to_string(format!("/proc/{waiter}/task/{waiter}/children")).unwrap();
+    kill_process(Pid::from_raw(guardian.trim().parse().unwrap()).unwrap(), Signal::STOP).unwrap();
+    drop(holder);
+    eventually(|| world.who("a")["holders"][0]["pid"] == waiter);
+    typist.types("\x03");
+    typist.types("echo code $?.\n");
+    typist.sees("code 130.");
 }
 
 /// A shell goes on with its script unless the line that Ctrl-C ended died of it.

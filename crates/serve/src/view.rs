@@ -98,9 +98,10 @@ fn id(holder: &Holder) -> String {
     Sha256::digest(grant)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whether any answer can give a listed holder this id. PostgreSQL leaves the owner value out when it answers "busy".
+/// Whether an answer has given a listed holder this id. PostgreSQL leaves the owner value out when it answers "busy". Without it,
+/// two readers can look the same.
 pub(crate) fn has_id(holder: &Holder, given: &str) -> bool {
-    given == id(holder) || given == id(&Holder { owner: None, ..holder.clone() })
+    given == id(holder) || holder.mode != Mode::Shared && given == id(&Holder { owner: None, ..holder.clone() })
 }
 
 impl Lock {

@@ -27,7 +27,9 @@ impl MovingStore {
             let state = all.entry(name).or_insert(empty);
             for holder in holders {
                 if let Some(same) = state.holders.iter_mut().find(|same| same.owner == holder.owner) {
-                    same.fence = if fences_of_old { holder.fence } else { same.fence };
+                    if fences_of_old {
+                        (same.fence, same.since_unix_ms) = (holder.fence, holder.since_unix_ms);
+                    }
                 } else if !state.waiters.iter().any(|waiter| waiter.claimant == holder.claimant) {
                     // The others hold the lock in the old store and wait for the new one.
                     state.holders.push(holder);

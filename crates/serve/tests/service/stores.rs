@@ -40,19 +40,19 @@ pub(crate) fn with_tables(server: &PostgresServer) -> String {
 
 #[test]
 fn a_lock_is_broken_by_the_id_in_busy_during_a_move() {
-    let (old, new) = (tempfile::tempdir().unwrap(), RedisServer::start());
-    let store = format!("file:{}?moving_to={}", old.path().display(), new.url());
-    breaks_by_the_id_in_busy(&World::on(&store), &store);
+    let (directory, redis, postgres) = (tempfile::tempdir().unwrap(), RedisServer::start(), PostgresServer::start());
+    let directory = format!("file:{}", directory.path().display());
+    for (old, new) in [(directory.clone(), redis.url()), (with_tables(&postgres), directory)] {
+        let store = format!("{old}?moving_to={new}");
+        breaks_by_the_id_in_busy(&World::on(&store), &store, "");
+    }
 }
 
-fn breaks_by_the_id_in_busy(world: &World, store: &str) {
-    for (lock, how) in [("/v1/locks/alone", ""), ("/v1/locks/read", r#"{"shared": true}"#)] {
-        assert_eq!(world.post(&format!("{lock}/take"), how).status, 201, "{store}");
-        let busy = world.post(&format!("{lock}/take"), "").problem();
-        let seen = json!({ "if_holders": [busy["holder"]["id"]] });
-        let answer = world.post(&format!("{lock}/break"), &seen.to_string());
-        assert_eq!(answer.json()["broken"], true, "{store} {lock}: {answer:?}");
-    }
+fn breaks_by_the_id_in_busy(world: &World, store: &str, how: &str) {
+    assert_eq!(world.post("/v1/locks/seen/take", how).status, 201, "{store}");
+    let busy = world.post("/v1/locks/seen/take", how).problem();
+    let answer = world.post("/v1/locks/seen/break", &json!({ "if_holders": [busy["holder"]["id"]] }).to_string());
+    assert_eq!(answer.json()["broken"], true, "{store} {how}: {answer:?}");
 }
 
 fn serves(store: &str, successor: Successor) {
@@ -66,7 +66,8 @@ fn serves(store: &str, successor: Successor) {
     drop(first);
     second.expect("held");
 
-    breaks_by_the_id_in_busy(&world, store);
+    breaks_by_the_id_in_busy(&world, store, "");
+    breaks_by_the_id_in_busy(&world, store, r#"{"permits": 1, "of": 1}"#);
 
     let lease = world.post("/v1/locks/b/take", r#"{"ttl": "20s"}"#).json();
     let mine = json!({ "owner": lease["owner"] }).to_string();

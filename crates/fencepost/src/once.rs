@@ -327,7 +327,8 @@ impl<P: Purpose> Once<P> {
     /// Why there is no result while another client does the work. The label of its lease has the fingerprint.
     fn refusal(&self, mut busy: Contention) -> Refusal {
         let theirs = busy.holder.as_ref().and_then(|holder| holder.claimant.label(PAYLOAD));
-        if self.fingerprint.is_some() && busy.holder.is_some() && theirs != self.fingerprint.as_deref() {
+        // A missing label proves nothing, since a store can leave labels out. The result will tell.
+        if self.fingerprint.as_deref().zip(theirs).is_some_and(|(ours, theirs)| ours != theirs) {
             return Refusal::OtherPayload;
         }
         if let Some(holder) = &mut busy.holder {

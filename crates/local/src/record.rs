@@ -246,7 +246,7 @@ pub(crate) fn claimant_json(claimant: &Claimant) -> String {
         if json.len() <= LONGEST_JSON {
             return json;
         }
-        // The short labels stay, since the client has some of its own, such as the payload of `once`.
+        // The short labels stay, since the client has some of its own, such as the retention of `once`.
         let labels = &mut claimant.labels;
         let longest = (0..labels.len()).max_by_key(|at| labels[*at].0.len() + labels[*at].1.len());
         let Some(longest) = longest else { return String::new() };

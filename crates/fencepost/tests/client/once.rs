@@ -12,7 +12,7 @@ use std::{
 use fencepost::{
     Error, ErrorKind, Locks,
     clock::{BootClock, Clock, ManualClock},
-    once::{Begun, NotKept, Ran},
+    once::{Begun, NotKept, Ran, Refusal},
     url::StoreUrl,
 };
 use fencepost_postgres::PostgresConfig;
@@ -119,6 +119,16 @@ async fn a_repeated_keep_of_a_long_result_blames_no_other_client() {
         assert!(matches!(kept, Err(NotKept::Unfit(_))), "{kept:?}");
     }
     assert!(matches!(locks.once("text").keep(&owner, &"short").await, Err(NotKept::AnotherWas)));
+}
+
+#[tokio::test]
+async fn a_request_whose_labels_the_store_left_out_is_still_the_same_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let locks = Locks::open(&format!("file:{}", directory.path().display())).await.unwrap().fenced().unwrap();
+    let request = || (0..500).fold(locks.once("a").fingerprint("same"), |once, at| once.label(at.to_string(), "x"));
+    let Begun::<_, u32>::Ours(_guard) = request().begin().await.unwrap() else { panic!("the key is new") };
+    let again = request().begin::<u32>().await.unwrap();
+    assert!(matches!(again, Begun::Refused(Refusal::InProgress(_))), "{again:?}");
 }
 
 /// In JSON it is `null`, which no repetition could read as a number.

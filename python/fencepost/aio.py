@@ -353,6 +353,8 @@ class _Answers:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._mailbox = _native.Mailbox()
         self._expected: dict[int, tuple[_native.Ticket, asyncio.Future[Any]]] = {}
+        # Results whose tasks have yet to wake. In their futures, they would outlive the loop.
+        self._results: dict[int, Any] = {}
         loop.add_reader(self._mailbox.fileno(), _Reader(self))
 
     async def run(self, call: _native.Call) -> Any:
@@ -363,9 +365,11 @@ class _Answers:
         future = asyncio.get_running_loop().create_future()
         self._expected[number] = answer, future
         try:
-            return await future
+            await future
+            return self._results[number]
         finally:
             del self._expected[number]
+            self._results.pop(number, None)
             answer.cancel()
             # The traceback of a cancelled task may live on, and must not keep a lease that nobody gets.
             del future, answer
@@ -376,7 +380,8 @@ class _Answers:
             if future is None or future.done():
                 continue  # its task was cancelled; a lease is released as it is dropped here
             if succeeded:
-                future.set_result(value)
+                self._results[number] = value
+                future.set_result(None)
             else:
                 future.set_exception(value)
 
@@ -384,6 +389,7 @@ class _Answers:
         """Cancel the calls, and drop the answers that have arrived. That releases their leases."""
         for ticket, _ in list(self._expected.values()):
             ticket.cancel()
+        self._results.clear()
         del self._mailbox
 
 

@@ -6,8 +6,9 @@
 //!
 //! # Design
 //!
-//! **A hand-over is an offer,** which lasts for [`CONFIRM_WITHIN`]. The waiter confirms it by its next claim, so the grant
-//! counts from a request that the waiter itself has sent (T1), and a dead waiter delays the others by that time.
+//! **A hand-over is an offer,** which lasts for [`CONFIRM_WITHIN`], and 25 ms longer for each further waiter that gets the lock
+//! with it. The waiter confirms it by its next claim, so the grant counts from a request that the waiter itself has sent (T1),
+//! and a dead waiter delays the others by that time.
 
 mod lines;
 pub mod records;
@@ -321,7 +322,7 @@ impl Record {
         let before = self.holders.len();
         while self.waiters.first().is_some_and(|first| self.fits(first.mode)) {
             let first = self.waiters.remove(0);
-            self.grant(now, first, 0)?;
+            self.grant(now, first, 0)?; // the end depends on how many are served
         }
         let served = &mut self.holders[before..];
         let offer = CONFIRM_WITHIN + LONGER_FOR_EACH * served.len().saturating_sub(1) as u32;

@@ -80,7 +80,7 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
             return false;
         }
         (self.version, self.noted) = (seen.version.clone(), now);
-        // At a lock that nobody uses, all waiters are woken. Their callers may come much later.
+        // A free lock has no lease to wait for. Otherwise a waiter that has missed its turn would make its client poll.
         let ends = now.after(seen.record.ends_in(seen.now) + AFTER_THE_END);
         self.look_at = if seen.record.is_in_use() { ends } else { Moment::END };
         true

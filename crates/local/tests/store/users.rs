@@ -17,7 +17,6 @@ use fencepost_core::{
     store::Store,
 };
 use fencepost_local::DirectoryStore;
-use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use super::{
     Scene, claim,
@@ -186,8 +185,11 @@ async fn w1_a_dead_waiter_of_another_user_blocks_nobody() {
     newcomer.await_word("granted");
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake() {
+    use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
     const TEST: &str = "users::w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake";
     let permits = |count| {
         let want = Want { name: LockName::new("x").unwrap(), mode: Mode::Permits { count, of: 2 } };

@@ -180,7 +180,7 @@ BEGIN
     END IF;
     IF l.owner = a_owner THEN
         held := fencepost.is_held_alone(l);
-        l := fencepost.pass_on(l); -- PERFORM would start the executor
+        l := fencepost.pass_on(l); -- an assignment is faster than PERFORM
         RETURN CASE WHEN held THEN 'released' ELSE 'expired' END;
     END IF;
     DELETE FROM fencepost.claims AS q
@@ -221,7 +221,10 @@ BEGIN
         END IF;
     END IF;
     -- Without waiters, a lease that has ended stays in the row. The caller would ask again at once, and for ever.
-    RETURN nullif(fencepost.left_of(l), CASE WHEN l.waiters = 0 THEN 0 END);
+    IF l.waiters = 0 THEN
+        RETURN nullif(fencepost.left_of(l), 0);
+    END IF;
+    RETURN fencepost.left_of(l);
 END $$;
 
 -- Takes a lock from all who hold it and tells them. Waiters keep their places, and the first ones get it.

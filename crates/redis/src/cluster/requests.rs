@@ -182,7 +182,7 @@ impl Cluster {
                     Err(late) => return batch.iter().map(|_| Err(late.clone())).collect(),
                 }
             }
-            _ => None, // a single call needs no text
+            _ => None, // sent one by one below, by hash
         };
         let (values, unreplicated) = sent.unwrap_or_default();
         let mut values = values.into_iter();

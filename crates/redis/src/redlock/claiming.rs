@@ -133,18 +133,22 @@ async fn answered_once(
         Verdict::Lost(defeat) => defeat,
     };
     retract(client, claim, round, &answers, trace_of_claim).await;
+    learn_uptimes(client, &answers).await;
     match defeat {
-        Defeat::Outvoted if is_split(client, claim, &answers).await => Ok(Tried::Split(contention(&answers))),
+        Defeat::Outvoted if is_split(client, claim, &answers) => Ok(Tried::Split(contention(&answers))),
         Defeat::Outvoted => Ok(Tried::Decided(Claimed::Busy(contention(&answers)))),
         defeat => Err(undecided(client, defeat, claim, &answers)),
     }
 }
 
-/// Whether no claim has the votes of a quorum. A server that has just restarted counts for none.
-async fn is_split(client: &QuorumClient, claim: &Claim, answers: &Answers<Answer>) -> bool {
-    // A round asks only the servers that vote for the claim since when they have been up.
+/// A round learns the uptime only of the servers that vote for the claim. This asks the others that have answered.
+async fn learn_uptimes(client: &QuorumClient, answers: &Answers<Answer>) {
     let answered = answers.iter().zip(&client.nodes).filter(|(answer, _)| matches!(answer, Some(Ok(_))));
     let _ = timeout(client.quorum.node_limit, join_all(answered.map(|(_, node)| node.eligibility()))).await;
+}
+
+/// Whether no claim has the votes of a quorum. A server that has just restarted counts for none.
+fn is_split(client: &QuorumClient, claim: &Claim, answers: &Answers<Answer>) -> bool {
     let (mut votes, longest) = (HashMap::<_, usize>::new(), client.guard.span(claim.ttl.get()));
     let counted = answers.iter().zip(&client.nodes).filter(|(_, node)| node.restarted_recently(longest).is_none());
     for answer in counted.filter_map(|(answer, _)| answer.as_ref()?.as_ref().ok()) {

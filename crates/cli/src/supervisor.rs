@@ -46,9 +46,6 @@ use crate::{
     wire::{Ended, Line, Order, Report, Start, Told},
 };
 
-/// A command that ignores HUP can stop again and again. This pause keeps that from using the processor.
-const AFTER_HANG_UP: Duration = Duration::from_millis(100);
-
 /// The process that holds, beside the guardian that runs.
 pub(crate) struct Supervisor<'a> {
     pub(crate) job: Job<'a>,
@@ -270,7 +267,7 @@ impl Supervisor<'_> {
                     Some(Report::NotStarted(error)) => return self.not_started(error),
                     Some(Report::TooLate) => return Outcome { by_our_signal: asked_to_end(&came, None), ..self.too_late() },
                     Some(Report::Lingering) => came_while_it_ran = Some(came.len()),
-                    Some(Report::Stopped(signal)) => self.stop_as_well(signal, place).await,
+                    Some(Report::Stopped(signal)) => self.stop_as_well(signal, place, &mut came),
                     Some(Report::Ended(ended)) => {
                         let interrupted = |caught: &Caught| caught.by_key && caught.number == Signal::INT.as_raw();
                         let by_key = self.take_terminal_back(place) || came.iter().any(interrupted);
@@ -395,7 +392,7 @@ impl Supervisor<'_> {
 
     /// The command was stopped from the terminal or for reaching for it: this process stops as well, so that the shell notices.
     /// The guardian's deadline goes on.
-    async fn stop_as_well(&self, signal: i32, place: RunsIn) {
+    fn stop_as_well(&self, signal: i32, place: RunsIn, came: &mut Vec<Caught>) {
         let by_terminal = [Signal::TSTP, Signal::TTIN, Signal::TTOU].map(Signal::as_raw);
         if !by_terminal.contains(&signal) {
             return; // somebody stopped the command alone; the lease is renewed meanwhile
@@ -414,9 +411,11 @@ impl Supervisor<'_> {
         }
         self.lend_terminal(place);
         if wants_terminal {
-            // The shell is gone. The system hangs up on such a job too, and the command would only stop again.
-            self.tell(&Order::Signal(Signal::HUP.as_raw()));
-            clock::sleep(&BootClock, AFTER_HANG_UP).await;
+            // The shell is gone, so the command will never get the terminal. It would stop again and again, and keep the lock.
+            let is_new = |signal: &Signal| came.iter().all(|caught| caught.number != signal.as_raw());
+            let number = [Signal::HUP, Signal::TERM].into_iter().find(is_new).unwrap_or(Signal::KILL).as_raw();
+            came.push(Caught { number, by_key: false });
+            self.tell(&Order::Signal(number));
         }
         self.tell(&Order::Signal(Signal::CONT.as_raw()));
     }

@@ -73,7 +73,7 @@ impl Refusal {
             ),
             Self::SemaphoreInUse { of } => (
                 ErrorKind::Mismatch,
-                format!("the name is in use as a semaphore with {of} permits"),
+                format!("the name is in use as a semaphore with {of} permit{}", if of == 1 { "" } else { "s" }),
                 "use the same number of permits or another name, or wait until nobody uses the semaphore",
             ),
             Self::LockInUse => (

@@ -93,15 +93,14 @@ fn a_command_in_the_background_that_reads_is_stopped_and_fg_gives_it_the_termina
     typist.sees("got late");
 }
 
-/// Reads the terminal when the file `go` is there.
-const READS_LATER: &str =
-    "$FENCEPOST run a -- sh -c 'echo rea\"\"dy; until [ -e go ]; do sleep 0.01; done; read x; echo got $x'";
+/// A command that reads the terminal when the file `go` is there.
+const READS_LATER: &str = "echo rea\"\"dy; until [ -e go ]; do sleep 0.01; done; read x; echo got $x";
 
 #[test]
 fn fg_gives_the_terminal_to_a_command_that_runs() {
     let world = World::new();
     let mut typist = Typist::at(&world);
-    typist.types(&format!("cd {}; {READS_LATER} &\n", world.directory.path().display()));
+    typist.types(&format!("cd {}; $FENCEPOST run a -- sh -c '{READS_LATER}' &\n", world.directory.path().display()));
     typist.sees("ready");
     // The shell has given the terminal away when this loop ends.
     let is_in_front = "[ $(cut -d ' ' -f 8 /proc/$job/stat) = $job ]";
@@ -112,13 +111,16 @@ fn fg_gives_the_terminal_to_a_command_that_runs() {
 
 #[test]
 fn a_command_that_reads_the_terminal_after_its_shell_has_ended_keeps_no_lock() {
-    let world = World::new();
-    let mut typist = Typist::at(&world);
-    typist.types(&format!("cd {}; bash --norc -i; touch go\n", world.directory.path().display()));
-    typist.types(&format!("{READS_LATER} &\n"));
-    typist.sees("ready");
-    typist.types("exit\n");
-    world.await_free("a");
+    for first in ["true", "trap \"\" HUP", "trap \"\" HUP TERM"] {
+        let world = World::new();
+        let mut typist = Typist::at(&world);
+        typist.types(&format!("cd {}; bash --norc -i; touch go\n", world.directory.path().display()));
+        typist.types(&format!("$FENCEPOST once a -- sh -c '{first}; {READS_LATER}' &\n"));
+        typist.sees("ready");
+        typist.types("exit\n");
+        let again = world.finish(&["once", "--wait", "20s", "a", "--", "echo", "again"]).with_code(0);
+        assert_eq!(again.stdout, "again\n", "no result is kept either");
+    }
 }
 
 #[test]

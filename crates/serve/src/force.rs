@@ -76,12 +76,14 @@ impl App {
     }
 
     /// Breaks the lock for the holders that somebody saw.
-    async fn break_for(&self, name: &LockName, seen: Vec<String>) -> Result<Broken, Problem> {
+    async fn break_for(&self, name: &LockName, mut seen: Vec<String>) -> Result<Broken, Problem> {
         let state = self.locks.store().inspect(Some(name)).await?.pop();
         let holders = state.map(|state| state.holders).unwrap_or_default();
         let Some(first) = holders.first() else { return Ok(Broken { broken: false, holder: None }) };
-        let is_seen = |holder| seen.iter().any(|id| view::has_id(holder, id));
-        if seen.len() != holders.len() || !holders.iter().all(is_seen) {
+        seen.sort_unstable();
+        let mut now: Vec<_> = holders.iter().map(|holder| view::id_among(holder, &seen)).collect();
+        now.sort_unstable();
+        if now != seen {
             return Err(Problem::new(BUSY, format!("{name} has other holders now; nothing was changed")));
         }
         // Between the look and the break, another client can get the lock. The fence or the owner values keep it safe.

@@ -98,10 +98,11 @@ fn id(holder: &Holder) -> String {
     Sha256::digest(grant)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whether an answer has given a listed holder this id. PostgreSQL leaves the owner value out when it answers "busy". Without it,
-/// two readers can look the same.
-pub(crate) fn has_id(holder: &Holder, given: &str) -> bool {
-    given == id(holder) || holder.mode != Mode::Shared && given == id(&Holder { owner: None, ..holder.clone() })
+/// The id under which a client can have seen a listed holder. `seen` is sorted. PostgreSQL leaves the owner value out when it
+/// answers "busy". Without it, two readers can look the same.
+pub(crate) fn id_among(holder: &Holder, seen: &[String]) -> String {
+    let in_busy = id(&Holder { owner: None, ..holder.clone() });
+    if holder.mode != Mode::Shared && seen.binary_search(&in_busy).is_ok() { in_busy } else { id(holder) }
 }
 
 impl Lock {

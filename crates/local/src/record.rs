@@ -240,18 +240,20 @@ pub(crate) fn claimant_in(bytes: &[u8]) -> Option<&[u8]> {
 
 /// The claimant as JSON, short enough for the page.
 pub(crate) fn claimant_json(claimant: &Claimant) -> String {
-    let mut claimant = claimant.clone();
-    loop {
-        let json = serde_json::to_string(&claimant).unwrap_or_default();
-        if json.len() <= LONGEST_JSON {
-            return json;
-        }
-        // The short labels stay, since the client has some of its own, such as the retention of `once`.
-        let labels = &mut claimant.labels;
-        let longest = (0..labels.len()).max_by_key(|at| labels[*at].0.len() + labels[*at].1.len());
-        let Some(longest) = longest else { return String::new() };
-        labels.remove(longest);
+    let fitting = |claimant: &Claimant| serde_json::to_string(claimant).ok().filter(|json| json.len() <= LONGEST_JSON);
+    if let Some(whole) = fitting(claimant) {
+        return whole;
     }
+    // The short labels stay, since the client has some of its own, such as the retention of `once`.
+    let ranked = || claimant.labels.iter().enumerate().map(|(at, label)| ((label.0.len() + label.1.len(), at), label));
+    let without_those_from = |first_left_out| {
+        let labels = ranked().filter(|(rank, _)| *rank < first_left_out).map(|(_, label)| label.clone()).collect();
+        fitting(&Claimant { labels, ..claimant.clone() })
+    };
+    let mut ranks: Vec<_> = ranked().map(|(rank, _)| rank).collect();
+    ranks.sort_unstable();
+    let fit = ranks.partition_point(|rank| without_those_from(*rank).is_some());
+    ranks[..fit].last().and_then(|rank| without_those_from(*rank)).unwrap_or_default()
 }
 
 fn corrupt(path: &Path, found: &str) -> Failure {

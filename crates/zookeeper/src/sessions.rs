@@ -171,7 +171,7 @@ impl Sessions {
         self.slots.lock().iter().filter(|(key, _)| **key != APART).find_map(|(_, slot)| slot.live_session()).cloned()
     }
 
-    /// Closes sessions that have no claims, except for the last one. Each costs a connection.
+    /// Closes sessions that have no claims, except for the last one that [`any`](Self::any) can return. Each costs a connection.
     pub(crate) fn close_idle(&self) {
         let now = self.clock.now();
         let mut slots = self.slots.lock();
@@ -184,8 +184,12 @@ impl Sessions {
             }
             let idle = now.since(*slot.idle_since.get_or_insert(now)) >= IDLE;
             match slot.live_session() {
-                Some(session) if idle && (live > 1 || *key == APART) => {
-                    live -= usize::from(*key != APART);
+                Some(session) if idle && *key == APART => {
+                    ended.push(session.clone());
+                    false
+                }
+                Some(session) if idle && live > 1 => {
+                    live -= 1;
                     ended.push(session.clone());
                     false
                 }

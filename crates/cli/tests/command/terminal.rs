@@ -5,10 +5,10 @@ use std::{
     process::Stdio,
 };
 
-use fencepost_servers::{KilledOnDrop, eventually};
-use rustix::process::{Pid, Signal, kill_process};
+use fencepost_servers::KilledOnDrop;
+use rustix::process::{Signal, kill_process};
 
-use crate::world::{LONG, World, within};
+use crate::world::{LONG, World, eventually, guardian_of, within};
 
 struct Typist {
     child: KilledOnDrop,
@@ -132,8 +132,7 @@ fn the_interrupt_key_counts_before_the_command_has_started() {
     typist.types(&format!("cd {}; bash script\n", world.directory.path().display()));
     world.await_waiters("a", 1);
     let waiter = world.who("a")["waiters"][0]["pid"].clone();
-    let guardian = std::fs::read_to_string(format!("/proc/{waiter}/task/{waiter}/children")).unwrap();
-    kill_process(Pid::from_raw(guardian.trim().parse().unwrap()).unwrap(), Signal::STOP).unwrap();
+    kill_process(guardian_of(waiter.as_u64().unwrap()), Signal::STOP).unwrap();
     drop(holder);
     eventually(|| world.who("a")["holders"][0]["pid"] == waiter);
     typist.types("\x03");

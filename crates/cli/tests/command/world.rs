@@ -177,9 +177,7 @@ impl Running {
 
     /// The process between the command and what it runs.
     pub(crate) fn guardian(&self) -> Pid {
-        let pid = self.child.id();
-        let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
-        Pid::from_raw(children.trim().parse().unwrap()).unwrap()
+        guardian_of(self.child.id().into())
     }
 
     pub(crate) fn ended(mut self) -> Finished {
@@ -216,6 +214,12 @@ impl Finished {
     pub(crate) fn ending(&self) -> Value {
         serde_json::from_str(self.stderr.lines().last().unwrap()).unwrap()
     }
+}
+
+/// The guardian of the `fencepost` with this process id.
+pub(crate) fn guardian_of(pid: u64) -> Pid {
+    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
+    Pid::from_raw(children.trim().parse().unwrap()).unwrap()
 }
 
 pub(crate) fn finish(command: &mut Command) -> Finished {

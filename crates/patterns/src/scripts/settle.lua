@@ -4,8 +4,8 @@
 -- KEYS[2]  the order, in the same slot
 -- ARGV[1]  'confirmed' or 'cancelled'
 --
--- Replies {'done'}, {'missing'}, {'not a number', 2} (the stock cannot take it back), or {'other order', amount, state} for one
--- that was settled the other way, or is of another stock.
+-- Replies {'done'}, {'missing'}, or {'other order', amount, state} for one that was settled the other way, or is of another stock.
+-- Replies {'missing', 2} or {'not a number', 2} if the stock cannot take the amount back.
 -- Atomic: both. A repeat answers as the first did.
 
 local order = redis.call('HMGET', KEYS[2], 'amount', 'state', 'stock')
@@ -13,6 +13,9 @@ if not order[1] then return {'missing'} end
 if (order[3] or KEYS[1]) ~= KEYS[1] then return {'other order', order[1], order[2] or ''} end
 if order[2] == ARGV[1] then return {'done'} end
 if order[2] ~= 'reserved' then return {'other order', order[1], order[2] or ''} end
-if ARGV[1] == 'cancelled' and not count('INCRBY', KEYS[1], order[1]) then return {'not a number', 2} end
+if ARGV[1] == 'cancelled' then
+    if redis.call('EXISTS', KEYS[1]) == 0 then return {'missing', 2} end
+    if not count('INCRBY', KEYS[1], order[1]) then return {'not a number', 2} end
+end
 redis.call('HSET', KEYS[2], 'state', ARGV[1])
 return {'done'}

@@ -49,8 +49,8 @@ pub type PgResult<T> = Result<T, tokio_postgres::Error>;
 pub trait Key: ToSql + fmt::Debug + PartialEq + Sync {}
 impl<K: ToSql + fmt::Debug + PartialEq + Sync> Key for K {}
 
-/// Amounts: whole numbers of 64 bits in a column (`bigint`, not null) of a table. Another column with unique values
-/// names the rows.
+/// Amounts: whole numbers in a column of a table (`bigint`, `integer` or `smallint`, not null). Another column with unique
+/// values names the rows.
 ///
 /// Names of tables and columns go into the SQL as they are, capitals included; `SCHEMA.TABLE` is a table in a schema.
 /// Never pass names that a user typed in.
@@ -71,19 +71,21 @@ impl Amounts {
     /// The rows of `table`, with the columns of their key and their amount.
     pub fn of(table: &str, key: &str, number: &str) -> Self {
         let (table, key, number) = (quoted_table(table), quoted(key), quoted(number));
+        // Makes every integer a `bigint`. The server refuses other types before it changes a row; a cast would round them.
+        let read = format!("{number} | 0::bigint");
         let take = format!(
             "UPDATE {table} SET {number} = {number} - $2::bigint WHERE {key} = $1 AND {number} >= $2::bigint \
-             RETURNING {number}"
+             RETURNING {read}"
         );
-        let look = format!("SELECT {number} FROM {table} WHERE {key} = $1");
+        let look = format!("SELECT {read} FROM {table} WHERE {key} = $1");
         // What is locked first is read as it is then: in one statement with the change it could be seen as it was before.
         let lock = format!(
-            "SELECT {key} = $1, {number} FROM {table} WHERE {key} = $1 OR {key} = $2 ORDER BY {key} FOR NO KEY UPDATE"
+            "SELECT {key} = $1, {read} FROM {table} WHERE {key} = $1 OR {key} = $2 ORDER BY {key} FOR NO KEY UPDATE"
         );
         // The locks do not keep out another transfer of the same transaction.
         let change = format!(
             "UPDATE {table} SET {number} = {number} + CASE WHEN {key} = $1 THEN -$3::bigint ELSE $3::bigint END \
-             WHERE ({key} = $1 OR {key} = $2) AND ({look}) >= $3::bigint RETURNING {key} = $1, {number}"
+             WHERE ({key} = $1 OR {key} = $2) AND ({look}) >= $3::bigint RETURNING {key} = $1, {read}"
         );
         Self { take, look, lock, change }
     }

@@ -422,6 +422,37 @@ async fn an_order_is_of_one_stock() {
     assert_eq!(amounts.reserve("pears", "the application's", 2).await.unwrap(), Err(other));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_order_does_not_bring_back_a_stock_that_is_gone() {
+    let server = RedisServer::start();
+    let mut redis = connection(&server.url()).await;
+    let mut amounts = Amounts::on(&mut redis);
+    server.command(&["SET", "sale", "5"]);
+    assert_eq!(amounts.reserve("sale", "order", 2).await.unwrap(), Ok(3));
+    server.command(&["DEL", "sale"]);
+    assert_eq!(amounts.cancel("sale", "order").await.unwrap(), missing("sale"));
+    assert_eq!(amounts.take("sale", 1).await.unwrap(), missing("sale"));
+}
+
+#[tokio::test]
+async fn every_type_of_integer_is_an_amount_and_another_type_loses_nothing() {
+    let database = Database::new();
+    database.sql(
+        "CREATE TABLE stock (item text PRIMARY KEY, small smallint, usual integer, price numeric);
+         INSERT INTO stock VALUES ('a', 5, 5, 5), ('b', 0, 0, 0)",
+    );
+    let mut client = client(&database.url()).await;
+    for column in ["small", "usual"] {
+        let (stock, transaction) =
+            (postgres::Amounts::of("stock", "item", column), client.transaction().await.unwrap());
+        assert_eq!(stock.take(&transaction, &"a", 1).await.unwrap(), Ok(4));
+        assert_eq!(stock.take(&transaction, &"a", 5).await.unwrap(), Err(Refusal::Insufficient { has: 4 }));
+        assert_eq!(stock.transfer(&transaction, &"a", &"b", 3).await.unwrap(), Ok((1, 3)));
+    }
+    postgres::Amounts::of("stock", "item", "price").take(&client, &"a", 1).await.unwrap_err();
+    assert_eq!(database.value("SELECT price FROM stock WHERE item = 'a'"), "5");
+}
+
 #[tokio::test]
 async fn c1_a_transfer_that_is_cancelled_is_whole_or_not_at_all() {
     let database = database();

@@ -2,8 +2,7 @@
 //!
 //! This is GCRA, the generic cell rate algorithm. The store keeps one moment for each key: when the next request would
 //! come if they came evenly. It may be ahead of the clock by the burst. So there is no window at whose edge twice as
-//! many get through, and nothing to count or to clean up. The clock is the store's, so the clocks of the processes need
-//! not agree.
+//! many get through. The clock is the store's, so the clocks of the processes need not agree.
 //!
 //! | where | clock | what it survives |
 //! |---|---|---|
@@ -13,6 +12,10 @@
 //!
 //! If a wall clock jumps forward, a burst gets through early. If it jumps back, no more than the burst is denied: a
 //! moment that is further ahead cannot be right, and is set back to the burst.
+//!
+//! Redis forgets a key whose moment has passed. PostgreSQL keeps a row for each key, and a directory a file. If keys come and go, as
+//! the addresses of clients do, clean up regularly: `DELETE FROM table WHERE due < clock_timestamp()`, or remove the files that have
+//! not changed for longer than a whole burst takes to come back.
 
 pub mod file;
 #[cfg(feature = "postgres")]

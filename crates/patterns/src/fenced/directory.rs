@@ -52,6 +52,8 @@ pub struct FencedFile {
 
 impl FencedFile {
     /// The file at `path`. It need not exist yet, but its directory must.
+    ///
+    /// Do not name the file by a symbolic link to it. The link has a fence of its own, and a write puts a file in its place.
     pub fn at(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         let record = record::beside(&path, "fence");
@@ -146,7 +148,5 @@ impl FencedDirectory {
 fn step<T>(record: &Path, fence: Fence, work: impl FnOnce() -> io::Result<T>) -> Result<T, Refused<io::Error>> {
     let mut record = Record::lock(record)?;
     record.advance(fence)?;
-    let done = work()?;
-    drop(record);
-    Ok(done)
+    Ok(work()?)
 }

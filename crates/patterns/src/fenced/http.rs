@@ -53,7 +53,7 @@ pub const FENCING_TOKEN: &str = "fencing-token";
 /// |---|---|
 /// | reads (GET, HEAD, OPTIONS) without a token | passed on |
 /// | others without a token | 428 |
-/// | a token that is no fence, or more than one | 400 |
+/// | a token that is no fence, or more than one; a resource whose name is empty or too long | 400 |
 /// | a token older than the newest | 412, with the newest in `Fencing-Token` |
 /// | the record cannot be read or written, or another request is handled for more than ten seconds | 503 |
 /// | any other | passed on, and the newest is at least this token from then on |
@@ -96,7 +96,12 @@ impl Queues {
         if let Some(queue) = queues.get(resource).and_then(Weak::upgrade) {
             return queue;
         }
-        queues.retain(|_, queue| queue.strong_count() > 0);
+        // Only when the map is full, so that a request does not pay for all others.
+        if queues.len() == queues.capacity() {
+            queues.retain(|_, queue| queue.strong_count() > 0);
+            let in_use = queues.len();
+            queues.reserve(in_use);
+        }
         let queue = Arc::new(Queue::default());
         queues.insert(resource.to_owned(), Arc::downgrade(&queue));
         queue
@@ -149,7 +154,7 @@ impl FencingLayer {
             }
             (Some(_), Some(_)) => return Err(Denied::Malformed),
         };
-        let name = file_lock::file_name(&(self.resource)(request)).map_err(|error| Denied::Broken(error.into()))?;
+        let name = file_lock::file_name(&(self.resource)(request)).map_err(|_| Denied::Unnamed)?;
         let until = BootClock.now().after(STEP_WITHIN);
         let turn = tokio::select! {
             biased;
@@ -189,6 +194,7 @@ fn advanced(path: &Path, fence: Fence) -> Result<Option<Record>, Refused<io::Err
 enum Denied {
     Missing,
     Malformed,
+    Unnamed,
     Stale(Fence),
     Broken(Refused<io::Error>),
 }
@@ -201,6 +207,11 @@ impl Denied {
             }
             Denied::Malformed => {
                 let said = "the header Fencing-Token must be one whole number from 1 to 2^63 - 1\n";
+                (StatusCode::BAD_REQUEST, said.to_owned())
+            }
+            Denied::Unnamed => {
+                let said = "the name of the resource must have 1 to 200 bytes, where each byte other than a letter, a digit, \
+                            `-` or `_` counts as three; nothing was done\n";
                 (StatusCode::BAD_REQUEST, said.to_owned())
             }
             Denied::Stale(seen) => {

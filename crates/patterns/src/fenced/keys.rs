@@ -78,7 +78,8 @@ impl<'a, C: ConnectionLike> FencedKeys<'a, C> {
         command: &str,
         arguments: impl ToRedisArgs,
     ) -> Result<T, Refused<RedisError>> {
-        let count = arguments.num_of_args();
+        let arguments = arguments.to_redis_args(); // `num_of_args` counts a pair as one
+        let count = arguments.len();
         if count > MAX_ARGUMENTS {
             let said = "the script has too many arguments; nothing was changed";
             return Err(RedisError::from((ErrorKind::Client, said, format!("{count} of {MAX_ARGUMENTS}"))).into());

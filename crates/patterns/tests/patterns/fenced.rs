@@ -313,6 +313,7 @@ async fn a_redis_key_of_any_type_is_checked_and_a_refused_command_writes_nothing
         matches!(&too_many, Err(Refused::Failed(error)) if error.to_string().contains("9000 of 7990")),
         "{too_many:?}"
     );
+    keys.call::<u64>("list", fence(7), "RPUSH", vec![("x", "y"); 5_000]).await.unwrap_err();
     assert_eq!(keys.call::<u64>("list", fence(6), "RPUSH", &many[..7_990]).await.unwrap(), 7_992, "not advanced to 7");
     server.command(&["SCRIPT", "FLUSH"]);
     let () = keys.call("list", fence(6), "DEL", &[] as &[&str]).await.unwrap();

@@ -123,6 +123,7 @@ async fn the_layer_says_what_is_wrong_with_a_token() {
     assert_eq!(status("PUT", &["9"]).await, 200);
     assert_eq!(status("GET", &["8"]).await, 412);
     assert_eq!(ask(&address, "PUT", "/b", &["8"], "").await.0, 200, "another resource");
+    assert_eq!(ask(&address, "PUT", &"/long".repeat(50), &["8"], "").await.0, 400, "no retry helps");
     std::fs::write(directory.path().join("%2Fa.fence"), "damaged").unwrap();
     assert_eq!(status("PUT", &["9"]).await, 503);
     // Another process that serves the same, or the same one after a restart.

@@ -226,6 +226,9 @@ fn make_change(directory: &Directory, change: &Change) -> Result<Changed, Failur
     }
     let found = cell_file.read(&directory.boot)?;
     if let Some(answer) = change.answer_without_writing(found.as_ref()) {
+        if matches!(answer, Changed::Done(_)) {
+            synced(&cells)?; // the first try may have failed at this step
+        }
         return Ok(answer);
     }
     let before = found.map(|cell| cell.version.0);

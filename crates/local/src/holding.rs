@@ -90,6 +90,15 @@ pub(crate) fn watch_seats(client: &Arc<Client>, state: &mut State, paths: &LockP
     });
 }
 
+/// Checks the seats for which the kernel had no watch left.
+fn check_unwatched_seats(client: &Client, State { held, seat_watches, .. }: &mut State) {
+    for owner in seat_watches.values().filter(|seats| seats.watch.is_none()).flat_map(|seats| &seats.owners) {
+        if let Some(held) = held.get_mut(owner) {
+            client.claims.check(owner, held);
+        }
+    }
+}
+
 /// Ends that watch, unless the client still has a seat there.
 pub(crate) fn forget_seat(client: &Client, paths: &LockPaths, owner: &Owner) {
     let seats = paths.seats();
@@ -169,6 +178,7 @@ impl Due {
                     self.0 = Weak::new();
                     return;
                 }
+                check_unwatched_seats(&client, &mut state);
                 state.watch.take_if(|watch| !watch.is_in_place())
             };
             self.watch();

@@ -70,9 +70,9 @@ fn remove(client: &Client, paths: &LockPaths, if_fence: Option<Fence>) -> Result
     if !lock.remove_if(&client.directory, paths, still)? {
         return Ok(Forced::OtherFence(current()?.and_then(|holder| holder.fence)));
     }
-    // The seats belong to the removed file. Removing them wakes the waiters.
-    for (seat, _) in seats::readable(paths, at, queue::lives)? {
-        files::remove(&seat)?;
+    // The seats belong to the removed file, so one that this user may not remove counts no more. Removing them wakes the waiters.
+    for (seat, _) in seats::readable(paths, at, queue::lives).unwrap_or_default() {
+        let _ = files::remove(&seat);
     }
     Ok(Forced::Broken(Some(holder)))
 }

@@ -361,7 +361,7 @@ impl LockFile {
         }
         let ended = self.seats(paths).and_then(|seats| match self.anyone_seated(paths, seats)? {
             Some(_) => mark(),
-            None => remove(floor, paths, self.identity(path)?.inode),
+            None => remove(floor, paths, self.identity(path)?.inode).or_else(|_| mark()), // another user's file
         });
         self.unlock();
         ended

@@ -100,7 +100,10 @@ impl Ticket {
         loop {
             let unnamed = paths.queue().join(format!("{UNNAMED}{owner}"));
             let written = files::write_locked(&unnamed, &text, directory.file_mode, directory.directory_mode);
-            let Some(file) = written? else { continue };
+            let Some(file) = written? else {
+                files::remove(&unnamed)?; // the client that has locked it may be paused
+                continue;
+            };
             let numbered = number_it(paths, &unnamed);
             // The first name is not needed any more.
             let _ = rustix::fs::unlink(&unnamed);

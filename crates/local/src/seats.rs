@@ -33,7 +33,7 @@ use fencepost_core::{
 };
 use rustix::{
     fd::OwnedFd,
-    fs::{FlockOperation, Mode as Rights, OFlags},
+    fs::{Mode as Rights, OFlags},
     io::Errno,
 };
 use serde::{Deserialize, Serialize};
@@ -178,8 +178,8 @@ impl Seat {
     /// Gives the seat up. If another process has the descriptor, closing this one does not wake the waiters, so this
     /// does.
     pub(crate) fn leave(self, descriptor_shared: bool) {
-        // Unlocking an open file does not fail. If the rest does, the seat counts as a dead owner's.
-        let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
+        // If the rest fails, the seat counts as a dead owner's.
+        files::unlock(&self.file);
         if descriptor_shared {
             touch(&self.file);
         }
@@ -225,6 +225,10 @@ fn each(
     lives: Lives,
 ) -> Result<impl Iterator<Item = Result<(PathBuf, SeatRecord), Failure>>, Failure> {
     let seat_at = move |path: PathBuf| {
+        if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(UNNAMED.as_bytes())) {
+            let _ = lives(&path); // removes it if its owner is dead; it may not have its rights yet
+            return Ok(None);
+        }
         // A seat of another file is lost, and its owner is about to learn that.
         let record = read(&path, lives)?.filter(|record| record.of_file == (at.inode, at.born));
         Ok(record.map(|record| (path, record)))
@@ -232,7 +236,7 @@ fn each(
     Ok(files::entries(seats)?.filter_map(move |entry| entry.and_then(|entry| seat_at(entry.path())).transpose()))
 }
 
-/// The text of a seat; `None` if its owner is dead, or it has none yet.
+/// The text of a seat; `None` if its owner is dead.
 fn read(path: &Path, lives: Lives) -> Result<Option<SeatRecord>, Failure> {
     if !lives(path)? {
         return Ok(None);
@@ -244,7 +248,6 @@ fn read(path: &Path, lives: Lives) -> Result<Option<SeatRecord>, Failure> {
     };
     match serde_json::from_slice(&text) {
         Ok(record) => Ok(Some(record)),
-        Err(_) if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(UNNAMED)) => Ok(None),
         Err(_) => {
             Err(Failure::Foreign { path: path.to_owned(), found: "is in use, and is no seat of Fencepost".to_owned() })
         }

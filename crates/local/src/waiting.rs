@@ -147,6 +147,8 @@ async fn wait_at_head(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) ->
             tries = &SOON[..1];
             continue;
         }
+        // A client that found the queue empty clears the mark, and may be killed before it sees this waiter (W3).
+        retry(directory, || lock.mark_waiters(directory, &paths.file, true)).await?;
         let seat_removed = async {
             match &seats {
                 Some(seats) => seats.event().await,

@@ -11,7 +11,7 @@ fn claim_as(name: &str, mode: Mode) -> Claim {
     Claim { holding, ..claim(name) }
 }
 
-fn reader() -> Claim {
+pub(crate) fn reader() -> Claim {
     claim_as("x", Mode::Shared)
 }
 

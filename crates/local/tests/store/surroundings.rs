@@ -32,6 +32,27 @@ async fn l4_w1_holders_are_told_and_waiters_woken_where_there_are_no_file_events
     }
 }
 
+/// The directory's own watch takes the last one.
+#[tokio::test]
+async fn l4_a_reader_is_told_although_no_watch_is_left_for_its_seat() {
+    const TEST: &str = "surroundings::l4_a_reader_is_told_although_no_watch_is_left_for_its_seat";
+    let Some((_, directory)) = task() else {
+        return in_namespaces(
+            TEST,
+            "read",
+            "echo 1 >/proc/sys/user/max_inotify_watches",
+            Scene::new().directory.path(),
+        );
+    };
+    let (store, held) = (open(&directory).unwrap(), crate::shared::reader());
+    let (reporter, mut losses) = LossReporter::channel();
+    store.report_losses(reporter);
+    granted(&store, &held).await;
+    clock::sleep(&BootClock, Duration::from_millis(300)).await;
+    open(&directory).unwrap().release(&held.holding).await.unwrap();
+    assert_eq!(within(losses.recv()).await, Some((*held.owner(), LossReason::Deleted)));
+}
+
 async fn without_file_events(directory: &Path) {
     let instance = rustix::fs::inotify::init(rustix::fs::inotify::CreateFlags::CLOEXEC);
     let watch = instance.and_then(|i| rustix::fs::inotify::add_watch(i, "/", rustix::fs::inotify::WatchFlags::ATTRIB));

@@ -10,8 +10,9 @@ use std::{
 
 use fencepost_core::{
     cells::{Cells, Change, Changed, Expected},
-    claim::{Claim, Claimed, Holding, Mode, Patience, Want},
+    claim::{Claim, Claimed, Forced, Holding, Mode, Patience, Want},
     error::Error,
+    fence::Fence,
     name::LockName,
     owner::Owner,
     store::Store,
@@ -21,7 +22,7 @@ use fencepost_local::DirectoryStore;
 use super::{
     Scene, claim,
     elsewhere::{Doer, User, say, skip, task},
-    entries, granted, open, queued, within,
+    entries, fence, granted, open, queued, within,
 };
 
 /// Accounts that own nothing here.
@@ -71,6 +72,10 @@ async fn c4_everybody_who_may_write_a_directory_can_use_all_of_it() {
         // One after the other, and then at once.
         start(User { umask: "177", ..SOMEBODY }).await_word("used");
         start(SOMEBODY).await_word("used");
+        // As a reader leaves it that is killed before it has set the rights of its seat.
+        let half_made = locks.join("fencepost/shared.seats/.new-0");
+        fs::write(&half_made, "").unwrap();
+        set_mode(&half_made, 0o600);
         start(SOMEBODY_ELSE).await_word(others);
         start(A_THIRD).await_word(others);
         let mut all = [(start(A_THIRD), others), (start(SOMEBODY), "used"), (start(SOMEBODY_ELSE), others)];
@@ -294,4 +299,29 @@ async fn doctor_sees_what_is_closed_to_this_user() {
         set_mode(&path, if path.is_dir() { 0o1777 } else { 0o666 });
     }
     look("files").await_word("Ok");
+}
+
+/// With the sticky bit, a user can remove only its own files.
+#[tokio::test]
+async fn files_of_other_users_fail_neither_a_break_nor_a_rise_of_the_fences() {
+    const TEST: &str = "users::files_of_other_users_fail_neither_a_break_nor_a_rise_of_the_fences";
+    let above = Fence::new(1 << 40).unwrap();
+    if let Some((_, directory)) = task() {
+        let store = open(&directory).unwrap();
+        assert!(matches!(store.force(claim("read").name(), None).await.unwrap(), Forced::Broken(_)));
+        store.raise_fences(above).await.unwrap();
+        return say("done");
+    }
+    if !rustix::process::geteuid().is_root() {
+        return skip(TEST, "only root can act as several users");
+    }
+    let scene = Scene::new();
+    let (executable, locks) = (executable_for_all(&scene), installed(&scene, 0o1777, None));
+    let store = open(&locks).unwrap();
+    fence(&store, "free").await;
+    let want = Want { name: LockName::new("read").unwrap(), mode: Mode::Shared };
+    granted(&store, &Claim { holding: Holding::one(want, Owner::random().unwrap()), ..claim("read") }).await;
+    std::os::unix::fs::chown(locks.join("fencepost/read.lock"), Some(SOMEBODY.uid), None).unwrap();
+    Doer::start(&executable, Some(SOMEBODY), TEST, "break", &locks).await_word("done");
+    assert!(fence(&store, "free").await > above.get());
 }

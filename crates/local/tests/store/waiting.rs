@@ -3,6 +3,7 @@
 use std::{fs, sync::Arc, time::Duration};
 
 use fencepost_core::{
+    claim::{Claimed, Patience},
     clock::{self, BootClock, Clock},
     error::{Applied, ErrorKind},
     store::Store,
@@ -101,4 +102,30 @@ async fn c2_an_error_of_a_waiter_does_not_hide_behind_its_place() {
     flock(&floor, FlockOperation::NonBlockingLockExclusive).unwrap();
     within(other.turn(&waiter)).await.unwrap_err();
     within(other.claim(&waiter, fencepost_core::claim::Patience::Queue)).await.unwrap_err();
+}
+
+/// As after a client that cleared the mark, and was killed before it looked at the queue again.
+#[tokio::test]
+async fn w3_the_first_waiter_marks_the_lock_again() {
+    let scene = Scene::new();
+    let store = scene.store();
+    granted(&store, &claim("x")).await;
+    let length = || fs::metadata(scene.file("x.lock")).unwrap().len();
+    let (unmarked, waiter, marked) = (length(), queued(&store, "x").await, length());
+    assert_ne!(unmarked, marked);
+    fs::OpenOptions::new().write(true).open(scene.file("x.lock")).unwrap().set_len(unmarked).unwrap();
+    tokio::time::timeout(Duration::from_millis(100), store.turn(&waiter)).await.unwrap_err();
+    assert_eq!(length(), marked);
+}
+
+/// It takes the new ticket for a dead waiter's, and locks it for that look.
+#[tokio::test]
+async fn a_client_that_is_paused_in_a_look_at_a_new_ticket_holds_up_nobody() {
+    let scene = Scene::new();
+    let (store, waiter) = (scene.store(), claim("x"));
+    granted(&store, &claim("x")).await;
+    fs::create_dir(scene.file("x.queue")).unwrap();
+    let looked_at = fs::File::create(scene.file("x.queue").join(format!(".new-{}", waiter.owner()))).unwrap();
+    flock(&looked_at, FlockOperation::NonBlockingLockExclusive).unwrap();
+    assert!(matches!(store.claim(&waiter, Patience::Queue).await, Ok(Claimed::Queued(_))));
 }

@@ -34,12 +34,13 @@ pub(crate) fn of(site: &Site) -> Vec<Finding> {
     #[cfg(target_os = "linux")]
     findings.push(file_system(&there, site.by_clock));
     findings.extend([rights(site, &there), space(&there)]);
-    if site.is_used() {
+    // Locks without their counter of fences are refused.
+    if site.is_used() || lock_files(&site.path).is_ok_and(|mut files| files.next().is_some()) {
         findings.push(files(site));
     }
-    if site.base.exists() {
-        findings.extend(sharing(&site.base));
-    }
+    // The namespace gets the mode of the directory above only when it is made.
+    let (above, own) = (sharing(&site.base), sharing(&site.path));
+    findings.extend(above.clone().filter(Finding::is_problem).or(own).or(above));
     #[cfg(target_os = "linux")]
     findings.push(cleaners::of(&whole(&site.path, &there)));
     findings
@@ -98,7 +99,10 @@ fn files(site: &Site) -> Finding {
     let unusable =
         |found: String| Finding::ok(CHECK, found).matters(Severity::Unusable, "this user cannot take these locks");
     let names = fs::read_dir(&site.path).into_iter().flatten().flatten();
-    let closed = names.filter(|file| rustix::fs::access(file.path(), Access::READ_OK | Access::WRITE_OK).is_err());
+    // Queues come and go meanwhile.
+    let is_closed = |errno| errno != Errno::NOENT;
+    let closed =
+        names.filter(|file| rustix::fs::access(file.path(), Access::READ_OK | Access::WRITE_OK).is_err_and(is_closed));
     match closed.count() {
         0 => match Floor::open(&site.path, site.boot, file_mode_in(&site.path))
             .and_then(|floor| floor.check())
@@ -158,14 +162,14 @@ fn for_a_shell(path: &Path) -> String {
 }
 
 /// Who can lock, and who can break the locks of others.
-fn sharing(base: &Path) -> Option<Finding> {
+fn sharing(directory: &Path) -> Option<Finding> {
     const CHECK: &str = "sharing";
-    let mode = fs::metadata(base).ok()?.mode() & 0o7777;
+    let mode = fs::metadata(directory).ok()?.mode() & 0o7777;
     let found = |who: &str| Finding::ok(CHECK, format!("mode {mode:04o}: {who}"));
     Some(match (mode & 0o002 != 0, mode & 0o1000 != 0, mode & 0o020 != 0) {
         (true, false, _) => found("every user can write, and the sticky bit is not set")
             .matters(Severity::Risk, "every user can delete the file of a lock, and its holder loses the lock")
-            .change(format!("chmod 1777 {}", for_a_shell(base))),
+            .change(format!("chmod 1777 {}", for_a_shell(directory))),
         // This setting stops programs that open another user's file there as if to create it. Fencepost does not.
         (true, true, _) => match fs::read_to_string("/proc/sys/fs/protected_regular") {
             Ok(setting) => found(&format!("every user can lock, also with fs.protected_regular={}", setting.trim())),
@@ -176,7 +180,7 @@ fn sharing(base: &Path) -> Option<Finding> {
                 Severity::Risk,
                 "new files belong to the first user's own group, so the other users may get no lock",
             )
-            .change(format!("chmod g+s {}", for_a_shell(base))),
+            .change(format!("chmod g+s {}", for_a_shell(directory))),
         (false, _, true) => found("the group can lock"),
         (false, _, false) => found("one user can lock"),
     })

@@ -45,10 +45,17 @@ async fn the_rights_of_a_directory_are_told_and_nothing_is_made() {
     }
     granted(&open(&base).unwrap(), &claim("a")).await;
     says(&findings(&base).await, "files", Severity::Ok, "all files");
+    // As a queue that ends between the listing and the look at it.
+    std::os::unix::fs::symlink("gone", base.join("fencepost/a.queue")).unwrap();
+    says(&findings(&base).await, "files", Severity::Ok, "all files");
+    fs::set_permissions(&base, fs::Permissions::from_mode(0o1777)).unwrap();
+    says(&findings(&base).await, "sharing", Severity::Risk, "new/fencepost");
     fs::write(base.join("fencepost/b.lock"), "junk").unwrap();
     says(&findings(&base).await, "files", Severity::Unusable, "b.lock is truncated");
     let floor = base.join("fencepost/.floor");
     fs::write(&floor, "no counter").unwrap();
+    says(&findings(&base).await, "files", Severity::Unusable, ".floor");
+    fs::remove_file(&floor).unwrap();
     says(&findings(&base).await, "files", Severity::Unusable, ".floor");
 }
 

@@ -1,6 +1,7 @@
 //! Turns the errors of clap into one line that says what is wrong.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use fencepost::lock::Owner;
 
 /// Whether JSON was asked for, in a command line that cannot be understood.
 pub(crate) fn asks_for_json() -> bool {
@@ -18,7 +19,7 @@ pub(crate) enum NotRun {
 
 impl NotRun {
     pub(super) fn of(error: &clap::Error) -> Self {
-        let text = without_owner_value(error);
+        let text = without_secrets(error);
         match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => NotRun::Told(text),
             ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
@@ -64,6 +65,8 @@ fn meant(error: &clap::Error) -> Option<String> {
         "status" | "show" | "info" => "`who` shows one lock, and `ls` all",
         "lock" | "exec" | "take" => "`run` holds a lock for a command, and `acquire` for a script",
         "unlock" => "`release` ends a lock of your own, and `break` that of another holder",
+        url if url.contains("://") => "name the store with `--store`",
+        owner if owner.trim().parse::<Owner>().is_ok() => "write `--owner` before an owner value",
         // Without `--`, the flag may belong to the command.
         _ if !std::env::args_os().any(|argument| argument == "--") => return None,
         "--timeout" | "-w" => "`--wait` limits the time to get the lock, and `--max-hold` the time to hold it",
@@ -79,14 +82,19 @@ fn is_negative_number(error: &clap::Error) -> bool {
     argument.strip_prefix('-').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
 }
 
-/// The text of an error. A value that is not one owner value can still contain one, and that is enough to release a lock.
-fn without_owner_value(error: &clap::Error) -> String {
-    match (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue)) {
-        (Some(flag), Some(value)) if flag.to_string().starts_with("--owner") => {
-            error.to_string().replace(&format!(" '{value}'"), "")
-        }
-        _ => error.to_string(),
+/// The text of an error, without an argument that can contain a password or an owner value, which is enough to release a lock.
+fn without_secrets(error: &clap::Error) -> String {
+    let part = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let mut text = error.to_string();
+    if part(ContextKind::InvalidArg).starts_with("--owner") {
+        text = text.replace(&format!(" '{}'", part(ContextKind::InvalidValue)), "");
     }
+    let wrong = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue].map(part);
+    wrong.iter().fold(text, |text, argument| match argument {
+        url if url.contains("://") => text.replace(url, "URL"),
+        owner if owner.trim().parse::<Owner>().is_ok() => text.replace(owner, "OWNER"),
+        _ => text,
+    })
 }
 
 /// The verb whose usage an error shows.

@@ -109,6 +109,20 @@ fn a_slip_is_told_what_would_be_right() {
 }
 
 #[test]
+fn a_secret_in_the_wrong_place_is_not_repeated() {
+    let (world, owner, url) = (World::new(), "5e".repeat(20), "redis://:5e5e5e@127.0.0.1:1");
+    for (slip, right) in [
+        (&["release", "a", &owner][..], "write `--owner`"),
+        (&[url, "ls"], "`--store`"),
+        (&["ls", url], "`--store`"),
+        (&["run", "a", "--ttl", url, "--", "true"], "--ttl"),
+    ] {
+        let said = world.finish(slip).stderr;
+        assert!(said.contains(right) && !said.contains("5e5e"), "{slip:?} said {said}");
+    }
+}
+
+#[test]
 fn a_name_that_begins_with_a_dash_stands_between_two_dashes() {
     let world = World::new();
     for verb in [&["run"][..], &["elect", "--once"], &["once", "--keep", "1h"]] {

@@ -65,6 +65,11 @@ impl StoreUrl {
             Some(rest) => rest.find('/').map_or((rest, ""), |slash| rest.split_at(slash)),
             None => ("", rest),
         };
+        if is_half_a_login(authority) && text.contains('@') {
+            return Err(invalid(
+                "the password in the store URL seems to contain `/` or `?`; write them as `%2F` and `%3F`",
+            ));
+        }
         let (login, hosts, logins) = hosts(authority)?;
         Ok(Self {
             scheme: scheme.to_ascii_lowercase(),
@@ -298,6 +303,12 @@ impl fmt::Debug for StoreUrl {
     }
 }
 
+/// Whether it is `user:pass` of `user:pass/word@host`. Nobody would hide that as a password.
+fn is_half_a_login(authority: &str) -> bool {
+    let port = authority.rsplit([',', ']']).next().and_then(|host| host.split_once(':')).map(|(_, port)| port);
+    !authority.contains('@') && port.is_some_and(|port| port.parse::<u16>().is_err())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -354,6 +365,12 @@ mod tests {
         assert!(!format!("{url} {url:?}").contains("hunter2"));
         for bad in ["hunter2", "re dis://x:hunter2@h", "redis://h?a=hunter2&a=hunter2", "redis://:%ffhunter2@h"] {
             assert!(!StoreUrl::parse(bad).unwrap_err().to_string().contains("hunter2"));
+        }
+        for unencoded in ["redis://:hunter/2@h", "redis://bob:hunter?2@h", "mysql://bob:/hunter2@h/db"] {
+            assert!(StoreUrl::parse(unencoded).unwrap_err().to_string().contains("%2F"), "{unencoded}");
+        }
+        for sound in ["postgres://h:5432/a@b", "postgres://[::1]/a@b", "postgres://h1:1,h2?user=a@b"] {
+            StoreUrl::parse(sound).unwrap();
         }
         assert!(StoreUrl::parse("redis://h?nope=1").unwrap().finish("timeout").is_err());
     }

@@ -27,6 +27,16 @@ pub enum Mode {
     },
 }
 
+impl Mode {
+    /// How many permits it takes.
+    pub(crate) fn permits(self) -> u32 {
+        match self {
+            Self::Permits { count, .. } => count,
+            Self::Exclusive | Self::Shared => 0,
+        }
+    }
+}
+
 /// One lock, and how the client wants to hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Want {

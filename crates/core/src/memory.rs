@@ -10,6 +10,8 @@
 
 mod cells;
 mod table;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::HashMap,
@@ -275,6 +277,10 @@ impl Store for MemoryStore {
     fn raise_fences<'a>(&'a self, above: Fence) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.open_for(Operation::Update)?;
+            if above.get() > Fence::MAX - u64::from(u32::MAX) {
+                let said = "the fence is so high that few or none could follow it";
+                return Err(Error::new(ErrorKind::InvalidInput, Operation::Update, said).not_applied());
+            }
             self.space.table.lock().raise_fences(above);
             Ok(())
         })

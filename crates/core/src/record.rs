@@ -290,7 +290,7 @@ impl Record {
         }
         let Some(before) = self.limit else { return Ok(Err(Refusal::LockInUse)) };
         self.limit = Some(of);
-        self.waiters.retain(|waiter| permits(waiter.mode) <= of);
+        self.waiters.retain(|waiter| waiter.mode.permits() <= of);
         self.serve(now)?;
         Ok(Ok(Some(before)))
     }
@@ -339,11 +339,12 @@ impl Record {
         }
         // Readers have the fence of the last writer (F3).
         if to.mode != Mode::Shared {
-            let fence = next(Fence::new(self.fence), now.likely, Tag::of(&to.owner)).ok_or(Full::Fences)?;
+            let last = (self.fence > 0).then(|| Fence::new(self.fence).ok_or(Full::Fences)).transpose()?;
+            let fence = next(last, now.likely, Tag::of(&to.owner)).ok_or(Full::Fences)?;
             self.fence = fence.get();
         }
         let taken = self.holders.iter().flat_map(|hold| hold.slots.iter().copied()).collect();
-        let slots = slots::lowest_free(&taken, permits(to.mode));
+        let slots = slots::lowest_free(&taken, to.mode.permits());
         let StoredWaiter { owner, mode, ttl, claimant, .. } = to;
         let fence = Fence::new(self.fence);
         let since = now.likely_ms();
@@ -363,7 +364,7 @@ impl Record {
             Mode::Exclusive => self.holders.is_empty(),
             Mode::Shared => self.holders.iter().all(StoredHolder::reads),
             Mode::Permits { count, of } => {
-                let taken: u32 = self.holders.iter().map(|hold| permits(hold.mode)).sum();
+                let taken: u32 = self.holders.iter().map(|hold| hold.mode.permits()).sum();
                 taken.saturating_add(count) <= self.limit.unwrap_or(of)
             }
         }
@@ -442,13 +443,6 @@ impl StoredWaiter {
     }
 }
 
-fn permits(mode: Mode) -> u32 {
-    match mode {
-        Mode::Permits { count, .. } => count,
-        Mode::Exclusive | Mode::Shared => 0,
-    }
-}
-
 /// Owner values in JSON.
 mod as_text {
     use crate::owner::Owner;
@@ -464,4 +458,4 @@ mod as_text {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -172,7 +172,7 @@ impl LockTable {
         lock.limit = Some(of);
         let waiting: Vec<Owner> = lock.waiters.iter().map(|(_, owner)| *owner).collect();
         for owner in waiting {
-            let wants = self.queue.get(&owner).map(|queued| permits_of(&queued.party.holding, name));
+            let wants = self.queue.get(&owner).map(|queued| mode_of(&queued.party.holding, name).permits());
             if wants.is_some_and(|count| count > of)
                 && let Some(queued) = self.dequeue(&owner)
             {
@@ -291,6 +291,9 @@ impl LockTable {
     /// Offers a lock to the waiters that can have it now, first come first: one that wants it for itself, all readers
     /// before the next of those, or as many as there are permits for (W2).
     fn offer(&mut self, now: Moment, name: &LockName) {
+        if self.holders_of(name).next().is_some_and(|hold| mode_of(&hold.party.holding, name) == Mode::Exclusive) {
+            return; // without a look at each reader that waits
+        }
         let waiters = self.locks.get(name).map(|lock| lock.waiters.clone()).unwrap_or_default();
         let waiting = self.queue.len();
         for (arrival, owner) in waiters {
@@ -306,17 +309,21 @@ impl LockTable {
             }
         }
         if self.queue.len() < waiting {
-            self.wake_one(name);
+            self.wake_next(name);
         }
     }
 
-    /// Lets one waiter find out when the present offers end, so that it passes the lock on if nobody confirms them (W1).
-    fn wake_one(&self, name: &LockName) {
+    /// Lets a waiter find out when the present offers end, so that it passes the lock on if nobody confirms them (W1). Wakes a second
+    /// one of another client, since a client can stop polling all its waiters at once.
+    fn wake_next(&self, name: &LockName) {
         let waiters = self.locks.get(name).into_iter().flat_map(|lock| &lock.waiters);
-        let mut bells = waiters.filter_map(|(_, owner)| Some(&self.queue.get(owner)?.offered));
         // Only a waiter that sleeps has a copy of its bell.
-        if let Some(bell) = bells.find(|bell| Arc::strong_count(bell) > 1) {
-            bell.notify_one();
+        let sleeps = |queued: &&Queued| Arc::strong_count(&queued.offered) > 1;
+        let mut sleepers = waiters.filter_map(|(_, owner)| self.queue.get(owner)).filter(sleeps);
+        let Some(first) = sleepers.next() else { return };
+        first.offered.notify_one();
+        if let Some(other) = sleepers.find(|other| !Arc::ptr_eq(&other.party.client, &first.party.client)) {
+            other.offered.notify_one();
         }
     }
 
@@ -331,7 +338,8 @@ impl LockTable {
             }
             match want.mode {
                 Mode::Permits { count, of } => {
-                    let taken = self.holders_of(&want.name).map(|hold| permits_of(&hold.party.holding, &want.name));
+                    let taken =
+                        self.holders_of(&want.name).map(|hold| mode_of(&hold.party.holding, &want.name).permits());
                     taken.sum::<u32>().saturating_add(count) <= lock.limit.unwrap_or(of)
                 }
                 Mode::Exclusive | Mode::Shared => {
@@ -397,7 +405,7 @@ impl LockTable {
         let Some(queued) = self.dequeue(owner) else { return false };
         for want in queued.party.holding.wants() {
             self.offer(now, &want.name);
-            self.wake_one(&want.name);
+            self.wake_next(&want.name);
         }
         true
     }
@@ -460,14 +468,6 @@ impl Lock {
 fn conflict(other: &Holding, want: &Want) -> bool {
     let both_read = |mode: Mode| want.mode == Mode::Shared && mode == Mode::Shared;
     other.wants().iter().any(|other| other.name == want.name && !both_read(other.mode))
-}
-
-/// How many permits of `name` are wanted or held.
-fn permits_of(holding: &Holding, name: &LockName) -> u32 {
-    match mode_of(holding, name) {
-        Mode::Permits { count, .. } => count,
-        Mode::Exclusive | Mode::Shared => 0,
-    }
 }
 
 fn mode_of(holding: &Holding, name: &LockName) -> Mode {

@@ -101,6 +101,16 @@ pub async fn change_once<R: Records, T: Send>(
     records.lines().in_turn(name, Box::pin(try_until(records, name, &verb, Moment::END))).await
 }
 
+/// As [`change`], for work that all tasks of the client depend on. It does not stand in [line](Lines) behind their claims.
+pub(super) async fn change_first<R: Records, T: Send>(
+    records: &R,
+    name: &LockName,
+    verb: impl Fn(&mut Record, Now) -> Result<T, Full> + Send + Sync,
+    until: Moment,
+) -> Result<(T, Seen<R::Version>), Error> {
+    repeated_if_unclear(|| try_until(records, name, &verb, until)).await
+}
+
 /// Tries again after each conflict. Stops if another try as long as the last would end after `until`.
 async fn try_until<R: Records, T: Send>(
     records: &R,
@@ -187,14 +197,14 @@ pub async fn claim<R: Records>(
 
 /// Renews grants of one lock by one change. Answers for each of them, in their order.
 ///
-/// A renewal does not stand in [line](Lines) behind the client's claims. It gives up a quarter of the TTL after the watchdog
-/// has `asked`, because the watchdog waits only for a third, and needs the answers for its other locks too (R1).
+/// It gives up a quarter of the TTL after the watchdog has `asked`, because the watchdog waits only for a third, and needs the
+/// answers for its other locks too (R1).
 pub async fn renew<R: Records>(records: &R, claims: &[Arc<Claim>], asked: Moment) -> Vec<Result<Renewal, Error>> {
     let Some(shortest) = claims.iter().min_by_key(|claim| claim.ttl) else { return Vec::new() };
     let (name, until) = (shortest.name(), asked.after(shortest.ttl.get() / 4));
     let renew_all =
         |record: &mut Record, now| Ok(claims.iter().map(|claim| record.renew(now, claim)).collect::<Vec<_>>());
-    match repeated_if_unclear(|| try_until(records, name, renew_all, until)).await {
+    match change_first(records, name, renew_all, until).await {
         Ok((outcomes, seen)) => {
             claims.iter().zip(outcomes).map(|(claim, outcome)| Ok(renewal(claim, outcome, seen.sent))).collect()
         }

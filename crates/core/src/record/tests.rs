@@ -6,7 +6,7 @@ use super::*;
 
 const TTL: u64 = 10_000;
 
-pub(super) fn claim(mode: Mode) -> Claim {
+pub(crate) fn claim(mode: Mode) -> Claim {
     let want = Want { name: LockName::new("x").unwrap(), mode };
     let holding = Holding::one(want, Owner::random().unwrap());
     Claim { holding, ttl: Ttl::new(Duration::from_millis(TTL)).unwrap(), claimant: Arc::default() }
@@ -99,4 +99,12 @@ fn t1_a_slow_read_never_shortens_a_lease() {
     granted(&mut record, at(2000), &holder);
     queued(&mut record, at(0).or_later_by(Duration::from_secs(2)), &claim(Mode::Exclusive));
     assert_eq!(record.holders[0].expires, at(2000 + TTL).ms());
+}
+
+#[test]
+fn f1_no_fence_follows_one_that_is_out_of_range() {
+    for fence in [Fence::MAX, Fence::MAX + 1] {
+        let answer = Record { fence, ..Record::default() }.claim(at(0), &claim(Mode::Exclusive), Patience::Once);
+        assert_eq!(answer.unwrap_err(), Full::Fences);
+    }
 }

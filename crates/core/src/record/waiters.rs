@@ -210,7 +210,9 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
             if self.clock.now().since(now) > ATTENDS_FOR && !matches!(outcome, Ok(false)) {
                 break;
             }
-            match records::change(records, &name, |record, now| record.attend(now, &to_refresh)).await {
+            match records::change_first(records, &name, |record, now| record.attend(now, &to_refresh), Moment::END)
+                .await
+            {
                 Ok(((), seen)) => {
                     if !to_refresh.is_empty() {
                         self.with(&name, |lock| lock.refresh_at = now.after(REFRESH_EVERY));
@@ -269,12 +271,14 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
     use super::*;
     use crate::{
         claim::Mode,
-        clock::{ManualClock, Sent},
+        clock::{BootClock, ManualClock, Sent},
         record::{
-            Record,
+            Lines, Record,
             tests::{at, claim, granted, queued},
         },
     };
@@ -308,6 +312,51 @@ mod tests {
         waiters.add(&owner, &name, &seen);
         waiters.note(&name, &Seen { version: Some(1), record: Record::default(), ..seen });
         assert_eq!(waiters.next_due(), clock.now().after(REFRESH_EVERY));
+    }
+
+    /// A record that another client changes once, between a read and the change after it.
+    struct Contended {
+        seen: Seen<u64>,
+        has_conflicted: AtomicBool,
+        lines: Lines,
+    }
+
+    impl Records for Contended {
+        type Version = u64;
+
+        const STORE: &'static str = "test";
+        const FENCE_ADVICE: &'static str = "";
+
+        async fn read(&self, _: &LockName) -> Result<Seen<u64>, Error> {
+            Ok(Seen { now: at(REFRESH_EVERY.as_millis() as u64), ..self.seen.clone() })
+        }
+
+        async fn replace(&self, _: &LockName, _: &Seen<u64>, _: &Record) -> Result<Option<u64>, Error> {
+            Ok(self.has_conflicted.swap(true, Relaxed).then_some(1))
+        }
+
+        fn clock(&self) -> &dyn Clock {
+            &BootClock
+        }
+
+        fn lines(&self) -> &Lines {
+            &self.lines
+        }
+    }
+
+    #[tokio::test]
+    async fn w1_the_task_for_all_waiters_does_not_stand_in_line_at_one_lock() {
+        let clock = Arc::new(ManualClock::new());
+        let (waiters, owner, name, seen) = one_queued(&clock);
+        waiters.add(&owner, &name, &seen);
+        clock.advance(REFRESH_EVERY);
+        let records = Contended { seen, has_conflicted: false.into(), lines: Lines::default() };
+        let attended = tokio::time::timeout(Duration::from_secs(10), waiters.attend(&records, |_, _| {}));
+        tokio::select! {
+            biased;
+            _ = records.lines.in_turn(&name, std::future::pending::<Result<(), ()>>()) => {}
+            attended = attended => assert!(attended.unwrap().unwrap() && records.has_conflicted.load(Relaxed)),
+        }
     }
 
     #[test]

@@ -66,9 +66,8 @@ impl Tokens {
         let wrong = |said: String| io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {said}", path.display()));
         let text = fs::read_to_string(path).map_err(|error| io::Error::new(error.kind(), wrong(error.to_string())))?;
         let mut tokens = HashMap::new();
-        for (number, line) in
-            (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'))
-        {
+        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
             let (token, access) = entry(line).map_err(|said| wrong(format!("line {number}: {said}")))?;
             if tokens.insert(digest(token), access).is_some() {
                 return Err(wrong(format!("line {number}: an earlier line has the same token")));
@@ -203,6 +202,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Access {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_comment_revokes_a_token_wherever_it_begins() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = "\u{feff}#a 0123456789abcde1 write\n  #b 0123456789abcde2 write\n\t# c\nd 0123456789abcde3 read\n";
+        fs::write(&file, lines).unwrap();
+        assert_eq!(Tokens::read(file.path()).unwrap().0.len(), 1);
+    }
 
     #[test]
     fn a_line_of_the_token_file_says_who_may_do_what() {

@@ -50,7 +50,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
     let mut answered = Vec::new();
     let limit = tokio::time::sleep(client.quorum.node_limit);
     tokio::pin!(limit);
-    while leases.iter().any(|lease| lease.round.settled().is_none()) {
+    while leases.iter().any(|lease| lease.is_open(client.quorum.spare())) {
         let answer = tokio::select! {
             biased;
             answer = asked.next() => answer,
@@ -85,6 +85,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
                 for lease in &mut leases {
                     lease.round.on(now.max(lease.round.limit()), Event::Tick);
                 }
+                break;
             }
         }
     }
@@ -135,6 +136,11 @@ impl LeaseRound {
             ),
             _ => {}
         }
+    }
+
+    /// Whether further answers matter. A round that is not won can still turn out to be a loss for certain (L1).
+    fn is_open(&self, spare: usize) -> bool {
+        self.round.settled().is_none() || !self.is_won() && (1..=spare).contains(&(self.taken + self.deleted))
     }
 
     fn is_won(&self) -> bool {

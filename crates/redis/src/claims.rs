@@ -266,6 +266,14 @@ impl Claims {
         self.state.lock().locks.contains_key(name)
     }
 
+    /// Does `step` if it has none. No waiter comes meanwhile.
+    pub(crate) fn unless_awaited(&self, name: &LockName, step: impl FnOnce()) {
+        let state = self.state.lock();
+        if !state.locks.contains_key(name) {
+            step();
+        }
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         *self.closed.borrow()
     }

@@ -17,7 +17,7 @@ mod listener;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use fencepost_core::owner::Owner;
+use fencepost_core::{name::LockName, owner::Owner};
 
 pub(crate) use self::listener::forbidden;
 use crate::{
@@ -59,6 +59,10 @@ pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> 
 /// Removes a waiter.
 pub(crate) fn leave(client: &Client, owner: &Owner) {
     if let Some(name) = client.claims.remove_waiter(owner) {
-        client.servers.unsubscribe(&client.keys.lock(&name), &client.channel);
+        unsubscribe_unless_awaited(client, &name);
     }
+}
+
+fn unsubscribe_unless_awaited(client: &Client, name: &LockName) {
+    client.claims.unless_awaited(name, || client.servers.unsubscribe(&client.keys.lock(name), &client.channel));
 }

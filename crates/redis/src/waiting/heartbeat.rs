@@ -66,9 +66,7 @@ impl Heartbeats {
             pending.lock().remove(&name);
             Box::pin(heartbeat(&client, &name)).await; // boxed, so that a task that waits stays small
             // The heartbeat may have subscribed again after the last waiter left.
-            if !client.claims.is_awaited(&name) {
-                client.servers.unsubscribe(&key, &client.channel);
-            }
+            super::unsubscribe_unless_awaited(&client, &name);
         });
     }
 }

@@ -104,6 +104,9 @@ class BaseLease:
     def _entered(self) -> None:
         if self._released:
             raise Lost("the lease was released; acquire the lock again", lock=self.name)
+        if (loss := self._loss()) is not None:
+            self._native.abandon()  # the client may still hold others of several locks
+            raise loss
 
     def _left(self, loss: Lost | None, released: bool, error: BaseException | None) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
@@ -360,11 +363,13 @@ def finished(function: Callable[..., object], result: Result) -> Result:
     if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
         is_pending = inspect.isawaitable(result) or isinstance(result, (Iterator, AsyncIterator, *_MANAGERS))
     else:
-        is_pending = inspect.iscoroutinefunction(body) and inspect.isawaitable(result)
+        is_pending = inspect.iscoroutine(result) or (inspect.iscoroutinefunction(body) and inspect.isawaitable(result))
     if is_pending:
+        if inspect.iscoroutine(result):
+            result.close()
         raise Invalid(
-            f"{name_of(function)} is a coroutine or generator behind another decorator, and would run without the "
-            "lock; take the lock in its body"
+            f"{name_of(function)} returns a coroutine or generator, which would run without the lock; "
+            "take the lock in its body"
         )
     return result
 

@@ -16,6 +16,11 @@ def test_a_body_that_would_run_after_the_release_is_refused(redis_locks: fencepo
     def steps() -> Iterator[int]:
         yield 1
 
+    async def work() -> None:
+        pytest.fail("the body runs without its lock")
+
+    with pytest.raises(fencepost.Invalid, match="without the lock"):
+        _ = redis_locks.exclusive("work")(lambda: work())()
     with pytest.raises(fencepost.Invalid, match="without the lock"):
         redis_locks.exclusive()(contextlib.contextmanager(steps))()
     with pytest.raises(fencepost.Invalid, match="has not run"):
@@ -35,6 +40,13 @@ def test_names_that_would_lock_something_else_are_refused(redis_locks: fencepost
 def test_a_release_within_the_block_is_no_loss(redis_locks: fencepost.Locks) -> None:
     with redis_locks.lock("a") as lease:
         assert lease.release()
+    with pytest.raises(fencepost.Lost), lease:
+        pytest.fail("the block runs without its lock")
+
+
+def test_a_block_does_not_begin_after_its_lease_has_ended(redis_locks: fencepost.Locks) -> None:
+    lease = redis_locks.lock("a", max_hold=0.3).acquire()
+    lease.lost.wait(10)
     with pytest.raises(fencepost.Lost), lease:
         pytest.fail("the block runs without its lock")
 

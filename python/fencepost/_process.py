@@ -10,6 +10,7 @@ import logging
 import os
 import sys
 import threading
+import traceback
 from collections.abc import Callable
 
 from fencepost import _native
@@ -31,12 +32,14 @@ def forward_log() -> None:
     _has_called = True
     if _forwarder is not None:
         return
+    # gevent and eventlet make a greenlet of each thread, and one that waited for records would block all others.
     if inspect.isbuiltin(_thread.start_new_thread):
         _forwarder = threading.Thread(target=_forward, args=(True,), name="fencepost-log", daemon=True)
-        _forwarder.start()
-    else:
-        # gevent and eventlet make a greenlet of each thread, and one that waited for records would block all others.
-        _forward(wait=False)
+        try:
+            return _forwarder.start()
+        except RuntimeError:  # Python starts no thread while it ends
+            _forwarder = None
+    _forward(wait=False)
 
 
 def _forward(wait: bool) -> None:
@@ -86,8 +89,11 @@ def _finish_after_threads() -> None:
 
 
 def _finish_with_child(finish: Callable[[], None]) -> None:
-    if sys.modules["multiprocessing"].get_start_method(allow_none=True) == "spawn":
-        return  # it ends with `atexit`
+    # The start method does not tell how this process was started, since it can set another one for its own children.
+    stack = traceback.walk_stack(sys._current_frames().get(threading.main_thread().ident or 0))
+    callers = {frame.f_globals.get("__name__") for frame, _ in stack}
+    if callers.isdisjoint({"multiprocessing.popen_fork", "multiprocessing.forkserver"}):
+        return  # it was spawned, and ends with `atexit`
     # Below 0, `multiprocessing` first waits for the workers of this child. They may still work under its locks.
     sys.modules["multiprocessing.util"].Finalize(None, finish, exitpriority=-1)
 

@@ -9,10 +9,20 @@ use fencepost::{
 use pyo3::{prelude::*, sync::PyOnceLock, types::PyDict};
 use serde::Serialize;
 
-fn exception<'py>(py: Python<'py>, class: &str, message: String, facts: &Bound<'py, PyDict>) -> PyResult<PyErr> {
+/// An exception with the attributes that `fill` sets; if that fails, the exception of the failure.
+fn exception(
+    py: Python<'_>,
+    class: &str,
+    said: String,
+    fill: impl FnOnce(&Bound<'_, PyDict>) -> PyResult<()>,
+) -> PyErr {
     static CLASSES: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
-    let classes = CLASSES.get_or_try_init(py, || py.import("fencepost.errors").map(Bound::unbind))?;
-    Ok(PyErr::from_value(classes.bind(py).getattr(class)?.call((message,), Some(facts))?))
+    let facts = PyDict::new(py);
+    let made = fill(&facts).and_then(|()| {
+        let classes = CLASSES.get_or_try_init(py, || py.import("fencepost.errors").map(Bound::unbind))?;
+        classes.bind(py).getattr(class)?.call((said,), Some(&facts))
+    });
+    made.map_or_else(|failed| failed, PyErr::from_value)
 }
 
 pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
@@ -29,31 +39,29 @@ pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
         Applied::Yes => Some(true),
         Applied::Unknown => None,
     };
-    let facts = PyDict::new(py);
-    let filled = facts
-        .set_item("lock", error.lock().map(|lock| lock.as_str()))
-        .and_then(|()| facts.set_item("applied", applied))
-        .and_then(|()| facts.set_item("retry", error.retry() == Retry::Later));
-    filled.and_then(|()| exception(py, class, error.to_string(), &facts)).unwrap_or_else(|failed| failed)
+    exception(py, class, error.to_string(), |facts| {
+        facts.set_item("lock", error.lock().map(|lock| lock.as_str()))?;
+        facts.set_item("applied", applied)?;
+        facts.set_item("retry", error.retry() == Retry::Later)
+    })
 }
 
 pub(crate) fn invalid(py: Python<'_>, said: String) -> PyErr {
-    exception(py, "Invalid", said, &PyDict::new(py)).unwrap_or_else(|failed| failed)
+    exception(py, "Invalid", said, |_| Ok(()))
 }
 
 /// The lock `name` is held by another client.
 pub(crate) fn busy(py: Python<'_>, name: &str, busy: &Contention) -> PyErr {
-    let facts = PyDict::new(py);
     let name = busy.lock.as_ref().map_or(name, |lock| lock.as_str());
     let said = match &busy.holder {
         Some(holder) => format!("{name} is held by {}", holder.claimant),
         None => format!("{name} is held by another client, or kept for a waiter"),
     };
-    let filled = facts
-        .set_item("holder", json(&busy.holder))
-        .and_then(|()| facts.set_item("lock", name))
-        .and_then(|()| facts.set_item("ahead", busy.ahead));
-    filled.and_then(|()| exception(py, "Busy", said, &facts)).unwrap_or_else(|failed| failed)
+    exception(py, "Busy", said, |facts| {
+        facts.set_item("holder", json(&busy.holder))?;
+        facts.set_item("lock", name)?;
+        facts.set_item("ahead", busy.ahead)
+    })
 }
 
 /// What the library says about a lock, for `fencepost/states.py`.
@@ -65,7 +73,7 @@ pub(crate) fn json(said: &impl Serialize) -> String {
 /// The parent process holds the lease, and this child does not.
 pub(crate) fn lost_by_fork(py: Python<'_>) -> PyErr {
     let said = "the parent process holds this lock, and this process is a child of it; take the lock here too";
-    exception(py, "Lost", said.to_owned(), &PyDict::new(py)).unwrap_or_else(|failed| failed)
+    exception(py, "Lost", said.to_owned(), |_| Ok(()))
 }
 
 /// Work that is done once is not done now, and has no result.
@@ -75,7 +83,5 @@ pub(crate) fn refused(py: Python<'_>, key: &str, refusal: &Refusal) -> PyErr {
         Refusal::OtherPayload => "Invalid",
         Refusal::ResultNotKept { .. } => "Error",
     };
-    let facts = PyDict::new(py);
-    let filled = facts.set_item("lock", key);
-    filled.and_then(|()| exception(py, class, refusal.to_string(), &facts)).unwrap_or_else(|failed| failed)
+    exception(py, class, refusal.to_string(), |facts| facts.set_item("lock", key))
 }

@@ -1,6 +1,6 @@
 //! What a program holds: a lock, permits, several locks, a leadership.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use fencepost::{
     Efficiency, Error, ErrorKind, LeaseWatcher,
@@ -138,13 +138,7 @@ impl Lease {
         let watchers = self.held(py)?.watchers.clone();
         Ok(Call::new(async move {
             let first = select_all(watchers.iter().map(|watcher| Box::pin(watcher.lost())));
-            Ok(match within {
-                Some(Span(within)) => timeout(within, first).await.is_ok(),
-                None => {
-                    first.await;
-                    true
-                }
-            })
+            Ok(timeout(within.map_or(Duration::MAX, |Span(span)| span), first).await.is_ok())
         }))
     }
 

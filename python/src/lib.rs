@@ -34,12 +34,14 @@ mod _native {
 
     #[pymodule_init]
     fn init() {
+        crate::own::notice_fork();
         crate::telling::install();
     }
 
     /// Call it in the child of a fork.
     #[pyo3::pyfunction]
     fn forked() {
-        fencepost::fork::in_child();
+        crate::own::notice_fork();
+        fencepost::fork::in_child(); // in a namespace of its own, a child can have its parent's id
     }
 }

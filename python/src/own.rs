@@ -1,6 +1,19 @@
 //! What belongs to the process that made it.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use fencepost::fork;
+
+/// The process that has last looked whether it is the child of a fork.
+static PROCESS: AtomicU32 = AtomicU32::new(0);
+
+/// Call it before a drop. In a child, Python drops the values of the parent's other threads before it runs its hooks.
+pub(crate) fn notice_fork() {
+    let process = std::process::id();
+    if ![0, process].contains(&PROCESS.swap(process, Relaxed)) {
+        fork::in_child();
+    }
+}
 
 /// A value that the child of a fork can neither use nor drop: either would reach the parent's locks and connections.
 pub(crate) struct Own<T> {
@@ -21,6 +34,7 @@ impl<T> Own<T> {
 
 impl<T> Drop for Own<T> {
     fn drop(&mut self) {
+        notice_fork();
         if self.made_in != fork::generation() {
             std::mem::forget(self.value.take());
         }

@@ -125,6 +125,7 @@ def test_a_child_of_multiprocessing_releases_its_locks_after_its_own_workers(
             print(len(locks.state("a").holders), flush=True)
 
         def hold():
+            multiprocessing.set_start_method("spawn", force=True)
             import fencepost
             locks = fencepost.open({redis_url!r}, namespace={namespace!r})
             globals()["held"] = locks.lock("a", ttl=60).acquire()
@@ -141,6 +142,20 @@ def test_a_child_of_multiprocessing_releases_its_locks_after_its_own_workers(
     ended = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=30)
     assert ended.stdout == "1\nexit code 0\n"
     assert redis_locks.states() == []
+
+
+def test_a_process_that_can_start_no_thread_takes_locks(redis_url: str, namespace: str) -> None:
+    text = f"""
+        import fencepost, threading
+
+        def refuse(thread):
+            raise RuntimeError("can't create new thread at interpreter shutdown")
+
+        threading.Thread.start = refuse
+        print(fencepost.open({redis_url!r}, namespace={namespace!r}).lock("a").acquire().release())
+    """
+    ended = subprocess.run([sys.executable, "-c", textwrap.dedent(text)], capture_output=True, text=True, timeout=30)
+    assert (ended.stdout, ended.stderr) == ("True\n", "")
 
 
 def test_a_child_releases_what_a_thread_takes_after_the_target_has_returned(

@@ -178,11 +178,13 @@ impl Database {
     pub(crate) async fn read(self: &Arc<Self>, ranges: Vec<ReadRange>) -> Result<Read, Error> {
         let (answer, sent) = self.call::<SnapshotReadOutput>("snapshot_read", &SnapshotRead { ranges }).await?;
         if answer.read_disabled || !answer.read_is_strongly_consistent {
-            *self.route.lock().await = None;
+            self.forget_route();
             return Err(unavailable("this server of Deno KV does not answer for the whole database now").not_applied());
         }
         let ranges = answer.ranges.into_iter().map(|range| range.values).collect();
-        Ok(Read { ranges, sent, now: self.now() })
+        // The caller may have been paused since the server answered. By the present time, leases that go on would seem over.
+        let now = self.time_at(sent.moment()).or_later_by(self.clock.now().since(sent.moment()));
+        Ok(Read { ranges, sent, now })
     }
 
     /// Makes all changes, or none if a check fails. Answers the new version.
@@ -197,7 +199,7 @@ impl Database {
             SUCCESS => answer.versionstamp.try_into().map(Some).map_err(|_| strange("it has no version")),
             CHECK_FAILURE => Ok(None),
             WRITE_DISABLED => {
-                *self.route.lock().await = None;
+                self.forget_route();
                 Err(unavailable("this server of Deno KV takes no writes now").not_applied())
             }
             status => Err(strange(format!("the write has the status {status}"))),
@@ -205,15 +207,20 @@ impl Database {
     }
 
     /// Tells of each change of a key, and first of its present state.
-    pub(crate) async fn watch(&self, key: &[u8]) -> Result<Watching, Error> {
-        let request = Watch { keys: vec![WatchKey { key: key.to_vec() }] };
-        let answer = self.in_time(self.send("watch", request.encode_to_vec())).await?;
+    pub(crate) async fn watch(self: &Arc<Self>, key: &[u8]) -> Result<Watching, Error> {
+        let (database, request) = (self.clone(), Watch { keys: vec![WatchKey { key: key.to_vec() }] }.encode_to_vec());
+        let answer = self.home.apart(async move { database.in_time(database.send("watch", request)).await });
+        let answer = answer.await.ok_or_else(closed)??;
         Ok(Watching { body: answer.into_body(), rest: Vec::new(), silent: Box::pin(sleep(SILENCE)) })
     }
 
     /// The server's time now.
     pub(crate) fn now(&self) -> Now {
-        self.time.at(self.clock.now(), wall_unix_ms(&*self.clock).saturating_mul(1000))
+        self.time_at(self.clock.now())
+    }
+
+    fn time_at(&self, moment: Moment) -> Now {
+        self.time.at(moment, wall_unix_ms(&*self.clock).saturating_mul(1000))
     }
 
     /// Refuses all requests from now on.
@@ -272,9 +279,17 @@ impl Database {
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
         let answer = self.post(request).await;
         if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
-            *self.route.lock().await = None; // its token may have expired
+            self.forget_route(); // its token may have expired
         }
         answer
+    }
+
+    /// Does not wait for the mutex: a caller that stops polling would keep it from all others (R1). If another request has it, the
+    /// next failure tries again.
+    fn forget_route(&self) {
+        if let Ok(mut known) = self.route.try_lock() {
+            *known = None;
+        }
     }
 
     /// The metadata exchange, unless its answer is known.
@@ -319,13 +334,11 @@ impl Database {
         let answer = self.http.newest().request(request).await.map_err(|error| unreachable(&error, &address))?;
         let date = answer.headers().get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
         let unix = date.and_then(|date| date.duration_since(SystemTime::UNIX_EPOCH).ok());
-        match answer.status() {
-            StatusCode::OK => {}
-            status => {
-                let text = Limited::new(answer.into_body(), 10_000).collect().await;
-                let text = text.map(|text| text.to_bytes()).unwrap_or_default();
-                return Err(refused(status, &text, token.as_ref().and_then(|token| token.to_str().ok())));
-            }
+        let status = answer.status();
+        if status != StatusCode::OK {
+            let text = Limited::new(answer.into_body(), 10_000).collect().await;
+            let text = text.map(|text| text.to_bytes()).unwrap_or_default();
+            return Err(refused(status, &text, token.as_ref().and_then(|token| token.to_str().ok())));
         }
         let undated = || {
             misconfigured("the answers of Deno KV have no header `Date`, by which leases end")

@@ -19,7 +19,7 @@ use fencepost_core::{clock::Moment, mutex::Mutex, record::Now};
 const SECOND: i64 = 1_000_000;
 /// How old a date can be: without the fraction, and servers and proxies send one again for a second.
 const OLD: i64 = 2 * SECOND;
-/// A waiter asks for the time until it knows it this well.
+/// A waiter asks for the time until it knows it this well, apart from what the round trip hides.
 const PRECISE: i64 = SECOND + 50_000;
 /// Two clocks drift apart by less than one part in so many.
 const DRIFT: u128 = 1000;
@@ -34,17 +34,20 @@ struct Bounds {
     most: i64,
     /// At the last answer.
     at: Moment,
+    /// How long that answer took.
+    round_trip: i64,
 }
 
 impl ServerClock {
     /// An answer had this date, in seconds since 1970.
     pub(crate) fn learn(&self, sent: Moment, date: u64, received: Moment) {
         let date = (date as i64).saturating_mul(SECOND);
-        let new = Bounds { least: date - micros(received), most: date + OLD - micros(sent), at: received };
+        let round_trip = micros(received) - micros(sent);
+        let new = Bounds { least: date - micros(received), most: date + OLD - micros(sent), at: received, round_trip };
         let mut known = self.0.lock();
         let both = known.map(|old| {
             let drift = (received.since(old.at).as_micros() / DRIFT) as i64;
-            Bounds { least: new.least.max(old.least - drift), most: new.most.min(old.most + drift), at: received }
+            Bounds { least: new.least.max(old.least - drift), most: new.most.min(old.most + drift), ..new }
         });
         *known = Some(both.filter(|both| both.least <= both.most).unwrap_or(new));
     }
@@ -64,9 +67,9 @@ impl ServerClock {
     /// When to ask next, so that the answer narrows the bounds most: when their middle comes to a whole second.
     /// `None` if the time is known well enough.
     pub(crate) fn ask_at(&self, now: Moment) -> Option<Moment> {
-        let Bounds { least, most, .. } = (*self.0.lock())?;
+        let Bounds { least, most, round_trip, .. } = (*self.0.lock())?;
         let fraction = (micros(now) + i64::midpoint(least, most - (OLD - SECOND))).rem_euclid(SECOND);
-        (most - least > PRECISE).then(|| now.after(Duration::from_micros((SECOND - fraction) as u64)))
+        (most - least > PRECISE + 2 * round_trip).then(|| now.after(Duration::from_micros((SECOND - fraction) as u64)))
     }
 }
 
@@ -112,6 +115,18 @@ mod tests {
         }
         assert!(width(&clock) <= PRECISE, "{clock:?}");
         assert!(is_right(&clock, us + 600_000_000, AHEAD - 100), "after ten minutes without an answer");
+    }
+
+    #[test]
+    fn w1_a_distant_client_stops_asking_for_the_time() {
+        for round_trip in [20_000, 50_000, 100_000, 300_000] {
+            let (clock, mut us) = (ServerClock::default(), 5_000_000);
+            let is_content = (0..10).any(|_| {
+                clock.learn(moment(us), (us + round_trip / 2 + AHEAD) / 1_000_000, moment(us + round_trip));
+                clock.ask_at(moment(us + round_trip)).map(|next| us = next.as_nanos() / 1000).is_none()
+            });
+            assert!(is_content, "{clock:?}");
+        }
     }
 
     #[test]

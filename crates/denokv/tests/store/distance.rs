@@ -4,6 +4,7 @@ use std::{pin::pin, sync::Arc};
 
 use fencepost_core::{
     claim::{Mode, Patience},
+    clock::ManualClock,
     store::Store,
 };
 use fencepost_denokv::DenoKvStore;
@@ -71,4 +72,33 @@ async fn w1_a_waiter_whose_turn_comes_before_it_has_read_its_answer_wakes() {
     release(&store, &holder).await;
     assert!(matches!(claiming.await, Ok(Claimed::Queued(_))));
     within(SOON, "the turn comes", store.turn(&waiter)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t2_a_client_that_reads_its_answer_late_still_sees_the_holder() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let ((far, network), near) = (far_client(&server).await, open(&server.url()).await.unwrap());
+    let held = [take(&near, "x", ms(1500)).await];
+    network.set(Condition::SlowReplies(ms(100)));
+    let mut listing = pin!(far.inspect(Some(held[0].name())));
+    assert!(listing.as_mut().now_or_never().is_none());
+    // Longer than the TTL and the three seconds by which a client can misjudge the server's time.
+    for _ in 0..25 {
+        assert!(is_renewed(&near.renew(&held).await[0]));
+        tokio::time::sleep(ms(200)).await;
+    }
+    assert_eq!(listing.await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r1_a_wait_for_a_cell_that_nobody_polls_holds_up_no_request() {
+    let Some(server) = DenoKvServer::start_or_skip() else { return };
+    let clock = Arc::new(ManualClock::new());
+    let store =
+        DenoKvStore::open_with_clock(&config(&server.url()), &Namespace::default(), clock.clone()).await.unwrap();
+    clock.advance(Duration::from_secs(3600)); // the client must ask again where the database is
+    let (cells, key) = (store.cells().unwrap(), name("x"));
+    let mut waiting = pin!(cells.changed(&key, None));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    cells.read(&key).await.unwrap();
 }

@@ -35,7 +35,7 @@ pub enum Kind {
     DishonestAnswer,
     /// More later clients got the lock before a waiter than the limit allows.
     Bypassed,
-    /// A dead holder's lock became free later than the limit allows.
+    /// A dead holder's lock was granted again later than the limit allows.
     SlowRecovery,
 }
 

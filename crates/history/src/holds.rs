@@ -51,6 +51,10 @@ pub struct Hold {
     pub believed_until: u64,
     /// The client has stopped believing, and later answers do not change that.
     pub(crate) closed: bool,
+    /// The line with the request.
+    pub(crate) asked_line: u32,
+    /// The time from which the TTL of the newest answer counts.
+    pub(crate) counted_from: u64,
 }
 
 /// How something is held, as far as that decides who may be beside it.
@@ -99,6 +103,11 @@ impl Hold {
         std::iter::once(granted).chain(self.reader_since.map(|_| (Manner::Shared, end)))
     }
 
+    /// Whether the grant came before the event at this time and line.
+    pub(crate) fn is_granted_before(&self, at: u64, line: u32) -> bool {
+        (self.granted, self.line) < (at, line)
+    }
+
     /// Whether the client had stopped believing by then, for good.
     pub(crate) fn is_closed_at(&self, at: u64) -> bool {
         self.closed && self.believed_until <= at
@@ -108,6 +117,15 @@ impl Hold {
     pub(crate) fn sure_within(&self, tolerance: u64) -> u64 {
         self.sure_until.min(self.promised_until.saturating_sub(tolerance))
     }
+}
+
+/// A time in which a client believed that it held a lock, and the store had not promised it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lapse {
+    /// The position of the hold.
+    pub(crate) hold: usize,
+    pub(crate) from: u64,
+    pub(crate) until: u64,
 }
 
 /// An attempt to take a lock.
@@ -146,6 +164,7 @@ pub(crate) struct Asked {
     pub(crate) grant: Name,
     pub(crate) verb: Verb,
     pub(crate) asked: u64,
+    pub(crate) asked_line: u32,
     pub(crate) answered: u64,
     pub(crate) answer: Answer,
     pub(crate) line: u32,

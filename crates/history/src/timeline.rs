@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use crate::{
     event::{Answer, Holding, Verb, What},
     history::{History, Name},
-    holds::{Asked, Attempt, Hold, NEVER, Operation, Outcome, Sighting},
+    holds::{Asked, Attempt, Hold, Lapse, NEVER, Operation, Outcome, Sighting},
 };
 
 /// A history as holds and attempts.
@@ -18,6 +18,8 @@ pub struct Timeline {
     pub(crate) asked: Vec<Asked>,
     pub(crate) operations: Vec<Operation>,
     pub(crate) sightings: Vec<Sighting>,
+    /// Those that a later renewal has ended.
+    pub(crate) lapses: Vec<Lapse>,
     /// The holds that a death ended, and when.
     pub(crate) deaths: Vec<(usize, u64)>,
     pub(crate) unknown: u64,
@@ -51,11 +53,6 @@ impl Timeline {
         let mut open: Vec<Option<Open>> = vec![None; names];
         let mut requested = vec![false; names];
         let mut holds_by: Vec<Vec<usize>> = vec![Vec::new(); names];
-        // Four events for each hold is the least; what is not needed is never touched.
-        let holds = history.events().len() / 4;
-        timeline.holds.reserve(holds);
-        timeline.attempts.reserve(holds);
-        timeline.asked.reserve(holds);
         timeline.end = history.events().last().map_or(0, |last| last.event.at);
         for recorded in history.events() {
             let (event, line) = (&recorded.event, recorded.line);
@@ -67,7 +64,7 @@ impl Timeline {
                         timeline.unanswered(by, before, at);
                     }
                     match verb {
-                        Verb::Release => timeline.release_begun(grant, at),
+                        Verb::Release => timeline.close(grant, at),
                         Verb::Downgrade => timeline.downgrade_begun(grant, at),
                         Verb::Acquire => requested[grant.index()] = true,
                         Verb::Renew | Verb::Check => {}
@@ -95,7 +92,7 @@ impl Timeline {
                     Some(question) => timeline.unanswered(by, question, at),
                     None => timeline.orphans += 1,
                 },
-                &What::Lost { grant, .. } => timeline.lost(grant, at),
+                &What::Lost { grant, .. } => timeline.close(grant, at),
                 What::Died => {
                     if let Some(question) = open[by.index()].take() {
                         timeline.unanswered(by, question, at);
@@ -140,8 +137,9 @@ impl Timeline {
     }
 
     fn answered(&mut self, by: Name, question: Open, reply: Reply<'_>, holds_by: &mut [Vec<usize>]) {
-        let Open { verb, grant, at: asked, .. } = question;
-        let answer = Asked { grant, verb, asked, answered: reply.at, answer: reply.answer, line: reply.line };
+        let Open { verb, grant, at: asked, line: asked_line, .. } = question;
+        let answer =
+            Asked { grant, verb, asked, asked_line, answered: reply.at, answer: reply.answer, line: reply.line };
         match (verb, reply.answer) {
             (Verb::Acquire, Answer::Granted) => {
                 // The same name for another grant must not hide that grant. Without a fence, only the client tells them apart.
@@ -169,7 +167,7 @@ impl Timeline {
                     self.asked.push(answer);
                 }
             }
-            (Verb::Renew | Verb::Downgrade, _) => self.lost(grant, reply.at),
+            (Verb::Renew | Verb::Downgrade, _) => self.close(grant, reply.at),
             (Verb::Release | Verb::Check, _) => {
                 if verb == Verb::Release
                     && let Some(hold) = self.hold_mut(grant)
@@ -215,6 +213,8 @@ impl Timeline {
             possible_until: later(reply.at, reply.ttl),
             believed_until: reply.until.unwrap_or(NEVER),
             closed: false,
+            asked_line: question.line,
+            counted_from: reply.from,
         });
         // More holds than fit 32 bits do not fit a memory.
         self.hold_of[question.grant.index()] = u32::try_from(place).expect("fewer holds than fit 32 bits");
@@ -223,17 +223,27 @@ impl Timeline {
     }
 
     fn extend(&mut self, grant: Name, reply: Reply<'_>) {
-        let Some(hold) = self.hold_mut(grant) else { return };
-        let promised = later(reply.from, reply.ttl);
+        let Some(place) = self.hold_of(grant) else { return };
+        let hold = &mut self.holds[place];
         hold.possible_until = hold.possible_until.max(later(reply.at, reply.ttl));
-        if !hold.closed {
-            hold.sure_until = hold.sure_until.max(promised);
-            hold.promised_until = hold.promised_until.max(promised);
-            hold.believed_until = reply.until.unwrap_or(NEVER);
+        if hold.closed {
+            return;
         }
+        let until = hold.believed_until.min(reply.from);
+        if until > hold.promised_until {
+            self.lapses.push(Lapse { hold: place, from: hold.promised_until, until });
+        }
+        // Replies can overtake each other. The later request counts, also if its TTL is shorter.
+        if reply.from >= hold.counted_from {
+            hold.counted_from = reply.from;
+            hold.promised_until = later(reply.from, reply.ttl);
+            hold.sure_until = hold.promised_until;
+        }
+        hold.believed_until = reply.until.unwrap_or(NEVER);
     }
 
-    fn release_begun(&mut self, grant: Name, at: u64) {
+    /// The client releases the grant, or has learnt of its loss.
+    fn close(&mut self, grant: Name, at: u64) {
         if let Some(hold) = self.hold_mut(grant) {
             hold.sure_until = hold.sure_until.min(at);
             hold.believed_until = hold.believed_until.min(at);
@@ -253,10 +263,6 @@ impl Timeline {
         if let Some(hold) = self.hold_mut(question.grant) {
             hold.reader_since = hold.reader_since.filter(|since| *since != question.at);
         }
-    }
-
-    fn lost(&mut self, grant: Name, at: u64) {
-        self.release_begun(grant, at);
     }
 
     fn died(&mut self, at: u64, holds: &mut Vec<usize>) {

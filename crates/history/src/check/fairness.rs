@@ -7,13 +7,19 @@ use crate::{
     finding::Kind,
     history::Name,
     holds::{Attempt, Outcome},
+    timeline::Timeline,
 };
 
-/// Counts, for each granted attempt, the later comers that were served before it.
+/// Counts, for each attempt, the later comers that were served before it ended.
 pub(super) fn bypass(pass: &mut Pass<'_>) {
     let mut by_lock: HashMap<Name, Vec<&Attempt>> = HashMap::new();
     for attempt in &pass.timeline.attempts {
-        if matches!(attempt.outcome, Outcome::Granted(_)) {
+        let has_waited = match attempt.outcome {
+            Outcome::Granted(_) | Outcome::Busy => true,
+            Outcome::Unknown => attempt.ended == pass.timeline.end, // it still waits
+            Outcome::Failed => false,
+        };
+        if has_waited {
             by_lock.entry(attempt.lock).or_default().push(attempt);
         }
     }
@@ -25,7 +31,9 @@ pub(super) fn bypass(pass: &mut Pass<'_>) {
         for attempt in attempts {
             let rank = times.partition_point(|asked| *asked <= attempt.asked);
             let passed = served.total - served.up_to(rank);
-            served.add(rank.saturating_sub(1));
+            if matches!(attempt.outcome, Outcome::Granted(_)) {
+                served.add(rank.saturating_sub(1));
+            }
             pass.measures.most_bypassed = pass.measures.most_bypassed.max(passed);
             if pass.options.most_bypassed.is_some_and(|most| passed > most) {
                 let said = format!(
@@ -70,30 +78,29 @@ impl Counts {
     }
 }
 
-/// The longest time in which a lock was wanted and nobody believed that he held it.
+/// The longest time in which a lock was wanted and no client believed that it held it.
 pub(super) fn idle(pass: &mut Pass<'_>) {
-    let mut changes: Vec<u128> = Vec::with_capacity(2 * (pass.timeline.attempts.len() + pass.timeline.holds.len()));
-    for attempt in &pass.timeline.attempts {
-        changes.push(packed(attempt.lock, attempt.asked, WANTS));
-        changes.push(packed(attempt.lock, attempt.ended, WANTS_NO_MORE));
+    let Timeline { attempts, holds, .. } = pass.timeline;
+    let mut changes = Vec::with_capacity(2 * (attempts.len() + holds.len()));
+    for Attempt { lock, asked, ended, .. } in attempts {
+        changes.extend([(*lock, *asked, Change::Wants), (*lock, *ended, Change::WantsNoMore)]);
     }
-    for hold in pass.timeline.holds.iter().filter(|hold| hold.believed_until > hold.granted) {
-        changes.push(packed(hold.lock, hold.granted, BELIEVES));
-        changes.push(packed(hold.lock, hold.believed_until, BELIEVES_NO_MORE));
+    for hold in holds.iter().filter(|hold| hold.believed_until > hold.granted) {
+        changes.push((hold.lock, hold.granted, Change::Believes));
+        changes.push((hold.lock, hold.believed_until, Change::BelievesNoMore));
     }
     changes.sort_unstable();
-    for part in changes.chunk_by(|a, b| a >> 96 == b >> 96) {
+    for of_one_lock in changes.chunk_by(|one, next| one.0 == next.0) {
         let (mut wanting, mut believing, mut since) = (0, 0, None);
-        for change in part {
-            let at = (change >> 32) as u64; // the lock above it is cut off
+        for &(_, at, change) in of_one_lock {
             if let Some(since) = since {
                 pass.measures.longest_idle = pass.measures.longest_idle.max(at - since);
             }
-            match *change as u32 {
-                BELIEVES => believing += 1,
-                WANTS => wanting += 1,
-                BELIEVES_NO_MORE => believing -= 1,
-                _ => wanting -= 1,
+            match change {
+                Change::Believes => believing += 1,
+                Change::Wants => wanting += 1,
+                Change::BelievesNoMore => believing -= 1,
+                Change::WantsNoMore => wanting -= 1,
             }
             let idle = wanting > 0 && believing == 0;
             since = if idle { since.or(Some(at)) } else { None };
@@ -101,18 +108,16 @@ pub(super) fn idle(pass: &mut Pass<'_>) {
     }
 }
 
-// At equal times, arrivals count before departures.
-const BELIEVES: u32 = 0;
-const WANTS: u32 = 1;
-const BELIEVES_NO_MORE: u32 = 2;
-const WANTS_NO_MORE: u32 = 3;
-
-/// Lock, time and change as one number that sorts in this order.
-fn packed(lock: Name, at: u64, change: u32) -> u128 {
-    u128::from(lock.0) << 96 | u128::from(at) << 32 | u128::from(change)
+/// At equal times, arrivals count before departures.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Believes,
+    Wants,
+    BelievesNoMore,
+    WantsNoMore,
 }
 
-/// The time from each holder's death to the next grant of his lock.
+/// The time from each holder's death to the next grant of its lock.
 pub(super) fn recovery(pass: &mut Pass<'_>) {
     let timeline = pass.timeline;
     for (place, died) in &timeline.deaths {
@@ -123,8 +128,12 @@ pub(super) fn recovery(pass: &mut Pass<'_>) {
         let took = next.granted - died;
         pass.measures.slowest_recovery = pass.measures.slowest_recovery.max(Some(took));
         if pass.options.slowest_recovery.is_some_and(|most| took > most) {
-            let said =
-                format!("{} came free {} after {} had died", pass.text(hold.lock), span(took), pass.called(hold));
+            let said = format!(
+                "{} was granted again {} after {} had died",
+                pass.text(hold.lock),
+                span(took),
+                pass.called(hold)
+            );
             pass.found(Kind::SlowRecovery, next.granted, &[hold.line, next.line], said);
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Pass;
-use crate::{event::Holding, finding::Kind, holds::Hold, timeline::Timeline};
+use crate::{event::Holding, finding::Kind, holds::Hold};
 
 /// A grant that was asked for after another had been answered has the higher fence, or as a reader the same one. Between
 /// two readers there is no order.
@@ -13,11 +13,12 @@ pub(super) fn order(pass: &mut Pass<'_>) {
     let mut pairs = Vec::new();
     for line in lines(pass) {
         let mut by_asking: Vec<u32> = line.clone();
-        by_asking.sort_by_key(|place| holds[*place as usize].asked);
+        by_asking.sort_by_key(|place| (holds[*place as usize].asked, holds[*place as usize].asked_line));
         let mut granted = line.iter().map(|place| *place as usize).peekable();
         let (mut of_writers, mut of_readers): (Option<usize>, Option<usize>) = (None, None);
         for place in by_asking.into_iter().map(|place| place as usize) {
-            while let Some(before) = granted.next_if(|before| holds[*before].granted <= holds[place].asked) {
+            let Hold { asked, asked_line, .. } = holds[place];
+            while let Some(before) = granted.next_if(|before| holds[*before].is_granted_before(asked, asked_line)) {
                 let highest = if reads(&holds[before]) { &mut of_readers } else { &mut of_writers };
                 if holds[before].fence > highest.and_then(|highest| holds[highest].fence) {
                     *highest = Some(before);
@@ -68,7 +69,7 @@ fn lines(pass: &Pass<'_>) -> Vec<Vec<u32>> {
         let mut slots: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         let mut whole = Vec::with_capacity(part.len());
         for place in part {
-            let Hold { holding, slots: own, .. } = hold(pass.timeline, *place);
+            let Hold { holding, slots: own, .. } = &pass.timeline.holds[*place as usize];
             match holding {
                 Holding::Permits { .. } => {
                     own.iter().flatten().for_each(|slot| slots.entry(*slot).or_default().push(*place))
@@ -84,10 +85,6 @@ fn lines(pass: &Pass<'_>) -> Vec<Vec<u32>> {
 
 fn reads(hold: &Hold) -> bool {
     hold.holding == Holding::Shared
-}
-
-fn hold(timeline: &Timeline, place: u32) -> &Hold {
-    &timeline.holds[place as usize]
 }
 
 /// A grant of several slots is told once.

@@ -34,7 +34,7 @@ fn held(pass: &mut Pass<'_>, asked: &Asked) {
         let late = span(asked.asked - hold.promised_until);
         let said = format!("{} was told that it holds, {late} after the end of its lease", pass.called(hold));
         pass.found(Kind::DishonestAnswer, asked.answered, &[hold.line, asked.line], said);
-    } else if hold.is_closed_at(asked.asked) {
+    } else if hold.believed_until <= asked.asked {
         // Before that, it shows as an overlap of beliefs.
         held_by_another(pass, asked, "held");
     }
@@ -46,7 +46,8 @@ fn held_by_another(pass: &mut Pass<'_>, asked: &Asked, answer: &str) {
     let hold = &timeline.holds[place];
     // The newest grant that was there before the question.
     let part = &pass.order[&hold.lock];
-    let before = part.partition_point(|other| timeline.holds[*other as usize].granted <= asked.asked);
+    let before =
+        part.partition_point(|other| timeline.holds[*other as usize].is_granted_before(asked.asked, asked.asked_line));
     let Some(other) = before.checked_sub(1).map(|last| &timeline.holds[part[last] as usize]) else { return };
     let tolerance = pass.options.tolerance;
     if other.granted > hold.granted

@@ -1,10 +1,10 @@
 //! Which interval that began early enough lasts longest: answered for any instant after one sort.
 
-/// Intervals with an id each.
+/// Intervals with an id each, which no other has.
 pub(super) struct Intervals {
     /// Begins, ascending.
     begins: Vec<u64>,
-    /// For each, the two that last longest among it and those before, of different ids.
+    /// For each, the two that last longest among it and those before.
     longest: Vec<[Option<(u64, u32)>; 2]>,
 }
 
@@ -18,7 +18,6 @@ impl Intervals {
             let new = (*end, *id);
             match best {
                 [None, _] => best[0] = Some(new),
-                [Some(first), _] if first.1 == new.1 => best[0] = Some(first.max(new)),
                 [Some(first), _] if new.0 > first.0 => best = [Some(new), Some(first)],
                 [Some(_), second] => best[1] = Some(second.map_or(new, |second| second.max(new))),
             }

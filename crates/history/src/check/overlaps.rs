@@ -10,7 +10,7 @@ use crate::{
     event::Holding,
     finding::Kind,
     history::Name,
-    holds::{Hold, NEVER},
+    holds::{Hold, Lapse, NEVER},
     timeline::Timeline,
 };
 
@@ -130,18 +130,22 @@ fn permits_beyond(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<(usize, u6
 
 /// A client believed for longer than the store had promised (T1).
 pub(super) fn beyond_lease(pass: &mut Pass<'_>) {
-    let end = pass.timeline.end;
-    for hold in &pass.timeline.holds {
-        let believed = hold.believed_until.min(end);
-        if believed > hold.promised_until {
-            let said = format!(
-                "{} believed that it held {} for {} longer than the store had promised",
-                pass.called(hold),
-                pass.text(hold.lock),
-                span(believed - hold.promised_until),
-            );
-            pass.found(Kind::BeliefBeyondLease, hold.promised_until, &[hold.line], said);
-        }
+    let Timeline { holds, lapses, end, .. } = pass.timeline;
+    let at_the_end = holds.iter().enumerate().map(|(place, hold)| Lapse {
+        hold: place,
+        from: hold.promised_until,
+        until: hold.believed_until.min(*end),
+    });
+    for Lapse { hold, from, until } in lapses.iter().copied().chain(at_the_end.filter(|lapse| lapse.until > lapse.from))
+    {
+        let hold = &holds[hold];
+        let said = format!(
+            "{} believed that it held {} for {} longer than the store had promised",
+            pass.called(hold),
+            pass.text(hold.lock),
+            span(until - from),
+        );
+        pass.found(Kind::BeliefBeyondLease, from, &[hold.line], said);
     }
 }
 

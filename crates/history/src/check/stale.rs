@@ -25,7 +25,7 @@ pub(super) fn operations(pass: &mut Pass<'_>) {
         let (count, newest) = granted.entry(hold.lock).or_default();
         while let Some(next) = part.get(*count).map(|next| *next as usize) {
             let one = &timeline.holds[next];
-            if one.granted > operation.at {
+            if !one.is_granted_before(operation.at, operation.line) {
                 break;
             }
             newest.add(next as u64, next, one.manner());

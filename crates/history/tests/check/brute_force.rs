@@ -9,7 +9,7 @@ use crate::model::{Deed, End, LIMIT, Life, deeds, history, lives, place};
 
 const EXACT: Options = Options { tolerance: 0, most_bypassed: None, slowest_recovery: None };
 
-/// When each kind shows, by the definitions.
+/// When each kind shows, by the definitions. Events of one time are in the order of their lives.
 fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
     let mut found = BTreeSet::new();
     let end = lives.iter().flat_map(|life| [life.granted, last(life)]).chain(deeds.iter().map(|deed| deed.at)).max();
@@ -35,7 +35,7 @@ fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
             let one_sequence = later.shares_fences_with(earlier) && !readers;
             let too_high =
                 earlier.fence > later.fence || (earlier.holding == Holding::Shared && earlier.fence == later.fence);
-            if one_sequence && earlier.granted <= later.asked && later.fence.is_some() && too_high {
+            if one_sequence && (earlier.granted, j) < (later.asked, i) && later.fence.is_some() && too_high {
                 found.insert((Kind::FenceBackwards, later.granted));
             }
         }
@@ -53,7 +53,7 @@ fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
             found.insert((Kind::DishonestAnswer, later.granted));
         }
     }
-    let too_late = lives.iter().filter_map(|life| downgraded_under_another(lives, life));
+    let too_late = (0..lives.len()).filter_map(|i| downgraded_under_another(lives, i));
     found.extend(too_late.map(|at| (Kind::DishonestAnswer, at)));
     for (n, deed) in deeds.iter().enumerate() {
         judge(lives, deeds, n, deed, &mut found);
@@ -62,11 +62,13 @@ fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
 }
 
 /// When a downgrade succeeds after the end of this life, though the newest grant is no reader's and surely held.
-fn downgraded_under_another(lives: &[Life], life: &Life) -> Option<u64> {
+fn downgraded_under_another(lives: &[Life], i: usize) -> Option<u64> {
+    let life = &lives[i];
     let (End::Released(ended) | End::Lost(ended) | End::Died(ended)) = life.end else { return None };
     let at = life.reader_since.filter(|at| ended < *at)?;
-    let granted = lives.iter().filter(|other| other.lock == life.lock && other.granted <= at);
-    let newest = granted.max_by_key(|other| other.granted)?;
+    let granted =
+        lives.iter().enumerate().filter(|(j, other)| other.lock == life.lock && (other.granted, *j) < (at, i));
+    let (_, newest) = granted.max_by_key(|(_, other)| other.granted)?;
     (newest.granted > life.granted && newest.holding != Holding::Shared && newest.sure_until() > at).then_some(at)
 }
 

@@ -346,3 +346,74 @@ fn two_clients_that_give_their_grants_one_name_are_still_two() {
         assert!(findings.has(Kind::DoubleGrant), "{:#?}", findings.list);
     }
 }
+
+/// A clock that counts milliseconds gives many events one time.
+#[test]
+fn events_of_one_time_count_in_the_order_of_their_lines() {
+    for lines in [
+        r#"{"at":5,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":5,"by":"a","event":"ok","answer":"granted","fence":1}
+        {"at":5,"by":"ledger","event":"write","grant":"a1","fence":1,"basis":0,"version":1,"taken":true}"#,
+        A_HOLDS,
+    ] {
+        let findings = findings(&format!(
+            r#"{lines}
+            {{"at":5,"by":"a","event":"invoke","verb":"release","lock":"x","grant":"a1"}}
+            {{"at":5,"by":"a","event":"ok","answer":"released"}}
+            {{"at":5,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}}
+            {{"at":5,"by":"b","event":"ok","answer":"granted","fence":2}}"#
+        ));
+        assert!(findings.list.is_empty(), "{:#?}", findings.list);
+    }
+}
+
+#[test]
+fn a_renewal_can_shorten_a_lease() {
+    let shortened = |until: u64| {
+        findings(&after_a(&format!(
+            r#"{{"at":10,"by":"a","event":"invoke","verb":"renew","lock":"x","grant":"a1"}}
+            {{"at":11,"by":"a","event":"ok","answer":"renewed","ttl":100,"until":{until}}}
+            {{"at":500,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}}
+            {{"at":501,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":1400,"fence":2}}"#
+        )))
+    };
+    assert!(shortened(100).list.is_empty(), "{:#?}", shortened(100).list);
+    assert_only(&shortened(400), Kind::BeliefBeyondLease);
+}
+
+#[test]
+fn a_late_renewal_does_not_undo_a_belief_beyond_the_lease() {
+    let findings = findings(
+        r#"{"at":0,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":1,"by":"a","event":"ok","answer":"granted","ttl":1000,"until":5000}
+        {"at":3000,"by":"a","event":"invoke","verb":"renew","lock":"x","grant":"a1"}
+        {"at":3001,"by":"a","event":"ok","answer":"renewed","ttl":1000,"until":3900}"#,
+    );
+    assert_only(&findings, Kind::BeliefBeyondLease);
+}
+
+#[test]
+fn a_waiter_that_is_never_served_is_passed_over_too() {
+    let waits = r#"{"at":0,"by":"w","event":"invoke","verb":"acquire","lock":"x","grant":"w1"}
+        {"at":1,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":2,"by":"a","event":"ok","answer":"granted"}"#;
+    for (end, passed) in [("", 1), ("busy", 1), ("unavailable", 0)] {
+        let answer = format!(r#"{{"at":3,"by":"w","event":"fail","why":"{end}"}}"#);
+        let findings = findings(&format!("{waits}\n{}", if end.is_empty() { "" } else { &answer }));
+        assert_eq!(findings.measures.most_bypassed, passed, "{end:?}");
+    }
+}
+
+#[test]
+fn held_after_not_held_is_dishonest_while_another_holds() {
+    let findings = findings(&after_a(
+        r#"{"at":50,"by":"lab","event":"freed","grant":"a1","why":"broken by force"}
+        {"at":60,"by":"a","event":"invoke","verb":"check","lock":"x","grant":"a1"}
+        {"at":61,"by":"a","event":"ok","answer":"not-held"}
+        {"at":100,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":101,"by":"b","event":"ok","answer":"granted","ttl":1000,"until":1000,"fence":2}
+        {"at":200,"by":"a","event":"invoke","verb":"check","lock":"x","grant":"a1"}
+        {"at":201,"by":"a","event":"ok","answer":"held"}"#,
+    ));
+    assert_only(&findings, Kind::DishonestAnswer);
+}

@@ -90,14 +90,14 @@ impl Cell {
         self.worst().map_or(Verdict::NotRun, |trial| trial.verdict)
     }
 
-    /// The trial with the worst verdict. A failure of the laboratory is worse than any result.
+    /// The trial with the [worst](Verdict::gravity) verdict.
     pub fn worst(&self) -> Option<&Trial> {
-        self.trials.iter().max_by_key(|trial| trial.verdict)
+        self.trials.iter().max_by_key(|trial| trial.verdict.gravity())
     }
 
     /// The trial to show: the worst of those that did not come out as expected, or else the worst.
     pub fn most_telling(&self) -> Option<&Trial> {
-        self.trials.iter().max_by_key(|trial| (trial.verdict != self.expected.verdict, trial.verdict))
+        self.trials.iter().max_by_key(|trial| (trial.verdict != self.expected.verdict, trial.verdict.gravity()))
     }
 
     /// Whether every trial had the expected verdict.

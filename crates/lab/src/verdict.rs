@@ -84,6 +84,12 @@ impl Verdict {
         self.facts().1
     }
 
+    /// Ranks verdicts, the worst last. A failure of the laboratory is worse than other results, but must not hide that two clients
+    /// held a lock.
+    pub fn gravity(self) -> impl Ord {
+        (matches!(self, Verdict::OverlapFenced | Verdict::Overlap | Verdict::DoubleGrant), self)
+    }
+
     /// Whether it is a result about the store: the danger occurred, and the outcome is known.
     pub fn tells(self) -> bool {
         !matches!(self, Verdict::Unknown | Verdict::Vacuous | Verdict::NotRun | Verdict::Infrastructure)

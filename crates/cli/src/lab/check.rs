@@ -67,7 +67,7 @@ pub(super) fn check(global: &Global, verb: &Check) -> Result<Ending, Ending> {
     let printed = listing::show(global, &findings, |findings| described(findings, verdict));
     Ok(match verdict {
         Verdict::Ok => printed,
-        verdict => Ending::coded("found", verdict.exit_code()),
+        verdict => Ending::coded("found", verdict.exit_code()).adding_any(printed.message),
     })
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use fencepost_lab::{Stop, Verdict, measure as figures};
+use fencepost_lab::{Stop, Verdict, measure as figures, report};
 
 use super::until_interrupted;
 use crate::{arguments::Global, exit::Ending, listing};
@@ -30,6 +30,9 @@ enum Measurement {
 }
 
 pub(super) fn measure(global: &Global, verb: &Measure) -> Result<Ending, Ending> {
+    if let Some(out) = &verb.out {
+        report::prepare(out).map_err(Ending::internal)?; // before the minutes of measuring
+    }
     let bar = crate::bench::bar(global.quiet, 100);
     let measured = until_interrupted(global, async {
         let mut progress = |next: &str, over: f64| {

@@ -53,9 +53,12 @@ pub(super) fn play(global: &Global, verb: &Run) -> Result<Ending, Ending> {
         report::prepare(out).map_err(Ending::internal)?;
     }
     let bar = crate::bench::bar(global.quiet, plan.cells.len() as u64);
+    let mut printed = Ok(());
     let played = until_interrupted(global, async {
         let mut progress = |cell: &Cell| {
-            bar.suspend(|| told(cell, global));
+            if printed.is_ok() {
+                printed = bar.suspend(|| told(cell, global)).or_fail();
+            }
             bar.inc(1);
         };
         Ok(run::play(&plan, &mut progress).await)
@@ -66,7 +69,8 @@ pub(super) fn play(global: &Global, verb: &Run) -> Result<Ending, Ending> {
     if global.json {
         listing::print_json(&report::summary(&done)).or_fail()?;
     }
-    Ok(ending(&done))
+    ending(&done).or_fail()?;
+    printed.map(|()| ending(&done))
 }
 
 fn plan(global: &Global, verb: &Run) -> Result<Plan, Ending> {
@@ -119,11 +123,8 @@ fn kept(done: &[Cell], verb: &Run, seed: u64) -> Result<(), Ending> {
 }
 
 /// One line for each cell, and what to do about one that is not as expected.
-fn told(cell: &Cell, global: &Global) {
-    if global.quiet || global.json {
-        return;
-    }
-    let Some(trial) = cell.most_telling() else { return };
+fn told(cell: &Cell, global: &Global) -> Ending {
+    let Some(trial) = cell.most_telling().filter(|_| !global.quiet && !global.json) else { return Ending::done() };
     let name = cell.scenario.about().name;
     let expected =
         if cell.as_expected() { "as expected".into() } else { format!("expected {}", cell.expected.verdict) };
@@ -132,7 +133,7 @@ fn told(cell: &Cell, global: &Global) {
     if !cell.as_expected() {
         line.push_str(&format!("    {}\n    seed {}; again: {}\n", trial.why, trial.seed, cell.again(trial)));
     }
-    crate::print(&line);
+    crate::print(&line)
 }
 
 fn ending(done: &[Cell]) -> Ending {
@@ -146,10 +147,8 @@ fn ending(done: &[Cell]) -> Ending {
     }
 }
 
-/// A missing server must not hide that two clients held a lock.
 fn worst(verdicts: impl IntoIterator<Item = Verdict>) -> Option<Verdict> {
-    let is_breach = |verdict| matches!(verdict, Verdict::OverlapFenced | Verdict::Overlap | Verdict::DoubleGrant);
-    verdicts.into_iter().max_by_key(|verdict| (is_breach(*verdict), *verdict))
+    verdicts.into_iter().max_by_key(|verdict| verdict.gravity())
 }
 
 fn cells(count: usize) -> String {

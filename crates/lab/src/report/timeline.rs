@@ -5,7 +5,7 @@ mod lanes;
 mod legend;
 mod resource;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use fencepost_history::{History, Name, Recorded, Timeline, What};
 use maud::{Markup, html};
@@ -30,7 +30,7 @@ const COLOURS: usize = 8;
 /// An inline SVG with a text for those who cannot see it.
 pub(super) fn drawing(history: &History, events: &[Recorded]) -> Markup {
     let timeline = Timeline::of(history);
-    let scene = Scene::of(history, events);
+    let scene = Scene::of(history, &timeline, events);
     let faults = Faults::of(&scene, events);
     let Scene { width, .. } = scene;
     let (top, height) = (faults.height(), faults.height() + LANE * (scene.lanes.len() as f64 + 1.0) + 46.0);
@@ -58,19 +58,24 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    fn of(history: &'a History, events: &[Recorded]) -> Self {
-        let (mut order, mut locks) = (Vec::new(), Vec::new());
-        for Recorded { event, .. } in events {
-            let What::Invoke { lock, .. } = event.what else { continue };
-            if !locks.contains(&lock) {
-                locks.push(lock);
-            }
+    fn of(history: &'a History, timeline: &Timeline, events: &[Recorded]) -> Self {
+        let begin = events.first().map_or(0, |first| first.event.at);
+        let requests = events.iter().filter_map(|Recorded { event, .. }| match event.what {
+            What::Invoke { lock, .. } => Some((event.by, lock)),
+            _ => None,
+        });
+        let locks: HashSet<Name> = requests.clone().map(|(_, lock)| lock).collect();
+        // A client that has held one of them since before the excerpt need not ask for anything in it.
+        let holders = timeline.holds.iter().filter(|hold| {
+            locks.contains(&hold.lock) && (hold.granted..hold.believed_until.max(hold.sure_until)).contains(&begin)
+        });
+        let mut order = Vec::new();
+        for by in requests.map(|(by, _)| by).chain(holders.map(|hold| hold.by)) {
             // A client's background tasks have no lane of their own.
-            if order.len() < MAX_LANES && !order.contains(&event.by) && !history.text(event.by).contains('\'') {
-                order.push(event.by);
+            if order.len() < MAX_LANES && !order.contains(&by) && !history.text(by).contains('\'') {
+                order.push(by);
             }
         }
-        let begin = events.first().map_or(0, |first| first.event.at);
         let last = events.last().map_or(1, |last| last.event.at);
         let end = last.saturating_add((last - begin) / AFTER + 1);
         let width = (LEFT + RIGHT + FOR_EACH_EVENT * events.len() as f64).clamp(NARROWEST, WIDEST);
@@ -151,4 +156,17 @@ fn text_width(text: &str) -> f64 {
 
 fn round(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_holder_from_before_the_excerpt_is_drawn() {
+        let lines = r#"{"at":0,"by":"alice","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+            {"at":1,"by":"alice","event":"ok","answer":"granted"}
+            {"at":8,"by":"bob","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+            {"at":9,"by":"bob","event":"ok","answer":"granted"}"#;
+        let history = fencepost_history::read(lines.as_bytes()).whole().unwrap();
+        assert!(super::drawing(&history, &history.events()[2..]).into_string().contains("alice believes"));
+    }
 }

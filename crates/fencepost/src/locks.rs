@@ -1,6 +1,7 @@
 //! Opening a store and asking it for locks.
 
 use std::{
+    fmt,
     marker::PhantomData,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -15,6 +16,7 @@ use fencepost_core::{
     purpose::{Correctness, Decided, Efficiency, Purpose, TypedStore, Undecided},
     scheme::Scheme,
     store::Store,
+    url::StoreUrl,
 };
 
 use crate::{
@@ -272,13 +274,19 @@ impl<P> Clone for Locks<P> {
 }
 
 /// Opens [`Locks`]. Made by [`Locks::builder`].
-#[derive(Debug)]
 pub struct LocksBuilder<'a> {
     url: &'a str,
     namespace: Namespace,
     clock: Arc<dyn Clock>,
     scheme: Option<Scheme>,
     observed: bool,
+}
+
+impl fmt::Debug for LocksBuilder<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let url = StoreUrl::parse(self.url).ok(); // which shows no secret
+        f.debug_struct("LocksBuilder").field("url", &url).field("namespace", &self.namespace).finish_non_exhaustive()
+    }
 }
 
 impl LocksBuilder<'_> {

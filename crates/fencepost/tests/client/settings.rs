@@ -116,3 +116,11 @@ fn the_pages_of_the_stores_have_the_default_time_limits() {
         assert_eq!(parse_span(stated), Some(default), "docs/stores/{page}.md says {stated:?} of `{name}`");
     }
 }
+
+#[test]
+fn a_builder_shows_no_password() {
+    for url in ["postgres://bob:hunter2@h/db", "file:/locks?moving_to=redis://:hunter2@h", "bob hunter2"] {
+        let shown = format!("{:?}", fencepost::Locks::builder(url));
+        assert!(!shown.contains("hunter2"), "{shown}");
+    }
+}

@@ -224,21 +224,24 @@ impl<P: Purpose> Once<P> {
         if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(&self)) {
             return record.answer(&self).map(Begun::after);
         }
-        let holding = |owner| Holding::exclusive(lock, owner);
+        let holding = |owner| Holding::exclusive(lock.clone(), owner);
         let mut options = self.options();
         options.wait = options.wait.left_after(client.clock.now().since(started));
         let lease = match acquire_lease(client.clone(), options, holding).await? {
             Acquired(lease) => lease,
-            Taken(busy) => {
-                let refusal = self.refusal(busy);
-                // This refusal is final. But the work may be done by now, and the holder with the other payload only reads the result.
-                if matches!(refusal, Refusal::OtherPayload)
-                    && to_forget.is_none()
-                    && let Some(record) = cell.fetch().await?.value
-                {
-                    return record.answer(&self).map(Begun::after);
+            Taken(mut busy) => {
+                if self.has_other_payload(&busy) {
+                    // That refusal is final. But the holder may have changed during the wait.
+                    let states = client.store.inspect(Some(&lock)).await.unwrap_or_default();
+                    busy.holder = states.into_iter().flat_map(|state| state.holders).next();
+                    // Or the work is done by now, and the holder with the other payload only reads the result.
+                    if to_forget.is_none()
+                        && let Some(record) = cell.fetch().await?.value
+                    {
+                        return record.answer(&self).map(Begun::after);
+                    }
                 }
-                return Ok(Begun::Refused(refusal));
+                return Ok(Begun::Refused(self.refusal(busy)));
             }
         };
         // The lock's previous holder may have done the work. This read also fails if the client has no right to store a result,
@@ -325,10 +328,14 @@ impl<P: Purpose> Once<P> {
     }
 
     /// Why there is no result while another client does the work. The label of its lease has the fingerprint.
-    fn refusal(&self, mut busy: Contention) -> Refusal {
+    /// A missing label proves nothing, since a store can leave labels out. The result will tell.
+    fn has_other_payload(&self, busy: &Contention) -> bool {
         let theirs = busy.holder.as_ref().and_then(|holder| holder.claimant.label(PAYLOAD));
-        // A missing label proves nothing, since a store can leave labels out. The result will tell.
-        if self.fingerprint.as_deref().zip(theirs).is_some_and(|(ours, theirs)| ours != theirs) {
+        self.fingerprint.as_deref().zip(theirs).is_some_and(|(ours, theirs)| ours != theirs)
+    }
+
+    fn refusal(&self, mut busy: Contention) -> Refusal {
+        if self.has_other_payload(&busy) {
             return Refusal::OtherPayload;
         }
         if let Some(holder) = &mut busy.holder {

@@ -230,3 +230,18 @@ async fn a_kept_result_is_read_however_short_the_waiting_time_is() {
     pass(&clock, Duration::from_secs(2)).await;
     assert!(matches!(waiting.await.unwrap(), Ok(Begun::Repeated(_))));
 }
+
+/// So far back in the queue, a waiter does not ask who holds the lock when its time is over.
+#[tokio::test]
+async fn the_payload_of_a_holder_that_has_failed_refuses_no_waiter() {
+    let locks = open("once-payloads").await;
+    let request = |payload, seconds| locks.once("a").fingerprint(payload).wait(Duration::from_secs(seconds));
+    let Begun::<_, u32>::Ours(first) = request("first", 0).begin().await.unwrap() else { panic!("the key is new") };
+    let _ahead: Vec<_> = (0..40).map(|_| tokio::spawn(request("second", 60).begin::<u32>())).collect();
+    settle().await;
+    let last = tokio::spawn(request("second", 1).begin::<u32>());
+    settle().await;
+    drop(first);
+    let last = last.await.unwrap().unwrap();
+    assert!(matches!(last, Begun::Refused(Refusal::InProgress(_))), "{last:?}");
+}

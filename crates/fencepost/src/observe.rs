@@ -27,7 +27,7 @@
 //! | `fencepost_waited_seconds` | histogram | seconds | `store` | time in the queue, for each lock that the client got after waiting |
 //! | `fencepost_held_seconds` | histogram | seconds | `store` | time from getting a lock to its release or loss |
 //! | `fencepost_renewals_total` | counter | leases | `store` | renewals that extended a lease |
-//! | `fencepost_lost_total` | counter | leases | `store`, `reason` | leases that ended before the client released them |
+//! | `fencepost_lost_total` | counter | leases | `store`, `reason` | leases that ended before the client released them, except by `max_hold` |
 //! | `fencepost_errors_total` | counter | errors | `store`, `operation`, `kind` | calls to the store that failed |
 //!
 //! Traces, through `tracing`, on the target `fencepost`: a span `claim`, `turn` and `release` for each call, with the
@@ -120,7 +120,8 @@ impl Observed {
         let held = self.clock.now().since(since).as_secs_f64();
         metrics::histogram!("fencepost_held_seconds", "store" => self.label()).record(held);
         if let Some(reason) = lost {
-            count_loss(self.label(), reported.unwrap_or(reason));
+            let reason = format!("{:?}", reported.unwrap_or(reason));
+            metrics::counter!("fencepost_lost_total", "store" => self.label(), "reason" => reason).increment(1);
         }
     }
 
@@ -188,9 +189,11 @@ impl StoreLayer for Observed {
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         let span = tracing::debug_span!(target: "fencepost", "release", lock = %holding.name());
         let observed = async move {
-            // The holder has lost it by its own clock, whatever the store will answer. A silent store answers nothing.
-            let deadline = self.open_grants().get(&holding.owner).and_then(|grant| grant.deadline);
-            if deadline.is_some_and(|deadline| deadline <= self.clock.now()) {
+            // The holder has lost it by a report or by its own clock, whatever the store will answer. A silent store answers nothing.
+            let is_lost = |grant: &OpenGrant| {
+                grant.reported.is_some() || grant.deadline.is_some_and(|deadline| deadline <= self.clock.now())
+            };
+            if self.open_grants().get(&holding.owner).is_some_and(is_lost) {
                 self.ended(&holding.owner, Some(LossReason::Expired));
             }
             let answer = self.noted(self.store.release(holding).await).inspect_err(|error| {
@@ -277,9 +280,4 @@ fn count_error(store: &'static str, error: &Error) {
     metrics::counter!("fencepost_errors_total", "store" => store, "operation" => operation, "kind" => kind)
         .increment(1);
     tracing::debug!(target: "fencepost", %error, "the store answered with an error");
-}
-
-fn count_loss(store: &'static str, reason: LossReason) {
-    let reason = format!("{reason:?}");
-    metrics::counter!("fencepost_lost_total", "store" => store, "reason" => reason).increment(1);
 }

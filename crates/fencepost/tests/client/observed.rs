@@ -87,6 +87,20 @@ fn a_lease_that_ends_while_the_store_is_silent_is_counted_as_lost() {
     assert_eq!(seen.get("fencepost_lost_total"), Some(&1), "{seen:?}");
 }
 
+/// The release in the other store succeeds.
+#[test]
+fn a_loss_in_one_store_of_a_move_is_counted() {
+    let seen = counted(async {
+        let moving = Locks::builder("memory:counted-old?moving_to=memory:counted-new").observed().open().await.unwrap();
+        let lease = held(moving.clone().fenced().unwrap().lock("a").acquire().await.unwrap());
+        let new = Locks::open("memory:counted-new").await.unwrap();
+        new.store().force(&LockName::new("a").unwrap(), None).await.unwrap();
+        lease.lost().await;
+        moving.close().await;
+    });
+    assert_eq!(seen.get("fencepost_lost_total"), Some(&1), "{seen:?}");
+}
+
 #[test]
 fn a_failed_call_for_a_cell_is_counted() {
     let seen = counted(async {

@@ -22,6 +22,9 @@ impl Step {
     }
 }
 
+/// The options that can say where a store is.
+const PLACE: [&str; 6] = ["db", "dbname", "host", "port", "service", "socket"];
+
 /// Removes the other store from the URL of a client that moves, and returns it.
 ///
 /// # Errors
@@ -34,8 +37,10 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
     let other = StoreUrl::parse(&other)?;
     let shares_host = url.hosts().iter().any(|host| other.hosts().contains(host)) || url.hosts() == other.hosts();
     let same_path = url.path().trim_end_matches('/') == other.path().trim_end_matches('/');
-    if url.scheme() == other.scheme() && same_path && shares_host {
-        return Err(if url.scheme().starts_with("redlock") {
+    let same_options = PLACE.iter().all(|option| url.clone().take(option) == other.clone().take(option));
+    let is_redlock = url.scheme().starts_with("redlock");
+    if url.scheme() == other.scheme() && same_path && shares_host && (same_options || is_redlock) {
+        return Err(if is_redlock {
             invalid("the old and the new Redlock have a server in common, so they cannot be two stores")
                 .advise("add or replace one server at a time, as docs/stores/redlock.md says")
         } else {
@@ -80,5 +85,18 @@ pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities
         permits: false,
         several: false,
         cells: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_can_tell_two_stores_apart() {
+        let other_of = |url| take_other(&mut StoreUrl::parse(url).unwrap());
+        other_of("postgres:///shop?host=a&moving_to=postgres:///shop?host=b").unwrap();
+        other_of("redis://h?db=1&moving_to=redis://h?db=2").unwrap();
+        other_of("redis://h?db=1&timeout=1s&moving_to=redis://h?db=1").unwrap_err();
     }
 }

@@ -176,15 +176,20 @@ pub async fn xact<'a, 'c>(
 ) -> Result<Attempt<Held<'a, 'c>>, Error> {
     let key = advisory_key(namespace, name);
     let mut retries = Retries::new(wait.into());
-    loop {
-        let answer = transaction.query_one(TRY_XACT, &[&key]).await.map_err(|error| failed(&error, Some(name)))?;
-        let answer: Option<String> = answer.try_get(0).map_err(|error| failed(&error, Some(name)))?;
-        match XactAnswer::read(&answer.unwrap_or_default()).map_err(|error| error.on_lock(name))? {
-            XactAnswer::Taken => return Ok(Attempt::Acquired(Held { transaction, rows: Vec::new() })),
-            XactAnswer::Busy if retries.pause().await => {}
-            XactAnswer::Busy => return Ok(Attempt::Busy(Contention::default())),
+    let failed = |error| failed(&error, Some(name));
+    let answer: Option<String> =
+        transaction.query_one(TRY_XACT, &[&key]).await.and_then(|row| row.try_get(0)).map_err(failed)?;
+    let mut is_taken =
+        XactAnswer::read(&answer.unwrap_or_default()).map_err(|error| error.on_lock(name))? == XactAnswer::Taken;
+    while !is_taken {
+        if !retries.pause().await {
+            return Ok(Attempt::Busy(Contention::default()));
         }
+        // Without the checks of the first try, which read all locks of the server.
+        let again = transaction.query_one("SELECT pg_catalog.pg_try_advisory_xact_lock($1::bigint)", &[&key]).await;
+        is_taken = again.and_then(|row| row.try_get(0)).map_err(failed)?;
     }
+    Ok(Attempt::Acquired(Held { transaction, rows: Vec::new() }))
 }
 
 /// What to do about a row that another transaction has locked.
@@ -277,16 +282,10 @@ impl Retries {
 
     /// Pauses before another try. False if the waiting time is over.
     async fn pause(&mut self) -> bool {
-        let pause = match self.wait {
+        let pause = match self.wait.left_after(BootClock.now().since(self.since)) {
             Wait::Once => return false,
             Wait::Forever => self.backoff.pause(),
-            Wait::AtMost(span) => {
-                let left = span.saturating_sub(BootClock.now().since(self.since));
-                if left.is_zero() {
-                    return false;
-                }
-                self.backoff.pause().min(left)
-            }
+            Wait::AtMost(left) => self.backoff.pause().min(left),
         };
         clock::sleep(&BootClock, pause).await;
         true

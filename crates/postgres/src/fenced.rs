@@ -73,12 +73,13 @@ impl FencedTable {
 
     /// The SQL that adds the column and the trigger. It can be run again.
     pub fn script(&self) -> String {
-        let function = self.qualified("fencepost_refuse_stale_fence");
-        include_str!("sql/fence_table.sql")
-            .replace(":function", &function)
-            .replace(":table", &self.qualified(&self.table))
-            .replace(":column", &quoted(&self.column))
-            .replace(":argument", &format!("'{}'", self.column.replace('\'', "''")))
+        format!(
+            include_str!("sql/fence_table.sql"),
+            function = self.qualified("fencepost_refuse_stale_fence"),
+            table = self.qualified(&self.table),
+            column = quoted(&self.column),
+            argument = format_args!("'{}'", self.column.replace('\'', "''")),
+        )
     }
 
     /// Writes `fence` to a row, and reads the row: the first step of a new holder. `key` is the condition for the row,

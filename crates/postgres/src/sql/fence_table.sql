@@ -1,9 +1,9 @@
 -- Lets a table refuse stale fences: the newest fence that each row has seen stands in a column, and no update sets it back.
 -- A row that is made by an insert starts with the fence that it is given, or with 0.
 
-ALTER TABLE :table ADD COLUMN IF NOT EXISTS :column bigint NOT NULL DEFAULT 0;
+ALTER TABLE {table} ADD COLUMN IF NOT EXISTS {column} bigint NOT NULL DEFAULT 0;
 
-CREATE OR REPLACE FUNCTION :function() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     offered bigint;
     seen    bigint;
@@ -27,8 +27,8 @@ BEGIN
     RETURN NEW;
 END $$;
 
-DROP TRIGGER IF EXISTS fencepost_refuse_stale_fence ON :table;
+DROP TRIGGER IF EXISTS fencepost_refuse_stale_fence ON {table};
 -- The condition spares all other updates the call. The function checks again, since triggers of earlier versions call it for each row.
-CREATE TRIGGER fencepost_refuse_stale_fence BEFORE UPDATE ON :table
-    FOR EACH ROW WHEN (coalesce(NEW.:column::bigint, 0) OPERATOR(pg_catalog.<) OLD.:column::bigint)
-    EXECUTE FUNCTION :function(:argument);
+CREATE TRIGGER fencepost_refuse_stale_fence BEFORE UPDATE ON {table}
+    FOR EACH ROW WHEN (coalesce(NEW.{column}::bigint, 0) OPERATOR(pg_catalog.<) OLD.{column}::bigint)
+    EXECUTE FUNCTION {function}({argument});

@@ -49,10 +49,10 @@ async fn upserts_and_odd_names_are_fenced_too() {
     let server = PostgresServer::start();
     server
         .sql("postgres", "CREATE SCHEMA \"My Shop\"; CREATE TABLE \"My Shop\".\"Order \"\"s\" (id bigint PRIMARY KEY)");
-    let table = FencedTable::new("My Shop.Order \"s").unwrap().column("sæen by'").unwrap();
+    let table = FencedTable::new("My Shop.Order \"s").unwrap().column("sæen:argument by'").unwrap();
     fence_table(&config(&server.url("postgres")), &table).await.unwrap();
     let data = connected(&server.url("postgres")).await;
-    let upsert = "INSERT INTO \"My Shop\".\"Order \"\"s\" VALUES (1, $1) ON CONFLICT (id) DO UPDATE SET \"sæen by'\" = excluded.\"sæen by'\"";
+    let upsert = "INSERT INTO \"My Shop\".\"Order \"\"s\" VALUES (1, $1) ON CONFLICT (id) DO UPDATE SET \"sæen:argument by'\" = excluded.\"sæen:argument by'\"";
     for (fence, passes) in [(5_i64, true), (7, true), (6, false), (7, true)] {
         assert_eq!(data.execute(upsert, &[&fence]).await.is_ok(), passes, "{fence}");
     }

@@ -94,6 +94,11 @@ pub(crate) fn answered(status: &Status, address: &str) -> Failure {
     if let Some(said) = text.strip_prefix("etcdserver: ") {
         return named(said, status.code(), address).quoting(one_line(said));
     }
+    if text.starts_with("auth: authentication failed") {
+        return Failure::denied("etcd refused the login")
+            .quoting(one_line(text))
+            .advise("correct the user and password in the URL");
+    }
     if status.code() == Code::Unimplemented {
         return another_program(address);
     }
@@ -237,6 +242,7 @@ mod tests {
             (Code::Unknown, "raft proposal dropped".into(), Applied::Unknown, Retry::Later),
             (Code::FailedPrecondition, "etcdserver: rpc not supported for learner".into(), Applied::No, Retry::Later),
             (Code::PermissionDenied, "etcdserver: permission denied".into(), Applied::No, Retry::AfterChange),
+            (Code::Unknown, "auth: authentication failed, password was given".into(), Applied::No, Retry::AfterChange),
             (Code::InvalidArgument, "etcdserver: request is too large".into(), Applied::No, Retry::AfterChange),
         ] {
             let status = Status::new(code, &said);

@@ -68,7 +68,10 @@ async fn rights(client: &Client) -> Result<Finding, Failure> {
             Err(failure) if failure.kind == ErrorKind::PermissionDenied => {
                 return Ok(Finding::ok("rights", "this user may not change Fencepost's tables")
                     .matters(Severity::Unusable, "this user cannot take, renew or release locks")
-                    .change("`GRANT SELECT, INSERT, UPDATE` on `fencepost_locks` and `fencepost_cells`"));
+                    .change(
+                        "`GRANT SELECT, INSERT, UPDATE` on `fencepost_locks` and `fencepost_cells`; if they are missing, create them \
+                         as docs/stores/mysql.md says",
+                    ));
             }
             Err(failure) => return Err(failure),
         }

@@ -326,7 +326,7 @@ mod tests {
         let at = |file: &str| home.path().join(file);
         std::fs::write(
             at(".pg_service.conf"),
-            "# ours\n[other]\nhost=h9\n\n[shop]\nhost=h1\nport=5433\ndbname=orders\nuser=bob\nsslmode=require\n\n\
+            "# ours\n[other]\nhost=h9\n\n[shop]\nhost=h1\nport=5433\ndbname=orders\nuser=bob\nsslmode=require\nsslmode=disable\n\n\
              [last]\nsslmode = require\n",
         )
         .unwrap();

@@ -145,7 +145,9 @@ fn explained(answer: &DbError) -> Failure {
         "28P01" | "28000" => {
             let failure = Failure::denied(format!("PostgreSQL refused the user or the password: {}", said()));
             match answer.message().contains("no encryption") {
-                true => failure.advise("the server requires TLS: write `?sslmode=verify-full`"),
+                true => failure.advise(
+                    "allow this host and role in pg_hba.conf; if its line is `hostssl`, write `?sslmode=verify-full`",
+                ),
                 false => failure.advise("correct them in the URL or password file, or allow the role in pg_hba.conf"),
             }
         }

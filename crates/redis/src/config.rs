@@ -173,7 +173,7 @@ fn take_options_of_others(url: &mut StoreUrl) -> Result<(), Error> {
         Some(_) if !url.scheme().starts_with("rediss") => {
             Err(invalid("the URL option `ssl_cert_reqs` needs TLS").advise("begin the URL with `rediss`"))
         }
-        None | Some("required") => Ok(()),
+        None | Some("required" | "CERT_REQUIRED") => Ok(()),
         Some(_) => Err(invalid(
             "the URL option `ssl_cert_reqs` can only be `required`, because a connection without this check can be \
              intercepted",
@@ -286,6 +286,7 @@ mod tests {
             assert_eq!((config.user.as_deref(), config.database), (user, database), "{url}");
             assert_eq!(config.tls.is_some(), url.starts_with("rediss:"), "{url}");
         }
+        read("rediss://h?ssl_cert_reqs=CERT_REQUIRED").unwrap();
         read("redis://h?ssl_cert_reqs=required").unwrap_err();
         let error = read("rediss://:hunter2@h?ssl_cert_reqs=none").unwrap_err().to_string();
         assert!(error.contains("ssl_cert_reqs") && !error.contains("hunter2"), "{error}");

@@ -203,6 +203,9 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
         }
         // An error inside a script.
         _ if text.contains("The user executing the script can't") => no_permission(""),
+        _ if text.starts_with("ACL failure in script") => {
+            no_permission(text.split(" script: ").nth(1).unwrap_or_default())
+        }
         _ if text.contains("not allowed after non deterministic commands") => {
             Failure::misconfigured("this Redis does not let a script write after it has read the time")
                 .advise("set `lua-replicate-commands yes` on the server")
@@ -323,6 +326,16 @@ mod tests {
             Ok(Value::ServerError(error)) => ServerError::into(error),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn c4_a_missing_right_in_a_script_is_named_as_redis_8_tells_it() {
+        let said = "ERR ACL failure in script: User a has no permissions to run the 'zadd' command script: 0f, on @user_script:1.";
+        let failure = answered(&told(said));
+        assert!(
+            failure.kind == ErrorKind::PermissionDenied && failure.message().ends_with("'zadd' command"),
+            "{failure:?}"
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
-    failure::Failure,
+    failure::{self, Failure},
     session::{Session, timeout_finding},
     wire::{Code, Done, Lifetime, Node, Request, Step},
 };
@@ -39,6 +39,11 @@ async fn rights(client: &Client, session: &Session) -> Result<Finding, Failure> 
         Ok(Done::None(Code::EPHEMERAL_ON_LOCAL_SESSION)) => local_sessions(),
         Err(failure) if failure.cause.is(Code::EPHEMERAL_ON_LOCAL_SESSION) => local_sessions(),
         Err(failure) => return Err(failure),
+        // The server removes a namespace without locks at any moment.
+        Ok(Done::None(code)) if ![Code::BAD_VERSION, Code::NO_NODE].contains(&code) => {
+            let refusal = failure::answered(code);
+            refusal.advice().into_iter().fold(denied(refusal.message().to_owned()), Finding::change)
+        }
         Ok(_) => Finding::ok("rights", format!("this client may create nodes in {place}")),
     })
 }

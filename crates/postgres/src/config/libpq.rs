@@ -106,7 +106,9 @@ fn service(name: &str, environment: Environment<'_>) -> Result<BTreeMap<String, 
                 _ => Err(invalid(format!("a line of the service {name:?} in {} is not valid", path.display()))
                     .advise("write each line as KEY=VALUE, without spaces around the `=`")),
             };
-            return below.filter(|line| !line.is_empty()).map(pair).collect();
+            // Of two lines with one key, libpq takes the first.
+            let lines: Vec<_> = below.filter(|line| !line.is_empty()).collect();
+            return lines.into_iter().rev().map(pair).collect();
         }
     }
     Err(invalid(format!("no service file contains the service {name:?}")).advise(

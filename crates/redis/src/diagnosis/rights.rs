@@ -4,7 +4,11 @@
 use fencepost_core::diagnosis::{Finding, Severity};
 use redis::{Value, cmd, pipe};
 
-use crate::{connection::Connection, failure::NO_RIGHT_TO_DATABASE, keys::Keys};
+use crate::{
+    connection::Connection,
+    failure::{Cause, NO_RIGHT_TO_DATABASE, refused},
+    keys::Keys,
+};
 
 /// The commands, with `K` for the key.
 const HARMLESS: [&[&str]; 22] = [
@@ -54,15 +58,18 @@ pub(crate) async fn of(connection: &Connection, keys: &Keys) -> Finding {
     let mut denied = Vec::new();
     for (words, answer) in commands.iter().zip(answers).filter(|(words, _)| words[0] != OPTIONAL) {
         let Value::ServerError(error) = answer else { continue };
+        let reason = error.details().unwrap_or_default();
+        if refused(error.code(), reason).cause == Cause::UnknownCommand {
+            return denies(format!("the server has no command {}", words[0]), "remove its `rename-command`".into());
+        }
         if error.code() == "NOPERM" {
-            let reason = error.details().unwrap_or_default();
             if reason.contains(NO_RIGHT_TO_DATABASE) {
                 return denies(
                     "the ACL does not allow this database".into(),
                     "add its number to the user's `db=`".into(),
                 );
             }
-            if reason.contains("key") {
+            if reason.contains("to access") {
                 let pattern = keys.acl_pattern();
                 return denies(format!("the ACL does not allow the keys `{pattern}`"), format!("allow `~{pattern}`"));
             }

@@ -96,6 +96,8 @@ async fn few_rights_hide_settings_and_missing_ones_are_named() {
         "refuses new locks",
     );
     assert_eq!(server.cli(&["KEYS", "*"]), "", "nothing is written");
+    let hardened = RedisServer::start_with(&["--rename-command", "EVAL", "SOMETHING-ELSE"]);
+    Findings::at(&hardened.url()).await.says("rights", Severity::Unusable, "no command EVAL");
 }
 
 #[tokio::test]

@@ -62,4 +62,5 @@ async fn c2_what_a_quota_refuses_is_not_done() {
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No), "{error}");
     assert!(error.to_string().contains("QuotaExceeded"), "{error}");
     assert_eq!(cells.read(&second.key).await.unwrap(), None);
+    says(&store.diagnose().await.unwrap(), "rights", fencepost_core::diagnosis::Severity::Unusable, "quota is used up");
 }

@@ -279,14 +279,17 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
 /// Confirms a hand-over. `None` if the server has passed the lock on since.
 async fn confirm(client: &Client, claim: &Claim) -> Result<Option<Grant>, Error> {
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));
-    let mut tries = 0;
+    // Quick failures are tried again here, since the offer is short. The caller must learn of an outage before its time is over.
+    let (mut tries, until) = (0, client.clock.now().after(Duration::from_millis(500)));
     loop {
         match renew(client, &[claim]).await.pop() {
             Some(Ok(Renewal::Renewed { counted_from, ttl })) => {
                 return Ok(Some(Grant::new(counted_from, Some(ttl), None)));
             }
             Some(Ok(Renewal::Lost(_))) | None => return Ok(None),
-            Some(Err(error)) if tries >= 3 || error.kind() != ErrorKind::Unavailable => return Err(error),
+            Some(Err(error)) if tries >= 3 || client.clock.now() >= until || error.kind() != ErrorKind::Unavailable => {
+                return Err(error);
+            }
             Some(Err(_)) => clock::sleep(&*client.clock, backoff.pause()).await,
         }
         tries += 1;

@@ -266,7 +266,7 @@ impl Claims {
         self.state.lock().locks.contains_key(name)
     }
 
-    /// Does `step` if it has none. No waiter comes meanwhile.
+    /// Does `step` if this client has no waiter at the lock. None comes meanwhile.
     pub(crate) fn unless_awaited(&self, name: &LockName, step: impl FnOnce()) {
         let state = self.state.lock();
         if !state.locks.contains_key(name) {

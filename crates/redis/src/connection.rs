@@ -141,7 +141,9 @@ impl Connection {
         let send = async |command: Cmd| {
             let commands = asking.then(|| cmd("ASKING")).into_iter().chain([command]).collect();
             let (values, unreplicated) = self.send_all(commands, delivery).await?;
-            let value = values.into_iter().next_back().unwrap_or(Value::Nil);
+            // If the server refuses `ASKING`, that is the reason why it redirects the command.
+            let value = values.into_iter().reduce(|first, last| if first == Value::Okay { last } else { first });
+            let value = value.unwrap_or(Value::Nil);
             Ok(Reply { unreplicated, ..value.extract_error().map_err(SendError::Failed)?.into() })
         };
         match request {

@@ -210,12 +210,12 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
             Failure::misconfigured("this Redis does not let a script write after it has read the time")
                 .advise("set `lua-replicate-commands yes` on the server")
         }
-        code => {
-            let is_unknown = text.starts_with("unknown command") || text.starts_with("unsupported command");
-            Failure::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
-                .advise("docs/stores/redis.md lists the commands that the server must allow")
-                .because(if is_unknown { Cause::UnknownCommand } else { Cause::Other })
+        _ if text.starts_with("unknown command") || text.starts_with("unsupported command") => {
+            lacks_command().because(Cause::UnknownCommand)
         }
+        _ if text.contains("command called from") => lacks_command(),
+        code => Failure::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
+            .advise("docs/stores/redis.md lists the commands that the server must allow"),
     }
 }
 
@@ -284,7 +284,12 @@ fn no_database(number: u32, text: &str) -> Failure {
         return Failure::denied(format!("the URL names database {number}, but the Redis ACL does not allow `select`"))
             .advise("allow `select` for this user, or use database 0");
     }
-    let (said, advice) = if text.contains("cluster mode") {
+    let (said, advice) = if text.contains("unknown command") {
+        (
+            format!("the URL names database {number}, but this Redis has no command SELECT"),
+            "remove the database from the URL",
+        )
+    } else if text.contains("cluster mode") {
         (
             format!("the URL names database {number}, but a Redis Cluster has only database 0"),
             "remove the database from the URL",
@@ -296,6 +301,12 @@ fn no_database(number: u32, text: &str) -> Failure {
         )
     };
     Failure::misconfigured(said).advise(advice)
+}
+
+/// The server's own words can repeat arguments, such as a password. A script may have written before.
+fn lacks_command() -> Failure {
+    Failure::new(ErrorKind::Misconfigured, Applied::Unknown, "Redis does not know a command that locks need")
+        .advise("`fencepost doctor` names it; docs/stores/redis.md lists the commands that the server must allow")
 }
 
 fn no_server() -> Failure {

@@ -3,14 +3,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{diagnosis::Finding, error::ErrorKind};
+use fencepost_core::diagnosis::Finding;
 use futures_util::future::join_all;
 use redis::{FromRedisValue, Value, pipe};
 
 use super::server;
 use crate::{
     connection::Connection,
-    failure::{self, Failure},
+    failure::{self, Cause, Failure},
     info,
 };
 
@@ -24,8 +24,8 @@ pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure>
     let answers = connection.read(&mut questions).await?;
     if let Some(Value::ServerError(error)) = answers.first() {
         let failure = failure::answered(&error.clone().into());
-        // A user without the right to PING may have all the rights that locks need.
-        if !(failure.kind == ErrorKind::PermissionDenied && error.code() == "NOPERM") {
+        // Locks do not need PING. A server that cannot save refuses it, and still shows its locks.
+        if !matches!(error.code(), "NOPERM" | "MISCONF") && failure.cause != Cause::UnknownCommand {
             return Err(failure);
         }
     }
@@ -42,6 +42,12 @@ pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure>
     }
     if info::field(&info, "role") == Some("master") {
         connection.note_master();
+    }
+    if info::field(&info, "slave_read_only") == Some("0") {
+        return Err(Failure::misconfigured(
+            "this Redis is a replica that takes writes, so it would grant locks that its master grants too",
+        )
+        .advise("name the master in the URL, or set `replica-read-only yes`"));
     }
     if let Some(replica) = server::role(&info) {
         tracing::warn!("{replica}");

@@ -6,7 +6,7 @@ use redis::{Value, cmd, pipe};
 
 use crate::{
     connection::Connection,
-    failure::{Cause, NO_RIGHT_TO_DATABASE, refused},
+    failure::{Cause, NO_RIGHT_TO_DATABASE, forbids, refused},
     keys::Keys,
 };
 
@@ -37,13 +37,18 @@ const HARMLESS: [&[&str]; 22] = [
 ];
 /// Only for a client with `replicas`.
 const WAIT: &[&str] = &["WAIT", "0", "1"];
+/// Only in a cluster.
+const ASKING: &[&str] = &["ASKING"];
 /// Locks work without it.
 const OPTIONAL: &str = "PING";
+/// Only the listing of all locks needs it.
+const LISTS: &str = "SCAN";
 
 /// Whether this user may do everything that locks need.
-pub(crate) async fn of(connection: &Connection, keys: &Keys) -> Finding {
+pub(crate) async fn of(connection: &Connection, keys: &Keys, in_cluster: bool) -> Finding {
     let (mut tries, key) = (pipe(), keys.probe());
-    let commands: Vec<_> = HARMLESS.into_iter().chain((connection.replicas() > 0).then_some(WAIT)).collect();
+    let commands = in_cluster.then_some(ASKING).into_iter().chain(HARMLESS);
+    let commands: Vec<_> = commands.chain((connection.replicas() > 0).then_some(WAIT)).collect();
     for words in &commands {
         let mut command = cmd(words[0]);
         for word in &words[1..] {
@@ -55,34 +60,45 @@ pub(crate) async fn of(connection: &Connection, keys: &Keys) -> Finding {
         Ok(answers) => answers,
         Err(failure) => return Finding::unseen("rights", failure.message()),
     };
-    let mut denied = Vec::new();
+    let (mut denied, mut limits) = (Vec::new(), Vec::new());
     for (words, answer) in commands.iter().zip(answers).filter(|(words, _)| words[0] != OPTIONAL) {
         let Value::ServerError(error) = answer else { continue };
-        let reason = error.details().unwrap_or_default();
-        if refused(error.code(), reason).cause == Cause::UnknownCommand {
-            return denies(format!("the server has no command {}", words[0]), "remove its `rename-command`".into());
-        }
-        if error.code() == "NOPERM" {
-            if reason.contains(NO_RIGHT_TO_DATABASE) {
+        let (command, reason) = (words[0], error.details().unwrap_or_default());
+        let refusal = refused(error.code(), reason);
+        match error.code() {
+            "NOPERM" if reason.contains(NO_RIGHT_TO_DATABASE) => {
                 return denies(
                     "the ACL does not allow this database".into(),
                     "add its number to the user's `db=`".into(),
                 );
             }
-            if reason.contains("to access") {
+            "NOPERM" if reason.contains("to access") => {
                 let pattern = keys.acl_pattern();
                 return denies(format!("the ACL does not allow the keys `{pattern}`"), format!("allow `~{pattern}`"));
             }
-            denied.push(format!("+{}", words[0].to_lowercase()));
+            _ if command == LISTS && forbids(&refusal) => limits.push(
+                Finding::ok("rights", "this user cannot run SCAN")
+                    .matters(Severity::Risk, "`ls` fails")
+                    .change("allow `+scan`"),
+            ),
+            "NOPERM" => denied.push(format!("+{}", command.to_lowercase())),
+            "MISCONF" | "NOREPLICAS" | "OOM" => {
+                let found =
+                    Finding::ok("rights", refusal.message()).matters(Severity::Unusable, "no lock can be taken");
+                limits.push(refusal.advice().into_iter().fold(found, Finding::change));
+            }
+            _ if refusal.cause == Cause::UnknownCommand => {
+                return denies(format!("the server has no command {command}"), "remove its `rename-command`".into());
+            }
+            _ => {}
         }
     }
-    match denied.is_empty() {
-        true => Finding::ok("rights", "the ACL allows every command that locks need"),
-        false => {
-            let denied = denied.join(" ");
-            denies(format!("the ACL does not allow {}", denied.replace('+', "")), format!("allow `{denied}`"))
-        }
+    if !denied.is_empty() {
+        let denied = denied.join(" ");
+        return denies(format!("the ACL does not allow {}", denied.replace('+', "")), format!("allow `{denied}`"));
     }
+    let worst = limits.into_iter().max_by_key(|limit| limit.severity);
+    worst.unwrap_or_else(|| Finding::ok("rights", "the ACL allows every command that locks need"))
 }
 
 fn denies(found: String, change: String) -> Finding {

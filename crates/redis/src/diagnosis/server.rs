@@ -81,7 +81,7 @@ impl ServerReport {
         }
         findings.extend(self.cluster());
         findings.extend(self.clock().map(|clock| clock.shown_by("server-clock-jumps")));
-        findings.push(rights::of(connection, keys).await);
+        findings.push(rights::of(connection, keys, self.is_in_cluster()).await);
         findings
     }
 
@@ -149,12 +149,17 @@ impl ServerReport {
     }
 
     fn cluster(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        let timeout = self.setting(NODE_TIMEOUT).and_then(|text| text.parse().ok()).map(Duration::from_millis);
-        if let Some(timeout) = timeout.filter(|_| self.is_in_cluster()) {
-            findings.push(failover("cluster-node-timeout", timeout, "set `cluster-node-timeout 5000`"));
+        if !self.is_in_cluster() {
+            return Vec::new();
         }
-        if self.is_in_cluster() && self.setting(FULL_COVERAGE) == Some("yes") {
+        let Some(timeout) = self.setting(NODE_TIMEOUT).and_then(|text| text.parse().ok()) else {
+            let said =
+                "the server does not show `cluster-node-timeout` and `cluster-require-full-coverage` to this user";
+            return vec![Finding::unseen("failover", said)];
+        };
+        let timeout = Duration::from_millis(timeout);
+        let mut findings = vec![failover("cluster-node-timeout", timeout, "set `cluster-node-timeout 5000`")];
+        if self.setting(FULL_COVERAGE) == Some("yes") {
             findings.push(
                 Finding::ok("full-coverage", "`cluster-require-full-coverage yes`")
                     .matters(

@@ -23,7 +23,7 @@ pub(super) async fn diagnose(client: &QuorumClient) -> Vec<Finding> {
         let of_node: Vec<_> = match answer {
             Ok(report) => {
                 let clock = report.clock().map(|clock| clock.shown_by("redlock-clock-jump"));
-                let rights = rights::of(&node.connection, &node.client.keys).await;
+                let rights = rights::of(&node.connection, &node.client.keys, false).await;
                 let effect = "if most servers have a wrong clock, the resource can reject new holders";
                 let fences = if client.is_fenced() { report.fences(effect) } else { None };
                 report

@@ -23,6 +23,7 @@ local last, clock_tick, damaged = nil, 0, false
 if FENCE then
   clock_tick = math.floor((time[1] * 1000000 + time[2]) / TICK_US)
   last = redis.pcall('GET', FENCE) or nil
+  if type(last) == 'table' and not last.err:find('WRONGTYPE') then return last end
   local intact = type(last) == 'string' and #last == 21 and last:find('^%d+ %d+$')
     and tonumber(last:sub(1, 14)) < LAST_TICK  -- no fence could follow
   if last and not intact then last, damaged = nil, true end

@@ -81,6 +81,7 @@ end
 local function read_lock()
   local value = redis.pcall('GET', LOCK)
   if not value then return nil end
+  if type(value) == 'table' and not value.err:find('WRONGTYPE') then return nil, value end
   if type(value) == 'table' then return read_shared(value) end
   if not is_ours(value) then
     return nil, redis.error_reply('FOREIGNVALUE the key holds something else')

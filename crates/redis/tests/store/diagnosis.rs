@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use fencepost_core::{
+    claim::{Mode, Patience},
     diagnosis::{Finding, Severity},
+    error::ErrorKind,
     store::Store,
 };
 use fencepost_servers::{ClusterSet, RedisServer, SERVICE, SentinelSet, WallClock, sentinel_naming};
 
-use super::{SOON, cluster, eventually, fences, open, redlock, sentinel};
+use super::{SOON, claim_as, cluster, eventually, fences, open, redlock, sentinel};
 
 /// Each finding as `check severity`, with the setting.
 struct Findings(Vec<Finding>);
@@ -96,6 +98,8 @@ async fn few_rights_hide_settings_and_missing_ones_are_named() {
         "refuses new locks",
     );
     assert_eq!(server.cli(&["KEYS", "*"]), "", "nothing is written");
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    Findings::at(&user(&["~*", "+@all", "-scan"])).await.says("rights", Severity::Risk, "`ls` fails");
     let hardened = RedisServer::start_with(&["--rename-command", "EVAL", "SOMETHING-ELSE"]);
     Findings::at(&hardened.url()).await.says("rights", Severity::Unusable, "no command EVAL");
 }
@@ -108,6 +112,46 @@ async fn clocks_that_are_apart_are_told() {
     let found = Findings::of(fences::fenced(&server).await).await;
     found.says("clock", Severity::Risk, "when somebody sets the server's clock right");
     found.says("fences", Severity::Risk, "the resource rejects new holders");
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_writes_is_not_passed_whatever_its_settings_seem() {
+    let server = RedisServer::start();
+    server.cli(&["SETRANGE", "other", "20000000", "x"]);
+    server.cli(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru", "maxmemory", "10mb"]);
+    Findings::at(&server.url()).await.says("rights", Severity::Unusable, "`maxmemory`");
+}
+
+#[tokio::test]
+async fn a_replica_that_would_grant_locks_is_refused() {
+    let replica = RedisServer::start_with(&["--replica-read-only", "no", "--replicaof", "127.0.0.1", "0"]);
+    assert!(open(&replica.url()).await.unwrap_err().to_string().contains("replica-read-only yes"));
+}
+
+#[tokio::test]
+async fn c4_a_missing_right_to_get_is_not_taken_for_a_foreign_value() {
+    let server = RedisServer::start();
+    server.cli(&["ACL", "SETUSER", "default", "-get"]);
+    let (plain, fenced): (Arc<dyn Store>, Arc<dyn Store>) =
+        (open(&server.url()).await.unwrap(), fences::fenced(&server).await);
+    for (store, mode) in [(plain, Mode::Shared), (fenced, Mode::Exclusive)] {
+        let error = store.claim(&claim_as("x", SOON, mode), Patience::Once).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn c4_a_missing_right_to_asking_is_named() {
+    let set = ClusterSet::start();
+    set.nodes().iter().for_each(|node| drop(node.cli(&["ACL", "SETUSER", "default", "-asking", "-config|get"])));
+    let store = cluster::open(&set.url()).await.unwrap();
+    let found = Findings::of(store.clone()).await;
+    found.says("rights", Severity::Unusable, "allow `+asking`");
+    found.says("failover", Severity::Unseen, "cluster-node-timeout");
+    let (slot, wanted) = (set.slot_of("x"), claim_as("x", SOON, Mode::Exclusive));
+    let from = set.master_of(slot).address();
+    set.begin_moving(slot, set.masters().find(|master| master.address() != from).unwrap());
+    assert_eq!(store.claim(&wanted, Patience::Once).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
 
 #[tokio::test]

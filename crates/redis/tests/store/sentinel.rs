@@ -251,6 +251,20 @@ async fn r1_waiting_for_replicas_disturbs_no_other() {
     }
 }
 
+/// Otherwise its waiting time ends with the old answer "busy".
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_waiter_soon_learns_that_no_replica_confirms_its_turn() {
+    let set = SentinelSet::start();
+    let store = open(&format!("{}?replicas=1&replicas_timeout=1s", set.url())).await.unwrap();
+    let holder = take(&store, "x", TTL).await;
+    let turn = queue(&store, &claim("x", TTL)).await;
+    renewed(&store, &holder).await.unwrap(); // so that the server knows the script
+    pause_replicas(&set);
+    release(&store, &holder).await;
+    let error = within(ms(3500), "before four tries are over", turn).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("0 of 1 replicas"), "{error}");
+}
+
 /// Without a replica, each request waits for its whole limit. Sixteen at a time, the claims need 10 s.
 #[tokio::test(flavor = "multi_thread")]
 async fn r1_a_renewal_does_not_wait_behind_claims_that_wait_for_replicas() {

@@ -90,13 +90,13 @@ async fn l1_a_record_that_is_gone_from_a_minority_is_no_loss() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn l1_a_loss_is_reported_although_the_round_has_failed_before_its_last_answer() {
-    let servers = servers(3);
+    let servers = servers(5);
     let (store, network) = client_with_network(&servers).await;
     let (store, held) = (std::sync::Arc::new(store), claim("x", LONG));
     assert!(is_granted(&once(&store, &held).await));
-    eventually(SOON, "all have it", || keys(&servers).len() == 3).await;
-    servers.iter().for_each(|server| drop(server.cli(&["DEL", "fencepost:{x}"])));
-    servers[1].kill();
+    eventually(SOON, "all have it", || keys(&servers).len() == 5).await;
+    servers[..3].iter().for_each(|server| drop(server.cli(&["DEL", "fencepost:{x}"])));
+    servers[3].kill();
     network.set(Condition::SlowReplies(ms(100)));
     let outcome = renewed(&store, &held).await;
     assert!(matches!(outcome, Ok(Renewal::Lost(_))), "{outcome:?}");

@@ -52,6 +52,14 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
 
 async fn servers(client: &Client) -> Finding {
     match client.connection.members().await {
+        Ok(members) if members.iter().any(|member| member.id == 0) => {
+            Finding::ok("servers", "the URL names `etcd grpc-proxy`")
+                .matters(
+                    Severity::Risk,
+                    "the proxy can confirm a renewal that has not reached etcd; then only the fence stops the holder",
+                )
+                .change("name the members in the URL")
+        }
         Ok(members) => diagnosis::voters(members.iter().filter(|member| !member.is_learner).count()),
         Err(failure) => Finding::unseen("servers", failure.message()),
     }

@@ -158,6 +158,12 @@ fn named(said: &str, code: Code, address: &str) -> Failure {
         "mvcc: required revision has been compacted" => {
             no(ErrorKind::Unavailable, "etcd has already compacted the revision that the client needs")
         }
+        "request is too large" => no(ErrorKind::Misconfigured, "the request is longer than etcd allows")
+            .advise("raise `--max-request-bytes` to its default"),
+        "too many operations in txn request" => {
+            no(ErrorKind::Misconfigured, "the request has more steps than etcd allows")
+                .advise("raise `--max-txn-ops` to its default")
+        }
         _ => match code {
             // etcd checks the request before it applies anything.
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::NotFound => {

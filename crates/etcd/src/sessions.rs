@@ -194,8 +194,10 @@ impl Sessions {
                 }
                 slot.install(Some(session.clone()));
             }
+            // The keep-alive of a renewal serves too. `etcd grpc-proxy` holds a second one back for a third of the TTL.
+            let recent = answered.moment().after(ttl / 6).min(now);
             let kept = tokio::select! {
-                kept = self.keep_alive_in_this_task(&session, now) => kept,
+                kept = self.keep_alive_in_this_task(&session, recent) => kept,
                 _ = closed.wait_for(|closed| *closed) => return,
             };
             match kept {

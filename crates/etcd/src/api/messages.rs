@@ -291,6 +291,9 @@ pub(crate) struct MemberListResponse {
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Member {
+    /// 0 if a proxy names itself.
+    #[prost(uint64, tag = "1")]
+    pub(crate) id: u64,
     #[prost(bool, tag = "5")]
     pub(crate) is_learner: bool,
 }

@@ -40,6 +40,7 @@ async fn locks_are_kept_given_back_and_handed_over_through_a_proxy() {
     let cluster = EtcdCluster::start(1);
     let proxy = Proxy::before(&cluster).await;
     let store = open(&format!("etcd://{}", proxy.address)).await.unwrap();
+    says(&store.diagnose().await.unwrap(), "servers", fencepost_core::diagnosis::Severity::Risk, "grpc-proxy");
     let mut losses = losses(&store);
     let mut held = Vec::new();
     for number in 0..20 {

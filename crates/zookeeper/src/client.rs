@@ -99,18 +99,17 @@ impl Client {
     /// Creates a container and that of the namespace.
     pub(crate) async fn create_containers(&self, session: &Session, path: &str) -> Result<(), Failure> {
         let create = |path: &str| Request::create(path, &[], self.access, Lifetime::Container);
-        for created in session.ask_all::<Created>(vec![create(&self.keys.namespace), create(path)]).await {
-            match created {
-                Ok(_) => {}
-                Err(failure) if failure.cause.is(Code::NODE_EXISTS) => {}
-                Err(failure) if failure.cause.is(Code::NO_NODE) => {
-                    self.check_chroot(session).await?;
-                    return Err(failure);
-                }
-                Err(failure) => return Err(failure),
-            }
+        let (namespace, lock) =
+            session.ask_both::<Created, Created>(create(&self.keys.namespace), create(path)).await?;
+        let failure =
+            |created: Result<Created, Failure>| created.err().filter(|failure| !failure.cause.is(Code::NODE_EXISTS));
+        // An administrator may have made the namespace in a place where this client may create nothing.
+        let Some(of_lock) = failure(lock) else { return Ok(()) };
+        let failure = failure(namespace).filter(|_| of_lock.cause.is(Code::NO_NODE)).unwrap_or(of_lock);
+        if failure.cause.is(Code::NO_NODE) {
+            self.check_chroot(session).await?;
         }
-        Ok(())
+        Err(failure)
     }
 
     /// Fails if the path from the URL does not exist.

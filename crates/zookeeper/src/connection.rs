@@ -210,7 +210,7 @@ impl Servers {
 
         fn closed(_: io::Error) -> Rejection {
             Rejection::Unavailable(
-                "closes the connection, because it has no quorum, is starting or has old data".to_owned(),
+                "closes the connection, because it has no quorum, is starting or has old data, or this host has reached `maxClientCnxns`".to_owned(),
             )
         }
     }

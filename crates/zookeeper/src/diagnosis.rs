@@ -27,15 +27,17 @@ async fn rights(client: &Client, session: &Session) -> Result<Finding, Failure> 
     let parent = if session.has(namespace).await? { namespace } else { chroot.trim_end_matches('/') };
     let path = format!("{parent}/%doctor"); // no lock has such a name
     let node = Step::Create { path: &path, data: b"", access: client.access, lifetime: Lifetime::Ephemeral };
-    let fails = Step::Check { path: chroot, version: Some(i32::MAX) };
+    let fails = Step::Check { path: &path, version: Some(i32::MAX) };
     let denied =
         |found: String| Finding::ok("rights", found).matters(Severity::Unusable, "this client cannot take locks");
     let place = if parent.is_empty() { "/" } else { parent };
     Ok(match session.ask::<Done>(Request::transaction(&[node, fails])).await {
-        Ok(Done::None(Code::NO_AUTH)) => {
-            denied(format!("the ACL of {place} does not allow this client to create nodes"))
-                .change(format!("setAcl {place} auth::cra, as the user of the URL"))
-        }
+        Ok(Done::None(Code::NO_AUTH)) => denied(format!(
+            "the ACL of {place} does not allow this client to create nodes"
+        ))
+        .change(format!(
+            "check the user and the password in the URL, or let the owner of {place} give this user the rights `cra`"
+        )),
         Ok(Done::None(Code::EPHEMERAL_ON_LOCAL_SESSION)) => local_sessions(),
         Err(failure) if failure.cause.is(Code::EPHEMERAL_ON_LOCAL_SESSION) => local_sessions(),
         Err(failure) => return Err(failure),

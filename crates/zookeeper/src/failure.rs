@@ -120,7 +120,7 @@ pub(crate) fn answered(code: Code) -> Failure {
         Code::NO_AUTH => Failure::denied("a ZooKeeper ACL does not allow this client to do that")
             .advise("write the user and the password that the ACL names into the URL"),
         Code::AUTH_FAILED | Code::SASL_REQUIRED => Failure::denied("ZooKeeper refused the login")
-            .advise("use the ZooKeeper authentication scheme `digest`, because SASL is not supported"),
+            .advise("write USER:PASSWORD@ into the URL; the server must allow the scheme `digest`, because SASL is not supported"),
         Code::INVALID_ACL => Failure::denied("ZooKeeper refused the ACL")
             .advise("use `acl=creator` only with a user or a certificate that the server accepts"),
         Code::NO_CHILDREN_FOR_EPHEMERALS => foreign("an ephemeral node is in the place of the lock's nodes"),

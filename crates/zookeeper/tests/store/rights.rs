@@ -64,3 +64,17 @@ async fn c2_what_a_quota_refuses_is_not_done() {
     assert_eq!(cells.read(&second.key).await.unwrap(), None);
     says(&store.diagnose().await.unwrap(), "rights", fencepost_core::diagnosis::Severity::Unusable, "quota is used up");
 }
+
+#[tokio::test]
+async fn a_namespace_that_an_administrator_has_made_needs_no_right_above_it() {
+    let server = ZooKeeperServer::start();
+    let admin = server.admin();
+    admin.log_in("admin:secret");
+    admin.create_private("/closed").unwrap();
+    let store = open(&format!("{}/closed", server.url().trim_end_matches('/'))).await.unwrap();
+    let error = store.claim(&claim("x", LONG), Patience::Once).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+    admin.create("/closed/tests", b"").unwrap();
+    granted(&store, &claim("x", LONG)).await;
+    says(&store.diagnose().await.unwrap(), "rights", fencepost_core::diagnosis::Severity::Ok, "/closed/tests");
+}

@@ -107,8 +107,12 @@ impl Connection {
         let session = self.session().await?;
         match self.send_on(&session, text, delivery).await {
             Err(missing) if missing.cause == Cause::NoTable && text.contains(" fencepost_") => {
-                for table in TABLES.split_terminator(";\n") {
-                    self.send_on(&session, table, Delivery::Repeatable).await?;
+                // This one is made last. If it is there, an administrator has renamed the other, with locks that are held.
+                let last = self.send_on(&session, "SELECT 1 FROM fencepost_cells LIMIT 0", Delivery::Repeatable).await;
+                if last.is_err_and(|failure| failure.cause == Cause::NoTable) {
+                    for table in TABLES.split_terminator(";\n") {
+                        self.send_on(&session, table, Delivery::Repeatable).await?;
+                    }
                 }
                 self.send_on(&session, text, delivery).await
             }

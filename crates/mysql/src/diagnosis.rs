@@ -40,7 +40,7 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
     let mut known = HashMap::new();
     for kind in ["VARIABLES", "STATUS"] {
         let text = format!(
-            "SHOW GLOBAL {kind} WHERE Variable_name REGEXP '^(innodb_flush_log_at|log_bin$|sync_binlog|slaves_connected|rpl_semi_sync|max_allowed)'"
+            "SHOW GLOBAL {kind} WHERE Variable_name REGEXP '^(innodb_flush_log_at|log_bin$|sync_binlog|slaves_connected|slaves_running|rpl_semi_sync|max_allowed)'"
         );
         for row in client.connection.call(text).await?.rows {
             known.insert(column::<String>(&row, 0)?.to_lowercase(), column(&row, 1)?);
@@ -109,6 +109,15 @@ impl Server {
     /// Whether a replica that is promoted has every grant.
     fn replicas(&self, seen: u64) -> Finding {
         const CHECK: &str = "replicas";
+        // MariaDB tells everybody.
+        if self.number(["slaves_running"; 2]) > 0 {
+            return Finding::ok(CHECK, "this server is a replica, and takes writes")
+                .matters(
+                    Severity::Efficiency,
+                    "it grants locks that its primary grants too, which also stops the replication",
+                )
+                .change("set `read_only = ON` on all servers but one");
+        }
         if self.value(["log_bin"; 2]) != "ON" {
             return Finding::ok(CHECK, "none, since the server writes no binary log");
         }

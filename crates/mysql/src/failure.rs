@@ -156,7 +156,7 @@ fn by_number(answer: &ServerError) -> Failure {
             .advise("create the database, or correct its name in the URL"),
         1046 => Failure::misconfigured("the URL names no database").advise("write mysql://USER@HOST/DATABASE"),
         1146 => Failure::misconfigured(format!("a table is missing in this database: {}", said()))
-            .advise("create it with the SQL in docs/stores/mysql.md, or let a user with the right CREATE use a lock once")
+            .advise("if it was renamed, rename it back; else create it with the SQL in docs/stores/mysql.md")
             .because(Cause::NoTable),
         1060 | 1359 => Failure::misconfigured(said()).because(Cause::Exists),
         1419 => Failure::denied("MySQL allows this user no triggers, because the server writes a binary log")
@@ -171,6 +171,8 @@ fn by_number(answer: &ServerError) -> Failure {
             "end the oldest transaction: SELECT trx_mysql_thread_id, trx_started FROM information_schema.innodb_trx ORDER BY 2",
         ),
         1290 | 1792 | 1836 => read_only("MySQL"),
+        1665 => Failure::misconfigured("MySQL cannot log changes as statements at this isolation level")
+            .advise("set `binlog_format` to ROW or MIXED"),
         1264 | 1690 => no_fence(),
         1153 | 1301 => too_large(),
         3159 => Failure::misconfigured("the server requires TLS").advise("write `?sslmode=verify-full`"),

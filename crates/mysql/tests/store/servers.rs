@@ -101,6 +101,18 @@ async fn a_locked_table_costs_no_connection() {
     assert!(error.to_string().contains("has locked the lock's row or table"), "{error}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_table_of_locks_is_not_made_anew() {
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    granted(&store, &claim("x", TTL)).await;
+    server.sql("RENAME TABLE fencepost_locks TO elsewhere");
+    let error = store.claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
+    assert!(error.to_string().contains("rename it back"), "{error}");
+    server.sql("RENAME TABLE elsewhere TO fencepost_locks");
+    assert!(matches!(store.claim(&claim("x", TTL), Patience::Once).await.unwrap(), Claimed::Busy(_)));
+}
+
 /// A server closes what is idle, and administrators end connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_connection_is_made_again() {
@@ -274,6 +286,10 @@ async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
     replica.freeze();
     server.sql("CREATE TABLE test.unconfirmed (a INT)");
     becomes(Severity::Efficiency, "commits do not wait now").await;
+    let upstream = MysqlServer::start_with(&["log-bin=binlog", "server-id=3"]);
+    let from = format!("MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'root'", upstream.address().port());
+    server.sql(&format!("CHANGE MASTER TO {from}; START SLAVE"));
+    becomes(Severity::Efficiency, "is a replica, and takes writes").await;
 }
 
 /// The rows are as a later renewal leaves them while this one waits in the server.

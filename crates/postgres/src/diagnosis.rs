@@ -27,6 +27,9 @@ struct Server {
     hidden: u32,
     awaited: u32,
     missing: Option<Vec<String>>,
+    executes: bool,
+    unlogged: bool,
+    filtered: bool,
     now_ms: u64,
 }
 
@@ -79,6 +82,10 @@ impl Server {
                 .matters(Severity::Efficiency, "after a crash of the host, grants are lost and fences repeat")
                 .change("set `fsync = on`")
                 .shown_by("restart-without-data"),
+            _ if self.unlogged => Finding::ok("fsync", "a table of Fencepost is `UNLOGGED`")
+                .matters(Severity::Efficiency, "after a crash or a failover, grants are lost and fences repeat")
+                .change("`ALTER TABLE … SET LOGGED`")
+                .shown_by("restart-without-data"),
             other => Finding::ok("fsync", format!("`fsync {other}`")),
         }
     }
@@ -101,7 +108,7 @@ impl Server {
         let lost = "a standby that is promoted may lack a grant: then two clients hold the lock, the later one with a higher \
                     fence";
         // A subscriber or a backup can confirm a commit in the place of a standby.
-        let others = self.awaited.saturating_sub(self.certain + self.hidden);
+        let others = self.awaited.saturating_sub(self.certain);
         let behind = self.standbys.saturating_sub(needed.saturating_sub(others));
         if needed == 0 && self.standbys == 0 {
             Finding::ok(CHECK, "none")
@@ -122,7 +129,7 @@ impl Server {
                     "each commit waits for a standby that is not connected, so no lock can be taken",
                 )
                 .change("start the standby, or take it out of `synchronous_standby_names`")
-        } else if self.standbys > 0 && self.certain + self.hidden == 0 {
+        } else if self.standbys > 0 && self.certain == 0 {
             found
                 .matters(Severity::Efficiency, format!("commits wait only for a subscriber or a backup; {lost}"))
                 .change("name the standbys in `synchronous_standby_names`")
@@ -174,11 +181,18 @@ impl Server {
     }
 
     fn rights(&self) -> Finding {
-        match self.missing.as_deref() {
-            None | Some([]) => Finding::ok("rights", "this role may do all that locks need"),
-            Some(missing) => Finding::ok("rights", format!("this role lacks {}", missing.join(", ")))
+        let mut missing: Vec<_> = self.missing.iter().flatten().map(String::as_str).collect();
+        missing.extend((!self.executes).then_some("EXECUTE on the functions"));
+        if !missing.is_empty() {
+            Finding::ok("rights", format!("this role lacks {}", missing.join(", ")))
                 .matters(Severity::Unusable, "this role cannot take, renew or release locks")
-                .change("give the role the rights at the end of `fencepost migrate --print`"),
+                .change("give the role the rights at the end of `fencepost migrate --print`")
+        } else if self.filtered {
+            Finding::ok("rights", "a table of Fencepost has row-level security for this role")
+                .matters(Severity::Risk, "a lock whose rows a policy hides is listed as free, and cannot be taken")
+                .change("`ALTER TABLE … DISABLE ROW LEVEL SECURITY`, and give each application a schema of its own")
+        } else {
+            Finding::ok("rights", "this role may do all that locks need")
         }
     }
 }

@@ -114,7 +114,7 @@ fn explained(answer: &DbError) -> Failure {
     let code = answer.code();
     let said = || one_line(answer.message());
     let has = |parts: &[&str]| parts.iter().any(|part| answer.message().contains(part));
-    let migrate = "run `fencepost migrate --store URL` once to create Fencepost's own tables";
+    let migrate = "run `fencepost migrate --store URL` once to create Fencepost's own tables; if one was renamed or dropped, bring it back";
     match code.code() {
         // The server may have written the commit before it failed.
         _ if answer.parsed_severity() == Some(Severity::Panic) => {
@@ -136,11 +136,16 @@ fn explained(answer: &DbError) -> Failure {
         }
         "42501" => {
             let failure = Failure::denied(format!("PostgreSQL does not allow this role to do that: {}", said()));
-            // What only `migrate` needs.
-            match answer.message().contains("for database") {
-                true => failure.advise("run `fencepost migrate` with a role that can create a schema in this database"),
-                false => failure.advise("give the role the rights at the end of `fencepost migrate --print`"),
-            }
+            failure.advise(match answer.message() {
+                // What only `migrate` needs.
+                said if said.contains("for database") => {
+                    "run `fencepost migrate` with a role that can create a schema in this database"
+                }
+                said if said.contains("row-level security") => {
+                    "let the table's policy allow the rows of this namespace"
+                }
+                _ => "give the role the rights at the end of `fencepost migrate --print`",
+            })
         }
         "28P01" | "28000" => {
             let failure = Failure::denied(format!("PostgreSQL refused the user or the password: {}", said()));
@@ -169,6 +174,9 @@ fn explained(answer: &DbError) -> Failure {
             "the encoding of the database cannot store this lock name",
         )
         .advise("use a database with the encoding UTF8, or another name"),
+        "42704" if answer.message().starts_with("type") => {
+            Failure::misconfigured(format!("PostgreSQL: {}", said())).advise(migrate)
+        }
         "42704" => Failure::misconfigured(format!("PostgreSQL: {}", said())).advise("use PostgreSQL 12 or later"),
         "23514" | "23502" | "22023" => unexpected_answer(),
         "55P03" => Failure::unavailable("another transaction has locked the lock's row").because(Cause::Locked),

@@ -71,6 +71,7 @@ DECLARE
     wanted  fencepost.claims;
     a_session integer := CASE WHEN a_in_session THEN a_client END;
     q_client integer := CASE WHEN a_hears THEN a_client END;
+    inserts integer := 0;
 BEGIN
     LOOP
         IF a_patience = 'once' AND a_permits IS NULL THEN
@@ -85,6 +86,10 @@ BEGIN
         END IF;
         l := fencepost.locked_row(a_namespace, a_name);
         IF l.name IS NULL THEN
+            inserts := inserts + 1;
+            IF inserts > 100 THEN
+                RAISE insufficient_privilege USING MESSAGE = 'a policy of row-level security hides the row of this lock';
+            END IF;
             -- Without a fence yet. It gets one in a later statement, which sees the floor that a deletion of this name has
             -- left behind just before.
             INSERT INTO fencepost.locks (namespace, name, fence) VALUES (a_namespace, a_name, 0)

@@ -2,15 +2,29 @@
 --
 -- settings  the settings that matter for locks, as this session has them; times in milliseconds
 -- standbys  servers that stream from this one and could be promoted: no subscribers, no backups
--- certain   those of them that a commit can wait for
+-- certain   those of them that a commit can wait for; if their state is hidden, as far as their names tell
 -- hidden    those whose state this role may not see (pg_read_all_stats)
--- awaited   all that stream and that a commit can wait for, subscribers and backups too; and all whose state is hidden
+-- awaited   all that stream and that a commit can wait for, subscribers and backups too
 -- missing   the rights that a role needs for locks and does not have
+-- executes  whether it may call the functions
+-- unlogged  whether a crash empties one of the tables
+-- filtered  whether row-level security can hide rows from this role
 -- now_ms    the server's clock
 --
 -- Behind a pooler the role's `search_path` counts: names and operators are written in full.
-WITH standbys AS (
-    SELECT r.state, r.sync_state FROM pg_catalog.pg_stat_replication AS r
+WITH streams AS (
+    SELECT r.pid, r.application_name, r.state, COALESCE(
+        r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[]),
+        pg_catalog.strpos(s.names, '*') OPERATOR(pg_catalog.>) 0
+            OR pg_catalog.strpos(s.names, pg_catalog.lower(r.application_name)) OPERATOR(pg_catalog.>) 0
+    ) AS awaited
+    FROM pg_catalog.pg_stat_replication AS r, pg_catalog.lower(pg_catalog.current_setting('synchronous_standby_names')) AS s (names)
+), tables AS (
+    SELECT c.oid, c.relpersistence FROM pg_catalog.pg_class AS c
+    WHERE c.oid OPERATOR(pg_catalog.=) ANY (ARRAY['fencepost.state', 'fencepost.locks', 'fencepost.claims', 'fencepost.cells']
+        ::pg_catalog.regclass[]::pg_catalog.oid[])
+), standbys AS (
+    SELECT r.state, r.awaited FROM streams AS r
     WHERE r.pid OPERATOR(pg_catalog.<>) ALL (ARRAY(
         SELECT s.active_pid FROM pg_catalog.pg_replication_slots AS s
         WHERE s.active_pid IS NOT NULL AND s.slot_type OPERATOR(pg_catalog.=) 'logical'
@@ -25,14 +39,8 @@ SELECT pg_catalog.json_build_object(
             'default_transaction_isolation', 'statement_timeout', 'transaction_timeout']::pg_catalog.text[])
     ),
     'standbys', (SELECT pg_catalog.count(*) FROM standbys),
-    'certain', (
-        SELECT pg_catalog.count(*) FROM standbys AS r
-        WHERE r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[])
-    ),
-    'awaited', (
-        SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_replication AS r
-        WHERE r.state IS NULL OR r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[])
-    ),
+    'certain', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.awaited),
+    'awaited', (SELECT pg_catalog.count(*) FROM streams AS r WHERE r.awaited),
     'hidden', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.state IS NULL),
     'missing', (
         SELECT pg_catalog.json_agg(pg_catalog.concat(n.needed, ' ON ', n.place)) FROM (VALUES
@@ -44,5 +52,8 @@ SELECT pg_catalog.json_build_object(
         ) AS n (place, needed)
         WHERE NOT pg_catalog.has_table_privilege(n.place, n.needed)
     ),
+    'executes', pg_catalog.has_function_privilege('fencepost.take'::pg_catalog.regproc::pg_catalog.oid, 'EXECUTE'),
+    'unlogged', EXISTS (SELECT FROM tables AS t WHERE t.relpersistence OPERATOR(pg_catalog.=) 'u'),
+    'filtered', EXISTS (SELECT FROM tables AS t WHERE pg_catalog.row_security_active(t.oid)),
     'now_ms', (EXTRACT(epoch FROM pg_catalog.clock_timestamp()) OPERATOR(pg_catalog.*) 1000)::pg_catalog.int8
 )::pg_catalog.text

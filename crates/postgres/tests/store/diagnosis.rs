@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use fencepost_core::{
+    claim::Patience,
     diagnosis::{Finding, Severity},
     fence::Fence,
     store::Store,
 };
 use fencepost_servers::{PgBouncer, PostgresServer, WallClock};
 
-use super::{config, migrated, open, says};
+use super::{TTL, claim, config, granted, migrated, open, says};
 
 async fn findings(url: &str) -> Vec<Finding> {
     open(url).await.unwrap().diagnose().await.unwrap()
@@ -64,9 +65,37 @@ async fn standbys_and_rights_are_told() {
     let viewer = findings(&format!("postgres://viewer@{}/postgres", server.address())).await;
     says(&viewer, "rights", Severity::Unusable, "UPDATE ON fencepost.locks");
     says(&viewer, "standbys", Severity::Ok, "pg_read_all_stats");
+    set(&server, "synchronous_standby_names", "another");
+    says(
+        &findings(&format!("postgres://viewer@{}/postgres", server.address())).await,
+        "standbys",
+        Severity::Unusable,
+        "not connected",
+    );
+    set(&server, "synchronous_standby_names", "s1");
     server.sql("postgres", "ALTER ROLE viewer SET default_transaction_read_only = on");
     let reader = findings(&format!("postgres://viewer@{}/postgres", server.address())).await;
     says(&reader, "rights", Severity::Unusable, "`default_transaction_read_only` is on");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_an_administrator_did_to_the_tables_is_told() {
+    let server = migrated(&["fsync=on"]).await;
+    let (sql, url) = (|text| server.sql("postgres", text), format!("postgres://app@{}/postgres", server.address()));
+    sql(
+        "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA fencepost TO app; GRANT ALL ON ALL TABLES IN SCHEMA fencepost TO app",
+    );
+    sql("ALTER TABLE fencepost.cells SET UNLOGGED");
+    says(&findings(&url).await, "fsync", Severity::Efficiency, "UNLOGGED");
+    sql("ALTER TABLE fencepost.locks ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON fencepost.locks USING (true)");
+    says(&findings(&url).await, "rights", Severity::Risk, "row-level security");
+    // The claim could make the row, and would never find it.
+    granted(&open(&server.url("postgres")).await.unwrap(), &claim("x", TTL)).await;
+    sql("ALTER POLICY p ON fencepost.locks USING (namespace = current_user) WITH CHECK (true)");
+    let error = open(&url).await.unwrap().claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
+    assert!(error.to_string().contains("hides the row"), "{error}");
+    sql("REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA fencepost FROM PUBLIC");
+    says(&findings(&url).await, "rights", Severity::Unusable, "EXECUTE");
 }
 
 #[tokio::test(flavor = "multi_thread")]

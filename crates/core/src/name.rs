@@ -87,9 +87,11 @@ impl Default for Namespace {
 }
 
 fn checked(what: &str, text: &str) -> Result<Arc<str>, Error> {
-    match invisible::end_of(text) {
+    // A file from Windows can begin with one.
+    let mark = text.starts_with('\u{feff}').then(|| "begins with a byte order mark".to_owned());
+    match invisible::end_of(text).or(mark) {
         None => within_limits(what, text),
-        Some(end) => Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, format!("the {what} {end}"))
+        Some(flaw) => Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, format!("the {what} {flaw}"))
             .not_applied()
             .advise("remove this character, because a name with it is a different name")),
     }
@@ -138,7 +140,7 @@ mod tests {
 
     #[test]
     fn c3_names_are_checked_at_the_edge() {
-        for bad in ["", " ", "a ", "a\r", "a\nb", "\0", "a\u{85}", &"x".repeat(513)] {
+        for bad in ["", " ", "a ", "a\r", "a\nb", "\0", "a\u{85}", "\u{feff}a", &"x".repeat(513)] {
             let error = LockName::new(bad).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{bad:?}");
         }

@@ -61,6 +61,10 @@ impl StoreUrl {
             return Err(invalid("the store URL does not begin with a scheme; write it as in `redis://127.0.0.1:6379`"));
         }
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        if let Some(option) = misplaced_option(rest) {
+            let said = format!("the option `{option}` of the store URL would be a part of its host or path");
+            return Err(invalid(said).advise("write `?` before the first option, and `&` before the others"));
+        }
         let (authority, path) = match rest.strip_prefix("//") {
             Some(rest) => rest.find('/').map_or((rest, ""), |slash| rest.split_at(slash)),
             None => ("", rest),
@@ -290,10 +294,11 @@ fn invalid(message: impl Into<String>) -> Error {
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.scheme)?;
-        if !self.hosts.is_empty() {
-            write!(f, "//{}", self.hosts.join(","))?;
+        match self.path.rsplit_once('@') {
+            _ if self.hosts.is_empty() => f.write_str(&self.path),
+            Some((_, behind)) => write!(f, "//…@{behind}"), // the rest may be a login whose password has a slash
+            None => write!(f, "//{}{}", self.hosts.join(","), self.path),
         }
-        f.write_str(&self.path)
     }
 }
 
@@ -303,10 +308,16 @@ impl fmt::Debug for StoreUrl {
     }
 }
 
-/// Whether it is `user:pass` of `user:pass/word@host`. Nobody would hide that as a password.
+/// An option before the `?`. With it, a directory would be another store, and messages would show a password.
+fn misplaced_option(before_options: &str) -> Option<&str> {
+    let mut options = before_options.split(['&', ';']).skip(1).filter_map(|part| Some(part.split_once('=')?.0));
+    options.find(|option| ["fence", "moving_from", "moving_to", "network", "password", "token"].contains(option))
+}
+
+/// Whether it is the `user:pass` of `user:pass/word@host`, which would be taken for a host and its port.
 fn is_half_a_login(authority: &str) -> bool {
     let port = authority.rsplit([',', ']']).next().and_then(|host| host.split_once(':')).map(|(_, port)| port);
-    !authority.contains('@') && port.is_some_and(|port| port.parse::<u16>().is_err())
+    !authority.contains('@') && port.is_some_and(|port| !port.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 #[cfg(test)]
@@ -366,10 +377,24 @@ mod tests {
         for bad in ["hunter2", "re dis://x:hunter2@h", "redis://h?a=hunter2&a=hunter2", "redis://:%ffhunter2@h"] {
             assert!(!StoreUrl::parse(bad).unwrap_err().to_string().contains("hunter2"));
         }
-        for unencoded in ["redis://:hunter/2@h", "redis://bob:hunter?2@h", "mysql://bob:/hunter2@h/db"] {
+        for unencoded in ["redis://:hunter/2@h", "redis://bob:hunter?2@h"] {
             assert!(StoreUrl::parse(unencoded).unwrap_err().to_string().contains("%2F"), "{unencoded}");
         }
-        for sound in ["postgres://h:5432/a@b", "postgres://[::1]/a@b", "postgres://h1:1,h2?user=a@b"] {
+        for unclear in ["mysql://bob:/hunter2@h/db", "mysql://bob:12/hunter2@h/db", "mysql://bob:a@b/hunter2@h/db"] {
+            assert_eq!(StoreUrl::parse(unclear).unwrap().to_string(), "mysql://…@h/db");
+        }
+        for slip in
+            ["file:/locks&moving_to=redis://:hunter2@h", "postgres://h/db;password=hunter2", "redis://h&fence=clock"]
+        {
+            assert!(StoreUrl::parse(slip).unwrap_err().to_string().contains("write `?`"), "{slip}");
+        }
+        for sound in [
+            "file:/a&b=c",
+            "postgres://h:/db?user=a@b",
+            "postgres://h:5432/a@b",
+            "postgres://[::1]/a@b",
+            "postgres://h1:1,h2?user=a@b",
+        ] {
             StoreUrl::parse(sound).unwrap();
         }
         assert!(StoreUrl::parse("redis://h?nope=1").unwrap().finish("timeout").is_err());

@@ -114,6 +114,11 @@ fn entry(line: &str) -> Result<(&str, Access), &'static str> {
         "write" => false,
         _ => return Err("write NAME TOKEN read, or NAME TOKEN write, and perhaps a prefix for names"),
     };
+    // Clients are told their prefix, so it must not be the next line with its token.
+    if rest.contains('\r') || rest.split_whitespace().any(|word| ["read", "write", "#"].contains(&word) && word != rest)
+    {
+        return Err("the prefix seems to contain another line or a comment; give each a line of its own");
+    }
     if token.len() < MIN_TOKEN_BYTES {
         return Err("the token has less than 16 characters; make one with `openssl rand -hex 20`");
     }
@@ -217,6 +222,9 @@ mod tests {
         assert_eq!(token, "0123456789abcdef");
         assert!(access.sees("ci jobs/1") && !access.sees("ci"));
         assert!(entry("ci 0123456789abcdef read").unwrap().1.read_only);
+        for joined in ["ci/admin fedcba9876543210 write", "ci/\radmin", "# the build"] {
+            assert!(entry(&format!("ci 0123456789abcdef write {joined}")).is_err(), "{joined}");
+        }
         for wrong in ["ci", "ci short write", "ci 0123456789abcdef", "ci 0123456789abcdef delete"] {
             assert!(entry(wrong).is_err(), "{wrong}");
         }

@@ -189,7 +189,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
         if !body.is_empty() && !is_json {
             return Err(Problem::new(problem::NOT_JSON, "send JSON with the header `Content-Type: application/json`"));
         }
-        let text: &[u8] = if body.is_empty() { b"{}" } else { &body };
+        let text: &[u8] =
+            if body.is_empty() { b"{}" } else { body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body) };
         // A list of values in the order of the fields would pass for an object.
         if text.trim_ascii_start().first() != Some(&b'{') {
             return Err(Problem::field("", "the body must be a JSON object"));

@@ -361,11 +361,12 @@ impl Acquire {
         let Ok(states) = self.client.store.inspect(Some(lock)).await else { return };
         let Some(state) = states.into_iter().next() else { return };
         busy.ahead = busy.ahead.and(place_in(&state, &claim));
-        // The store may have offered the lock to this claim already.
-        let mut others = state.holders.into_iter().filter(|holder| holder.owner != Some(*claim.owner()));
-        let Some(holder) = others.next() else { return };
-        busy.holder = Some(holder);
-        self.remember_answer(Ok(busy));
+        // Without a holder, the lock is kept for a waiter that is paused. The store may also have offered it to this claim already.
+        let is_free = state.holders.is_empty();
+        busy.holder = state.holders.into_iter().find(|holder| holder.owner != Some(*claim.owner()));
+        if busy.holder.is_some() || is_free {
+            self.remember_answer(Ok(busy));
+        }
     }
 
     fn timed_out<T>(&self, span: Duration) -> Result<Attempt<T>, Error> {

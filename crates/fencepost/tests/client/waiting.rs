@@ -51,3 +51,18 @@ async fn a_waiter_is_not_told_the_place_of_another_task_of_its_client() {
     let Attempt::Busy(busy) = second.await.unwrap().unwrap() else { panic!("it is held") };
     assert_ne!(busy.ahead, Some(0));
 }
+
+#[tokio::test]
+async fn busy_names_no_holder_that_has_left_the_lock_to_a_paused_waiter() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file:{}", directory.path().display());
+    let locks = fencepost::Locks::open(&url).await.unwrap().fenced().unwrap();
+    let mut holder = held(locks.lock("a").acquire().await.unwrap());
+    let mut paused = Box::pin(locks.lock("a").acquire());
+    tokio::time::timeout(Duration::from_millis(100), &mut paused).await.unwrap_err();
+    let (last, _) = tokio::join!(locks.lock("a").wait(Duration::from_secs(1)).acquire(), async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        holder.release().await
+    });
+    assert!(matches!(&last, Ok(fencepost::Attempt::Busy(busy)) if busy.holder.is_none()), "{last:?}");
+}

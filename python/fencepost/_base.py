@@ -362,8 +362,12 @@ def finished(function: Callable[..., object], result: Result) -> Result:
     body = inspect.unwrap(function)
     if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
         is_pending = inspect.isawaitable(result) or isinstance(result, (Iterator, AsyncIterator, *_MANAGERS))
+    elif inspect.isgenerator(result):
+        is_pending = result.gi_code.co_name != "<genexpr>"  # such as `(row.id for row in rows)`, after the work
+    elif inspect.iscoroutinefunction(body):
+        is_pending = inspect.isawaitable(result)
     else:
-        is_pending = inspect.iscoroutine(result) or (inspect.iscoroutinefunction(body) and inspect.isawaitable(result))
+        is_pending = inspect.iscoroutine(result) or inspect.isasyncgen(result)
     if is_pending:
         if inspect.iscoroutine(result):
             result.close()

@@ -22,6 +22,8 @@ def test_a_body_that_would_run_after_the_release_is_refused(redis_locks: fencepo
     with pytest.raises(fencepost.Invalid, match="without the lock"):
         _ = redis_locks.exclusive("work")(lambda: work())()
     with pytest.raises(fencepost.Invalid, match="without the lock"):
+        redis_locks.exclusive("steps")(lambda: steps())()
+    with pytest.raises(fencepost.Invalid, match="without the lock"):
         redis_locks.exclusive()(contextlib.contextmanager(steps))()
     with pytest.raises(fencepost.Invalid, match="has not run"):
         redis_locks.once("steps", steps)

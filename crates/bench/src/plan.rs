@@ -90,7 +90,7 @@ impl FromStr for Work {
 const FAIRNESS_TASKS: usize = 64;
 
 /// A run to come.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Plan {
     /// The store's URL.
     pub url: String,
@@ -119,6 +119,13 @@ pub struct Plan {
     pub accounts: Vec<usize>,
     /// The command `fencepost` for [`Work::Startup`], which is left out without it.
     pub command: Option<PathBuf>,
+}
+
+/// Without the URLs, which can have passwords.
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plan").field("only", &self.only).field("total", &self.total).finish_non_exhaustive()
+    }
 }
 
 impl Plan {

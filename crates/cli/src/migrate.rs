@@ -96,6 +96,9 @@ fn config(global: &Global, print: bool) -> Result<PostgresConfig, Ending> {
         None if print => StoreUrl::parse("postgres://anybody@/")?,
         None => return Err(Ending::usage("name the database with --store postgres://HOST/DATABASE")),
     };
+    if ["moving_to", "moving_from"].iter().any(|option| url.clone().take(option).is_some()) {
+        return Err(Ending::usage("this URL names the two stores of a move; name only the database, by its own URL"));
+    }
     if !SCHEME.names.contains(&url.scheme()) && !SESSION_SCHEME.names.contains(&url.scheme()) {
         let said = format!("a `{}:` store does not need this; use it with postgres:", url.scheme());
         return Err(Ending::usage(said));

@@ -31,8 +31,16 @@ impl Ttl {
     /// # Errors
     /// [`ErrorKind::InvalidInput`] when it lies outside [`Ttl::MIN`] ..= [`Ttl::MAX`].
     pub fn new(ttl: Duration) -> Result<Self, Error> {
+        Self::called("TTL", ttl)
+    }
+
+    /// The same for a time that users know by another name, such as "period".
+    ///
+    /// # Errors
+    /// As for [`new`](Ttl::new).
+    pub fn called(what: &str, ttl: Duration) -> Result<Self, Error> {
         if !(Self::MIN..=Self::MAX).contains(&ttl) {
-            let said = format!("the TTL is {ttl:?}, but must be between 10 ms and 365 days");
+            let said = format!("the {what} is {ttl:?}, but must be between 10 ms and 365 days");
             return Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, said).not_applied());
         }
         let millis = ttl.as_nanos().div_ceil(1_000_000);

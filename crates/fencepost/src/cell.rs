@@ -77,7 +77,7 @@ impl<T> Cell<T> {
     /// # Errors
     /// [`ErrorKind::InvalidInput`] outside the limits of a [`Ttl`].
     pub fn expiring(mut self, after: Duration) -> Result<Self, Error> {
-        self.expires = Expires::After(Ttl::new(after)?);
+        self.expires = Expires::After(Ttl::called("time to keep the value", after)?);
         Ok(self)
     }
 

@@ -327,13 +327,13 @@ impl<P: Purpose> Once<P> {
         options
     }
 
-    /// Why there is no result while another client does the work. The label of its lease has the fingerprint.
-    /// A missing label proves nothing, since a store can leave labels out. The result will tell.
+    /// The label of the holder's lease has the fingerprint. A missing label proves nothing, since a store can leave labels out. The result will tell.
     fn has_other_payload(&self, busy: &Contention) -> bool {
         let theirs = busy.holder.as_ref().and_then(|holder| holder.claimant.label(PAYLOAD));
         self.fingerprint.as_deref().zip(theirs).is_some_and(|(ours, theirs)| ours != theirs)
     }
 
+    /// Why there is no result while another client does the work.
     fn refusal(&self, mut busy: Contention) -> Refusal {
         if self.has_other_payload(&busy) {
             return Refusal::OtherPayload;

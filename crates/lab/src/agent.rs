@@ -14,7 +14,7 @@ mod paced;
 mod recording;
 mod resource_client;
 
-use std::{io::Write, net::SocketAddr};
+use std::{fmt, io::Write, net::SocketAddr};
 
 use fencepost_core::clock::{BootClock, Clock};
 use fencepost_history::{Event, Holding, What};
@@ -101,7 +101,7 @@ pub enum Message {
 pub type Said = Message;
 
 /// The configuration of a client process.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Role {
     /// Its name in the history.
     pub name: String,
@@ -112,6 +112,13 @@ pub struct Role {
     /// The speed of its clock, in percent.
     #[serde(default = "Role::right_pace")]
     pub pace: u32,
+}
+
+/// Without the URL, which can have a password.
+impl fmt::Debug for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Role").field("name", &self.name).field("client", &self.client).finish_non_exhaustive()
+    }
 }
 
 impl Role {

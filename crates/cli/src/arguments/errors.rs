@@ -66,7 +66,7 @@ fn meant(error: &clap::Error) -> Option<String> {
         "lock" | "exec" | "take" => "`run` holds a lock for a command, and `acquire` for a script",
         "unlock" => "`release` ends a lock of your own, and `break` that of another holder",
         url if url.contains("://") => "name the store with `--store`",
-        owner if owner.trim().parse::<Owner>().is_ok() => "write `--owner` before an owner value",
+        owner if has_owner_value(owner) => "write `--owner` before an owner value",
         // Without `--`, the flag may belong to the command.
         _ if !std::env::args_os().any(|argument| argument == "--") => return None,
         "--timeout" | "-w" => "`--wait` limits the time to get the lock, and `--max-hold` the time to hold it",
@@ -92,9 +92,14 @@ fn without_secrets(error: &clap::Error) -> String {
     let wrong = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue].map(part);
     wrong.iter().fold(text, |text, argument| match argument {
         url if url.contains("://") => text.replace(url, "URL"),
-        owner if owner.trim().parse::<Owner>().is_ok() => text.replace(owner, "OWNER"),
+        owner if has_owner_value(owner) => text.replace(owner, "OWNER"),
         _ => text,
     })
+}
+
+/// `FENCEPOST_OWNER` has several, if the command has several locks.
+fn has_owner_value(argument: &str) -> bool {
+    argument.split(|c: char| !c.is_ascii_hexdigit()).any(|word| word.parse::<Owner>().is_ok())
 }
 
 /// The verb whose usage an error shows.

@@ -69,8 +69,11 @@ pub(super) fn play(global: &Global, verb: &Run) -> Result<Ending, Ending> {
     if global.json {
         listing::print_json(&report::summary(&done)).or_fail()?;
     }
-    ending(&done).or_fail()?;
-    printed.map(|()| ending(&done))
+    let ending = ending(&done);
+    if ending.exit_code == 0 {
+        printed?;
+    }
+    Ok(ending)
 }
 
 fn plan(global: &Global, verb: &Run) -> Result<Plan, Ending> {

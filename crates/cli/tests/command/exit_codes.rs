@@ -113,6 +113,7 @@ fn a_secret_in_the_wrong_place_is_not_repeated() {
     let (world, owner, url) = (World::new(), "5e".repeat(20), "redis://:5e5e5e@127.0.0.1:1");
     for (slip, right) in [
         (&["release", "a", &owner][..], "write `--owner`"),
+        (&["release", "a", &format!("{owner}\n{owner}")], "write `--owner`"),
         (&[url, "ls"], "`--store`"),
         (&["ls", url], "`--store`"),
         (&["run", "a", "--ttl", url, "--", "true"], "--ttl"),

@@ -22,8 +22,8 @@ impl Step {
     }
 }
 
-/// The options that can say where a store is.
-const PLACE: [&str; 6] = ["db", "dbname", "host", "port", "service", "socket"];
+/// The options that can say where a store is. One that only one URL has may repeat the default.
+const PLACE: [&str; 7] = ["db", "dbname", "host", "port", "schema", "service", "socket"];
 
 /// Removes the other store from the URL of a client that moves, and returns it.
 ///
@@ -37,7 +37,10 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
     let other = StoreUrl::parse(&other)?;
     let shares_host = url.hosts().iter().any(|host| other.hosts().contains(host)) || url.hosts() == other.hosts();
     let same_path = url.path().trim_end_matches('/') == other.path().trim_end_matches('/');
-    let same_options = PLACE.iter().all(|option| url.clone().take(option) == other.clone().take(option));
+    let same_options = PLACE
+        .iter()
+        .filter_map(|option| url.clone().take(option).zip(other.clone().take(option)))
+        .all(|(one, two)| one == two);
     let is_redlock = url.scheme().starts_with("redlock");
     if url.scheme() == other.scheme() && same_path && shares_host && (same_options || is_redlock) {
         return Err(if is_redlock {
@@ -98,5 +101,6 @@ mod tests {
         other_of("postgres:///shop?host=a&moving_to=postgres:///shop?host=b").unwrap();
         other_of("redis://h?db=1&moving_to=redis://h?db=2").unwrap();
         other_of("redis://h?db=1&timeout=1s&moving_to=redis://h?db=1").unwrap_err();
+        other_of("redis://h?db=0&moving_to=redis://h").unwrap_err();
     }
 }

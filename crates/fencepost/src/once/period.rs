@@ -76,7 +76,7 @@ pub struct Turn {
 impl OncePer {
     pub(crate) fn new(client: Arc<Client>, name: &str, period: Duration) -> Result<Self, Error> {
         let cell = Cell::new(client.clone(), "period", &LockName::new(name)?)?.expiring(period)?;
-        Ok(Self { client, cell, period: Ttl::new(period)?.get() })
+        Ok(Self { client, cell, period: Ttl::called("period", period)?.get() })
     }
 
     /// The period.

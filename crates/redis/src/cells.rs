@@ -57,7 +57,6 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
     let Value::Array(parts) = &reply.value else { return Err(failure::unexpected_answer()) };
     match &parts[..] {
         [Value::BulkString(done), Value::BulkString(version)] if done == b"done" => {
-            // A repeated removal finds no cell, and so no version.
             Ok(Changed::Done(number(version).ok_or_else(failure::unexpected_answer)?))
         }
         [Value::BulkString(conflict), cell, left] if conflict == b"conflict" => {

@@ -74,6 +74,8 @@ pub async fn a_repeated_change_answers_as_the_first(site: &dyn Site) -> Verdict 
     let (a, b) = (store(site).await, store(site).await);
     let (a, b) = (cells(&a)?, cells(&b)?);
     let first = change(None, *b"one");
+    let removal_of_nothing = Change { value: None, ..change(None, []) };
+    assert!(matches!(a.change(&removal_of_nothing).await.expect("an answer"), Changed::Done(_)));
     let cell = done(a, &first).await;
     assert_eq!(b.change(&first).await.expect("an answer"), Changed::Done(cell.version));
     assert!(matches!(b.change(&change(None, *b"two")).await, Ok(Changed::Conflict(Some(found))) if found == cell));

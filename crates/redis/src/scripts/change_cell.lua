@@ -33,6 +33,7 @@ if version ~= expected then
 end
 if how == 'remove' then
   redis.call('DEL', CELL)
+  if not cell then version = '0' end
 else
   local next = math.max(now_us, cell and tonumber(version) + 1 or 0)
   version = string.format('%016.0f', next)

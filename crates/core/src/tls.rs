@@ -49,11 +49,11 @@ pub fn client(authorities: RootCertStore, identity: Option<&(PathBuf, PathBuf)>)
     let Some((cert, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let chain = certificates("cert", cert)?;
     // Without its source, which can quote a line of the key.
-    let key =
-        PrivateKeyDer::from_pem_slice(&read("key", key)?).map_err(|_| unusable("key", key, "contains no PEM key"))?;
+    let key = PrivateKeyDer::from_pem_slice(&read("key", key)?)
+        .map_err(|_| unusable("key", key, "contains no PEM key without a passphrase"))?;
     builder.with_client_auth_cert(chain, key).map_err(|source| {
-        let advice =
-            certificate_advice(&source.to_string()).unwrap_or("name a certificate and the key that belongs to it");
+        let advice = certificate_advice(&source.to_string())
+            .unwrap_or("name a certificate and the key that belongs to it: RSA, P-256, P-384 or Ed25519");
         invalid("the certificate and key from `cert` and `key` cannot be used").advise(advice).caused_by(source)
     })
 }

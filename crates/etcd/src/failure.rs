@@ -216,7 +216,7 @@ pub(crate) fn answered_first(status: &Status, address: &str, tls: bool) -> Failu
     let said = format!("{address} closed the connection without an answer");
     let failure = Failure::new(ErrorKind::Unavailable, failure.applied, said).because(failure.cause);
     failure.advise(if tls {
-        "wait if the server is starting; if it requires a client certificate, add `cert` and `key`"
+        "wait if the server is starting; if it requires a client certificate, name one that has not expired with `cert` and `key`"
     } else {
         "wait if the server is starting; otherwise check the port (2379 by default), and write `etcds:` for a \
          server with TLS"

@@ -52,12 +52,20 @@ pub(crate) struct Sentinels {
     master: RedisConfig,
     /// Moves the connection to each new master.
     watch: Mutex<Option<Watch>>,
+    /// The master of the last connection, with the certificates that it had.
+    last_master: Mutex<Option<Arc<Server>>>,
 }
 
 impl Sentinels {
     pub(crate) fn new(config: &SentinelConfig) -> Result<Self, Error> {
         let sentinels = config.sentinels.iter().map(Sentinel::new).collect::<Result<_, _>>()?;
-        Ok(Self { service: config.service.clone(), sentinels, master: config.master.clone(), watch: Mutex::default() })
+        Ok(Self {
+            service: config.service.clone(),
+            sentinels,
+            master: config.master.clone(),
+            watch: Mutex::default(),
+            last_master: Mutex::default(),
+        })
     }
 
     /// Moves `connection` to each new master from now on.
@@ -99,8 +107,11 @@ impl Sentinels {
         settings: &AsyncConnectionConfig,
     ) -> Result<(MultiplexedConnection, Arc<Server>), Failure> {
         let at = self.master.at(&report.host, report.port);
-        // Opening the store read the certificates. A file that is gone since then is a failure to connect.
-        let server = Server::new(&at).map_err(|error| Failure::unavailable(error.to_string()))?;
+        // Opening the store read the certificates. Since then, a file may have gone, or have been renewed before the others.
+        let server = Server::new(&at).map(Arc::new).or_else(|error| {
+            let last = self.last_master.lock().clone().filter(|last| last.address == at.address());
+            last.ok_or_else(|| Failure::unavailable(error.to_string()))
+        })?;
         let mut connection = server.connect(settings).await?;
         let mut questions = pipe();
         questions.cmd("ROLE").cmd("INFO").arg("replication").ignore_errors();
@@ -134,7 +145,8 @@ impl Sentinels {
         if let Some(finding) = replication.and_then(|info| info::grants_without_replicas(&info)) {
             tracing::warn!(master = %server.address, service = %self.service, "{finding}");
         }
-        Ok((connection, Arc::new(server)))
+        *self.last_master.lock() = Some(server.clone());
+        Ok((connection, server))
     }
 
     /// Why there is no connection: what each sentinel answered, or how each master that they named failed.
@@ -150,10 +162,13 @@ impl Sentinels {
             // If one of them is merely out of reach, a later try can help.
             let kind = kinds().find(|kind| *kind == ErrorKind::Unavailable).or_else(|| kinds().next());
             let failure = Failure::new(kind.unwrap_or(ErrorKind::Unavailable), Applied::No, said);
-            return if failure.kind == ErrorKind::Misconfigured {
-                failure.advise("write redis+sentinel://SENTINEL,…/SERVICE, with the name from `sentinel monitor`")
-            } else {
-                failure
+            let mut refusals = reports.iter().filter_map(|(_, report)| report.as_ref().err());
+            return match refusals.find(|refusal| refusal.kind == failure.kind && refusal.advice().is_some()) {
+                _ if failure.kind != ErrorKind::Misconfigured => failure,
+                Some(refusal) => failure.advise_as(refusal),
+                None => {
+                    failure.advise("write redis+sentinel://SENTINEL,…/SERVICE, with the name from `sentinel monitor`")
+                }
             };
         }
         let kind = tried[0].kind;

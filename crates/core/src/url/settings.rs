@@ -127,13 +127,14 @@ pub fn exactly_one(what: &str, a: Option<String>, b: Option<String>) -> Result<O
     }
 }
 
-/// Reads a file that an option names.
+/// Reads a file that an option names, without the byte order mark that editors on Windows begin it with.
 ///
 /// # Errors
 /// [`ErrorKind::InvalidInput`] when it cannot be read.
 pub fn read(option: &str, path: &Path) -> Result<Vec<u8>, Error> {
     let said = || format!("cannot read the file {} that the URL option `{option}` names", path.display());
-    std::fs::read(path).map_err(|source| invalid(said()).caused_by(source))
+    let bytes = std::fs::read(path).map_err(|source| invalid(said()).caused_by(source))?;
+    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
 }
 
 /// Reads a password from the file that an option names, without line breaks at its end.
@@ -194,6 +195,8 @@ pub fn certificate_advice(refusal: &str) -> Option<&'static str> {
             "not valid for name",
             "write a name into the URL that the certificate has, or add this one to its `subjectAltName`",
         ),
+        ("CertificateExpired", "the client's certificate has expired; renew the file that `cert` names"),
+        ("certificate expired", "renew the server's certificate, or correct this host's clock"),
     ];
     reasons.into_iter().find(|(reason, _)| refusal.contains(reason)).map(|(_, advice)| advice)
 }

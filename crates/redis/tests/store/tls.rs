@@ -86,7 +86,7 @@ async fn tls_with_an_authority_of_our_own_and_a_client_certificate() {
     let key = std::fs::read_to_string(files.at("client.key")).unwrap();
     std::fs::write(files.at("client.key"), key.replace('\n', " ") + "\n").unwrap();
     let damaged = open(&full).await.unwrap_err().to_string();
-    assert!(damaged.ends_with("contains no PEM key"), "{damaged}");
+    assert!(damaged.ends_with("contains no PEM key without a passphrase"), "{damaged}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,7 +172,7 @@ async fn tls_with_a_certificate_that_signed_itself() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_to_sentinels_and_to_the_master_that_they_name() {
     let files = Certificates::make();
-    let (_master, port) = files.server(&[]);
+    let (master, port) = files.server(&[]);
     let at = free_port();
     let lines = files.settings(at).into_iter().map(|(name, value)| format!("{name} {value}\n"));
     let lines = lines.chain(["tls-replication yes\n".to_owned()]).collect::<String>();
@@ -181,6 +181,13 @@ async fn tls_to_sentinels_and_to_the_master_that_they_name() {
     let full = format!("{url}?{}", files.options());
     serves(sentinel::open(&full).await.unwrap(), sentinel::open(&full).await.unwrap(), &["x"]).await;
     refused(sentinel::open(&format!("{url}?ca={}", files.at("ca.pem"))), "no certificate").await;
+    let (other, store) = (Certificates::make(), sentinel::open(&full).await.unwrap());
+    let distrusted = sentinel::open(&format!("{url}?{}", other.options())).await.unwrap_err();
+    assert!(distrusted.to_string().contains("with `ca`"), "{distrusted}");
+    // Half of a renewal: the key does not fit the certificate.
+    std::fs::copy(other.at("client.key"), files.at("client.key")).unwrap();
+    master.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    answers_again(&store).await;
 }
 
 /// Every node is reached by TLS, also the one that only the other one names.

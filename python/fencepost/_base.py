@@ -104,9 +104,6 @@ class BaseLease:
     def _entered(self) -> None:
         if self._released:
             raise Lost("the lease was released; acquire the lock again", lock=self.name)
-        if (loss := self._loss()) is not None:
-            self._native.abandon()  # the client may still hold others of several locks
-            raise loss
 
     def _left(self, loss: Lost | None, released: bool, error: BaseException | None) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
@@ -282,6 +279,8 @@ class BaseLocks(Generic[Request]):
     ) -> Request:
         """Ask for `permits` of the `limit` permits that the semaphore `name` has."""
         chosen = options(ttl, wait, max_hold, labels)
+        if not (0 <= limit < 2**32 and 0 <= permits < 2**32):
+            raise Invalid(f"a semaphore cannot give {permits} of {limit} permits")
         return self._request(lambda: self._client.permits(name, limit, permits, chosen))
 
     def several(
@@ -339,6 +338,10 @@ def lock_name(name: str | None, function: Callable[..., object]) -> str:
         raise Invalid(
             f"{name_of(function)} is a generator, which would run without the lock; take the lock in its body"
         )
+    if isinstance(function, (classmethod, staticmethod)):
+        raise Invalid(f"write `@{type(function).__name__}` above this decorator")
+    if not name and not hasattr(function, "__qualname__"):
+        raise Invalid(f"{type(function).__name__} objects have no name of their own; give the lock a name")
     if not name and getattr(function, "__name__", None) == "<lambda>":
         raise Invalid("all lambdas would share one lock; give the lock a name")
     return name or name_of(function)
@@ -363,7 +366,7 @@ def finished(function: Callable[..., object], result: Result) -> Result:
     if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
         is_pending = inspect.isawaitable(result) or isinstance(result, (Iterator, AsyncIterator, *_MANAGERS))
     elif inspect.isgenerator(result):
-        is_pending = result.gi_code.co_name != "<genexpr>"  # such as `(row.id for row in rows)`, after the work
+        is_pending = getattr(body, "__name__", None) == "<lambda>"  # a `def` may have done its work before
     elif inspect.iscoroutinefunction(body):
         is_pending = inspect.isawaitable(result)
     else:

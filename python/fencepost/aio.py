@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import inspect
 import json
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 from weakref import WeakKeyDictionary, ref
 
 from fencepost import _native
@@ -77,6 +78,8 @@ class Lease(BaseLease):
 
     async def __aenter__(self) -> Lease:
         self._entered()
+        if self._loss() is not None:
+            await self.__aexit__(None, None, None)  # raises `Lost`
         return self
 
     async def __aexit__(
@@ -122,7 +125,8 @@ class Loss:
 class Lock:
     """A request for a lock: use it in a `async with` statement, or await `acquire`.
 
-    Several tasks can use one request. Each entry takes a lease of its own.
+    Several tasks can use one request. Each entry takes a lease of its own. In an asynchronous generator, write
+    `async with await request.acquire():`.
     """
 
     def __init__(self, begin: Callable[[], _native.Call]) -> None:
@@ -130,7 +134,10 @@ class Lock:
         self._entries: Entries[Lease] = Entries()
 
     async def acquire(self) -> Lease:
-        """Take the lock. Raise `Busy` if another client holds it until the waiting time ends."""
+        """Take the lock. Raise `Busy` if another client holds it until the waiting time ends.
+
+        Keep the lease: the client releases the lock as soon as nothing refers to it.
+        """
         return Lease(await run(self._begin()))
 
     async def __aenter__(self) -> Lease:
@@ -145,6 +152,18 @@ class Lock:
         async with contextlib.AsyncExitStack() as ends:
             for lease in self._entries.pop(asyncio.current_task()):
                 ends.push_async_callback(lease.__aexit__, kind, error, at)
+
+
+async def _turn(claim: _native.Call) -> _native.Turn | None:
+    """Take the turn of a period. A task that is cancelled meanwhile has done no work, and gives it back."""
+    claiming: asyncio.Future[_native.Turn | None] = asyncio.ensure_future(run(claim))
+    try:
+        return await asyncio.shield(claiming)
+    except asyncio.CancelledError:
+        with logging_errors():
+            if turn := await claiming:
+                await run(turn.give_back())
+        raise
 
 
 class Election(BaseElection[Lock]):
@@ -232,7 +251,9 @@ class Locks(BaseLocks[Lock]):
             kept: Result = json.loads(begun)
             return kept
         try:
-            result = await work()
+            # A plain function has done its work by now, so it must not count as failed.
+            pending = work()
+            result = await pending if inspect.isawaitable(pending) else cast("Result", pending)
         except BaseException:
             await run(begun.leave())
             raise
@@ -266,7 +287,7 @@ class Locks(BaseLocks[Lock]):
                 except Busy:
                     return None
                 async with lease:
-                    turn = await run(_native.once_per(self._client, title, period))
+                    turn = await _turn(_native.once_per(self._client, title, period))
                     if turn is None:
                         return None
                     try:

@@ -68,14 +68,16 @@ class Lease(BaseLease):
 
     def __enter__(self) -> Lease:
         self._entered()
+        if self._loss() is not None:
+            self.__exit__(None, None, None)  # raises `Lost`
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
         if self._released:
             return
-        loss, released = self._loss(), True
         try:
+            loss, released = self._loss(), True
             if loss is None:
                 with logging_errors(Unavailable if error is None else Error):
                     released = self.release()
@@ -120,7 +122,10 @@ class Lock:
         self._entries: Entries[Lease] = Entries()
 
     def acquire(self) -> Lease:
-        """Take the lock. Raise `Busy` if another client holds it until the waiting time ends."""
+        """Take the lock. Raise `Busy` if another client holds it until the waiting time ends.
+
+        Keep the lease: the client releases the lock as soon as nothing refers to it.
+        """
         return Lease(run(self._begin()))
 
     def __enter__(self) -> Lease:
@@ -130,8 +135,12 @@ class Lock:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
+        leases = self._entries.pop(threading.get_ident())
+        if len(leases) == 1:
+            # After an interrupt in here, an `ExitStack` keeps the lease until the garbage collector runs.
+            return leases[0].__exit__(kind, error, at)
         with contextlib.ExitStack() as ends:
-            for lease in self._entries.pop(threading.get_ident()):
+            for lease in leases:
                 ends.callback(lease.__exit__, kind, error, at)
 
 
@@ -302,7 +311,7 @@ class Locks(BaseLocks[Lock]):
 
             @functools.wraps(function)
             def run_alone(*args: Given.args, **given: Given.kwargs) -> Result:
-                with lock:
+                with lock.acquire():  # after an interrupt at a bad moment, `with lock` would keep the lease for ever
                     return finished(function, function(*args, **given))
 
             return note_lock(self._client, title, run_alone)

@@ -101,7 +101,7 @@ impl Call {
     }
 }
 
-/// From here on, only this thread gets answers. The others are daemons that Python does not let run any more.
+/// From here on, only this thread gets answers. The others are daemons that Python is about to stop.
 pub(crate) fn process_ends() {
     ENDING_THREAD.get_or_init(|| thread::current().id());
 }

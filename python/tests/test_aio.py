@@ -184,3 +184,34 @@ def test_c1_a_task_of_a_closed_loop_keeps_no_lock() -> None:
     holder.release()
     locks.lock("a", wait=10).acquire().release()
     assert not task.done()  # the program still has it
+
+
+def test_work_that_is_no_coroutine_is_done_once_too(redis_locks: fencepost.Locks) -> None:
+    runs: list[int] = []
+
+    async def twice() -> None:
+        for _ in range(2):
+            await redis_locks.aio.once("pay", lambda: runs.append(1))  # type: ignore[arg-type, return-value]
+
+    asyncio.run(twice())
+    assert runs == [1]
+
+
+def test_a_call_that_is_cancelled_before_its_work_leaves_the_period(redis_locks: fencepost.Locks) -> None:
+    async def cancel_after(steps: int) -> None:
+        runs = []
+
+        @redis_locks.aio.once_per("1h", f"job {steps}")
+        async def job() -> None:
+            runs.append(1)
+
+        task = asyncio.ensure_future(job())
+        await asyncio.sleep(steps * 0.0002)
+        task.cancel()
+        await asyncio.wait([task])
+        await (await redis_locks.aio.lock(f"job {steps}", wait=10).acquire()).release()
+        await job()
+        assert runs == [1]
+
+    for steps in range(30):
+        asyncio.run(cancel_after(steps))

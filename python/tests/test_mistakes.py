@@ -35,6 +35,10 @@ def test_names_that_would_lock_something_else_are_refused(redis_locks: fencepost
         redis_locks.several("stock")
     with pytest.raises(fencepost.Invalid, match="lambda"):
         redis_locks.once_per("1h")(lambda: None)
+    with pytest.raises(fencepost.Invalid, match="give the lock a name"):
+        redis_locks.exclusive()(functools.partial(print))
+    with pytest.raises(fencepost.Invalid, match="above this decorator"):
+        redis_locks.once_per("1h")(staticmethod(print))
     with pytest.raises(fencepost.Invalid, match="parentheses"):
         redis_locks.exclusive(print)  # type: ignore[arg-type]
 

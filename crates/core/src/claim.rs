@@ -317,7 +317,7 @@ impl fmt::Display for LossReason {
             LossReason::TakenOver => "another client holds the lock now",
             LossReason::SessionExpired => "the client's session in the store has ended",
             LossReason::Deleted => "somebody broke the lock, or its record in the store is gone",
-            LossReason::Closed => "this program closed its client",
+            LossReason::Closed => "this program has released the lock, or closed its client",
             LossReason::HeldTooLong => "the maximum hold time is over",
         })
     }

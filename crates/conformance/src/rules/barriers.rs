@@ -136,7 +136,8 @@ pub async fn a_shorter_period_counts_at_once(site: &dyn Site) -> Verdict {
     let (began, short) = (now(), ms(500));
     assert!(is_due(LONG * 100).await);
     assert!(!is_due(LONG).await, "that one has not passed either");
-    eventually(SOON, "the work is due", async || is_due(short).await).await;
+    // The client adds a second, and Deno KV knows its server's time only within two.
+    eventually(SOON * 2, "the work is due", async || is_due(short).await).await;
     assert!(now().since(began) >= short, "not before the shorter period has passed");
     Ok(())
 }

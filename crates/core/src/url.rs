@@ -99,12 +99,11 @@ impl StoreUrl {
 
     /// Whether a secret stands in the URL itself, and not in a file that it names.
     fn holds_secret(&self) -> bool {
-        let secret = |option: &str| SECRET.iter().any(|part| option.contains(part)) && !option.ends_with("file");
         let in_a_login = self.login.password.is_some() || self.logins.iter().any(|login| login.password.is_some());
         // An option can name another store.
         let in_url = |value: &str| Self::parse(value).is_ok_and(|url| url.holds_secret());
         let mut options = self.options.iter();
-        in_a_login || options.any(|(option, value)| secret(&option.to_ascii_lowercase()) || in_url(value))
+        in_a_login || options.any(|(option, value)| is_secret(option) || in_url(value))
     }
 
     /// The scheme, in lower case.
@@ -310,8 +309,17 @@ impl fmt::Debug for StoreUrl {
 
 /// An option before the `?`. With it, a directory would be another store, and messages would show a password.
 fn misplaced_option(before_options: &str) -> Option<&str> {
-    let mut options = before_options.split(['&', ';']).skip(1).filter_map(|part| Some(part.split_once('=')?.0));
-    options.find(|option| ["fence", "moving_from", "moving_to", "network", "password", "token"].contains(option))
+    // A password can contain all this.
+    let login = before_options.strip_prefix("//").and_then(|rest| rest.split('/').next()?.rfind('@'));
+    let parts = before_options[login.map_or(0, |at| at + "//".len())..].split(['&', ';']).skip(1);
+    let mut options = parts.filter_map(|part| Some(part.split_once('=')?.0));
+    options.find(|option| ["fence", "moving_from", "moving_to", "network"].contains(option) || is_secret(option))
+}
+
+/// Whether the value of an option is a secret, and not the name of a file with one.
+fn is_secret(option: &str) -> bool {
+    let option = option.to_ascii_lowercase();
+    SECRET.iter().any(|part| option.contains(part)) && !option.ends_with("file")
 }
 
 /// Whether it is the `user:pass` of `user:pass/word@host`, which would be taken for a host and its port.
@@ -384,12 +392,13 @@ mod tests {
             assert_eq!(StoreUrl::parse(unclear).unwrap().to_string(), "mysql://…@h/db");
         }
         for slip in
-            ["file:/locks&moving_to=redis://:hunter2@h", "postgres://h/db;password=hunter2", "redis://h&fence=clock"]
+            ["file:/locks&moving_to=redis://:hunter2@h", "postgres://h/db;sslPassword=hunter2", "redis://h&fence=clock"]
         {
             assert!(StoreUrl::parse(slip).unwrap_err().to_string().contains("write `?`"), "{slip}");
         }
         for sound in [
             "file:/a&b=c",
+            "redis://:a&token=b@h",
             "postgres://h:/db?user=a@b",
             "postgres://h:5432/a@b",
             "postgres://[::1]/a@b",

@@ -107,7 +107,7 @@ impl Connection {
         let session = self.session().await?;
         match self.send_on(&session, text, delivery).await {
             Err(missing) if missing.cause == Cause::NoTable && text.contains(" fencepost_") => {
-                // This one is made last. If it is there, an administrator has renamed the other, with locks that are held.
+                // `fencepost_cells` is created last. If it exists, `fencepost_locks` was renamed, perhaps with locks that are held.
                 let last = self.send_on(&session, "SELECT 1 FROM fencepost_cells LIMIT 0", Delivery::Repeatable).await;
                 if last.is_err_and(|failure| failure.cause == Cause::NoTable) {
                     for table in TABLES.split_terminator(";\n") {

@@ -114,9 +114,9 @@ fn entry(line: &str) -> Result<(&str, Access), &'static str> {
         "write" => false,
         _ => return Err("write NAME TOKEN read, or NAME TOKEN write, and perhaps a prefix for names"),
     };
+    let is_no_name = |word| ["read", "write", "#"].contains(&word);
     // Clients are told their prefix, so it must not be the next line with its token.
-    if rest.contains('\r') || rest.split_whitespace().any(|word| ["read", "write", "#"].contains(&word) && word != rest)
-    {
+    if rest.contains('\r') || rest.contains(char::is_whitespace) && rest.split_whitespace().any(is_no_name) {
         return Err("the prefix seems to contain another line or a comment; give each a line of its own");
     }
     if token.len() < MIN_TOKEN_BYTES {

@@ -99,7 +99,8 @@ pub(crate) async fn begin(
     let labels = peer.labels(begin.client.as_deref(), access)?;
     let keep_for = begin.keep_for.map(Duration::from);
     if let Some(span) = keep_for {
-        fencepost::Ttl::new(span).map_err(|error| Problem::field("keep_for", error.to_string()))?;
+        fencepost::Ttl::called("time to keep the result", span)
+            .map_err(|error| Problem::field("keep_for", error.to_string()))?;
     }
     let wait = begin.wait.map_or(Wait::Once, |span| Wait::from(Duration::from(span)));
     let once = app.locks.once(key.as_str()).ttl(ttl).wait(wait);

@@ -43,7 +43,7 @@ pub(crate) struct Run {
     /// timer of 15 minutes. The period begins when the command starts, by the store's clock. If the command is not due,
     /// `fencepost` returns the exit code of --busy-code. With `--wait 0s` it also does if another host is running it. It then
     /// prints a message only on a terminal or with --verbose, so that cron sends no mail.
-    #[arg(long, value_name = "PERIOD", value_parser = ttl, conflicts_with_all = ["shared", "permits"])]
+    #[arg(long, value_name = "PERIOD", value_parser = super::values::period, conflicts_with_all = ["shared", "permits"])]
     pub(crate) once_per: Option<Ttl>,
     /// With --once-per: if the command fails or is ended, the next call runs it again
     #[arg(long, requires = "once_per")]

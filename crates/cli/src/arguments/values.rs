@@ -41,6 +41,10 @@ pub(super) fn ttl(text: &str) -> Result<Ttl, String> {
     Ttl::new(span(text)?).map_err(|error| error.to_string())
 }
 
+pub(super) fn period(text: &str) -> Result<Ttl, String> {
+    Ttl::called("period", span(text)?).map_err(|error| error.to_string())
+}
+
 pub(super) fn retention(text: &str) -> Result<Ttl, String> {
     Ttl::new(span(text)?).map_err(|_| "a result can be kept for 10 ms to 365 days".into())
 }

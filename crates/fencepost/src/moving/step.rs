@@ -22,8 +22,16 @@ impl Step {
     }
 }
 
-/// The options that can say where a store is. One that only one URL has may repeat the default.
-const PLACE: [&str; 7] = ["db", "dbname", "host", "port", "schema", "service", "socket"];
+/// The options that can say where a store is, with their defaults where the environment has no say in them.
+const PLACE: [(&str, Option<&str>); 7] = [
+    ("db", Some("0")),
+    ("schema", Some("fencepost")),
+    ("dbname", None),
+    ("host", None),
+    ("port", None),
+    ("service", None),
+    ("socket", None),
+];
 
 /// Removes the other store from the URL of a client that moves, and returns it.
 ///
@@ -37,17 +45,18 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
     let other = StoreUrl::parse(&other)?;
     let shares_host = url.hosts().iter().any(|host| other.hosts().contains(host)) || url.hosts() == other.hosts();
     let same_path = url.path().trim_end_matches('/') == other.path().trim_end_matches('/');
-    let same_options = PLACE
-        .iter()
-        .filter_map(|option| url.clone().take(option).zip(other.clone().take(option)))
-        .all(|(one, two)| one == two);
+    let same_options = PLACE.iter().all(|(option, default)| {
+        let of = |url: &StoreUrl| url.clone().take(option).or(default.map(str::to_owned));
+        of(url).zip(of(&other)).is_none_or(|(one, two)| one == two)
+    });
     let is_redlock = url.scheme().starts_with("redlock");
     if url.scheme() == other.scheme() && same_path && shares_host && (same_options || is_redlock) {
         return Err(if is_redlock {
             invalid("the old and the new Redlock have a server in common, so they cannot be two stores")
                 .advise("add or replace one server at a time, as docs/stores/redlock.md says")
         } else {
-            invalid("the URL names the same store as old and as new").advise("name two different stores")
+            invalid("the URL names the same store as old and as new")
+                .advise("name two different stores; write an option in which they differ into both URLs")
         });
     }
     Ok(Some((step, other)))
@@ -99,7 +108,7 @@ mod tests {
     fn an_option_can_tell_two_stores_apart() {
         let other_of = |url| take_other(&mut StoreUrl::parse(url).unwrap());
         other_of("postgres:///shop?host=a&moving_to=postgres:///shop?host=b").unwrap();
-        other_of("redis://h?db=1&moving_to=redis://h?db=2").unwrap();
+        other_of("redis://h?moving_to=redis://h?db=2").unwrap();
         other_of("redis://h?db=1&timeout=1s&moving_to=redis://h?db=1").unwrap_err();
         other_of("redis://h?db=0&moving_to=redis://h").unwrap_err();
     }

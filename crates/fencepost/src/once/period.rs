@@ -75,8 +75,9 @@ pub struct Turn {
 
 impl OncePer {
     pub(crate) fn new(client: Arc<Client>, name: &str, period: Duration) -> Result<Self, Error> {
+        let period = Ttl::called("period", period)?.get();
         let cell = Cell::new(client.clone(), "period", &LockName::new(name)?)?.expiring(period)?;
-        Ok(Self { client, cell, period: Ttl::called("period", period)?.get() })
+        Ok(Self { client, cell, period })
     }
 
     /// The period.

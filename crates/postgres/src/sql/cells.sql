@@ -22,9 +22,12 @@ BEGIN
     IF NOT EXISTS (SELECT FROM fencepost.state WHERE started = pg_postmaster_start_time() AND table_oid = tableoid) THEN
         PERFORM fencepost.find_epoch();
     END IF;
-    LOOP
+    FOR inserts IN 0 .. 100 LOOP
         SELECT * INTO c FROM fencepost.cells AS k WHERE k.namespace = a_namespace AND k.key = a_key FOR NO KEY UPDATE;
         EXIT WHEN FOUND OR a_expected IS NOT NULL;
+        IF inserts = 100 THEN
+            RAISE insufficient_privilege USING MESSAGE = 'a policy of row-level security hides the row of this cell';
+        END IF;
         -- Without a version yet. It gets one below, by a statement that sees the floor left by a deletion just before.
         INSERT INTO fencepost.cells (namespace, key, version, writer) VALUES (a_namespace, a_key, 0, a_by)
         ON CONFLICT DO NOTHING;

@@ -15,8 +15,10 @@
 WITH streams AS (
     SELECT r.pid, r.application_name, r.state, COALESCE(
         r.sync_state OPERATOR(pg_catalog.=) ANY (ARRAY['sync', 'quorum']::pg_catalog.text[]),
-        pg_catalog.strpos(s.names, '*') OPERATOR(pg_catalog.>) 0
-            OR pg_catalog.strpos(s.names, pg_catalog.lower(r.application_name)) OPERATOR(pg_catalog.>) 0
+        pg_catalog.strpos(s.names, '*') OPERATOR(pg_catalog.>) 0 OR pg_catalog.strpos(
+            pg_catalog.concat(' ', pg_catalog.translate(s.names, ',()"', '    '), ' '),
+            pg_catalog.concat(' ', pg_catalog.lower(r.application_name), ' ')
+        ) OPERATOR(pg_catalog.>) 0
     ) AS awaited
     FROM pg_catalog.pg_stat_replication AS r, pg_catalog.lower(pg_catalog.current_setting('synchronous_standby_names')) AS s (names)
 ), tables AS (

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fencepost_core::{
+    cells::{Cells, Change, Expected},
     claim::Patience,
     diagnosis::{Finding, Severity},
     fence::Fence,
@@ -10,7 +11,7 @@ use fencepost_core::{
 };
 use fencepost_servers::{PgBouncer, PostgresServer, WallClock};
 
-use super::{TTL, claim, config, granted, migrated, open, says};
+use super::{TTL, claim, config, granted, migrated, name, open, says};
 
 async fn findings(url: &str) -> Vec<Finding> {
     open(url).await.unwrap().diagnose().await.unwrap()
@@ -65,7 +66,7 @@ async fn standbys_and_rights_are_told() {
     let viewer = findings(&format!("postgres://viewer@{}/postgres", server.address())).await;
     says(&viewer, "rights", Severity::Unusable, "UPDATE ON fencepost.locks");
     says(&viewer, "standbys", Severity::Ok, "pg_read_all_stats");
-    set(&server, "synchronous_standby_names", "another");
+    set(&server, "synchronous_standby_names", "s10");
     says(
         &findings(&format!("postgres://viewer@{}/postgres", server.address())).await,
         "standbys",
@@ -93,6 +94,13 @@ async fn what_an_administrator_did_to_the_tables_is_told() {
     granted(&open(&server.url("postgres")).await.unwrap(), &claim("x", TTL)).await;
     sql("ALTER POLICY p ON fencepost.locks USING (namespace = current_user) WITH CHECK (true)");
     let error = open(&url).await.unwrap().claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
+    assert!(error.to_string().contains("hides the row"), "{error}");
+    let change = Change::write(name("x"), Expected::Absent, *b"x").unwrap();
+    open(&server.url("postgres")).await.unwrap().change(&change).await.unwrap();
+    sql(
+        "ALTER TABLE fencepost.cells ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON fencepost.cells USING (namespace = current_user) WITH CHECK (true)",
+    );
+    let error = open(&url).await.unwrap().change(&change).await.unwrap_err();
     assert!(error.to_string().contains("hides the row"), "{error}");
     sql("REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA fencepost FROM PUBLIC");
     says(&findings(&url).await, "rights", Severity::Unusable, "EXECUTE");

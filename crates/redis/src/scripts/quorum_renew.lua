@@ -11,6 +11,7 @@
 local function renew(key, owner, ttl, round)
   local value = redis.pcall('GET', key)
   if not value then return 'deleted' end
+  if type(value) == 'table' and not value.err:find('WRONGTYPE') then redis.call('GET', key) end  -- fails with the reason
   if type(value) == 'table' or not is_ours(value) then return 'foreign' end
   local holder = value:sub(3, 42)
   if holder == NOBODY then return 'deleted' end

@@ -24,6 +24,7 @@ end
 local function renew(key, owner, ttl)
   local value = redis.pcall('GET', key)
   if not value then return 'deleted' end
+  if type(value) == 'table' and not value.err:find('WRONGTYPE') then redis.call('GET', key) end  -- fails with the reason
   if type(value) == 'table' then return renew_beside(key, owner, ttl) end
   if not is_ours(value) then return 'foreign' end
   local holder = value:sub(3, 42)

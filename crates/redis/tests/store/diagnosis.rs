@@ -135,8 +135,11 @@ async fn c4_a_missing_right_to_get_is_not_taken_for_a_foreign_value() {
     let (plain, fenced): (Arc<dyn Store>, Arc<dyn Store>) =
         (open(&server.url()).await.unwrap(), fences::fenced(&server).await);
     for (store, mode) in [(plain, Mode::Shared), (fenced, Mode::Exclusive)] {
-        let error = store.claim(&claim_as("x", SOON, mode), Patience::Once).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+        let claim = claim_as("x", SOON, mode);
+        let (claimed, renewed) = (store.claim(&claim, Patience::Once).await, store.renew(&[claim]).await.remove(0));
+        for error in [claimed.unwrap_err(), renewed.unwrap_err()] {
+            assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+        }
     }
 }
 

@@ -134,6 +134,11 @@ pub(crate) fn write_locked(
     Ok(Some(file))
 }
 
+/// Whether [`write_locked`] has made this file, and it does not have its own name yet.
+pub(crate) fn is_unnamed(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(UNNAMED.as_bytes()))
+}
+
 /// Tries to lock a file. False if another process has locked it.
 pub(crate) fn try_lock(file: &OwnedFd, path: &Path) -> Result<bool, Failure> {
     match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {

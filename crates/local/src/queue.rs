@@ -277,10 +277,8 @@ fn number_it(paths: &LockPaths, unnamed: &Path) -> Result<Option<(u64, u64)>, Fa
 fn sweep(queue: &Path) {
     // A failure leaves only clutter, since nobody waits with an unnumbered ticket.
     let Ok(entries) = fs::read_dir(queue) else { return };
-    for entry in entries.flatten() {
-        if entry.file_name().as_encoded_bytes().starts_with(UNNAMED.as_bytes()) {
-            let _ = lives(&entry.path());
-        }
+    for unnamed in entries.flatten().map(|entry| entry.path()).filter(|path| files::is_unnamed(path)) {
+        let _ = lives(&unnamed);
     }
     let _ = rustix::fs::rmdir(queue);
 }

@@ -225,7 +225,7 @@ fn each(
     lives: Lives,
 ) -> Result<impl Iterator<Item = Result<(PathBuf, SeatRecord), Failure>>, Failure> {
     let seat_at = move |path: PathBuf| {
-        if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(UNNAMED.as_bytes())) {
+        if files::is_unnamed(&path) {
             let _ = lives(&path); // removes it if its owner is dead; it may not have its rights yet
             return Ok(None);
         }

@@ -136,15 +136,13 @@ fn explained(answer: &DbError) -> Failure {
         }
         "42501" => {
             let failure = Failure::denied(format!("PostgreSQL does not allow this role to do that: {}", said()));
-            failure.advise(match answer.message() {
+            failure.advise(if has(&["for database"]) {
                 // What only `migrate` needs.
-                said if said.contains("for database") => {
-                    "run `fencepost migrate` with a role that can create a schema in this database"
-                }
-                said if said.contains("row-level security") => {
-                    "let the table's policy allow the rows of this namespace"
-                }
-                _ => "give the role the rights at the end of `fencepost migrate --print`",
+                "run `fencepost migrate` with a role that can create a schema in this database"
+            } else if has(&["row-level security"]) {
+                "let the table's policy allow the rows of this namespace"
+            } else {
+                "give the role the rights at the end of `fencepost migrate --print`"
             })
         }
         "28P01" | "28000" => {

@@ -162,9 +162,11 @@ impl Sentinels {
             // If one of them is merely out of reach, a later try can help.
             let kind = kinds().find(|kind| *kind == ErrorKind::Unavailable).or_else(|| kinds().next());
             let failure = Failure::new(kind.unwrap_or(ErrorKind::Unavailable), Applied::No, said);
+            if failure.kind != ErrorKind::Misconfigured {
+                return failure;
+            }
             let mut refusals = reports.iter().filter_map(|(_, report)| report.as_ref().err());
             return match refusals.find(|refusal| refusal.kind == failure.kind && refusal.advice().is_some()) {
-                _ if failure.kind != ErrorKind::Misconfigured => failure,
                 Some(refusal) => failure.advise_as(refusal),
                 None => {
                     failure.advise("write redis+sentinel://SENTINEL,…/SERVICE, with the name from `sentinel monitor`")

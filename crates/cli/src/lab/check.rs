@@ -49,7 +49,7 @@ struct Limits {
     /// BLOCKED if later clients overtake a waiter more often than this [default: no limit]
     #[arg(long, value_name = "N")]
     most_bypassed: Option<u64>,
-    /// BLOCKED if a dead holder's lock becomes free later than this [default: no limit]
+    /// BLOCKED if a dead holder's lock is granted again later than this [default: no limit]
     #[arg(long, value_name = "SPAN", value_parser = span)]
     slowest_recovery: Option<Duration>,
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fencepost_core::{
-    claim::{Forced, Holder, LockState, Mode},
+    claim::{Forced, Holder, LockState},
     fence::Fence,
     name::LockName,
 };
@@ -14,7 +14,6 @@ use crate::{
     client::Client,
     failure::Failure,
     queue::{Queue, all_below},
-    record::Record,
     release::delete_claims,
 };
 
@@ -52,18 +51,11 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let states = queues.into_iter().map(|(name, queue)| {
         let holders = queue.holders.into_iter().map(|(kv, record)| {
             let expires_in = left.get(&kv.lease).copied().flatten();
-            Holder { expires_in, ..holder(&kv, record) }
+            Holder { expires_in, ..record.holder(&kv) }
         });
         LockState { name, holders: holders.collect(), waiters: queue.waiters }
     });
     Ok(states.collect())
-}
-
-/// Only a reader itself knows its fence.
-fn holder(kv: &KeyValue, record: Record) -> Holder {
-    let reads = record.mode == Mode::Shared;
-    let holder = record.holder(kv);
-    Holder { fence: holder.fence.filter(|_| !reads), ..holder }
 }
 
 /// Takes a lock from all its holders. Answers the first of them.
@@ -71,7 +63,7 @@ pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fen
     loop {
         let queue = Queue::read(client, name).await?;
         let Some((first, record)) = queue.holders.first() else { return Ok(Forced::NotHeld) };
-        let broken = holder(first, record.clone());
+        let broken = record.clone().holder(first);
         if if_fence.is_some() && if_fence != broken.fence {
             return Ok(Forced::OtherFence(broken.fence));
         }

@@ -122,7 +122,8 @@ impl Record {
             claimant: self.claimant,
             mode: self.mode,
             slots: self.slots.into(),
-            fence: Fence::new(kv.create_revision.cast_unsigned()),
+            // Only a reader itself knows its fence.
+            fence: Fence::new(kv.create_revision.cast_unsigned()).filter(|_| self.mode != Mode::Shared),
             since_unix_ms: self.since_unix_ms,
             ..Default::default()
         }

@@ -125,11 +125,7 @@ impl ListedClaim {
             let number: Option<i32> = row.try_get(place).ok()?;
             Some(number.and_then(|number| u32::try_from(number).ok()))
         };
-        holder.mode = match (row.try_get(7).ok()?, number(8)?, number(9)?) {
-            (true, _, _) => Mode::Shared,
-            (false, Some(count), of) => Mode::Permits { count, of: of.unwrap_or(count) },
-            (false, None, _) => Mode::Exclusive,
-        };
+        holder.mode = mode(row.try_get(7).ok()?, number(8)?, number(9)?);
         let slots: Option<Vec<i32>> = row.try_get(10).ok()?;
         holder.slots = slots.into_iter().flatten().filter_map(|slot| u32::try_from(slot).ok()).collect();
         Some(Self { name, waits: row.try_get(1).ok()?, holder })
@@ -158,15 +154,41 @@ pub(crate) fn forced(row: &Row) -> Option<Forced> {
     }
 }
 
+/// The column `holder` of an answer, as `in_the_way` in `queue.sql` describes it.
+#[derive(Default, Deserialize)]
+struct Described {
+    grant: Option<SharedGrant>,
+    #[serde(flatten)]
+    claimant: Claimant,
+}
+
+/// The grant of a reader, or of permits.
+#[derive(Deserialize)]
+struct SharedGrant {
+    owner: String,
+    permits: Option<u32>,
+    of: Option<u32>,
+    slots: Option<Box<[u32]>>,
+}
+
 /// The holder in the columns of an answer. A claimant that cannot be read is shown without its particulars.
 fn holder(json: Option<&str>, number: Option<i64>, since: Option<i64>, left: Option<i64>) -> Option<Holder> {
+    let Described { grant, claimant } = serde_json::from_str(json?).unwrap_or_default();
     Some(Holder {
-        claimant: serde_json::from_str(json?).unwrap_or_default(),
-        owner: None,
-        mode: Mode::Exclusive,
-        slots: Box::default(),
+        claimant,
+        owner: grant.as_ref().and_then(|grant| grant.owner.parse().ok()),
+        mode: grant.as_ref().map_or(Mode::Exclusive, |grant| mode(grant.permits.is_none(), grant.permits, grant.of)),
+        slots: grant.and_then(|grant| grant.slots).unwrap_or_default(),
         fence: number.and_then(fence),
         since_unix_ms: since.and_then(|ms| u64::try_from(ms).ok()),
         expires_in: left.map(millis),
     })
+}
+
+fn mode(shared: bool, permits: Option<u32>, of: Option<u32>) -> Mode {
+    match (shared, permits) {
+        (true, _) => Mode::Shared,
+        (false, Some(count)) => Mode::Permits { count, of: of.unwrap_or(count) },
+        (false, None) => Mode::Exclusive,
+    }
 }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use fencepost::{Acquired, Efficiency, Error, ErrorKind, Locks, Namespace};
 use fencepost_core::{
     cells::{Change, Expected},
-    claim::{Mode, Patience, Release, Renewal},
+    claim::{Claimed, Contention, Forced, Mode, Patience, Release, Renewal},
     error::{Operation, Retry},
     store::BoxFuture,
 };
@@ -33,6 +33,28 @@ pub async fn c2_unavailable_is_never_busy(site: &dyn Site) -> Verdict {
     server.start();
     let again = within(SOON * 3, "the same client works again", b.lock("y").acquire()).await;
     drop(acquired(again));
+    Ok(())
+}
+
+pub async fn c2_busy_and_a_break_describe_the_holder_as_the_listing_does(site: &dyn Site) -> Verdict {
+    let (a, b, facts) = (store(site).await, store(site).await, site.capabilities());
+    let all_permits = Mode::Permits { count: 2, of: 2 };
+    let mut cases = vec![("alone", Mode::Exclusive, Mode::Exclusive)];
+    cases.extend(facts.shared.then_some(("shared", Mode::Shared, Mode::Exclusive)));
+    cases.extend(facts.permits.then_some(("permits", all_permits, Mode::Permits { count: 1, of: 2 })));
+    for (lock, held, wanted) in cases {
+        granted(&a, &claim_as(lock, LONG, held)).await;
+        let listed = b.inspect(Some(&name(lock))).await.expect("the listing").remove(0).holders.remove(0);
+        let answer = b.claim(&claim_as(lock, LONG, wanted), Patience::Once).await;
+        let Ok(Claimed::Busy(Contention { holder: Some(busy), .. })) = answer else { panic!("{lock}: {answer:?}") };
+        let answer = b.force(&name(lock), None).await;
+        let Ok(Forced::Broken(Some(broken))) = answer else { panic!("{lock}: {answer:?}") };
+        for told in [busy, broken] {
+            assert_eq!((&told.claimant, told.mode, &told.slots), (&listed.claimant, held, &listed.slots));
+            // ZooKeeper would need one more request for a reader's fence.
+            assert!(told.fence == listed.fence || (held, told.fence) == (Mode::Shared, None), "{told:?}, {listed:?}");
+        }
+    }
     Ok(())
 }
 

@@ -69,6 +69,9 @@ BEGIN
 END $$;
 
 -- What is known of who is in the way: the first holder, and how many wait before a ticket, or at all, as far as a thousand.
+--
+-- `holder` is the claimant, a JSON object. For a reader or a holder of permits, it begins with a member "grant", which older
+-- clients ignore. One more column would change the types of the functions that they have prepared.
 CREATE OR REPLACE FUNCTION fencepost.in_the_way(
     l fencepost.locks, a_ticket bigint,
     OUT holder text, OUT holder_fence bigint, OUT since_ms bigint, OUT left_ms bigint, OUT ahead bigint
@@ -79,7 +82,11 @@ BEGIN
     since_ms := extract(epoch FROM l.since) * 1000;
     left_ms := fencepost.left_of(l);
     IF l.readers > 0 THEN
-        SELECT q.claimant, q.fence, extract(epoch FROM q.since) * 1000 INTO holder, holder_fence, since_ms
+        SELECT format('{"grant":%s,%s', json_build_object(
+                   'owner', encode(q.owner, 'hex'), 'permits', q.permits, 'of', l.permits, 'slots', q.slots
+               ), substr(q.claimant, 2)),
+               q.fence, extract(epoch FROM q.since) * 1000
+        INTO holder, holder_fence, since_ms
         FROM fencepost.claims AS q
         WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds ORDER BY q.ticket LIMIT 1;
     END IF;

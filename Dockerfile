@@ -2,7 +2,7 @@
 FROM scratch
 COPY target/release-files/image/ /
 COPY --chown=65532:65532 target/release-files/image/var/lib/ /var/lib/
-# The directory store of those who name no other: give it a volume, or its locks end with the container.
+# The default store is below HOME. Mount a volume there, or its fences end with the container.
 ENV HOME=/var/lib/fencepost
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/fencepost"]

@@ -12,10 +12,10 @@ usage() {
     exit 64
 }
 
-# As new as Cargo.toml says.
+# need_rust [VERSION]: that version or later; by default the one in Cargo.toml.
 need_rust() {
     local wanted present
-    wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    wanted=${1:-$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)}
     hash cargo rustc 2>/dev/null || fail "Rust is missing: install version $wanted or later as https://rustup.rs says"
     present=$(rustc --version | cut -d' ' -f2)
     [ "$(printf '%s\n' "$wanted" "$present" | sort -V | head -1)" = "$wanted" ] ||
@@ -25,6 +25,12 @@ need_rust() {
 # It links every Rust program.
 need_c_compiler() {
     command -v cc >/dev/null || fail "a C compiler is missing: on Debian, install gcc and libc6-dev"
+}
+
+# The trials of an installation and of an upgrade take their source from Git.
+need_checkout() {
+    command -v git >/dev/null || fail "Git is missing: on Debian, install git"
+    [ -e .git ] || fail "this is no Git checkout: run this in a clone of the repository"
 }
 
 # From now on, clippy's compiler makes the programs, so that the lints need no pass of their own. These are the variables that
@@ -55,7 +61,7 @@ as_root() {
     if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi
 }
 
-# Debian starts a server as soon as it is installed. The tests need the program and not the service.
+# Debian starts a server as soon as it is installed, and at each boot. The tests need the program and not the service.
 install_packages() {
     local denied=
     if [ ! -e "$policy" ]; then
@@ -64,9 +70,16 @@ install_packages() {
         printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
         as_root chmod +x "$policy"
     fi
-    local outcome=0
+    local outcome=0 package
     as_root apt-get update -q || true # an old list may do
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@" || outcome=$?
+    for package; do
+        case $package in
+        redis-server | postgresql | pgbouncer | etcd-server)
+            as_root systemctl disable "${package/etcd-server/etcd}" &>/dev/null || true # there may be no systemd
+            ;;
+        esac
+    done
     if [ -n "$denied" ]; then
         as_root rm -f "$policy"
         trap - EXIT

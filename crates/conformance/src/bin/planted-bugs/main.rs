@@ -17,6 +17,7 @@ use std::{
 
 use bugs::{Bug, Program};
 use fencepost_core::clock::{BootClock, Clock};
+use fencepost_servers::DenoKvServer;
 use programs::Programs;
 use tree::Tree;
 
@@ -38,7 +39,11 @@ fn main() -> ExitCode {
 fn run() -> Result<usize, String> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let is_wanted = |bug: &Bug| words.is_empty() || words.iter().any(|word| bug.name.contains(word));
-    let wanted: Vec<Bug> = bugs::all().into_iter().filter(is_wanted).collect();
+    let can_run = |bug: &Bug| !bug.test.starts_with("denokv::") || DenoKvServer::program().is_some();
+    let (wanted, skipped): (Vec<Bug>, Vec<Bug>) = bugs::all().into_iter().filter(is_wanted).partition(can_run);
+    for bug in skipped {
+        println!("skipped, because the program denokv is missing: {}", bug.name);
+    }
     let tree = Tree::copied()?;
     for bug in &wanted {
         tree.checked(bug)?;

@@ -1,6 +1,10 @@
 //! How the command ends: the exit codes, the one line for people and the one line for programs.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+    time::Duration,
+};
 
 use fencepost::{
     Error, ErrorKind, LockName,
@@ -9,7 +13,7 @@ use fencepost::{
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use crate::{display, signals::Caught};
+use crate::{display, signals::Caught, stderr};
 
 /// The command line or an input in it was refused (`EX_USAGE`).
 pub(crate) const USAGE: u8 = 64;
@@ -188,14 +192,14 @@ impl Ending {
         Self::coded("busy", code).saying(said)
     }
 
-    /// Tells it as asked, and answers the exit code.
+    /// Tells it as asked, and answers the exit code. No lock depends on this process any more, so this waits for a slow reader.
     pub(crate) fn tell(&self, json: bool, quiet: bool) -> u8 {
         if let Some(message) = self.message.as_ref().filter(|_| !quiet || self.exit_code == USAGE) {
-            say(message);
+            write_line(io::stderr(), &for_people(message));
         }
         if json && !self.answered {
             let line = serde_json::to_string(self).unwrap_or_default();
-            write_line(&line);
+            write_line(io::stderr(), &line);
         }
         self.exit_code
     }
@@ -232,13 +236,16 @@ pub(crate) fn millis(span: Duration) -> u64 {
 
 /// One line for people on stderr.
 pub(crate) fn say(message: &str) {
-    write_line(&format!("fencepost: {}", display::harmless(message)));
+    write_line(stderr::Lossy, &for_people(message));
 }
 
-fn write_line(line: &str) {
-    use std::io::Write;
+fn for_people(message: &str) -> String {
+    format!("fencepost: {}", display::harmless(message))
+}
+
+fn write_line(mut stderr: impl Write, line: &str) {
     // One write, so that lines of several processes do not mix. A closed stderr is nobody's loss.
-    let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
+    let _ = stderr.write_all(format!("{line}\n").as_bytes());
 }
 
 #[cfg(test)]

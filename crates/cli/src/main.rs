@@ -28,6 +28,7 @@ mod run;
 #[cfg(feature = "serve")]
 mod serve;
 mod signals;
+mod stderr;
 mod supervisor;
 mod take;
 mod terminal;
@@ -35,6 +36,7 @@ mod wire;
 
 use std::{
     io::IsTerminal,
+    panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
 };
 
@@ -56,7 +58,12 @@ fn main() {
             let (json, quiet) = (arguments.global.json, arguments.global.quiet);
             let by_default = arguments.global.stated_store().is_none();
             let says_all = arguments.global.verbose > 0 || std::io::stderr().is_terminal();
-            let mut ending = carry_out(arguments);
+            // Tokio panics if the system gives it no thread or file.
+            let mut ending = catch_unwind(AssertUnwindSafe(|| carry_out(arguments))).unwrap_or_else(|_| {
+                Ending::internal(
+                    "a panic has ended the work; check `ulimit -n` and `ulimit -u`, or else report the text above",
+                )
+            });
             if by_default && ending.outcome == "permission_denied" {
                 ending = ending.adding("name another directory with --store file:/PATH");
             }
@@ -168,7 +175,7 @@ fn log_at(verbose: u8, warns: bool) {
         _ => (Targets::new().with_default(LevelFilter::TRACE), FmtSpan::NEW | FmtSpan::CLOSE),
     };
     let lines = tracing_subscriber::fmt::layer().with_span_events(steps).with_ansi(std::io::stderr().is_terminal());
-    let lines = lines.with_writer(std::io::stderr);
+    let lines = lines.with_writer(|| stderr::Lossy);
     if verbose == 0 {
         tracing_subscriber::registry().with(lines.without_time().with_target(false)).with(what).init();
     } else {

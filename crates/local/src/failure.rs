@@ -120,7 +120,10 @@ fn system_error(operation: Operation, doing: &'static str, path: &Path, errno: E
         Errno::NOTDIR | Errno::LOOP | Errno::ISDIR => {
             (ErrorKind::ForeignValue, "move away what is in its place, or name another directory")
         }
-        Errno::NOENT => (ErrorKind::Misconfigured, "open the store again, because somebody has deleted the directory"),
+        Errno::NOENT => (
+            ErrorKind::Misconfigured,
+            "somebody has deleted or renamed the directory, so start the program again, or open the store again",
+        ),
         Errno::NAMETOOLONG => (ErrorKind::Misconfigured, "use a directory with a shorter path"),
         _ => (ErrorKind::Misconfigured, "use a directory on a local file system that supports flock(2)"),
     };

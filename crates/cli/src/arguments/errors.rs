@@ -28,7 +28,7 @@ impl NotRun {
             _ => {
                 if let Some(verb) = left_out(error) {
                     let said = format!(
-                        "this build does not include `{verb}`; in a clone, `cargo install --path crates/cli` builds all verbs"
+                        "this build does not include `{verb}`; build `fencepost` again without `--no-default-features`"
                     );
                     return NotRun::Wrong(said);
                 }

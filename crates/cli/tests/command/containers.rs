@@ -54,6 +54,16 @@ fn without_proc_it_says_what_is_missing() {
     assert!(finished.stderr.contains("/proc is not mounted"), "{}", finished.stderr);
 }
 
+/// As with systemd's `ProcSubset=pid`.
+#[test]
+fn without_the_id_of_the_boot_it_says_what_is_missing() {
+    let world = World::new();
+    let script = "mount -t tmpfs none /proc/sys && exec $FENCEPOST run a -- true";
+    let Some(finished) = as_process_1(&world, &["sh", "-c", script]) else { return };
+    assert_eq!(finished.code, 78, "{}", finished.stderr);
+    assert!(finished.stderr.contains("mount all of /proc"), "{}", finished.stderr);
+}
+
 #[test]
 fn it_warns_of_the_proc_of_another_namespace() {
     let world = World::new();

@@ -345,3 +345,13 @@ fn a_key_that_is_too_long_is_called_a_key() {
     assert_eq!(finished.code, 64);
     assert!(finished.stderr.contains("the key has 508 bytes; the limit is 507"), "{}", finished.stderr);
 }
+
+#[test]
+fn too_few_open_files_end_in_a_documented_code() {
+    let world = World::new();
+    for limit in 5..24 {
+        let finished = world.shell(&format!("exec prlimit --nofile={limit} $FENCEPOST run --json --wait 0s a -- true"));
+        assert!(matches!(finished.code, 0 | 69 | 70 | 126), "{limit}: {} {}", finished.code, finished.stderr);
+        assert_eq!(finished.ending()["exit_code"], finished.code);
+    }
+}

@@ -44,7 +44,6 @@ const TEMPORAL: &str = "needs Temporal; python/tests/test_temporal.py runs the e
 const NOT_RUN: &[(&str, &str)] = &[
     ("cargo install", "builds the program; scripts/try-install does it"),
     ("cargo add", "changes the reader's project; scripts/try-install builds one"),
-    ("cargo test", "runs tests"),
     ("cargo run", "builds an example"),
     ("sudo apt install", "installs a server of the system"),
     ("kubectl", "needs Kubernetes"),

@@ -57,9 +57,7 @@ pub(crate) fn open_or_make(path: &Path, mode: Mode) -> Result<OwnedFd, Failure> 
 /// Makes a file with exactly this mode. An error if there is one.
 pub(crate) fn make_file(path: &Path, mode: Mode) -> Result<OwnedFd, Errno> {
     let file = rustix::fs::open(path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | SAFELY, mode)?;
-    if is_shared(mode) {
-        rustix::fs::fchmod(&file, mode)?;
-    }
+    rustix::fs::fchmod(&file, mode).or_else(|errno| unless_private(mode, errno))?;
     Ok(file)
 }
 
@@ -67,10 +65,14 @@ pub(crate) fn make_file(path: &Path, mode: Mode) -> Result<OwnedFd, Errno> {
 pub(crate) fn make_directory(path: &Path, mode: Mode) -> Result<(), Failure> {
     let make = |path: &Path| {
         rustix::fs::mkdir(path, mode)?;
-        // Also for one user, whom `umask 177` would lock out. But some file systems have no modes.
-        rustix::fs::chmod(path, mode).or_else(|errno| if is_shared(mode) { Err(errno) } else { Ok(()) })
+        rustix::fs::chmod(path, mode).or_else(|errno| unless_private(mode, errno))
     };
     put(path, mode, make).map(drop).map_err(Failure::system("creating", path))
+}
+
+/// A umask can lock out even the one user of a private directory. But some file systems have no modes, and they are good enough for one user.
+fn unless_private(mode: Mode, not_set: Errno) -> Result<(), Errno> {
+    if is_shared(mode) { Err(not_set) } else { Ok(()) }
 }
 
 fn is_shared(mode: Mode) -> bool {

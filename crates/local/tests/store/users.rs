@@ -70,7 +70,7 @@ async fn c4_everybody_who_may_write_a_directory_can_use_all_of_it() {
         let (executable, locks) = (executable_for_all(&scene), installed(&scene, mode, owner));
         let start = |user| Doer::start(&executable, Some(user), TEST, "use", &locks);
         // One after the other, and then at once.
-        start(User { umask: "177", ..SOMEBODY }).await_word("used");
+        start(User { umask: "377", ..SOMEBODY }).await_word("used");
         start(SOMEBODY).await_word("used");
         // As a reader leaves it that is killed before it has set the rights of its seat.
         let half_made = locks.join("fencepost/shared.seats/.new-0");

@@ -13,10 +13,8 @@ use crate::{claim::LossReason, name::LockName};
 /// What went wrong, what state the lock is in now, and whether a retry can help.
 ///
 /// That another client holds the lock is never an error, but an answer.
-#[derive(Debug)]
 pub struct Error(Box<Inner>);
 
-#[derive(Debug)]
 struct Inner {
     kind: ErrorKind,
     applied: Applied,
@@ -277,6 +275,14 @@ impl fmt::Display for Error {
             write!(f, "; {advice}")?;
         }
         Ok(())
+    }
+}
+
+/// `main` and `unwrap` print this, so it begins with the text for people.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Inner { kind, applied, retry, operation, .. } = &*self.0;
+        write!(f, "{self} [{kind:?}, operation: {operation:?}, applied: {applied:?}, retry: {retry:?}]")
     }
 }
 

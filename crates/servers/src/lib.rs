@@ -69,7 +69,8 @@ pub fn installed(program: &str) -> Option<std::path::PathBuf> {
 fn in_memory(prefix: &str) -> tempfile::TempDir {
     const MEMORY: &str = "/dev/shm";
     let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|room| room.f_bavail.saturating_mul(room.f_frsize) > 1 << 30);
-    let builder = || tempfile::Builder::new().prefix(prefix).to_owned();
+    let prefix = format!("{prefix}{}-", survivors::us()); // so that it is removed if this process is killed
+    let builder = || tempfile::Builder::new().prefix(&prefix).to_owned();
     let made = has_room.then(|| builder().tempdir_in(MEMORY).ok()).flatten();
     made.unwrap_or_else(|| builder().tempdir().expect("a temporary directory"))
 }

@@ -15,7 +15,7 @@ use std::{
 
 /// Reads one line for each server, and at the end of its input, which is the end of the process that writes them, sends
 /// each its signal. A process that began at another instant is another one with the same number. A process that has the mark and no
-/// line was started in the last moment, and ends as well.
+/// line was started in the last moment, and ends as well. Then it removes the folders that have the mark in their names.
 const WATCH: &str = r#"
 while read -r signal pid born; do servers="$servers $signal/$pid/$born"; done
 for server in $servers; do
@@ -28,6 +28,9 @@ done
 for marked in $(grep -lszFx "$1" /proc/[0-9]*/environ); do
     pid=${marked#/proc/} pid=${pid%/environ}
     case "$servers " in *"/$pid/"*) ;; *) kill -s KILL "$pid" ;; esac
+done
+for folder in /dev/shm/*-"${1#*=}"-?????? "${TMPDIR:-/tmp}"/*-"${1#*=}"-??????; do
+    [ ! -e "$folder" ] || rm -rf "$folder" || { sleep 1; rm -rf "$folder"; }
 done
 "#;
 
@@ -62,7 +65,7 @@ fn watch() -> Option<Mutex<ChildStdin>> {
 }
 
 /// This process and no later one of its number.
-fn us() -> String {
+pub(crate) fn us() -> String {
     let pid = std::process::id();
     format!("{pid}-{}", began(pid).unwrap_or_default())
 }
@@ -90,6 +93,7 @@ mod tests {
         watcher.args(["-c", WATCH, "sh", "FENCEPOST_STARTED_BY=1-2"]);
         let mut watcher = watcher.stdin(Stdio::piped()).spawn().expect("a shell");
         let mut lines = watcher.stdin.take().expect("a pipe was asked for");
+        let data = tempfile::Builder::new().prefix("redis-1-2-").tempdir().expect("a folder");
         let born = began(server.id()).expect("it runs");
         writeln!(lines, "KILL {} {born}", server.id()).expect("it reads");
         writeln!(lines, "KILL {} 1", other.id()).expect("it reads"); // somebody else's number by now
@@ -106,6 +110,7 @@ mod tests {
             assert!(ended, "it lives on");
         }
         watcher.wait().expect("our child");
+        assert!(!data.path().exists(), "its data is left behind");
         assert!(other.try_wait().expect("our child").is_none(), "another process was killed");
         other.kill().and_then(|()| other.wait()).expect("our child");
     }

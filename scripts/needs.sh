@@ -24,7 +24,11 @@ need_rust() {
 
 # It links every Rust program.
 need_c_compiler() {
-    command -v cc >/dev/null || fail "a C compiler is missing: on Debian, install gcc and libc6-dev"
+    has_c_compiler || fail "a C compiler or its library is missing: on Debian, install gcc and libc6-dev"
+}
+
+has_c_compiler() {
+    cc -x c -o /dev/null - <<<'int main(void) { return 0; }' 2>/dev/null
 }
 
 # The trials of an installation and of an upgrade take their source from Git.
@@ -63,16 +67,15 @@ as_root() {
 
 # Debian starts a server as soon as it is installed, and at each boot. The tests need the program and not the service.
 install_packages() {
-    local denied=
+    # It forbids only the starts of this installation, so it does no harm if a kill leaves it behind.
+    local ours=$'#!/bin/sh\n[ -z "$FENCEPOST_STARTS_NO_SERVICE" ] || exit 101' outcome=0 package
     if [ ! -e "$policy" ]; then
-        denied=yes
-        trap 'as_root rm -f "$policy"' EXIT
-        printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
+        as_root tee "$policy" <<<"$ours" >/dev/null
         as_root chmod +x "$policy"
     fi
-    local outcome=0 package
     as_root apt-get update -q || true # an old list may do
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@" || outcome=$?
+    as_root env DEBIAN_FRONTEND=noninteractive FENCEPOST_STARTS_NO_SERVICE=yes apt-get install -q -y --no-install-recommends "$@" || outcome=$?
+    [ "$(cat "$policy")" != "$ours" ] || as_root rm "$policy"
     for package; do
         case $package in
         redis-server | postgresql | pgbouncer | etcd-server)
@@ -80,9 +83,5 @@ install_packages() {
             ;;
         esac
     done
-    if [ -n "$denied" ]; then
-        as_root rm -f "$policy"
-        trap - EXIT
-    fi
     return "$outcome"
 }

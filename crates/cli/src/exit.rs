@@ -194,6 +194,7 @@ impl Ending {
 
     /// Tells it as asked, and answers the exit code. No lock depends on this process any more, so this waits for a slow reader.
     pub(crate) fn tell(&self, json: bool, quiet: bool) -> u8 {
+        stderr::tell_dropped();
         if let Some(message) = self.message.as_ref().filter(|_| !quiet || self.exit_code == USAGE) {
             write_line(io::stderr(), &for_people(message));
         }

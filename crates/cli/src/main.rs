@@ -58,12 +58,7 @@ fn main() {
             let (json, quiet) = (arguments.global.json, arguments.global.quiet);
             let by_default = arguments.global.stated_store().is_none();
             let says_all = arguments.global.verbose > 0 || std::io::stderr().is_terminal();
-            // Tokio panics if the system gives it no thread or file.
-            let mut ending = catch_unwind(AssertUnwindSafe(|| carry_out(arguments))).unwrap_or_else(|_| {
-                Ending::internal(
-                    "a panic has ended the work; check `ulimit -n` and `ulimit -u`, or else report the text above",
-                )
-            });
+            let mut ending = unless_it_panics(|| carry_out(arguments));
             if by_default && ending.outcome == "permission_denied" {
                 ending = ending.adding("name another directory with --store file:/PATH");
             }
@@ -79,6 +74,17 @@ fn main() {
     }
     // Not a return: a runtime thread that waits for a name server must not hold up the end.
     std::process::exit(i32::from(code))
+}
+
+/// Tokio panics if the system gives it no thread or file. That must end with a documented code and a result too.
+fn unless_it_panics(work: impl FnOnce() -> Ending) -> Ending {
+    let first = std::process::id();
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        if std::process::id() != first {
+            std::process::exit(exit::INTERNAL.into()); // a guardian or keeper, whose parent prints the result
+        }
+        Ending::internal("a panic has ended the work; check `ulimit -n` and `ulimit -u`, or else report the text above")
+    })
 }
 
 fn carry_out(arguments: Arguments) -> Ending {

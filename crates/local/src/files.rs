@@ -70,7 +70,7 @@ pub(crate) fn make_directory(path: &Path, mode: Mode) -> Result<(), Failure> {
     put(path, mode, make).map(drop).map_err(Failure::system("creating", path))
 }
 
-/// A umask can lock out even the one user of a private directory. But some file systems have no modes, and they are good enough for one user.
+/// Ignores a failed chmod of a private file, because some file systems have no modes.
 fn unless_private(mode: Mode, not_set: Errno) -> Result<(), Errno> {
     if is_shared(mode) { Err(not_set) } else { Ok(()) }
 }

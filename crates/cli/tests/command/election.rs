@@ -166,9 +166,9 @@ fn a_full_stderr_holds_up_neither_the_command_nor_the_release() {
     (&writer).write_all(&vec![b'.'; size]).unwrap();
     let mut leader = Running::of(world.command(&["-v", "elect", "scheduler", "--", "sh", "-c", LEAD]).stderr(writer));
     pid_and_term(&mut leader);
-    reader.read_exact(&mut vec![0; size]).unwrap();
     leader.signal(Signal::TERM);
     world.await_free("scheduler");
+    reader.read_exact(&mut vec![0; size]).unwrap();
     let said = within(LONG, || std::io::read_to_string(reader).unwrap());
     assert!(said.starts_with("fencepost: warning: nobody read stderr for a while; lines dropped: "), "{said}");
 }

@@ -3,7 +3,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::world::{World, finish, nobodys_address};
+use crate::world::{Finished, World, finish, nobodys_address};
 
 #[test]
 fn the_commands_own_code_is_passed_on() {
@@ -349,9 +349,10 @@ fn a_key_that_is_too_long_is_called_a_key() {
 #[test]
 fn too_few_open_files_end_in_a_documented_code() {
     let world = World::new();
-    for limit in 5..24 {
-        let finished = world.shell(&format!("exec prlimit --nofile={limit} $FENCEPOST run --json --wait 0s a -- true"));
-        assert!(matches!(finished.code, 0 | 69 | 70 | 126), "{limit}: {} {}", finished.code, finished.stderr);
-        assert_eq!(finished.ending()["exit_code"], finished.code);
+    let verbs = ["run --json --wait 0s a -- true", "acquire --json --wait 0s --ttl 1s b"];
+    for (limit, verb) in (5..24).flat_map(|limit| verbs.map(|verb| (limit, verb))) {
+        let Finished { code, stderr, .. } = world.shell(&format!("exec prlimit --nofile={limit} $FENCEPOST {verb}"));
+        assert!(matches!(code, 0 | 69 | 70 | 75 | 126), "{limit}, {verb}: {code} {stderr}");
+        assert!(code == 0 || stderr.matches(r#"{"outcome""#).count() == 1, "{limit}, {verb}: {stderr}");
     }
 }

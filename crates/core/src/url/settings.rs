@@ -156,8 +156,7 @@ pub fn secret_from(what: &str, path: String) -> Result<String, Error> {
 }
 
 fn secret_in(what: &str, path: &str, text: &str) -> Result<String, Error> {
-    // Editors on Windows begin a file with a byte order mark.
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    match text.trim_end_matches(['\r', '\n']) {
         "" => Err(invalid(format!("the {what} file {path} is empty"))),
         secret => match invisible::end_of(secret) {
             None => Ok(secret.to_owned()),
@@ -221,7 +220,9 @@ mod tests {
     #[test]
     fn a_password_file_may_end_with_line_breaks_and_with_nothing_else_that_nobody_sees() {
         assert_eq!(secret_in("password", "/p", "hunter2\r\n").unwrap(), "hunter2");
-        assert_eq!(secret_in("password", "/p", "\u{feff}hunter2").unwrap(), "hunter2");
+        let from_windows = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&from_windows, "\u{feff}hunter2\r\n").unwrap();
+        assert_eq!(password_from(from_windows.path().display().to_string()).unwrap(), "hunter2");
         for (text, said) in [("hunter2 \n", "ends with a space"), ("hunter2\t", "ends with a tab")] {
             let error = secret_in("password", "/p", text).unwrap_err().to_string();
             assert!(error.contains(said) && !error.contains("hunter2"), "{error}");

@@ -1,10 +1,6 @@
 //! How the command ends: the exit codes, the one line for people and the one line for programs.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Write},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io::Write, time::Duration};
 
 use fencepost::{
     Error, ErrorKind, LockName,
@@ -13,7 +9,7 @@ use fencepost::{
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use crate::{display, signals::Caught, stderr};
+use crate::{display, signals::Caught, stderr::Stderr};
 
 /// The command line or an input in it was refused (`EX_USAGE`).
 pub(crate) const USAGE: u8 = 64;
@@ -192,15 +188,14 @@ impl Ending {
         Self::coded("busy", code).saying(said)
     }
 
-    /// Tells it as asked, and answers the exit code. No lock depends on this process any more, so this waits for a slow reader.
+    /// Tells it as asked, and answers the exit code.
     pub(crate) fn tell(&self, json: bool, quiet: bool) -> u8 {
-        stderr::tell_dropped();
         if let Some(message) = self.message.as_ref().filter(|_| !quiet || self.exit_code == USAGE) {
-            write_line(io::stderr(), &for_people(message));
+            write_line(Stderr::AtTheEnd, &for_people(message));
         }
         if json && !self.answered {
             let line = serde_json::to_string(self).unwrap_or_default();
-            write_line(io::stderr(), &line);
+            write_line(Stderr::AtTheEnd, &line);
         }
         self.exit_code
     }
@@ -237,14 +232,14 @@ pub(crate) fn millis(span: Duration) -> u64 {
 
 /// One line for people on stderr.
 pub(crate) fn say(message: &str) {
-    write_line(stderr::Lossy, &for_people(message));
+    write_line(Stderr::WhileWorking, &for_people(message));
 }
 
 fn for_people(message: &str) -> String {
     format!("fencepost: {}", display::harmless(message))
 }
 
-fn write_line(mut stderr: impl Write, line: &str) {
+fn write_line(mut stderr: Stderr, line: &str) {
     // One write, so that lines of several processes do not mix. A closed stderr is nobody's loss.
     let _ = stderr.write_all(format!("{line}\n").as_bytes());
 }

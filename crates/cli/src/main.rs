@@ -181,7 +181,7 @@ fn log_at(verbose: u8, warns: bool) {
         _ => (Targets::new().with_default(LevelFilter::TRACE), FmtSpan::NEW | FmtSpan::CLOSE),
     };
     let lines = tracing_subscriber::fmt::layer().with_span_events(steps).with_ansi(std::io::stderr().is_terminal());
-    let lines = lines.with_writer(|| stderr::Lossy);
+    let lines = lines.with_writer(|| stderr::Stderr::WhileWorking);
     if verbose == 0 {
         tracing_subscriber::registry().with(lines.without_time().with_target(false)).with(what).init();
     } else {

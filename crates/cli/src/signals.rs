@@ -67,6 +67,12 @@ pub(crate) fn of_children() -> io::Result<SignalFd> {
     Ok(SignalFd::with_flags(&children, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?)
 }
 
+/// A descriptor that tells of signals that are held back and ask this process to end.
+pub(crate) fn of_endings() -> io::Result<SignalFd> {
+    let endings = SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM]);
+    Ok(SignalFd::with_flags(&endings, SfdFlags::SFD_CLOEXEC)?)
+}
+
 /// Stops this process as the terminal's stop key would.
 ///
 /// Answers `true` when it is continued, or `false` at once when the system finds that nobody could continue it.

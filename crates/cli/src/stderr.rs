@@ -1,4 +1,4 @@
-//! Writes messages and logs without waiting for a reader that hangs.
+//! Writes to stderr, whose reader may hang.
 //!
 //! The thread that writes a message also renews leases and handles signals, so it must not block on a full pipe.
 //!
@@ -18,40 +18,64 @@ use rustix::{
     io::Errno,
 };
 
+use crate::signals;
+
 /// For how long the first line waits for room. The next ones do not wait until the reader is back.
 const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+/// A pipe that has room takes this many bytes at once, and does not mix them with those of other processes.
+const PIPE_BUF: usize = 4096;
 
 /// How many lines were dropped since the last one that was written.
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
-/// A pipe that has room takes this many bytes at once, and does not mix them with those of other processes.
-const PIPE_BUF: usize = 4096;
-
 /// Stderr for whole lines, each in one call of `write_all`.
-pub(crate) struct Lossy;
+#[derive(Clone, Copy)]
+pub(crate) enum Stderr {
+    /// Waits a moment for the reader.
+    WhileWorking,
+    /// Waits for the reader until a signal asks this process to end. No lock may depend on the process any more.
+    AtTheEnd,
+}
 
-impl Write for Lossy {
+impl Stderr {
+    fn has_room(self) -> bool {
+        let stderr = io::stderr();
+        let (limit, signals) = match self {
+            Self::WhileWorking if DROPPED.load(Relaxed) > 0 => (Some(Timespec::default()), None),
+            Self::WhileWorking => (Some(PATIENCE), None),
+            Self::AtTheEnd => (None, signals::of_endings().ok()),
+        };
+        let mut watched = vec![PollFd::new(&stderr, PollFlags::OUT)];
+        watched.extend(signals.iter().map(|signals| PollFd::new(signals, PollFlags::IN)));
+        // After another error, the write says what is wrong.
+        poll(&mut watched, limit.as_ref())
+            .map_or_else(|errno| errno != Errno::INTR, |_| !watched[0].revents().is_empty())
+    }
+}
+
+impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut stderr = io::stderr().lock();
-        let patience = if DROPPED.load(Relaxed) == 0 { PATIENCE } else { Timespec::default() };
-        if let Ok(0) | Err(Errno::INTR) = poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], Some(&patience)) {
-            DROPPED.fetch_add(1, Relaxed);
-            return Ok(line.len());
+        while self.has_room() {
+            let written = match DROPPED.swap(0, Relaxed) {
+                0 => stderr.write(&line[..line.len().min(PIPE_BUF)]),
+                lines => {
+                    let notice =
+                        format!("fencepost: warning: nobody read stderr for a while; lines dropped: {lines}\n");
+                    let _ = stderr.write_all(notice.as_bytes()); // the line matters more
+                    continue;
+                }
+            };
+            // Programs such as ssh make a pipe non-blocking for all that share it.
+            if !written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+                return written;
+            }
         }
-        if tell_dropped() { self.write(line) } else { stderr.write(&line[..line.len().min(PIPE_BUF)]) }
+        DROPPED.fetch_add(1, Relaxed);
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Says how many lines were dropped. Answers whether there were any.
-pub(crate) fn tell_dropped() -> bool {
-    let lines = DROPPED.swap(0, Relaxed);
-    if lines > 0 {
-        let notice = format!("fencepost: warning: nobody read stderr for a while; lines dropped: {lines}\n");
-        let _ = io::stderr().write_all(notice.as_bytes()); // stderr may be closed
-    }
-    lines > 0
 }

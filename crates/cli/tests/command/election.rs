@@ -1,10 +1,8 @@
 //! Elections: who leads runs, who loses the leadership is stopped first, and everybody hears of it.
 
-use std::io::{Read, Write};
-
 use rustix::process::Signal;
 
-use crate::world::{LONG, Running, World, ends_within, is_alive, within};
+use crate::world::{LONG, Running, World, ends_within, is_alive};
 
 /// Prints its pid and term and runs on.
 const LEAD: &str = "echo $$ $FENCEPOST_TERM; exec sleep 1000";
@@ -155,20 +153,4 @@ fn a_signal_during_the_release_is_followed_by_no_new_candidacy() {
     let finished = leader.ended();
     // With the command's own 137 if the signal came before its end was known.
     assert!([143, 137].contains(&finished.code) && !finished.stderr.contains("candidate again"), "{}", finished.stderr);
-}
-
-/// As when the reader of a log hangs.
-#[test]
-fn a_full_stderr_holds_up_neither_the_command_nor_the_release() {
-    let world = World::new();
-    let (mut reader, writer) = std::io::pipe().unwrap();
-    let size = rustix::pipe::fcntl_getpipe_size(&writer).unwrap();
-    (&writer).write_all(&vec![b'.'; size]).unwrap();
-    let mut leader = Running::of(world.command(&["-v", "elect", "scheduler", "--", "sh", "-c", LEAD]).stderr(writer));
-    pid_and_term(&mut leader);
-    leader.signal(Signal::TERM);
-    world.await_free("scheduler");
-    reader.read_exact(&mut vec![0; size]).unwrap();
-    let said = within(LONG, || std::io::read_to_string(reader).unwrap());
-    assert!(said.starts_with("fencepost: warning: nobody read stderr for a while; lines dropped: "), "{said}");
 }

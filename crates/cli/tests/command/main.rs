@@ -22,6 +22,7 @@ mod redis;
 mod scripts;
 mod serve;
 mod signals;
+mod stderr;
 mod stores;
 mod terminal;
 mod together;

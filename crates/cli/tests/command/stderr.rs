@@ -1,0 +1,46 @@
+//! The reader of stderr hangs, as that of a log can.
+
+use std::io::{PipeReader, PipeWriter, Read, Write};
+
+use rustix::process::Signal;
+
+use crate::world::{LONG, Running, World, ends_within, within};
+
+/// A pipe without room, and how many bytes it has.
+fn full_pipe() -> (PipeReader, PipeWriter, usize) {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    let size = rustix::pipe::fcntl_getpipe_size(&writer).unwrap();
+    writer.write_all(&vec![b'.'; size]).unwrap();
+    (reader, writer, size)
+}
+
+#[test]
+fn it_holds_up_neither_the_command_nor_the_release_and_gets_the_last_line() {
+    for blocks in [true, false] {
+        let (world, (mut reader, writer, size)) = (World::new(), full_pipe());
+        rustix::io::ioctl_fionbio(&writer, !blocks).unwrap();
+        let elect = ["-v", "elect", "--json", "a", "--", "sh", "-c", "echo leads; exec sleep 1000"];
+        let mut leader = Running::of(world.command(&elect).stderr(writer));
+        assert_eq!(leader.line(), "leads");
+        leader.signal(Signal::TERM);
+        world.await_free("a");
+        reader.read_exact(&mut vec![0; size]).unwrap();
+        let said = within(LONG, || std::io::read_to_string(reader).unwrap());
+        assert!(said.starts_with("fencepost: warning: nobody read stderr for a while; lines dropped: "), "{said}");
+        assert!(said.lines().last().unwrap().starts_with(r#"{"outcome""#), "{said}");
+    }
+}
+
+#[test]
+fn a_signal_ends_the_wait_for_it() {
+    let (world, (_reader, writer, _)) = (World::new(), full_pipe());
+    let mut holder = Running::of(world.command(&["run", "--json", "a", "--", "echo", "held"]).stderr(writer));
+    assert_eq!(holder.line(), "held");
+    world.await_free("a");
+    // One that comes before the wait may count for the release.
+    let ends_at_term = |_| {
+        holder.signal(Signal::TERM);
+        ends_within(holder.pid(), LONG / 10)
+    };
+    assert!((0..10).any(ends_at_term));
+}

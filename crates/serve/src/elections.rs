@@ -2,11 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{
-    Json,
-    extract::State,
-    response::{IntoResponse, sse::KeepAlive},
-};
+use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, LockName, Wait, clock,
     election::{Campaign, Leader},
@@ -182,7 +178,7 @@ pub(crate) async fn watch(State(app): State<Arc<App>>, Name(name): Name) -> Resu
     app.stopping.refuse()?;
     let mut observer = app.locks.election(name.as_str())?.observe();
     let mut leader = observer.next().await?;
-    let events = events::stream(move |client| async move {
+    Ok(events::stream_kept_alive(move |client| async move {
         loop {
             client.tell("leader", &Election::of(&name, leader)).await;
             let next = tokio::select! {
@@ -195,8 +191,7 @@ pub(crate) async fn watch(State(app): State<Arc<App>>, Name(name): Name) -> Resu
                 Err(error) => return client.tell("failed", &Problem::from(error)).await,
             };
         }
-    });
-    Ok(events.keep_alive(KeepAlive::default()))
+    }))
 }
 
 impl Election {

@@ -8,13 +8,16 @@ use std::{
     task::{Context, Poll},
 };
 
-use axum::response::sse::{Event, Sse};
+use axum::response::{
+    IntoResponse, Response,
+    sse::{Event, KeepAlive, Sse},
+};
 use fencepost_core::mutex::Mutex;
 use futures_util::Stream;
 use serde::Serialize;
 
 /// The events that a piece of work tells. The work runs only while the client is connected: it is dropped with the stream.
-pub(crate) struct Events {
+struct Events {
     told: Speaker,
     work: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -23,14 +26,24 @@ pub(crate) struct Events {
 #[derive(Clone, Default)]
 pub(crate) struct Speaker(Arc<Mutex<Option<Event>>>);
 
+/// Without this header, nginx keeps the events in a buffer.
+const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
+
 /// Answers with the events that `work` tells, and with nothing else.
-pub(crate) fn stream<W>(work: impl FnOnce(Speaker) -> W) -> Sse<Events>
-where
-    W: Future<Output = ()> + Send + 'static,
-{
-    let told = Speaker::default();
-    let work = work(told.clone());
-    Sse::new(Events { told, work: Some(Box::pin(work)) })
+pub(crate) fn stream<W: Future<Output = ()> + Send + 'static>(work: impl FnOnce(Speaker) -> W) -> Response {
+    (UNBUFFERED, Sse::new(Events::of(work))).into_response()
+}
+
+/// The same, with a sign of life after each 15 s without an event.
+pub(crate) fn stream_kept_alive<W: Future<Output = ()> + Send + 'static>(work: impl FnOnce(Speaker) -> W) -> Response {
+    (UNBUFFERED, Sse::new(Events::of(work)).keep_alive(KeepAlive::default())).into_response()
+}
+
+impl Events {
+    fn of<W: Future<Output = ()> + Send + 'static>(work: impl FnOnce(Speaker) -> W) -> Self {
+        let told = Speaker::default();
+        Self { work: Some(Box::pin(work(told.clone()))), told }
+    }
 }
 
 impl Speaker {

@@ -7,11 +7,7 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use axum::{
-    Json,
-    extract::State,
-    response::{IntoResponse, sse::KeepAlive},
-};
+use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Efficiency, Locks,
     claim::LockState,
@@ -122,7 +118,7 @@ pub(crate) async fn who(State(app): State<Arc<App>>, Name(name): Name) -> Result
     ))]
 pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
-    let events = events::stream(move |client| async move {
+    Ok(events::stream_kept_alive(move |client| async move {
         loop {
             let (snapshot, mut changes) = app.watcher.subscribe(&access);
             client.tell("snapshot", &snapshot).await;
@@ -139,8 +135,7 @@ pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Resul
                 }
             }
         }
-    });
-    Ok(events.keep_alive(KeepAlive::default()))
+    }))
 }
 
 /// Looks at the store for all who watch.

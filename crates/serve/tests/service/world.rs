@@ -107,6 +107,7 @@ impl World {
         let mut events = Events(BufReader::new(self.send(method, path, &[], "")));
         let head = events.block();
         assert!(head.contains(" 200 ") && head.contains("text/event-stream"), "{head}");
+        assert!(head.contains("x-accel-buffering: no"), "{head}");
         events
     }
 

@@ -22,7 +22,6 @@ use crate::{
     abandoned::AbandonedSessions,
     config::PostgresConfig,
     failure::{self, Cause, Failure},
-    record::one_value,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
     tls::Tls,
@@ -124,16 +123,14 @@ impl Connection {
         }
     }
 
-    /// Whether the server of a session is read-only by now, and another one takes writes. The session does not end by that, and
-    /// reads go on as if nothing had changed.
-    pub(crate) async fn is_on_a_former_primary(&self, session: &Session) -> bool {
-        const READ_ONLY: &str = "SELECT pg_catalog.current_setting('transaction_read_only')";
-        self.primary.took_writes()
-            && self
-                .in_time(session.query_text(READ_ONLY, &[]))
-                .await
-                .is_ok_and(|rows| matches!(one_value(&rows), Ok("on")))
-            && self.unversioned().await.is_ok_and(|other| !other.read_only)
+    /// Whether other clients take a session for messages for dead, although it works as if nothing had changed. Either a restore has
+    /// replaced the tables, so its advisory lock has the number of the old one. Or its server is read-only, and another one takes writes.
+    pub(crate) async fn is_left_behind(&self, session: &Session) -> bool {
+        let Ok(rows) = self.in_time(session.query(Statement::Standing, &[])).await else { return false };
+        let is_true = |column| rows.first().is_some_and(|row| matches!(row.try_get(column), Ok(true)));
+        let (read_only, restored) = (is_true(0), is_true(1));
+        restored
+            || read_only && self.primary.took_writes() && self.unversioned().await.is_ok_and(|other| !other.read_only)
     }
 
     /// Makes fences follow the server's clock, now and on each later connection, which can lead to a restored database.

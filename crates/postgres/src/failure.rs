@@ -67,8 +67,13 @@ pub(crate) fn read_only() -> Failure {
 
 /// The client could not connect, or the first checks failed. It sent nothing else.
 pub(crate) fn connecting(error: &tokio_postgres::Error, address: &str) -> Failure {
-    if let Some(answer) = error.as_db_error() {
-        return answered_by_server(answer).not_applied();
+    match error.as_db_error() {
+        Some(answer) if *answer.code() == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => {
+            return Failure::unavailable(format!("PostgreSQL at {address}: {}", one_line(answer.message())))
+                .advise("after the maintenance, run ALTER DATABASE … ALLOW_CONNECTIONS true");
+        }
+        Some(answer) => return answered_by_server(answer).not_applied(),
+        None => {}
     }
     let text = chain(error);
     if text.contains("invalid peer certificate") || text.contains("received fatal alert") {

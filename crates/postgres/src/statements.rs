@@ -91,6 +91,8 @@ pub(crate) enum Statement {
     RaiseFences,
     /// Takes the advisory lock that shows that a client's connection for messages lives.
     TakeSessionLock,
+    /// Whether the server is read-only, and whether a restore has replaced the tables since `TakeSessionLock`.
+    Standing,
     Take,
     TakeSeveral,
     Claim,
@@ -150,9 +152,18 @@ impl Statement {
             Self::SessionNumber => ("SELECT fencepost.session_number()", &[]),
             Self::FollowClock => ("SELECT fencepost.follow_clock()", &[]),
             Self::RaiseFences => ("UPDATE fencepost.state SET epoch = greatest(epoch, $1)", &[LONG]),
-            Self::TakeSessionLock => {
-                ("SELECT pg_catalog.pg_try_advisory_lock('fencepost.locks'::pg_catalog.regclass::integer, $1)", &[INT])
-            }
+            Self::TakeSessionLock => (
+                "SELECT pg_catalog.pg_try_advisory_lock(locks, $1), \
+                        pg_catalog.set_config('fencepost_session.locks', locks::text, false) \
+                 FROM CAST('fencepost.locks'::pg_catalog.regclass AS integer) AS locks",
+                &[INT],
+            ),
+            Self::Standing => (
+                "SELECT pg_catalog.current_setting('transaction_read_only')::boolean, \
+                        pg_catalog.current_setting('fencepost_session.locks')::integer \
+                        OPERATOR(pg_catalog.<>) 'fencepost.locks'::pg_catalog.regclass::integer",
+                &[],
+            ),
             Self::Take => (
                 "SELECT fencepost.take($1, $2, $3, $4, $5, $6, $7, $8, $9)",
                 &[TEXT, TEXT, BYTES, LONG, TEXT, INT, TEXT, BOOL, BOOL],

@@ -188,14 +188,14 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
     let mut passing_on = JoinSet::new();
     let (mut checked_at, mut pauses_until) = (None, client.clock.now());
     let began = client.clock.now();
-    let mut check_primary_at = began.after(CHECK_EVERY);
+    let mut check_session_at = began.after(CHECK_EVERY);
     client.claims.announce_all_again();
     loop {
-        if check_primary_at <= client.clock.now() {
-            if client.connection.is_on_a_former_primary(session).await {
+        if check_session_at <= client.clock.now() {
+            if client.connection.is_left_behind(session).await {
                 return failure::session_ended();
             }
-            check_primary_at = client.clock.now().after(CHECK_EVERY);
+            check_session_at = client.clock.now().after(CHECK_EVERY);
         }
         if pauses_until <= client.clock.now() {
             match check(client, session, &mut checked_at).await {
@@ -214,7 +214,7 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
         tokio::select! {
             () = client.claims.changed.notified() => {}
             () = client.clock.sleep_until(client.claims.next_end()) => {}
-            () = client.clock.sleep_until(check_at.min(check_primary_at)) => {}
+            () = client.clock.sleep_until(check_at.min(check_session_at)) => {}
         }
     }
 }

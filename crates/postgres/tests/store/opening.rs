@@ -363,3 +363,11 @@ async fn no_free_connection_is_unavailable() {
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
     assert!(error.to_string().contains("max_connections"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c2_a_database_that_is_closed_for_maintenance_is_unavailable() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "CREATE DATABASE closed ALLOW_CONNECTIONS false");
+    let error = open(&server.url("closed")).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("ALLOW_CONNECTIONS"), "{error}");
+}

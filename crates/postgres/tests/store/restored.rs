@@ -16,7 +16,9 @@ use fencepost_core::{
 use fencepost_postgres::{PostgresStore, SCHEME, migrate};
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, client, config, eventually, granted, migrated, name, open, passed, renewed};
+use super::{
+    SOON, TTL, claim, client, config, eventually, granted, losses, migrated, name, open, passed, renewed, within,
+};
 
 /// Takes the lock and gives it back.
 async fn fence(store: &Arc<impl Store + ?Sized>, lock: &str) -> u64 {
@@ -55,6 +57,24 @@ async fn f1_fences_rise_over_a_dump_restored_in_its_place() {
     server.sql("beside", &dump);
     let beside = open(&server.url("beside")).await.unwrap();
     assert!(fence(&beside, "x").await > last);
+}
+
+/// The advisory lock of a session has the number of the old table, so other clients take the session for dead.
+#[tokio::test(flavor = "multi_thread")]
+async fn l1_a_session_ends_with_a_dump_restored_in_its_place() {
+    let server = migrated(&[]).await;
+    let url = format!("{}?mode=session", server.url("postgres"));
+    let store = open(&url).await.unwrap();
+    let mut losses = losses(&store);
+    granted(&store, &claim("before", TTL)).await;
+    let dump = server.dump("postgres");
+    server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
+    server.sql("postgres", &dump);
+    let (_, reason) = within(SOON, "the holder hears of it", losses.recv()).await.unwrap();
+    assert_eq!(reason, LossReason::SessionExpired);
+    granted(&store, &claim("after", TTL)).await;
+    let second = open(&url).await.unwrap().claim(&claim("after", TTL), Patience::Once).await;
+    assert!(matches!(second, Ok(Claimed::Busy(_))), "{second:?}");
 }
 
 /// The tables of the first release lack the column that tells a restored dump.

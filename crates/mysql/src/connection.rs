@@ -11,6 +11,7 @@ use fencepost_core::{
     store::BoxFuture,
     tls,
 };
+use futures_util::future::join_all;
 use mysql_async::Opts;
 
 use crate::{
@@ -157,19 +158,30 @@ impl Connection {
         }
     }
 
+    /// A new connection to each server of the URL that takes writes, with its address.
+    pub(crate) async fn to_all_primaries(&self) -> Vec<(String, Session)> {
+        let servers = self.servers.newest();
+        let connected = servers
+            .iter()
+            .map(async |server| Some((server.0.clone(), self.connect(server, self.connect_timeout).await.ok()?)));
+        join_all(connected).await.into_iter().flatten().collect()
+    }
+
     fn dial(&self) -> BoxFuture<'_, Result<Session, Failure>> {
         Box::pin(async move {
             let servers = &self.servers.newest();
-            let connect = |server: usize, limit| async move {
-                let (address, options) = &servers[server];
-                let connected = tokio::time::timeout(limit, self.connect(address, options, limit)).await;
-                connected.unwrap_or_else(|_| Err(Failure::unavailable(format!("{address} did not answer in time"))))
-            };
-            self.primary.dial(servers.len(), self.connect_timeout, connect).await
+            self.primary
+                .dial(servers.len(), self.connect_timeout, |server, limit| self.connect(&servers[server], limit))
+                .await
         })
     }
 
-    async fn connect(&self, address: &str, options: &Opts, limit: Duration) -> Result<Session, Failure> {
+    async fn connect(&self, (address, options): &(String, Opts), limit: Duration) -> Result<Session, Failure> {
+        let connected = tokio::time::timeout(limit, self.log_in(address, options, limit)).await;
+        connected.unwrap_or_else(|_| Err(Failure::unavailable(format!("{address} did not answer in time"))))
+    }
+
+    async fn log_in(&self, address: &str, options: &Opts, limit: Duration) -> Result<Session, Failure> {
         let session = Session::connect(options, address, limit, self.silence.clone(), self.clock.clone()).await?;
         match self.mode {
             Mode::Lease => Ok(session),

@@ -1,6 +1,6 @@
 //! What the settings of the server mean for locks.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use fencepost_core::{
     clock::wall_unix_ms,
@@ -11,6 +11,7 @@ use fencepost_core::{
 use crate::{
     client::Client,
     failure::{self, Failure},
+    session::Delivery,
     statements::{NOW, column},
 };
 
@@ -47,13 +48,35 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
         }
     }
     let server = Server(known);
-    Ok(vec![
+    let mut findings = vec![
         server.disk(),
         server.replicas(replicas),
         diagnosis::clocks(now, before..=after),
         server.packets(),
         rights(client).await?,
-    ])
+    ];
+    findings.extend(several_primaries(client).await);
+    Ok(findings)
+}
+
+/// A client goes to the next server of its URL as soon as the first one is slow.
+async fn several_primaries(client: &Client) -> Option<Finding> {
+    // Two addresses may lead to one server.
+    const WHO: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir)";
+    let mut primaries = BTreeMap::new();
+    for (address, session) in client.connection.to_all_primaries().await {
+        if !session.has_peers
+            && let Ok(answer) = session.send(WHO.to_owned(), Delivery::Repeatable).await
+        {
+            primaries.insert(column::<String>(answer.rows.first()?, 0).ok()?, address);
+        }
+    }
+    (primaries.len() > 1).then(|| {
+        let addresses: Vec<_> = primaries.into_values().collect();
+        Finding::ok("primaries", format!("several servers take writes: {}", addresses.join(", ")))
+            .matters(Severity::Efficiency, "clients that reach different ones hold the same lock at the same time")
+            .change("set `read_only = ON` on all servers but one")
+    })
 }
 
 async fn value(client: &Client, text: &str) -> Result<u64, Failure> {

@@ -35,6 +35,13 @@ use crate::{
 const SETTINGS: &str = "SET SESSION autocommit = 1, sql_mode = 'STRICT_ALL_TABLES', innodb_lock_wait_timeout = 1, \
     lock_wait_timeout = 1, wait_timeout = 28800";
 
+/// Clusters in which several servers take writes: the setting that shows one, its value there, and the setting that makes a statement
+/// wait for the changes of the other servers. Without it, a server that lags takes a lost lease for held, and a held one for lost.
+const CLUSTERS: [(&str, &str, &str); 2] = [
+    ("wsrep_on", "ON", "SET SESSION wsrep_sync_wait = 7"),
+    ("group_replication_single_primary_mode", "OFF", "SET SESSION group_replication_consistency = 'BEFORE'"),
+];
+
 /// Statements that wait for their turn on the connection.
 const QUEUE: usize = 64;
 /// After such a pause the server may have closed the connection.
@@ -56,6 +63,8 @@ pub(crate) struct Session {
     renewals: mpsc::Sender<Request>,
     /// How many statements the server has answered.
     answers: Arc<AtomicU64>,
+    /// Whether other servers take writes to the same tables.
+    pub(crate) has_peers: bool,
     /// In `mode=session`.
     pub(crate) sign: Option<Sign>,
 }
@@ -142,17 +151,17 @@ impl Session {
         if !takes_writes(&row.ok_or_else(failure::unexpected_answer)?)? {
             return Err(failure::read_only(address));
         }
+        let has_peers = wait_for_peers(&mut connection).await.map_err(failed)?;
         let ((requests, others), (renewals, first)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
         let answers = Arc::<AtomicU64>::default();
         task::spawn(drive(connection, Queue { first, others }, answers.clone(), silence, clock));
-        Ok(Self { requests, renewals, answers, sign: None })
+        Ok(Self { requests, renewals, answers, has_peers, sign: None })
     }
 
     /// Takes a new sign of life, unless other clients could not see it.
     pub(crate) async fn signed(self) -> Result<Self, Failure> {
-        let galera = self.send("SHOW GLOBAL VARIABLES LIKE 'wsrep_on'".to_owned(), Delivery::Repeatable).await?;
-        if galera.rows.iter().any(|row| column::<String>(row, 1).is_ok_and(|value| value == "ON")) {
-            let said = "the server is a node of a Galera cluster, whose other nodes cannot see that a session lives";
+        if self.has_peers {
+            let said = "the server is one of several primaries of Galera or Group Replication, and the others cannot see that a session lives";
             return Err(Failure::misconfigured(said).advise("use `mode=lease`"));
         }
         let sign = Sign::random()?;
@@ -215,6 +224,17 @@ impl primary::Session for Session {
     fn is_read_only(&self) -> bool {
         false
     }
+}
+
+/// Makes each statement see what the other servers of a cluster have committed. Answers whether there is such a cluster.
+async fn wait_for_peers(connection: &mut Conn) -> Result<bool, mysql_async::Error> {
+    let names = CLUSTERS.map(|(name, ..)| name).join("', '");
+    let rows: Vec<Row> = connection.query(format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")).await?;
+    let is = |row, place, wanted| column::<String>(row, place).is_ok_and(|found| found == wanted);
+    let cluster =
+        CLUSTERS.into_iter().find(|(name, value, _)| rows.iter().any(|row| is(row, 0, *name) && is(row, 1, *value)));
+    let Some((.., waiting)) = cluster else { return Ok(false) };
+    connection.query_drop(waiting).await.map(|()| true)
 }
 
 /// The statements that wait for the connection.

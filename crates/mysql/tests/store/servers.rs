@@ -292,6 +292,20 @@ async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
     becomes(Severity::Efficiency, "is a replica, and takes writes").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_sees_a_second_server_that_takes_writes() {
+    let (first, second) = (MysqlServer::start(), MysqlServer::start());
+    let primaries = async |other: &MysqlServer| {
+        let url = format!("mysql://root@{},{}/test", first.address(), other.address());
+        let findings = open(&url).await.unwrap().diagnose().await.unwrap();
+        findings.into_iter().find(|finding| finding.check == "primaries").map(|finding| finding.severity)
+    };
+    assert_eq!(primaries(&second).await, Some(Severity::Efficiency));
+    assert_eq!(primaries(&first).await, None, "one server under two addresses");
+    second.sql("SET GLOBAL read_only = ON");
+    assert_eq!(primaries(&second).await, None);
+}
+
 /// The rows are as a later renewal leaves them while this one waits in the server.
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_a_late_renewal_does_not_shorten_a_lease() {

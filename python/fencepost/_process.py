@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 from fencepost import _native
 
+_process = os.getpid()
 _has_called = False
 _forwarder: threading.Thread | None = None
 _ends_children = False
@@ -29,6 +30,7 @@ def opens(url: str, namespace: str | None) -> None:
 def forward_log() -> None:
     """Pass the log records of the Rust runtime on to `logging`, which it cannot call without the GIL."""
     global _forwarder, _has_called
+    _notice_fork()
     _has_called = True
     if _forwarder is not None:
         return
@@ -59,6 +61,7 @@ def _nearest_logger(name: str) -> logging.Logger:
 
 def _finish() -> None:
     """Release everything that this process holds."""
+    _notice_fork()
     if not _has_called:
         return  # nothing was opened
     _native.close_all().wait()
@@ -115,9 +118,19 @@ def _on_import() -> None:
 
 
 def _in_child() -> None:
-    global _forwarder, _has_called
-    _forwarder, _has_called = None, False
     _native.forked()
+    _forget_parent()
+
+
+def _notice_fork() -> None:
+    """For servers such as uWSGI, which fork without running Python's hooks."""
+    if os.getpid() != _process:
+        _forget_parent()
+
+
+def _forget_parent() -> None:
+    global _process, _forwarder, _has_called
+    _process, _forwarder, _has_called = os.getpid(), None, False
     # Otherwise the kernel would keep the parent's locks for this process, too.
     for descriptor in os.listdir("/proc/self/fd") if _directories and sys.platform == "linux" else ():
         with contextlib.suppress(OSError):

@@ -7,7 +7,7 @@ use fencepost::fork;
 /// The process that has last looked whether it is the child of a fork.
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 
-/// Call it before a drop. In a child, Python drops the values of the parent's other threads before it runs its hooks.
+/// Python's hooks for forks are not enough: uWSGI does not run them, and Python drops the values of the parent's other threads before it does.
 pub(crate) fn notice_fork() {
     let process = std::process::id();
     if ![0, process].contains(&PROCESS.swap(process, Relaxed)) {
@@ -23,11 +23,13 @@ pub(crate) struct Own<T> {
 
 impl<T> Own<T> {
     pub(crate) fn new(value: T) -> Self {
+        notice_fork();
         Self { value: Some(value), made_in: fork::generation() }
     }
 
     /// The value, in the process that made it.
     pub(crate) fn get(&self) -> Option<&T> {
+        notice_fork();
         self.value.as_ref().filter(|_| self.made_in == fork::generation())
     }
 }

@@ -19,9 +19,9 @@ from conftest import Program
 import fencepost
 
 
-def in_child(work: Callable[[], None]) -> None:
+def in_child(work: Callable[[], None], fork: Callable[[], int] = os.fork) -> None:
     """Runs `work` in the child of a fork, which must end well within 30 s."""
-    child = os.fork()
+    child = fork()
     if child == 0:
         signal.alarm(30)
         try:
@@ -63,6 +63,19 @@ def test_a_child_neither_has_nor_releases_its_parents_locks(locks: fencepost.Loc
         assert locks.state("a").holders
     with locks.lock("a", wait=5):
         pass
+
+
+def test_a_child_renews_its_leases_after_a_fork_without_hooks(redis_locks: fencepost.Locks) -> None:
+    """uWSGI forks in this way."""
+
+    def work() -> None:
+        with redis_locks.lock("b", ttl=0.6) as own:
+            time.sleep(1.2)
+            own.check()
+            assert redis_locks.state("b").holders[0].client.pid == os.getpid()
+
+    with redis_locks.lock("a"):
+        in_child(work, ctypes.PyDLL(None).fork)
 
 
 def test_a_child_has_no_lock_file_of_either_store_of_a_move(tmp_path: Path) -> None:

@@ -232,9 +232,10 @@ impl Connection {
     async fn connect(&self, messages: Option<mpsc::UnboundedSender<Message>>) -> Result<Session, Failure> {
         let mut session = self.dial(Some(PATH), messages).await?;
         let rows = self.in_time(session.query(Statement::Version, &[])).await?;
-        let versions = rows.first().and_then(|row| Some((row.try_get(0).ok()?, row.try_get(1).ok()?)));
+        let row = rows.first().ok_or_else(failure::without_state)?;
+        let versions = row.try_get(0).ok().zip(row.try_get(1).ok());
         versions.ok_or_else(failure::unexpected_answer).and_then(|(version, oldest)| is_ours(version, oldest))?;
-        session.has_batches = rows.first().is_some_and(|row| row.try_get(2).unwrap_or(false));
+        session.has_batches = row.try_get(2).unwrap_or(false);
         if self.by_clock.load(Relaxed) {
             self.follow_clock(&session).await?;
         }

@@ -29,6 +29,7 @@ struct Server {
     missing: Option<Vec<String>>,
     executes: bool,
     unlogged: bool,
+    keyless: bool,
     filtered: bool,
     now_ms: u64,
 }
@@ -50,7 +51,8 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     findings.push(if session.pooled { pooler() } else { Finding::ok("pooler", "none") });
     findings.push(server.time_limits(session.pooled, connection.timeout()));
     findings.push(server.isolation(session.pooled));
-    findings.push(tables(connection.in_time(has_our_functions(&session, &session.schema)).await.map_err(failed)?));
+    let has_our_functions = connection.in_time(has_our_functions(&session, &session.schema)).await.map_err(failed)?;
+    findings.push(if server.keyless { keyless() } else { tables(has_our_functions) });
     findings.push(if session.read_only { read_only() } else { server.rights() });
     Ok(findings)
 }
@@ -62,6 +64,13 @@ fn tables(has_our_functions: bool) -> Finding {
     Finding::ok("tables", format!("version {VERSION}, with the functions of another version of Fencepost"))
         .matters(Severity::Risk, "older functions lack safety fixes; after half an upgrade, no client can take a lock")
         .change("run `fencepost migrate` with the newest version that you use")
+}
+
+fn keyless() -> Finding {
+    let failure = failure::keyless();
+    let found = Finding::ok("tables", failure.message())
+        .matters(Severity::Unusable, "no client can take a new lock; with older functions, several can at once");
+    failure.advice().into_iter().fold(found, Finding::change)
 }
 
 fn read_only() -> Finding {

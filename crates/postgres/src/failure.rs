@@ -49,6 +49,20 @@ pub(crate) fn unconfirmed() -> Failure {
     Failure::unanswered("PostgreSQL stopped waiting for its synchronous standby, which may not have the change")
 }
 
+/// As in the last phase of a restore.
+pub(crate) fn keyless() -> Failure {
+    Failure::unavailable("a table of Fencepost has no primary key").advise(
+        "wait if a restore is under way; else delete its double rows, and add the key that `fencepost migrate --print` shows",
+    )
+}
+
+/// As in the first phase of a restore.
+pub(crate) fn without_state() -> Failure {
+    Failure::misconfigured("the table `state` of Fencepost is empty").advise(RESTORE_STATE)
+}
+
+const RESTORE_STATE: &str = "wait if a restore is under way; else restore this table from a dump";
+
 /// The server is a standby, which takes no writes.
 pub(crate) fn standby(address: &str) -> Failure {
     Failure::misconfigured(format!("{address} is a standby, which is read-only"))
@@ -168,6 +182,10 @@ fn explained(answer: &DbError) -> Failure {
         "25P02" => {
             Failure::new(ErrorKind::InvalidInput, Applied::No, "an earlier statement of this transaction has failed")
                 .advise("roll the transaction back and start a new one")
+        }
+        "42P10" => keyless(),
+        "FP001" if has(&["state is gone"]) => {
+            Failure::new(ErrorKind::Corrupt, Applied::No, said()).advise(RESTORE_STATE)
         }
         "FP001" => Failure::new(ErrorKind::Corrupt, Applied::No, said())
             .advise("set the column `fence` of the lock's row to a number above every fence that a resource has seen"),

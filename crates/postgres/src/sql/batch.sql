@@ -21,7 +21,7 @@ BEGIN
     WHERE r.ttl IS NOT NULL
       AND (SELECT true FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = r.name) IS NULL
     ORDER BY r.name COLLATE "C"
-    ON CONFLICT DO NOTHING;
+    ON CONFLICT (namespace, name) DO NOTHING;
 
     locked := ARRAY(
         SELECT (

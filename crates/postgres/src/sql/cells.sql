@@ -30,7 +30,7 @@ BEGIN
         END IF;
         -- Without a version yet. It gets one below, by a statement that sees the floor left by a deletion just before.
         INSERT INTO fencepost.cells (namespace, key, version, writer) VALUES (a_namespace, a_key, 0, a_by)
-        ON CONFLICT DO NOTHING;
+        ON CONFLICT (namespace, key) DO NOTHING;
     END LOOP;
     there := fencepost.is_there(c);
     IF there AND c.writer = a_by THEN

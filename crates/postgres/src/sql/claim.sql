@@ -92,8 +92,9 @@ BEGIN
             END IF;
             -- Without a fence yet. It gets one in a later statement, which sees the floor that a deletion of this name has
             -- left behind just before.
+            -- With its columns named, this fails while a restore has not made the primary key yet. Two rows would be two locks.
             INSERT INTO fencepost.locks (namespace, name, fence) VALUES (a_namespace, a_name, 0)
-            ON CONFLICT DO NOTHING;
+            ON CONFLICT (namespace, name) DO NOTHING;
             CONTINUE;
         END IF;
 

@@ -8,6 +8,7 @@
 -- missing   the rights that a role needs for locks and does not have
 -- executes  whether it may call the functions
 -- unlogged  whether a crash empties one of the tables
+-- keyless   whether one of them lacks its primary key
 -- filtered  whether row-level security can hide rows from this role
 -- now_ms    the server's clock
 --
@@ -56,6 +57,9 @@ SELECT pg_catalog.json_build_object(
     ),
     'executes', pg_catalog.has_function_privilege('fencepost.take'::pg_catalog.regproc::pg_catalog.oid, 'EXECUTE'),
     'unlogged', EXISTS (SELECT FROM tables AS t WHERE t.relpersistence OPERATOR(pg_catalog.=) 'u'),
+    'keyless', EXISTS (SELECT FROM tables AS t WHERE NOT EXISTS (
+        SELECT FROM pg_catalog.pg_index AS i WHERE i.indrelid OPERATOR(pg_catalog.=) t.oid AND i.indisprimary
+    )),
     'filtered', EXISTS (SELECT FROM tables AS t WHERE pg_catalog.row_security_active(t.oid)),
     'now_ms', (EXTRACT(epoch FROM pg_catalog.clock_timestamp()) OPERATOR(pg_catalog.*) 1000)::pg_catalog.int8
 )::pg_catalog.text

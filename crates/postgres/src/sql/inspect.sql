@@ -10,6 +10,10 @@ CREATE OR REPLACE FUNCTION fencepost.inspect(
 ) RETURNS SETOF record LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 BEGIN
+    -- A pooler can move a client's connection to a standby, which may show a grant that has ended.
+    IF pg_is_in_recovery() THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'standby';
+    END IF;
     RETURN QUERY SELECT name, waits, owner, claimant, fence, since_ms, left_ms, shared, permits, of, slots FROM (
         SELECT l.name, false AS waits, l.owner, l.claimant, l.fence, 0::bigint AS ticket,
                (extract(epoch FROM l.since) * 1000)::bigint AS since_ms,

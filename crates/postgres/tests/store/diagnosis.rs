@@ -90,15 +90,15 @@ async fn what_an_administrator_did_to_the_tables_is_told() {
     says(&findings(&url).await, "fsync", Severity::Efficiency, "UNLOGGED");
     sql("ALTER TABLE fencepost.locks ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON fencepost.locks USING (true)");
     says(&findings(&url).await, "rights", Severity::Risk, "row-level security");
-    // The claim could make the row, and would never find it.
+    // The claim would find no row, and could make none.
     granted(&open(&server.url("postgres")).await.unwrap(), &claim("x", TTL)).await;
-    sql("ALTER POLICY p ON fencepost.locks USING (namespace = current_user) WITH CHECK (true)");
+    sql("ALTER POLICY p ON fencepost.locks USING (fence = 0) WITH CHECK (true)");
     let error = open(&url).await.unwrap().claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
     assert!(error.to_string().contains("hides the row"), "{error}");
     let change = Change::write(name("x"), Expected::Absent, *b"x").unwrap();
     open(&server.url("postgres")).await.unwrap().change(&change).await.unwrap();
     sql(
-        "ALTER TABLE fencepost.cells ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON fencepost.cells USING (namespace = current_user) WITH CHECK (true)",
+        "ALTER TABLE fencepost.cells ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON fencepost.cells USING (version = 0) WITH CHECK (true)",
     );
     let error = open(&url).await.unwrap().change(&change).await.unwrap_err();
     assert!(error.to_string().contains("hides the row"), "{error}");

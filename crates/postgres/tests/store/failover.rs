@@ -236,6 +236,8 @@ async fn a_standby_is_refused_and_passed_over() {
     let error = open(&standby.url("postgres")).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No));
     assert!(error.to_string().contains("standby") && error.advice().is_some(), "{error}");
+    let listed = standby.try_sql("postgres", "SELECT FROM fencepost.inspect('fencepost', 'x')");
+    assert!(listed.is_err_and(|said| said.contains("standby")), "also for a client that a pooler has moved there");
     let store = open(&both(&standby, &primary)).await.unwrap();
     granted(&store, &claim("x", TTL)).await;
     // While the primary may be the one that is out of reach, a retry can help.

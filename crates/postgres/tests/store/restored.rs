@@ -15,6 +15,7 @@ use fencepost_core::{
 };
 use fencepost_postgres::{PostgresStore, SCHEME, migrate};
 use fencepost_servers::PostgresServer;
+use futures_util::future::join_all;
 
 use super::{
     SOON, TTL, claim, client, config, eventually, granted, losses, migrated, name, open, passed, renewed, within,
@@ -75,6 +76,26 @@ async fn l1_a_session_ends_with_a_dump_restored_in_its_place() {
     granted(&store, &claim("after", TTL)).await;
     let second = open(&url).await.unwrap().claim(&claim("after", TTL), Patience::Once).await;
     assert!(matches!(second, Ok(Claimed::Busy(_))), "{second:?}");
+}
+
+/// `pg_restore` loads the data first, and makes the keys later.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_new_name_is_granted_before_a_restore_has_made_the_primary_keys() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "ALTER TABLE fencepost.locks DROP CONSTRAINT locks_pkey; ALTER TABLE fencepost.cells DROP CONSTRAINT cells_pkey");
+    let store = client(&server).await;
+    // One alone, and the others in a batch.
+    let claims = ["a", "b", "c", "d"].map(|lock| claim(lock, TTL));
+    let answers = join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
+    let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
+    let changed = store.cells().unwrap().change(&change).await;
+    for error in answers.into_iter().map(Result::unwrap_err).chain([changed.unwrap_err()]) {
+        assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("primary key"), "{error}");
+    }
+    let findings = store.diagnose().await.unwrap();
+    assert!(findings.iter().any(|finding| finding.to_string().contains("has no primary key")), "{findings:?}");
+    server.sql("postgres", "ALTER TABLE fencepost.locks ADD PRIMARY KEY (namespace, name)");
+    granted(&store, &claims[0]).await;
 }
 
 /// The tables of the first release lack the column that tells a restored dump.

@@ -4,7 +4,7 @@ use std::{cell::Cell, sync::Arc};
 
 use fencepost::{
     Locks, Ttl,
-    claim::{Claim, Claimant, Holder, Holding, Release, Renewal},
+    claim::{Claim, Claimant, Holding, Release, Renewal},
     clock::{BootClock, Clock},
     error::Applied,
     lock::RELEASE_TIMEOUT,
@@ -53,7 +53,11 @@ fn may_shorten(verb: &Renew) -> bool {
 }
 
 async fn lasts_longer(locks: &Locks, grant: &GrantArguments, than: Ttl) -> Result<bool, Ending> {
-    Ok(holder(locks, grant).await?.is_some_and(|holder| holder.expires_in > Some(than.get())))
+    Ok(locks
+        .store()
+        .holder(&grant.name, &grant.owner)
+        .await?
+        .is_some_and(|holder| holder.expires_in > Some(than.get())))
 }
 
 /// Tells whether a grant is still held.
@@ -64,13 +68,8 @@ pub(crate) fn check(global: &Global, grant: &GrantArguments) -> Ending {
     })
 }
 
-async fn holder(locks: &Locks, grant: &GrantArguments) -> Result<Option<Holder>, Ending> {
-    let states = locks.store().inspect(Some(&grant.name)).await?;
-    Ok(states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == Some(grant.owner)))
-}
-
 async fn look_for(locks: &Locks, grant: &GrantArguments) -> Result<Ending, Ending> {
-    Ok(match holder(locks, grant).await? {
+    Ok(match locks.store().holder(&grant.name, &grant.owner).await? {
         Some(holder) => Ending { fence: holder.fence.map(|fence| fence.get()), ..Ending::done() },
         None => lost(grant, "the lock is free, or another client holds it"),
     })

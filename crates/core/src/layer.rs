@@ -99,6 +99,11 @@ pub trait StoreLayer: fmt::Debug + Send + Sync + 'static {
         self.inner().diagnose()
     }
 
+    /// See [`Store::expect_primary`].
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        self.inner().expect_primary()
+    }
+
     /// See [`Store::report_losses`].
     fn report_losses(&self, to: LossReporter) {
         self.inner().report_losses(to);
@@ -176,6 +181,10 @@ impl<L: StoreLayer> Store for L {
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         StoreLayer::diagnose(self)
+    }
+
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        StoreLayer::expect_primary(self)
     }
 
     fn report_losses(&self, to: LossReporter) {

@@ -22,7 +22,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::{
     capabilities::{Capabilities, FreedOnDeath},
     cells::Cells,
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, LossReason, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, LossReason, Patience, Release, Renewal},
     diagnosis::Finding,
     error::{Error, ErrorKind, Operation},
     fence::Fence,
@@ -147,6 +147,13 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
+    /// Fails if the client reads from a replica, whose listing can show a holder that has lost its lock.
+    ///
+    /// The default is for stores that never list from one.
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Sets where the store reports losses that it notices by itself (L4). The client calls this once, before any
     /// claim.
     fn report_losses(&self, to: LossReporter);
@@ -172,6 +179,19 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 }
 
 impl dyn Store {
+    /// The holder with this owner value, if it still holds the lock.
+    ///
+    /// # Errors
+    /// Those of [`inspect`](Store::inspect) and [`expect_primary`](Store::expect_primary).
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn holder(&self, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Error> {
+        let states = self.inspect(Some(name)).await?;
+        self.expect_primary().await?;
+        Ok(states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner.as_ref() == Some(owner)))
+    }
+
     /// Whether a grant lasts as long as the process that has it, and no longer. A pair of stores can have such grants, and TTLs
     /// as well.
     pub fn grants_end_with_process(&self) -> bool {

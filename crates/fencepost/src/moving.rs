@@ -288,6 +288,10 @@ impl Store for MovingStore {
         })
     }
 
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { try_join(self.old.expect_primary(), self.new.expect_primary()).await.map(drop) })
+    }
+
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(async {
             let (old, new) = try_join(self.old.diagnose(), self.new.diagnose()).await?;

@@ -18,6 +18,7 @@ use crate::{
         request::{Delivery, Request, text},
     },
     failure::{self, Failure},
+    info,
     keys::Keys,
     record::{self, LockRecord, SharedHead, WaiterRecord},
     scripts,
@@ -62,6 +63,21 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
         }
     }
     Ok(states)
+}
+
+/// Fails on a replica, if the user may ask for the role. A replica of a cluster sends each read to its master.
+pub(crate) async fn expect_master(client: &Client) -> Result<(), Failure> {
+    if !client.servers.is_one() {
+        return Ok(());
+    }
+    for server in client.servers.masters().await? {
+        let answer = server.read(pipe().cmd("INFO").arg("replication")).await?.pop();
+        let told = answer.and_then(|answer| String::from_redis_value(answer).ok());
+        if told.is_some_and(|told| info::field(&told, "role") == Some("slave")) {
+            return Err(if server.had_a_master() { failure::deposed() } else { failure::replica() });
+        }
+    }
+    Ok(())
 }
 
 /// Takes a lock away from its holders.

@@ -180,6 +180,12 @@ impl Store for RedisStore {
         Some(self)
     }
 
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async {
+            listing::expect_master(&self.client).await.map_err(|failure| failure.error(Operation::Inspect, None))
+        })
+    }
+
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(diagnosis::diagnose(&self.client))
     }

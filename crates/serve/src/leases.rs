@@ -266,9 +266,7 @@ impl App {
     }
 
     async fn holder(&self, name: &LockName, owner: &Owner) -> Result<Holder, Problem> {
-        let states = self.locks.store().inspect(Some(name)).await?;
-        let mut holders = states.into_iter().flat_map(|state| state.holders);
-        let found = holders.find(|holder| holder.owner.as_ref() == Some(owner));
+        let found = self.locks.store().holder(name, owner).await?;
         found.ok_or_else(|| Problem::lost(name.as_str(), "the lock is free, or another client holds it"))
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fencepost_servers::RedisServer;
 use rustix::process::{Pid, Signal};
 
 use crate::world::{LONG, STUBBORN, World, ends_within, eventually, is_alive, look_for};
@@ -267,4 +268,33 @@ fn c4_authorities_that_cannot_be_read_are_no_outage() {
         "{}",
         finished.stderr
     );
+}
+
+/// The replica has lost its master, which may have given the lock to another client.
+#[test]
+fn check_believes_no_replica() {
+    let (server, world) = World::on_redis(&[]);
+    let acquired = world.finish(&["acquire", "--no-keep", "--ttl", "5m", "a"]).with_code(0).stdout;
+    let owner = acquired.split_whitespace().next().unwrap();
+    world.finish(&["check", "a", "--owner", owner]).with_code(0);
+    let (master, _reserved) = crate::world::nobodys_address();
+    server.cli(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
+    for verb in ["check", "renew"] {
+        let refused = world.finish(&[verb, "a", "--owner", owner]).with_code(78);
+        assert!(refused.stderr.contains("read-only replica"), "{}", refused.stderr);
+    }
+    assert_eq!(world.who("a")["holders"].as_array().unwrap().len(), 1, "people may still look");
+}
+
+#[test]
+fn renew_restores_a_lock_at_a_server_of_redlock_that_has_lost_it() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let hosts = servers.each_ref().map(|server| server.address().to_string()).join(",");
+    let world = World::on(format!("redlock://{hosts}?node_timeout=1s&restart_guard=0"));
+    let acquired = world.finish(&["acquire", "--no-keep", "--ttl", "20s", "a"]).with_code(0).stdout;
+    let owner = acquired.split_whitespace().next().unwrap();
+    servers[2].cli(&["FLUSHALL"]);
+    world.finish(&["renew", "a", "--owner", owner, "--ttl", "20s"]).with_code(0);
+    servers[0].kill();
+    world.finish(&["check", "a", "--owner", owner]).with_code(0);
 }

@@ -43,8 +43,8 @@ pub(super) struct QuorumClient {
     /// The round in which each lease was won, until its release.
     won: Mutex<HashMap<Owner, Won>>,
     places: Mutex<HashMap<Owner, Places>>,
-    /// Each release has a receiver until all servers have answered it.
-    pub(super) releasing: watch::Sender<()>,
+    /// Each release and each renewal has a receiver until all servers have answered it.
+    pub(super) unfinished: watch::Sender<()>,
 }
 
 impl QuorumClient {
@@ -60,7 +60,7 @@ impl QuorumClient {
             renewals: Arc::default(),
             won: Mutex::default(),
             places: Mutex::default(),
-            releasing: watch::Sender::new(()),
+            unfinished: watch::Sender::new(()),
         }
     }
 

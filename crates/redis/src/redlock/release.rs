@@ -75,7 +75,7 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
             None => break,
         }
     }
-    asked.finish_in_background(client.releasing.subscribe());
+    asked.finish_in_background(client.unfinished.subscribe());
     let release = outcome.agreed(needed).or_else(|| outcome.mixed(needed));
     release.ok_or_else(|| {
         let span = client.quorum.node_limit * TRIES;
@@ -84,11 +84,11 @@ pub(super) async fn release(client: &QuorumClient, holding: &Holding) -> Result<
     })
 }
 
-/// Waits a short time for the servers that have not answered a release yet. A release can need a second request, and without
-/// that a program that ends at once would leave its record there.
+/// Waits a short time for the servers that have not answered a release or renewal yet. Both can need a second request. Without
+/// it, a program that ends at once would leave a record behind, or never restore one.
 pub(super) async fn finish_all(client: &QuorumClient) {
     // A silent server's records expire.
-    let _ = tokio::time::timeout(client.quorum.node_limit * TRIES, client.releasing.closed()).await;
+    let _ = tokio::time::timeout(client.quorum.node_limit * TRIES, client.unfinished.closed()).await;
 }
 
 /// What the servers answered to a release.

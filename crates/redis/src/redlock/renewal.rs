@@ -98,7 +98,9 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
         let missing = won.iter().copied().filter(|(place, _)| matches!(&*words[*place], "deleted" | "taken"));
         renewing.restore(&node, missing.collect()).await;
     };
+    let unfinished = client.unfinished.subscribe();
     task::spawn(async move {
+        let _unfinished = unfinished;
         for answer in answered {
             restore(answer).await;
         }

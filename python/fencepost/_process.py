@@ -16,6 +16,7 @@ from collections.abc import Callable
 from fencepost import _native
 
 _process = os.getpid()
+_noticing: dict[int, threading.RLock] = {}
 _has_called = False
 _forwarder: threading.Thread | None = None
 _ends_children = False
@@ -125,18 +126,22 @@ def _in_child() -> None:
 def _notice_fork() -> None:
     """For servers such as uWSGI, which fork without running Python's hooks."""
     if os.getpid() != _process:
-        _forget_parent()
+        # No other thread may open a lock file while this one closes those of the parent.
+        with _noticing.setdefault(os.getpid(), threading.RLock()):
+            if os.getpid() != _process:
+                _forget_parent()
 
 
 def _forget_parent() -> None:
     global _process, _forwarder, _has_called
-    _process, _forwarder, _has_called = os.getpid(), None, False
+    _forwarder, _has_called = None, False
     # Otherwise the kernel would keep the parent's locks for this process, too.
     for descriptor in os.listdir("/proc/self/fd") if _directories and sys.platform == "linux" else ():
         with contextlib.suppress(OSError):
             file = os.readlink(f"/proc/self/fd/{descriptor}")
             if any(file.startswith(f"{directory}/") for directory in _directories):
                 os.close(int(descriptor))
+    _process = os.getpid()
 
 
 atexit.register(_LastHandler())

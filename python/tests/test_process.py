@@ -69,8 +69,8 @@ def test_a_child_renews_its_leases_after_a_fork_without_hooks(redis_locks: fence
     """uWSGI forks in this way."""
 
     def work() -> None:
-        with redis_locks.lock("b", ttl=0.6) as own:
-            time.sleep(1.2)
+        with redis_locks.lock("b", ttl=1.5) as own:
+            time.sleep(2)
             own.check()
             assert redis_locks.state("b").holders[0].client.pid == os.getpid()
 

@@ -147,7 +147,8 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Fails if the client reads from a replica, whose listing can show a holder that has lost its lock.
+    /// Fails if the client reads from a replica, whose listing can show a holder that has lost its lock. The next request
+    /// then looks for the primary anew.
     ///
     /// The default is for stores that never list from one.
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
@@ -187,8 +188,12 @@ impl dyn Store {
     /// # Cancel safety
     /// Safe.
     pub async fn holder(&self, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Error> {
-        let states = self.inspect(Some(name)).await?;
-        self.expect_primary().await?;
+        let mut states = self.inspect(Some(name)).await?;
+        // After a failover, the second try reaches the new primary.
+        if self.expect_primary().await.is_err() {
+            states = self.inspect(Some(name)).await?;
+            self.expect_primary().await?;
+        }
         Ok(states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner.as_ref() == Some(owner)))
     }
 

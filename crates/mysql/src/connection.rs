@@ -84,12 +84,19 @@ impl Connection {
         let now = self.clock.now();
         if now.since(*self.checked.lock()) >= CHECK_EVERY {
             *self.checked.lock() = now;
-            let (session, answer) = (self.session().await?, self.call("SELECT @@global.read_only".to_owned()).await?);
-            if !takes_writes(answer.rows.first().ok_or_else(failure::unexpected_answer)?)? {
-                self.forget(&session);
-            }
+            self.stays_on_primary().await?;
         }
         self.call(text).await
+    }
+
+    /// Whether the server takes writes. If not, the next statement looks for one that does.
+    pub(crate) async fn stays_on_primary(&self) -> Result<bool, Failure> {
+        let (session, answer) = (self.session().await?, self.call("SELECT @@global.read_only".to_owned()).await?);
+        let stays = takes_writes(answer.rows.first().ok_or_else(failure::unexpected_answer)?)?;
+        if !stays {
+            self.forget(&session);
+        }
+        Ok(stays)
     }
 
     /// Sends a statement that must not be applied twice.

@@ -65,11 +65,10 @@ async fn several_primaries(client: &Client) -> Option<Finding> {
     const WHO: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir)";
     let mut primaries = BTreeMap::new();
     for (address, session) in client.connection.to_all_primaries().await {
-        if !session.has_peers
-            && let Ok(answer) = session.send(WHO.to_owned(), Delivery::Repeatable).await
-        {
-            primaries.insert(column::<String>(answer.rows.first()?, 0).ok()?, address);
-        }
+        let Ok(answer) = session.send(WHO.to_owned(), Delivery::Repeatable).await else { continue };
+        let who: Option<String> = answer.rows.first().and_then(|row| column(row, 0).ok());
+        // The primaries of a cluster count as one.
+        primaries.insert(who.filter(|_| !session.has_peers), address);
     }
     (primaries.len() > 1).then(|| {
         let addresses: Vec<_> = primaries.into_values().collect();

@@ -22,7 +22,7 @@ use crate::{
     client::Client,
     config::{Mode, MysqlConfig},
     diagnosis,
-    failure::STORE,
+    failure::{Failure, STORE},
     listener, listing, release, renewal, session,
 };
 
@@ -142,6 +142,16 @@ impl Store for MysqlStore {
 
     fn cells(&self) -> Option<&dyn Cells> {
         Some(self)
+    }
+
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async {
+            let demoted = || Failure::unavailable("the server is no longer the primary");
+            let stays = self.client.connection.stays_on_primary().await;
+            stays
+                .and_then(|stays| stays.then_some(()).ok_or_else(demoted))
+                .map_err(|failure| failure.error(Operation::Inspect, None))
+        })
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {

@@ -68,8 +68,10 @@ fn tables(has_our_functions: bool) -> Finding {
 
 fn keyless() -> Finding {
     let failure = failure::keyless();
-    let found = Finding::ok("tables", failure.message())
-        .matters(Severity::Unusable, "no client can take a new lock; with older functions, several can at once");
+    let found = Finding::ok("tables", failure.message()).matters(
+        Severity::Unusable,
+        "new locks or cells can fail; with older functions, several clients can get one lock",
+    );
     failure.advice().into_iter().fold(found, Finding::change)
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn unconfirmed() -> Failure {
 /// As in the last phase of a restore.
 pub(crate) fn keyless() -> Failure {
     Failure::unavailable("a table of Fencepost has no primary key").advise(
-        "wait if a restore is under way; else delete its double rows, and add the key that `fencepost migrate --print` shows",
+        "wait if a restore is under way; else delete its duplicate rows, and add the key that `fencepost migrate --print` shows",
     )
 }
 

@@ -237,7 +237,7 @@ impl Connection {
     pub(crate) async fn move_to(&self, address: &str) {
         let here = self.server.borrow().as_ref().is_none_or(|server| server.address == address);
         if !here {
-            self.current.lock().connection = None;
+            self.disconnect();
             self.open().await;
         }
     }
@@ -245,6 +245,11 @@ impl Connection {
     /// Notes that the server is a master. If it refuses writes later, it is being replaced.
     pub(crate) fn note_master(&self) {
         self.had_a_master.store(true, Relaxed);
+    }
+
+    /// Gives the connection up. The next command makes a new one.
+    pub(crate) fn disconnect(&self) {
+        self.current.lock().connection = None;
     }
 
     pub(crate) fn had_a_master(&self) -> bool {

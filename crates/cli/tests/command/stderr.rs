@@ -1,6 +1,9 @@
 //! The reader of stderr hangs, as that of a log can.
 
-use std::io::{PipeReader, PipeWriter, Read, Write};
+use std::{
+    io::{PipeReader, PipeWriter, Read, Write},
+    time::Duration,
+};
 
 use rustix::process::Signal;
 
@@ -24,6 +27,7 @@ fn it_holds_up_neither_the_command_nor_the_release_and_gets_the_last_line() {
         assert_eq!(leader.line(), "leads");
         leader.signal(Signal::TERM);
         world.await_free("a");
+        assert!(!ends_within(leader.pid(), Duration::from_millis(500)), "it has left without its last line");
         reader.read_exact(&mut vec![0; size]).unwrap();
         let said = within(LONG, || std::io::read_to_string(reader).unwrap());
         assert!(said.starts_with("fencepost: warning: nobody read stderr for a while; lines dropped: "), "{said}");

@@ -161,6 +161,18 @@ async fn the_client_finds_the_server_that_takes_writes() {
     within(SOON, "it sees the cell on the new primary", store.changed(&name("cell"), None)).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_primary_confirms_no_holder() {
+    let (old, new) = (MysqlServer::start(), MysqlServer::start_with(&["read-only=ON"]));
+    let store = open(&format!("mysql://root@{},{}/test", old.address(), new.address())).await.unwrap();
+    let lost = take(&store, "x", TTL).await;
+    let store: &dyn Store = &*store;
+    assert!(store.holder(lost.name(), lost.owner()).await.unwrap().is_some());
+    old.sql("SET GLOBAL read_only = ON");
+    new.sql("SET GLOBAL read_only = OFF");
+    assert_eq!(store.holder(lost.name(), lost.owner()).await.unwrap(), None);
+}
+
 /// It passes the check of a new connection, since `read_only` is off.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_leaves_a_server_that_refuses_its_writes() {

@@ -68,6 +68,7 @@ async fn l1_a_session_ends_with_a_dump_restored_in_its_place() {
     let store = open(&url).await.unwrap();
     let mut losses = losses(&store);
     granted(&store, &claim("before", TTL)).await;
+    tokio::time::sleep(super::ms(4500)).await; // from its second use on, the regular check is a prepared statement
     let dump = server.dump("postgres");
     server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
     server.sql("postgres", &dump);

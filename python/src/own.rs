@@ -15,6 +15,12 @@ pub(crate) fn notice_fork() {
     }
 }
 
+/// As [`fork::generation`], and it also counts a fork that ran no hook.
+fn generation() -> usize {
+    notice_fork();
+    fork::generation()
+}
+
 /// A value that the child of a fork can neither use nor drop: either would reach the parent's locks and connections.
 pub(crate) struct Own<T> {
     value: Option<T>,
@@ -23,21 +29,18 @@ pub(crate) struct Own<T> {
 
 impl<T> Own<T> {
     pub(crate) fn new(value: T) -> Self {
-        notice_fork();
-        Self { value: Some(value), made_in: fork::generation() }
+        Self { value: Some(value), made_in: generation() }
     }
 
     /// The value, in the process that made it.
     pub(crate) fn get(&self) -> Option<&T> {
-        notice_fork();
-        self.value.as_ref().filter(|_| self.made_in == fork::generation())
+        self.value.as_ref().filter(|_| self.made_in == generation())
     }
 }
 
 impl<T> Drop for Own<T> {
     fn drop(&mut self) {
-        notice_fork();
-        if self.made_in != fork::generation() {
+        if self.made_in != generation() {
             std::mem::forget(self.value.take());
         }
     }

@@ -53,11 +53,8 @@ fn may_shorten(verb: &Renew) -> bool {
 }
 
 async fn lasts_longer(locks: &Locks, grant: &GrantArguments, than: Ttl) -> Result<bool, Ending> {
-    Ok(locks
-        .store()
-        .holder(&grant.name, &grant.owner)
-        .await?
-        .is_some_and(|holder| holder.expires_in > Some(than.get())))
+    let holder = locks.store().holder(&grant.name, &grant.owner).await?;
+    Ok(holder.is_some_and(|holder| holder.expires_in > Some(than.get())))
 }
 
 /// Tells whether a grant is still held.

@@ -209,9 +209,9 @@ fn failed(doing: &'static str, path: &Path, error: &std::io::Error) -> Error {
 
 #[cfg(target_os = "linux")]
 fn boot_id() -> Result<BootId, Error> {
-    const PATH: &str = "/proc/sys/kernel/random/boot_id";
-    let text = fs::read_to_string(PATH).map_err(|error| {
-        let failure = failed("reading", Path::new(PATH), &error);
+    let path = Path::new("/proc/sys/kernel/random/boot_id");
+    let text = fs::read_to_string(path).map_err(|error| {
+        let failure = failed("reading", path, &error);
         match error.kind() {
             std::io::ErrorKind::NotFound | std::io::ErrorKind::PermissionDenied => failure.advise(
                 "mount all of /proc, without `ProcSubset=pid`: the store must know when the machine has restarted",
@@ -220,7 +220,7 @@ fn boot_id() -> Result<BootId, Error> {
         }
     })?;
     let boot = u128::from_str_radix(&text.trim().replace('-', ""), 16).map(u128::to_be_bytes);
-    boot.map_err(|_| Failure::system("reading", Path::new(PATH))(Errno::INVAL).into_error(Operation::Open, None))
+    boot.map_err(|_| Failure::system("reading", path)(Errno::INVAL).into_error(Operation::Open, None))
 }
 
 /// Without an id of the boot, each opening of the store counts as one, and its first grant of each lock needs a new

@@ -67,18 +67,17 @@ fn tables(has_our_functions: bool) -> Finding {
 }
 
 fn keyless() -> Finding {
-    let failure = failure::keyless();
-    let found = Finding::ok("tables", failure.message()).matters(
-        Severity::Unusable,
-        "new locks or cells can fail; with older functions, several clients can get one lock",
-    );
-    failure.advice().into_iter().fold(found, Finding::change)
+    let consequence = "new locks or cells can fail; with older functions, several clients can get one lock";
+    unusable("tables", &failure::keyless(), consequence)
 }
 
 fn read_only() -> Finding {
-    let failure = failure::read_only();
-    let found = Finding::ok("rights", failure.message())
-        .matters(Severity::Unusable, "clients can look at locks, and take none");
+    unusable("rights", &failure::read_only(), "clients can look at locks, and take none")
+}
+
+/// A finding with the message and the advice that a client would get.
+fn unusable(check: &'static str, failure: &Failure, consequence: &str) -> Finding {
+    let found = Finding::ok(check, failure.message()).matters(Severity::Unusable, consequence);
     failure.advice().into_iter().fold(found, Finding::change)
 }
 

@@ -45,23 +45,15 @@ fn as_process_1_it_clears_orphans_away() {
     assert_eq!((finished.code, finished.stdout.as_str()), (0, "cleared\n"), "{}", finished.stderr);
 }
 
+/// The second case is that of systemd's `ProcSubset=pid`.
 #[test]
-fn without_proc_it_says_what_is_missing() {
-    let world = World::new();
-    let script = "mount -t tmpfs none /proc && exec $FENCEPOST run a -- true";
-    let Some(finished) = as_process_1(&world, &["sh", "-c", script]) else { return };
-    assert_eq!(finished.code, 70, "{}", finished.stderr);
-    assert!(finished.stderr.contains("/proc is not mounted"), "{}", finished.stderr);
-}
-
-/// As with systemd's `ProcSubset=pid`.
-#[test]
-fn without_the_id_of_the_boot_it_says_what_is_missing() {
-    let world = World::new();
-    let script = "mount -t tmpfs none /proc/sys && exec $FENCEPOST run a -- true";
-    let Some(finished) = as_process_1(&world, &["sh", "-c", script]) else { return };
-    assert_eq!(finished.code, 78, "{}", finished.stderr);
-    assert!(finished.stderr.contains("mount all of /proc"), "{}", finished.stderr);
+fn without_proc_or_the_id_of_the_boot_it_says_what_is_missing() {
+    for (hidden, code, said) in [("/proc", 70, "/proc is not mounted"), ("/proc/sys", 78, "mount all of /proc")] {
+        let script = format!("mount -t tmpfs none {hidden} && exec $FENCEPOST run a -- true");
+        let Some(finished) = as_process_1(&World::new(), &["sh", "-c", &script]) else { return };
+        assert_eq!(finished.code, code, "{}", finished.stderr);
+        assert!(finished.stderr.contains(said), "{}", finished.stderr);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use fencepost_core::{
     cells::{Cell, Cells, Change, Changed, Expected, Version},
     clock,
     error::{Applied, Error, ErrorKind, Operation, Retry},
-    name::LockName,
+    name::{LockName, MAX_KIND_BYTES},
     store::BoxFuture,
 };
 
@@ -28,6 +28,7 @@ pub(crate) struct RawCell {
 
 impl RawCell {
     pub(super) fn new(client: Arc<Client>, kind: &'static str, name: &LockName) -> Result<Self, Error> {
+        assert!(!kind.contains('/') && kind.len() <= MAX_KIND_BYTES, "each kind of this crate is a short word");
         if client.store.cells().is_none() {
             let store = client.store.capabilities().store;
             return Err(Error::new(

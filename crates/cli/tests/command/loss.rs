@@ -6,7 +6,7 @@ use std::{
 
 use rustix::process::{Pid, Signal};
 
-use crate::world::{LONG, Running, STUBBORN, World, ends_within, is_alive, look_for, within};
+use crate::world::{LONG, Running, STUBBORN, World, ends_within, is_alive, look_for};
 
 #[test]
 fn case_39_kill_9_while_waiting_leaves_nobody_in_the_queue() {
@@ -124,7 +124,7 @@ fn what_the_system_protects_from_the_guardian_is_reported_by_number() {
     let mut running = Running::of(world.program("setpriv", &[&nobody[..], &run].concat()).current_dir(shared));
     let pid = running.line_pid();
     // It keeps the pipes open, which only its end closes.
-    let told = within(LONG, move || running.next_error());
+    let told = running.next_error();
     rustix::process::kill_process(pid, Signal::KILL).unwrap();
     assert!(
         told.contains(&format!(

@@ -7,7 +7,7 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::world::{LONG, Running, World, ends_within, within};
+use crate::world::{LONG, Running, Timed, World, ends_within, within};
 
 /// A pipe without room, and how many bytes it has.
 fn full_pipe() -> (PipeReader, PipeWriter, usize) {
@@ -28,7 +28,7 @@ fn it_holds_up_neither_the_command_nor_the_release_and_gets_the_last_line() {
         leader.signal(Signal::TERM);
         world.await_free("a");
         assert!(!ends_within(leader.pid(), Duration::from_millis(500)), "it has left without its last line");
-        reader.read_exact(&mut vec![0; size]).unwrap();
+        Timed(&mut reader).read_exact(&mut vec![0; size]).unwrap();
         let said = within(LONG, || std::io::read_to_string(reader).unwrap());
         assert!(said.starts_with("fencepost: warning: nobody read stderr for a while; lines dropped: "), "{said}");
         assert!(said.lines().last().unwrap().starts_with(r#"{"outcome""#), "{said}");

@@ -1,9 +1,9 @@
 //! A store of its own for each test, and processes that are awaited instead of slept for.
 
 use std::{
-    io::{BufRead, BufReader, Read},
+    io::{self, BufRead, BufReader, Read},
     net::SocketAddr,
-    os::fd::OwnedFd,
+    os::fd::{AsFd, OwnedFd},
     process::{Child, ChildStdout, Command, ExitStatus, Stdio},
     sync::mpsc,
     thread,
@@ -42,8 +42,11 @@ pub(crate) struct Finished {
 /// A command that is running and talks. It ends with the test, also when the test fails.
 pub(crate) struct Running {
     child: Child,
-    stdout: BufReader<ChildStdout>,
+    stdout: BufReader<Timed<ChildStdout>>,
 }
+
+/// A pipe that fails a read after [`LONG`] without a byte.
+pub(crate) struct Timed<Pipe>(pub(crate) Pipe);
 
 impl World {
     /// On a directory that no other test knows.
@@ -123,7 +126,7 @@ impl World {
     /// The code of a command that nobody reads from any more, once it has ended.
     pub(crate) fn without_a_reader(&self, arguments: &[&str]) -> Option<i32> {
         let mut command = self.command(arguments);
-        let (reader, writer) = std::io::pipe().unwrap();
+        let (reader, writer) = io::pipe().unwrap();
         let mut running = command.stdout(writer).spawn().unwrap();
         drop((reader, command)); // which has the pipe's other end as well
         within(LONG, move || running.wait().unwrap().code())
@@ -143,7 +146,7 @@ impl World {
 impl Running {
     pub(crate) fn of(command: &mut Command) -> Self {
         let mut child = command.spawn().unwrap();
-        let stdout = BufReader::new(child.stdout.take().unwrap());
+        let stdout = BufReader::new(Timed(child.stdout.take().unwrap()));
         Self { child, stdout }
     }
 
@@ -161,7 +164,7 @@ impl Running {
     /// The next line on stderr, and nothing after it.
     pub(crate) fn next_error(&mut self) -> String {
         let mut line = String::new();
-        BufReader::new(self.child.stderr.take().unwrap()).read_line(&mut line).unwrap();
+        BufReader::new(Timed(self.child.stderr.take().unwrap())).read_line(&mut line).unwrap();
         line
     }
 
@@ -199,6 +202,12 @@ impl Drop for Running {
             }
         }
         let _ = self.child.wait();
+    }
+}
+
+impl<Pipe: Read + AsFd> Read for Timed<Pipe> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if readable_within(&self.0, LONG) { self.0.read(buffer) } else { Err(io::ErrorKind::TimedOut.into()) }
     }
 }
 
@@ -245,11 +254,14 @@ pub(crate) fn ends_within(pid: Pid, span: Duration) -> bool {
     match rustix::process::pidfd_open(pid, PidfdFlags::empty()) {
         Err(Errno::SRCH) => true,
         Err(error) => panic!("{error}"),
-        Ok(process) => {
-            let span = Timespec { tv_sec: span.as_secs() as _, tv_nsec: span.subsec_nanos().into() };
-            rustix::event::poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&span)).unwrap() == 1
-        }
+        Ok(process) => readable_within(&process, span),
     }
+}
+
+fn readable_within(file: &impl AsFd, span: Duration) -> bool {
+    let span = Timespec { tv_sec: span.as_secs() as _, tv_nsec: span.subsec_nanos().into() };
+    rustix::io::retry_on_intr(|| rustix::event::poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&span))).unwrap()
+        == 1
 }
 
 pub(crate) fn is_alive(pid: Pid) -> bool {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What ./test, ./check and ./release need of the machine, told in one line where it is missing. Source this file.
+# What the scripts need of the machine, told in one line where it is missing. Source this file.
 
 fail() {
     echo "$1" >&2
@@ -35,6 +35,11 @@ has_c_compiler() {
 need_checkout() {
     command -v git >/dev/null || fail "Git is missing: on Debian, install git"
     [ -e .git ] || fail "this is no Git checkout: run this in a clone of the repository"
+}
+
+# Incremental data, debug information and debug assertions make a first build half as long again. Several codegen units add a tenth.
+build_for_one_run() {
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 }
 
 # From now on, clippy's compiler makes the programs, so that the lints need no pass of their own. These are the variables that

@@ -8,8 +8,14 @@ fail() {
 
 # Prints the comment at the top of the running script, and ends it.
 usage() {
-    sed -n '2,/^[^#]/s/^# \?//p' "$(basename "$0")"
+    sed -n '2,/^[^#]/s/^# \?//p' "${1:-$(basename "$0")}"
     exit 64
+}
+
+# Runs a command below a heading.
+step() {
+    printf '\n== %s\n' "$*"
+    "$@"
 }
 
 # need_rust [VERSION]: that version or later; by default the one in Cargo.toml.
@@ -29,6 +35,10 @@ need_c_compiler() {
 
 has_c_compiler() {
     cc -x c -o /dev/null - <<<'int main(void) { return 0; }' 2>/dev/null
+}
+
+need_linters() {
+    { cargo fmt --version && cargo clippy --version; } &>/dev/null || fail "rustfmt or clippy is missing: run 'rustup component add rustfmt clippy'"
 }
 
 # The trials of an installation and of an upgrade take their source from Git.
@@ -51,9 +61,10 @@ lint_while_building() {
 # A value for MALLOC_CONF. It saves the compiler two thirds of its page faults. Redis reads that variable too, so only builds get it.
 export HUGE_PAGES=thp:always,metadata_thp:always
 
-# Compilers, servers and tests each tell a full disk in their own words, and often far from the end.
-tell_full_disk() {
+# Compilers, servers and tests each tell a full disk in their own words, and often far from the end. The argument is an exit code.
+tell_full_disk_after() {
     local free folder
+    [ "$1" != 0 ] || return 0
     for folder in "${CARGO_TARGET_DIR:-target}" target "${TMPDIR:-/tmp}" /var; do
         until [ -e "$folder" ]; do folder=$(dirname "$folder"); done
         free=$(df --output=avail -BM "$folder" | tail -1 | tr -dc 0-9)

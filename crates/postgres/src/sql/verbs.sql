@@ -2,7 +2,8 @@
 -- have to wait for a row is left out, so that a row which somebody else has locked does not stop the others (R1).
 --
 -- A session's grants are looked at only: whose session has ended, or is another one by now, has lost them. It is asked on
--- the session's own connection, so that the answer also shows that this lives.
+-- the session's own connection, so that the answer also shows that this lives. A client with leases does not change such a
+-- grant either, since its holder would not learn of the new end.
 --
 -- Answers for each: 'renewed', 'expired', 'ended' (the session that it lived by), 'taken' (another holds), 'deleted' (nobody
 -- does), 'locked' (ask again).
@@ -32,7 +33,9 @@ BEGIN
         SELECT * INTO l FROM fencepost.locks AS k
         WHERE k.namespace = a_namespace AND k.name = a_names[i] AND k.owner = a_owners[i]
         FOR NO KEY UPDATE SKIP LOCKED;
-        IF l.expires_at > clock_timestamp() THEN
+        IF l.session IS NOT NULL THEN
+            answer := CASE WHEN fencepost.is_held_alone(l) THEN 'renewed' ELSE 'ended' END;
+        ELSIF l.expires_at > clock_timestamp() THEN
             UPDATE fencepost.locks AS k
             SET ttl = a_ttls[i], client = a_client,
                 expires_at = clock_timestamp() + a_ttls[i] * interval '1 millisecond'
@@ -59,7 +62,9 @@ BEGIN
     SELECT * INTO c FROM fencepost.claims AS q
     WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner = a_owner AND q.holds
     FOR NO KEY UPDATE SKIP LOCKED;
-    IF fencepost.is_live(c) THEN
+    IF c.in_session THEN
+        RETURN CASE WHEN fencepost.is_live(c) THEN 'renewed' ELSE 'ended' END;
+    ELSIF fencepost.is_live(c) THEN
         until := fencepost.end_of(a_ttl, NULL);
         -- Before `readers_until`, nobody looks for leases that have ended.
         IF until < c.expires_at THEN
@@ -102,11 +107,12 @@ BEGIN
             (namespace, name, ticket, owner, holds, shared, fence, ttl, expires_at, since, client, in_session, seen_until,
              claimant)
         VALUES (a_namespace, a_name, l.tickets + 1, a_owner, true, true, l.fence, a_ttl,
-                fencepost.end_of(a_ttl, l.session), l.since, a_client, a_in_session, clock_timestamp(), l.claimant);
+                fencepost.end_of(a_ttl, l.session), l.since, coalesce(l.session, a_client), l.session IS NOT NULL,
+                clock_timestamp(), l.claimant);
         UPDATE fencepost.locks AS k
         SET owner = NULL, ttl = NULL, expires_at = NULL, client = NULL, session = NULL, claimant = NULL,
             tickets = k.tickets + 1, readers = k.readers + 1, looked_at = clock_timestamp(),
-            readers_until = fencepost.bound(k, a_in_session, fencepost.end_of(a_ttl, l.session))
+            readers_until = fencepost.bound(k, l.session IS NOT NULL, fencepost.end_of(a_ttl, l.session))
         WHERE k.namespace = a_namespace AND k.name = a_name
         RETURNING k.* INTO l;
         PERFORM fencepost.serve(l);

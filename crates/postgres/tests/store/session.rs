@@ -42,6 +42,21 @@ async fn l4_a_heartbeat_proves_ownership() {
     assert_eq!(renewed(&store, &again).await.unwrap(), Renewal::Lost(LossReason::SessionExpired));
 }
 
+/// As `fencepost renew` does with a URL that lacks `mode=session`.
+#[tokio::test(flavor = "multi_thread")]
+async fn t1_a_client_with_leases_does_not_end_the_grant_of_a_session() {
+    let server = migrated(&[]).await;
+    let (holder, other) = (session(&server).await, client(&server).await);
+    for (lock, mode) in [("x", Mode::Exclusive), ("r", Mode::Shared), ("s", Mode::Permits { count: 1, of: 1 })] {
+        let held = claim_as(lock, ms(50), mode);
+        granted(&holder, &held).await;
+        assert!(matches!(renewed(&other, &held).await, Ok(Renewal::Renewed { .. })));
+        tokio::time::sleep(ms(100)).await;
+        let rival = claim_as(lock, TTL, if mode == Mode::Shared { Mode::Exclusive } else { mode });
+        assert!(matches!(other.claim(&rival, Patience::Once).await, Ok(Claimed::Busy(_))), "{mode:?}");
+    }
+}
+
 /// A waiter holds no snapshot that vacuum or a concurrent index build would wait for.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_held_back_while_a_session_holds() {

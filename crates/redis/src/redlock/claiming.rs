@@ -53,8 +53,8 @@ async fn try_round(client: &QuorumClient, claim: &Claim, patience: Patience) -> 
     }
     let admitted = client.admission.claims.acquire().await;
     let round = client.rounds.next(claim.owner());
-    if client.is_fenced() {
-        // The plain SET NX does not tell the time.
+    // The plain SET NX does not tell the time. It also fails for a holder that repeats its claim, which would then queue.
+    if client.is_fenced() || client.won(claim.owner()).is_some() {
         let (asked, verdict, answers) = ask_once(client, claim, round).await;
         drop(admitted);
         return match (verdict, patience) {

@@ -40,9 +40,10 @@ if lock and lock.held then
   end
 end
 
+local waiter = waiter_of(owner)
+if waiter then want = waiter.want end  -- the limit may have changed since it came
 local used = unlike(lock, want)
 if used then
-  local waiter = waiter_of(owner)
   if waiter then
     leave_queue(owner, waiter)
     if lock.shared then pass_on(lock) end

@@ -15,6 +15,21 @@ local function keep_lock(left)
   keep_shared(LOCK, math.max(left, queue_exists() and KEEP_MS or 0))
 end
 
+-- Writes a lock with an exclusive holder. The lease ends in `left` ms, and the key lives longer if somebody waits. Returns
+-- the lock.
+local function write_lock(owner, left, ttl, since, json)
+  local flag, ends, px = '-', 0, left
+  if queue_exists() then
+    flag, ends, px = 'q', now + left, math.max(left, KEEP_MS)
+  end
+  local header = string.format('1%s%s%014.0f%011.0f%014.0f', flag, owner, ends, ttl, since)
+  redis.call('SET', LOCK, header .. json, 'PX', string.format('%.0f', px))
+  return {
+    value = header .. json, queued = flag == 'q', owner = owner, ttl = ttl, since = since, json = json, left = left,
+    held = owner ~= NOBODY,
+  }
+end
+
 -- Writes the field '#' of a hash, or deletes a hash without holders.
 local function write_shared(lock)
   lock.held = lock.taken > 0
@@ -74,6 +89,9 @@ local function read_shared(refusal)
   }
   lock.left = lock.earliest - now
   if lock.left <= 0 then expel_lapsed(lock) end
+  if not lock.held and queue_exists() then
+    return write_lock(NOBODY, 0, 0, now, '{}')  -- without a key, a newcomer's SET NX would pass the waiters
+  end
   return lock
 end
 
@@ -113,21 +131,6 @@ local function shown(lock)
     record = redis.call('HGET', LOCK, lock.sample)
   end
   return record, lock.left
-end
-
--- Writes a lock with an exclusive holder. The lease ends in `left` ms, and the key lives longer if somebody waits. Returns
--- the lock.
-local function write_lock(owner, left, ttl, since, json)
-  local flag, ends, px = '-', 0, left
-  if queue_exists() then
-    flag, ends, px = 'q', now + left, math.max(left, KEEP_MS)
-  end
-  local header = string.format('1%s%s%014.0f%011.0f%014.0f', flag, owner, ends, ttl, since)
-  redis.call('SET', LOCK, header .. json, 'PX', string.format('%.0f', px))
-  return {
-    value = header .. json, queued = flag == 'q', owner = owner, ttl = ttl, since = since, json = json, left = left,
-    held = owner ~= NOBODY,
-  }
 end
 
 -- Takes the lowest free slots of a hash, and returns them as text.

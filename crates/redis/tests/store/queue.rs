@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Claimed, Mode, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Mode, Patience, Release, Renewal},
     clock::{BootClock, Clock, sleep},
     store::Store,
 };
@@ -11,11 +11,28 @@ use fencepost_servers::RedisServer;
 use tokio::task::JoinHandle;
 
 use super::{
-    SOON, TTL, claim, claim_as, client, eventually, ms, open, queue, queued, release, rights::with_user, take, within,
+    SOON, TTL, claim, claim_as, client, eventually, granted, ms, open, queue, queued, release, renewed,
+    rights::with_user, take, within,
 };
 
 async fn served<T>(waiter: JoinHandle<Result<T, fencepost_core::error::Error>>) -> T {
     within(SOON, "the waiter's turn", waiter).await.unwrap().unwrap()
+}
+
+/// The waiter does not know that the lease is shorter now, so the release is the first to find its end.
+#[tokio::test(flavor = "multi_thread")]
+async fn w3_a_newcomer_does_not_pass_the_queue_after_the_late_release_of_a_reader() {
+    let server = RedisServer::start();
+    let (a, b) = (client(&server).await, client(&server).await);
+    let reader = claim_as("x", TTL, Mode::Shared);
+    granted(&a, &reader).await;
+    let turn = queue(&b, &claim("x", TTL)).await;
+    let short = Claim { ttl: claim("x", ms(10)).ttl, ..(*reader).clone() };
+    renewed(&a, &Arc::new(short)).await.unwrap();
+    sleep(&BootClock, ms(30)).await;
+    release(&a, &reader).await;
+    assert!(matches!(a.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Busy(_))));
+    served(turn).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

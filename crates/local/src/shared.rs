@@ -100,11 +100,12 @@ fn take_seat(
         (_, Mode::Shared) => seats::anyone(paths, at)?.into_iter().collect(),
         _ => seats::all(paths, at, queue::lives)?.into_iter().map(|(_, record)| record).collect(),
     };
+    // A new file has no mark, although the waiters of a removed one may still be there.
     let gives_way = arrival == Arrival::New
-        && lock.look(&paths.file)?.may_have_waiters()
+        && (kind == Seats::None || lock.look(&paths.file)?.may_have_waiters())
         && lock.has_waiters(&client.directory, paths)?;
     let waits = gives_way.then(|| queue::first_mode(paths)).transpose()?.flatten();
-    let limit = limit_for(mode, in_use_as(kind, &seated, arrival, waits).as_ref(), arrival)?;
+    let limit = limit_for(mode, in_use_as(mode, kind, &seated, arrival, waits).as_ref(), arrival)?;
     let holder = seated.first().map(|record| record.holder(kind));
     if gives_way {
         let ahead = Some(queue::count_before(paths, u64::MAX)?);
@@ -168,15 +169,12 @@ pub(crate) fn refuse_semaphore(used: Mode) -> Result<(), Failure> {
 }
 
 /// What the name is in use as: by those who hold it, or else by those who wait.
-fn in_use_as(seats: Seats, seated: &[SeatRecord], arrival: Arrival, waits: Option<Mode>) -> Option<Use> {
+fn in_use_as(wanted: Mode, seats: Seats, seated: &[SeatRecord], arrival: Arrival, waits: Option<Mode>) -> Option<Use> {
     let stated = match (seated.first().map(SeatRecord::mode), arrival) {
         (Some(mode), _) => Some(mode),
         (None, Arrival::New) => waits,
         // The waiter itself uses the name, and the record still has the limit.
-        (None, Arrival::FromQueue) => match seats {
-            Seats::Permits(of) => Some(Mode::Permits { count: 0, of }),
-            Seats::None | Seats::Readers => None,
-        },
+        (None, Arrival::FromQueue) => matches!(seats, Seats::Permits(_)).then_some(wanted),
     };
     match (stated?, seats) {
         (Mode::Permits { .. }, Seats::Permits(of)) | (Mode::Permits { of, .. }, _) => Some(Use::Semaphore { of }),
@@ -188,20 +186,15 @@ fn in_use_as(seats: Seats, seated: &[SeatRecord], arrival: Arrival, waits: Optio
 /// waits.
 fn limit_for(mode: Mode, used: Option<&Use>, arrival: Arrival) -> Result<u32, Failure> {
     let refused = match (mode, used) {
-        (Mode::Permits { count, .. }, Some(Use::Semaphore { of })) if arrival == Arrival::FromQueue => {
-            if count <= *of {
-                return Ok(*of);
-            }
-            Refusal::TooMany { count, of: *of }
+        (Mode::Permits { count, .. }, Some(Use::Semaphore { of })) if arrival == Arrival::FromQueue && count <= *of => {
+            return Ok(*of);
         }
         (Mode::Permits { of, .. }, Some(Use::Semaphore { of: limit })) if of != *limit => {
             Refusal::SemaphoreInUse { of: *limit }
         }
         (Mode::Permits { of, .. }, Some(Use::Semaphore { .. }) | None) => return Ok(of),
         (Mode::Permits { .. }, Some(Use::Lock)) => Refusal::LockInUse,
-        (Mode::Exclusive | Mode::Shared, Some(Use::Semaphore { of })) if arrival == Arrival::New => {
-            Refusal::SemaphoreInUse { of: *of }
-        }
+        (Mode::Exclusive | Mode::Shared, Some(Use::Semaphore { of })) => Refusal::SemaphoreInUse { of: *of },
         (Mode::Exclusive | Mode::Shared, _) => return Ok(0),
     };
     Err(Failure::Refused(refused))

@@ -282,3 +282,18 @@ async fn a_refused_lock_leaves_a_changed_limit_to_those_who_wait() {
     within(store.turn(&first)).await.unwrap();
     assert!(tokio::time::timeout(Duration::from_millis(200), store.turn(&second)).await.is_err());
 }
+
+/// The waiter has not made the lock's new file yet.
+#[tokio::test]
+async fn w3_no_newcomer_passes_the_queue_of_a_broken_lock() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let (holder, waiter) = (claim("x"), claim("x"));
+    granted(&store, &holder).await;
+    waits(&store, &waiter).await;
+    store.force(holder.name(), None).await.unwrap();
+    assert!(is_busy(&store, &reader()).await);
+    let refused = store.claim(&claim_as("x", Mode::Permits { count: 1, of: 1 }), Patience::Once).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Mismatch);
+    within(store.turn(&waiter)).await.unwrap();
+}

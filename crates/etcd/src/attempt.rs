@@ -38,11 +38,13 @@ pub(crate) struct Outcome {
     pub(crate) session: Arc<Session>,
     /// Who is in the way.
     pub(crate) busy: Contention,
+    /// There are enough permits for the claim and all before it. It waits only until those have taken their slots.
+    pub(crate) has_room: bool,
 }
 
 impl Answered {
     pub(crate) fn outcome(self, state: ClaimState, busy: Contention) -> Outcome {
-        Outcome { state, session: self.session, busy }
+        Outcome { state, session: self.session, busy, has_room: false }
     }
 
     /// The transaction found no other claim, and created our key.

@@ -39,6 +39,9 @@ use crate::{
 /// The client bridges an outage of this length before a waiter fails.
 const BRIDGED: Duration = Duration::from_secs(5);
 
+/// A claim that tries once waits so long for earlier claims to take their slots. Their clients may be dead.
+const SLOTS_WITHIN: Duration = Duration::from_secs(2);
+
 /// Takes a lock or a place in its queue.
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Failure> {
     if let Some(refusal) = claim.holding.wants().iter().find_map(|want| Refusal::of(want.mode)) {
@@ -47,13 +50,20 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
     let _attending = Presence::until(|| client.claims.set_unattended(claim.owner(), Some(client.clock.now())));
     // A request that follows the first one can fail with "not applied", and nobody would release the key.
     let taken = take(client, claim, patience).await;
-    let Outcome { state, session, busy } =
+    let Outcome { state, session, busy, has_room } =
         taken.map_err(|failure| failure.after_unclear(client.claims.may_have_key(claim.owner())))?;
     match state {
         ClaimState::Holds(held) => grant(client, claim, &held, &session).map(Claimed::Granted),
         ClaimState::Waits(place) if patience == Patience::Queue => {
             client.claims.set_place(claim.owner(), place);
             Ok(Claimed::Queued(busy))
+        }
+        ClaimState::Waits(place) if has_room => {
+            client.claims.set_place(claim.owner(), place);
+            match tokio::time::timeout(SLOTS_WITHIN, Box::pin(turn(client, claim))).await {
+                Ok(grant) => grant.map(Claimed::Granted).map_err(|failure| failure.after_unclear(true)),
+                Err(_) => leave_queue(client, claim).await.map(|()| Claimed::Busy(busy)),
+            }
         }
         ClaimState::Waits(_) => leave_queue(client, claim).await.map(|()| Claimed::Busy(busy)),
         // Somebody has deleted the key meanwhile. A claim that may wait gets an error that leads to a new try, not the
@@ -121,11 +131,10 @@ fn grant(client: &Client, claim: &Claim, held: &HeldKey, session: &Session) -> R
 
 /// Waits until a claim holds its lock.
 pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Failure> {
-    let mut closed = client.sessions.closed.subscribe();
     tokio::select! {
         biased;
         // After the client has closed, nothing would wake the waiter.
-        _ = closed.wait_for(|closed| *closed) => Err(Failure::closed()),
+        () = client.sessions.closed.wait() => Err(Failure::closed()),
         grant = wait_for_turn(client, claim) => grant,
     }
 }

@@ -94,6 +94,12 @@ impl PermitClaims {
         slots::free(self.0.iter().flat_map(|claim| claim.record.slots.iter().copied()), count, limit)
     }
 
+    /// Whether the claims that were created before this revision leave `count` permits, once all of them have theirs.
+    fn leave_room(&self, before: i64, count: u32, limit: u32) -> bool {
+        let earlier = self.0.iter().filter(|claim| claim.kv.create_revision < before);
+        earlier.map(|claim| claim.record.permits().0).fold(count, u32::saturating_add) <= limit
+    }
+
     fn waiting(&self) -> u64 {
         self.0.iter().filter(|claim| claim.waits()).count() as u64
     }
@@ -141,7 +147,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
                     return Ok(with_slots(answered.alone(), &slots));
                 }
             }
-            (None, Some(oldest)) if patience == Patience::Once => {
+            (None, Some(oldest)) if patience == Patience::Once && !claims.leave_room(i64::MAX, count, of) => {
                 let ahead = Some(claims.waiting());
                 let outcome = busy(client, claim, answered, &oldest).await?;
                 return Ok(Outcome { busy: Contention { ahead, ..outcome.busy }, ..outcome });
@@ -164,7 +170,7 @@ async fn take_place_if(
     conditions: &[Compare],
     record: &Record,
 ) -> Result<Option<Outcome>, Failure> {
-    let (name, (_, of)) = (claim.name(), record.permits());
+    let (name, (count, of)) = (claim.name(), record.permits());
     let waiting = record.to_json();
     let answered = send(client, claim, |key, lease| {
         // A repeat must not write the key, which may have its slots by now.
@@ -194,12 +200,13 @@ async fn take_place_if(
     }
     let ahead = claims.0.iter().take_while(|claim| claim.kv.create_revision < own.create_revision);
     let ahead = ahead.filter(|claim| claim.waits()).count() as u64;
+    let has_room = claims.leave_room(own.create_revision, count, of);
     let busy = contention(client, claim, oldest.filter(|kv| kv.key != own.key)).await?;
     let state = match state_among(client, claim, own, claims, answered.seen).await? {
         Some(state) => state,
         None => look(client, claim, None).await?,
     };
-    Ok(Some(answered.outcome(state, Contention { ahead: Some(ahead), ..busy })))
+    Ok(Some(Outcome { has_room, ..answered.outcome(state, Contention { ahead: Some(ahead), ..busy }) }))
 }
 
 /// The reads that [`Seen::read`] needs.
@@ -237,7 +244,11 @@ impl Seen {
         let before = own.as_ref().map_or(i64::MAX, |own| own.create_revision);
         let behind_lock = is_behind_lock(client, &prefix, &kvs, before).then_some(Refusal::LockInUse);
         let claims = PermitClaims::read(client, &prefix, kvs)?;
-        let other_limit = claims.limit().filter(|limit| *limit != of).map(|of| Refusal::SemaphoreInUse { of });
+        // A change of the limit also changes it in the key of a waiter, which keeps its place.
+        let in_key =
+            own.as_ref().map(|own| Record::read(own, client.keys.recipe)).transpose()?.map(|own| own.permits().1);
+        let other_limit = claims.limit().filter(|limit| *limit != of && Some(*limit) != in_key);
+        let other_limit = other_limit.map(|of| Refusal::SemaphoreInUse { of });
         Ok(Self { own, claims, refusal: behind_lock.or(other_limit), oldest })
     }
 }
@@ -361,6 +372,7 @@ pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<
         let claims = PermitClaims::read(client, &prefix, all).map_err(unread)?;
         let Some(limit) = claims.limit() else {
             return match first(client, name).await.map_err(unread)? {
+                Some(kv) if client.keys.kind(&prefix, &kv.key) == Some(Kind::Permits) => continue, // it has just come
                 Some(_) if before.is_none() => Err(Failure::refused(Refusal::LockInUse)),
                 _ => Ok(before),
             };

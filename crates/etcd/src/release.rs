@@ -152,12 +152,11 @@ pub(crate) fn release_forgotten(client: &Arc<Client>) {
 }
 
 async fn search_forgotten(client: Arc<Client>) {
-    let mut closed = client.sessions.closed.subscribe();
     // A caller that releases its claim itself may need two tries at every member.
     let unanswered = client.connection.retry_span();
     loop {
         tokio::select! {
-            _ = closed.wait_for(|closed| *closed) => return,
+            () = client.sessions.closed.wait() => return,
             () = sleep(&*client.clock, EVERY) => {}
         }
         if client.claims.is_empty() {

@@ -30,7 +30,7 @@ use fencepost_core::{
     mutex::Mutex,
     single_flight::SingleFlight,
 };
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use crate::{
     api::{RequestOp, put},
@@ -46,7 +46,7 @@ pub(crate) struct Session {
     state: Mutex<State>,
     /// Lets all tasks that need a keep-alive share one.
     pub(crate) keep_alive: SingleFlight<Failure>,
-    lost: watch::Sender<bool>,
+    lost: SetOnce<()>,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Session {
     /// A session whose lease etcd granted for `ttl`, after the client asked for it at `sent`.
     pub(crate) fn new(id: i64, barrier: Vec<u8>, sent: Sent, ttl: Duration, clock: Arc<dyn Clock>) -> Self {
         let state = Mutex::new(State { answered: sent, ttl, barrier: 0 });
-        Self { id, barrier, state, keep_alive: SingleFlight::new(clock), lost: watch::Sender::new(false) }
+        Self { id, barrier, state, keep_alive: SingleFlight::new(clock), lost: SetOnce::new() }
     }
 
     /// The time from which its grants count, and their TTL.
@@ -95,11 +95,11 @@ impl Session {
 
     /// Marks it as lost. Answers whether it was lost before.
     pub(crate) fn lose(&self) -> bool {
-        self.lost.send_replace(true)
+        self.lost.set(()).is_err()
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        *self.lost.borrow()
+        self.lost.initialized()
     }
 
     /// Whether it is lost, or may have ended in the cluster without an answer that says so.
@@ -110,7 +110,6 @@ impl Session {
 
     /// Completes when the session is lost. Cancel safe.
     pub(crate) async fn lost(&self) {
-        // The sender is in `self`, so the wait cannot fail.
-        let _ = self.lost.subscribe().wait_for(|lost| *lost).await;
+        self.lost.wait().await;
     }
 }

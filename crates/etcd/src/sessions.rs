@@ -11,7 +11,7 @@ use fencepost_core::{
     single_flight::SingleFlight,
     task::{self, Home},
 };
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use crate::{
     claims::Claims,
@@ -32,7 +32,7 @@ pub(crate) struct Sessions {
     claims: Arc<Claims>,
     pub(crate) home: Home,
     slots: Mutex<HashMap<i64, Arc<Slot>>>,
-    pub(crate) closed: watch::Sender<bool>,
+    pub(crate) closed: SetOnce<()>,
 }
 
 /// The place of the session with one TTL.
@@ -55,15 +55,7 @@ impl Slot {
 
 impl Sessions {
     pub(crate) fn new(connection: Arc<Connection>, keys: Keys, clock: Arc<dyn Clock>, claims: Arc<Claims>) -> Self {
-        Self {
-            connection,
-            keys,
-            clock,
-            claims,
-            home: Home::here(),
-            slots: Mutex::default(),
-            closed: watch::Sender::new(false),
-        }
+        Self { connection, keys, clock, claims, home: Home::here(), slots: Mutex::default(), closed: SetOnce::new() }
     }
 
     /// The session for this TTL, with at least half of its time left. Opens it if there is none.
@@ -147,7 +139,7 @@ impl Sessions {
 
     /// Ends the keep-alives.
     pub(crate) fn abandon(&self) {
-        self.closed.send_replace(true);
+        let _ = self.closed.set(());
     }
 
     fn slot(&self, ttl: Ttl) -> Arc<Slot> {
@@ -169,7 +161,6 @@ impl Sessions {
 
     /// Keeps a session alive as long as claims use it.
     async fn keep(self: Arc<Self>, slot: Arc<Slot>, session: Arc<Session>) {
-        let mut closed = self.closed.subscribe();
         let mut used_at = self.clock.now();
         let mut backoff = None;
         loop {
@@ -179,7 +170,7 @@ impl Sessions {
                 Some(backoff) => self.clock.now().after(Backoff::pause(backoff)),
             };
             tokio::select! {
-                _ = closed.wait_for(|closed| *closed) => return,
+                () = self.closed.wait() => return,
                 () = session.lost() => return,
                 () = self.clock.sleep_until(due) => {}
             }
@@ -198,7 +189,7 @@ impl Sessions {
             let recent = answered.moment().after(ttl / 6).min(now);
             let kept = tokio::select! {
                 kept = self.keep_alive_in_this_task(&session, recent) => kept,
-                _ = closed.wait_for(|closed| *closed) => return,
+                () = self.closed.wait() => return,
             };
             match kept {
                 Ok(()) => backoff = None,

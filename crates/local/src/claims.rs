@@ -24,7 +24,7 @@ use fencepost_core::{
     owner::{Owner, OwnerMap},
     store::Losses,
 };
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use crate::{
     keys::LockPaths,
@@ -50,7 +50,7 @@ pub(crate) struct Claims {
     /// The directory is watched, or will be if a grant lasts.
     pub(crate) watch_is_due: AtomicBool,
     pub(crate) losses: Losses,
-    closed: watch::Sender<bool>,
+    pub(crate) closed: SetOnce<()>,
 }
 
 #[derive(Debug, Default)]
@@ -125,7 +125,7 @@ impl Claims {
             removals: AtomicU64::new(0),
             watch_is_due: AtomicBool::new(false),
             losses: Losses::default(),
-            closed: watch::Sender::new(false),
+            closed: SetOnce::new(),
         }
     }
 
@@ -186,18 +186,12 @@ impl Claims {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        *self.closed.borrow()
-    }
-
-    /// Completes when the store is closed. Cancel safe.
-    pub(crate) async fn until_closed(&self) {
-        // The sender lives in `self`, so that the wait cannot fail.
-        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+        self.closed.initialized()
     }
 
     /// Leaves all queues, and ends the watches. Grants stay held until they are released or the client ends.
     pub(crate) fn close(&self) {
-        self.closed.send_replace(true);
+        let _ = self.closed.set(());
         let mut state = self.state();
         let watches = (state.watch.take(), std::mem::take(&mut state.seat_watches));
         let files = (std::mem::take(&mut state.waiting), std::mem::take(&mut state.idle));

@@ -45,7 +45,7 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
     let paths = client.paths(claim.name());
     let answer = tokio::select! {
         biased;
-        () = client.claims.until_closed() => Ok(None),
+        () = client.claims.closed.wait() => Ok(None),
         answer = wait(client, claim, &paths) => answer,
     };
     if answer.is_err() {

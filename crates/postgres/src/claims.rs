@@ -17,7 +17,7 @@ use fencepost_core::{
     owner::Owner,
     schedule::Schedule,
 };
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, SetOnce};
 
 /// After the end of a lease, so that the server has surely ended it when the client asks for the lock to be passed on.
 const AFTER_THE_END: Duration = Duration::from_millis(5);
@@ -30,7 +30,7 @@ pub(crate) struct Claims {
     pub(crate) changed: Notify,
     /// Somebody holds one of the locks by a session. No message reports the end of a session.
     pub(crate) behind_a_session: AtomicBool,
-    closed: watch::Sender<bool>,
+    pub(crate) closed: SetOnce<()>,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ impl Claims {
             state: Mutex::default(),
             changed: Notify::new(),
             behind_a_session: AtomicBool::new(false),
-            closed: watch::Sender::new(false),
+            closed: SetOnce::new(),
         }
     }
 
@@ -210,18 +210,12 @@ impl Claims {
     /// Wakes all waiters, whose claims then fail.
     pub(crate) fn close(&self) {
         // First, so that a waiter is either in the list below or finds that the store is closed.
-        self.closed.send_replace(true);
+        let _ = self.closed.set(());
         self.state.lock().waiters.values().for_each(|waiter| waiter.wake.notify_one());
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        *self.closed.borrow()
-    }
-
-    /// Completes when the store is closed. Cancel safe.
-    pub(crate) async fn until_closed(&self) {
-        // The sender lives in `self`, so that the wait cannot fail.
-        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+        self.closed.initialized()
     }
 }
 

@@ -76,7 +76,7 @@ pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> 
     let known = messages.wait_for(|messages| !matches!(messages, Messages::Disconnected(_)));
     let known = tokio::select! {
         biased;
-        () = client.claims.until_closed() => return Err(Failure::closed()),
+        () = client.claims.closed.wait() => return Err(Failure::closed()),
         known = tokio::time::timeout(client.connection.connect_timeout(), known) => known,
     };
     match known {

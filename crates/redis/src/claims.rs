@@ -16,7 +16,7 @@ use fencepost_core::{
     schedule::Schedule,
     store::Losses,
 };
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, SetOnce, watch};
 
 use crate::failure::Failure;
 
@@ -83,7 +83,7 @@ pub(crate) struct Claims {
     pub(crate) changed: Notify,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    closed: watch::Sender<bool>,
+    pub(crate) closed: SetOnce<()>,
     pub(crate) losses: Losses,
 }
 
@@ -130,7 +130,7 @@ impl Claims {
             changed: Notify::new(),
             clock,
             state: Mutex::default(),
-            closed: watch::Sender::new(false),
+            closed: SetOnce::new(),
             losses: Losses::default(),
         }
     }
@@ -275,18 +275,12 @@ impl Claims {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        *self.closed.borrow()
-    }
-
-    /// Completes when the store is closed. Cancel safe.
-    pub(crate) async fn until_closed(&self) {
-        // The sender lives in `self`, so that the wait cannot fail.
-        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+        self.closed.initialized()
     }
 
     /// Ends the listener, and wakes every waiter.
     pub(crate) fn close(&self) {
-        self.closed.send_replace(true); // first, so that a waiter that is added meanwhile wakes itself
+        let _ = self.closed.set(()); // first, so that a waiter that is added meanwhile wakes itself
         self.state.lock().waiters.values().for_each(|entry| entry.waiter.wake(Notice::ClaimAgain));
         self.cells.ring_all();
     }

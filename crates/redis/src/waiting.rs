@@ -44,7 +44,7 @@ pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> 
     let is_full = |failure: &Option<Failure>| failure.as_ref().is_some_and(|failure| failure.cause == Cause::Full);
     tokio::select! {
         biased;
-        () = client.claims.until_closed() => return Err(Failure::closed()),
+        () = client.claims.closed.wait() => return Err(Failure::closed()),
         known = known => return known.map(|messages| *messages).map_err(|_| Failure::closed()),
         _ = why_not.wait_for(is_full) => {} // a full Redis 8 refuses to subscribe
         () = tokio::time::sleep(client.servers.connect_timeout()) => {}

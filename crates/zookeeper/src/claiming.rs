@@ -16,7 +16,8 @@ use crate::{
     client::{Client, on_another_connection},
     container::{self, Container},
     failure::{self, Failure},
-    long_queue, permits,
+    long_queue,
+    permits::{self, Slots},
     queue::{self, Queue},
     release::delete_node,
     shared,
@@ -82,7 +83,9 @@ async fn repeat(attempt: Attempt<'_>, earlier: OwnClaim, patience: Patience) -> 
     };
     Ok(Some(match granted {
         Some(granted) => Claimed::Granted(attempt.grant(granted)?),
-        None => answer(attempt, Placed { node, queue, container: None }, patience).await?,
+        None => {
+            answer(attempt, Placed { node, queue, container: None, waits: earlier.ahead.is_some() }, patience).await?
+        }
     }))
 }
 
@@ -110,6 +113,8 @@ struct Placed {
     queue: Queue,
     /// Only for readers.
     container: Option<Container>,
+    /// Whether an earlier try has queued the claim.
+    waits: bool,
 }
 
 /// Creates the claim's node and reads the queue right after that. Creates the container if it is missing.
@@ -153,7 +158,7 @@ async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>, is_first_try:
             continue;
         }
         let unmarked = container.as_ref().filter(|container| !container.data.readers);
-        let Some(unmarked) = unmarked else { return Ok(Placed { node, queue, container }) };
+        let Some(unmarked) = unmarked else { return Ok(Placed { node, queue, container, waits: false }) };
         // The mark would overwrite the limit of a semaphore.
         if let Some(of) = permits::limit(attempt, &mut queue).await? {
             attempt.leave(&node.name).await?;
@@ -182,11 +187,11 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
         attempt.leaving(&doomed, None).delete(&doomed).await?;
         queue.claims.retain(|claim| claim.name != doomed);
     }
-    let (is_older, created) = (ours.0 != name, container::fence(ours.1.created)?);
+    let created = container::fence(ours.1.created)?;
     let mut has_data = queue.version != 0;
     // A reader may have marked the lock after this node was created. Then this writer must not store its fence: the next writer may store
     // none, and readers would get the older one.
-    if has_data && is_older && attempt.mode() == Mode::Exclusive {
+    if has_data && queue.modified > ours.1.created && attempt.mode() == Mode::Exclusive {
         let container = Container::read(session, attempt.lock).await?;
         has_data = container.data.fence.is_some() || container.fence()? < created;
     }
@@ -196,11 +201,11 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
 /// The answer to a claim that has a node in the queue.
 async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Result<Claimed, Failure> {
     let Attempt { client, claim, session, lock } = attempt;
-    let Placed { node, mut queue, mut container } = placed;
+    let Placed { node, mut queue, mut container, waits } = placed;
     loop {
         let limit = permits::limit(attempt, &mut queue).await?;
         let Some(position) = queue.position(&node.name) else { return Err(client.place_lost(claim.owner())) };
-        if let Err(failure) = check_fit(attempt.mode(), &queue, position, limit) {
+        if let Err(failure) = check_fit(attempt.mode(), waits, &queue, position, limit) {
             attempt.leave(&node.name).await?;
             return Err(failure);
         }
@@ -212,7 +217,14 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
             }
             (None, Mode::Permits { of, .. }) => {
                 let limit = permits::Limit { of: limit.unwrap_or(of), version: queue.version };
-                (permits::take(attempt, &node, limit).await?, position.saturating_sub(1))
+                match permits::take(attempt, &node, limit).await? {
+                    Slots::Granted(granted) => (Some(granted), 0),
+                    Slots::TooFew => (None, position.saturating_sub(1)),
+                    Slots::OtherLimit => {
+                        queue = Queue::read(&client.keys, session, lock).await?;
+                        continue;
+                    }
+                }
             }
         };
         if let Some(granted) = granted {
@@ -247,12 +259,19 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
 }
 
 /// Fails if the claim does not fit the present use of the name, which its first user decides.
-fn check_fit(mode: Mode, queue: &Queue, position: usize, limit: Option<u32>) -> Result<(), Failure> {
+fn check_fit(mode: Mode, waits: bool, queue: &Queue, position: usize, limit: Option<u32>) -> Result<(), Failure> {
     let ahead = &queue.claims[..position];
     if let Some(unknown) = ahead.iter().find(|claim| claim.mode.is_none()) {
         return Err(failure::later_version(&format!("the node {}", unknown.name)));
     }
-    Refusal::in_use(mode, limit).filter(|_| !ahead.is_empty()).map(Failure::refused).map_or(Ok(()), Err)
+    let refusal = match (mode, limit) {
+        // The limit may have changed since it came.
+        (Mode::Permits { count, .. }, Some(of)) if waits || ahead.is_empty() => {
+            (count > of).then_some(Refusal::SemaphoreInUse { of })
+        }
+        _ => Refusal::in_use(mode, limit).filter(|_| !ahead.is_empty()),
+    };
+    refusal.map(Failure::refused).map_or(Ok(()), Err)
 }
 
 /// Waits until a claim gets its lock.
@@ -260,7 +279,7 @@ pub(crate) async fn turn(client: &Client, claim: &Claim) -> Result<Grant, Failur
     tokio::select! {
         biased;
         // The waiter itself keeps the session alive, but nobody looks after the claim any more.
-        () = client.sessions.closed() => Err(Failure::closed()),
+        () = client.sessions.closed.wait() => Err(Failure::closed()),
         turn = attend(client, claim) => turn,
     }
 }

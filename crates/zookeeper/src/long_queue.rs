@@ -23,7 +23,9 @@ pub(crate) async fn join(attempt: Attempt<'_>, long: &LongQueue) -> Result<Optio
     let (created, container) = session.ask_both::<Created, Stat>(attempt.create_node(), Request::exists(lock)).await?;
     let (Some(created), Some(container)) = (if_exists(created)?, if_exists(container)?) else { return Ok(None) };
     let Some(own) = client.keys.claim(created.name().to_owned()) else { return Ok(None) };
-    if container.created != long.container || !queue::numbers_show_order(&container, [&own]) {
+    // Data that are younger than the node may be a reader's mark.
+    let is_as_known = container.created == long.container && container.modified < created.stat.created;
+    if !is_as_known || !queue::numbers_show_order(&container, [&own]) {
         return Ok(None);
     }
     long.claims.joined(own.clone());

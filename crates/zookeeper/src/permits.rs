@@ -41,10 +41,12 @@ pub(crate) struct Limit {
     pub(crate) version: i32,
 }
 
-enum Slots {
+/// What a try to take slots came to.
+pub(crate) enum Slots {
     Granted(Granted),
     TooFew,
-    LookAgain,
+    /// Another client has changed the limit.
+    OtherLimit,
 }
 
 /// The limit of a semaphore. `None` for a lock. If the first node leaves before its data are read, the client reads the
@@ -76,29 +78,29 @@ async fn limit_in(session: &Session, lock: &str, queue: &Queue) -> Result<Option
     Ok(Some(changed.unwrap_or(of)))
 }
 
-/// Takes the permits of a claim behind which no other waits. `None` if too few are free.
-pub(crate) async fn take(attempt: Attempt<'_>, node: &OwnNode, limit: Limit) -> Result<Option<Granted>, Failure> {
+/// Takes the permits of a claim whose turn it is.
+pub(crate) async fn take(attempt: Attempt<'_>, node: &OwnNode, limit: Limit) -> Result<Slots, Failure> {
     loop {
         let children = attempt.session.find::<Children>(Request::children(&slots(attempt.lock), false)).await?;
-        match take_slots(attempt, node, limit, children).await? {
-            Slots::Granted(granted) => return Ok(Some(granted)),
-            Slots::TooFew => return Ok(None),
-            Slots::LookAgain => {}
+        if let Some(slots) = take_slots(attempt, node, limit, children).await? {
+            return Ok(slots);
         }
     }
 }
 
-/// `children` are the nodes of the permits that others hold.
+/// `children` are the nodes of the permits that others hold. `None` if they have changed since.
 async fn take_slots(
     attempt: Attempt<'_>,
     node: &OwnNode,
     limit: Limit,
     children: Option<Children>,
-) -> Result<Slots, Failure> {
+) -> Result<Option<Slots>, Failure> {
     let Attempt { client, claim, session, lock } = attempt;
-    let Mode::Permits { count, .. } = attempt.mode() else { return Ok(Slots::TooFew) };
+    let Mode::Permits { count, .. } = attempt.mode() else { return Ok(Some(Slots::TooFew)) };
     let taken = children.iter().flat_map(|children| &children.names).filter_map(|name| name.parse().ok());
-    let Some(free) = slots::free(taken, count, limit.of).map(Arc::<[u32]>::from) else { return Ok(Slots::TooFew) };
+    let Some(free) = slots::free(taken, count, limit.of).map(Arc::<[u32]>::from) else {
+        return Ok(Some(Slots::TooFew));
+    };
     let own = attempt.path(&node.name);
     let record = Record::new(&claim.claimant, session.timeout).with_slots(&free).to_json();
     let paths: Vec<_> = free.iter().map(|slot| format!("{}/{slot}", slots(lock))).collect();
@@ -111,14 +113,13 @@ async fn take_slots(
     steps.extend(paths.iter().map(|path| Step::Create { path, data, access, lifetime }));
     match session.ask(Request::transaction(&steps)).await? {
         Done::All(Some(written)) => {
-            Ok(Slots::Granted(Granted { fence: container::fence(written.modified)?, slots: free }))
+            Ok(Some(Slots::Granted(Granted { fence: container::fence(written.modified)?, slots: free })))
         }
         Done::All(None) => Err(failure::puzzling()),
-        Done::None(Code::NODE_EXISTS) => Ok(Slots::LookAgain),
-        // Another client has changed the limit. The caller looks again and finds the new one.
-        Done::None(Code::BAD_VERSION) => Ok(Slots::TooFew),
+        Done::None(Code::NODE_EXISTS) => Ok(None),
+        Done::None(Code::BAD_VERSION) => Ok(Some(Slots::OtherLimit)),
         Done::None(Code::NO_NODE) => match session.find::<Stat>(Request::exists(&own)).await? {
-            Some(_) => client.create_containers(session, &slots(lock)).await.map(|()| Slots::LookAgain),
+            Some(_) => client.create_containers(session, &slots(lock)).await.map(|()| None),
             None => Err(client.place_lost(claim.owner())),
         },
         Done::None(code) => Err(failure::answered(code)),
@@ -198,9 +199,10 @@ async fn wait_as_first(attempt: Attempt<'_>, node: &OwnNode) -> Result<Granted, 
                 continue;
             };
             match take_slots(attempt, node, Limit { of, version }, Some(children)).await? {
-                Slots::Granted(granted) => return Ok(granted),
-                Slots::LookAgain => {}
-                Slots::TooFew => tokio::select! {
+                None => {}
+                Some(Slots::Granted(granted)) => return Ok(granted),
+                Some(Slots::OtherLimit) => break,
+                Some(Slots::TooFew) => tokio::select! {
                     _ = returned => {}
                     _ = &mut resized => break,
                 },

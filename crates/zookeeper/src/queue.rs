@@ -32,6 +32,8 @@ pub(crate) struct Queue {
     pub(crate) claims: Vec<ClaimNode>,
     /// How often the data of the lock's container were written. Not 0 if readers use the lock, or a limit was changed.
     pub(crate) version: i32,
+    /// The transaction that last wrote these data.
+    pub(crate) modified: i64,
     /// The transaction that created the container, if the numbers of the claims show their order. A new container counts from 0.
     pub(crate) container_if_ordered: Option<i64>,
 }
@@ -42,16 +44,16 @@ impl Queue {
         let _listing = session.turn_to_list(path).await?;
         match session.find::<Children>(Request::children(path, false)).await? {
             Some(children) => Self::of(keys, session, path, children).await,
-            None => Ok(Self { claims: Vec::new(), version: 0, container_if_ordered: None }),
+            None => Ok(Self { claims: Vec::new(), version: 0, modified: 0, container_if_ordered: None }),
         }
     }
 
     pub(crate) async fn of(keys: &Keys, session: &Session, path: &str, children: Children) -> Result<Self, Failure> {
-        let version = children.parent.version;
+        let Stat { version, modified, .. } = children.parent;
         let mut queue: Vec<_> = children.names.into_iter().filter_map(|name| keys.claim(name)).collect();
         if numbers_show_order(&children.parent, &queue) {
             queue.sort_unstable_by_key(|claim| claim.number);
-            return Ok(Self { claims: queue, version, container_if_ordered: Some(children.parent.created) });
+            return Ok(Self { claims: queue, version, modified, container_if_ordered: Some(children.parent.created) });
         }
         // The transaction that made a node has 64 bits.
         let asked = queue.iter().map(|claim| Request::exists(&format!("{path}/{}", claim.name))).collect();
@@ -60,7 +62,12 @@ impl Queue {
             dated.extend(if_exists(stat)?.map(|stat| (stat.created, claim)));
         }
         dated.sort_unstable_by_key(|(created, _)| *created);
-        Ok(Self { claims: dated.into_iter().map(|(_, claim)| claim).collect(), version, container_if_ordered: None })
+        Ok(Self {
+            claims: dated.into_iter().map(|(_, claim)| claim).collect(),
+            version,
+            modified,
+            container_if_ordered: None,
+        })
     }
 
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
@@ -144,7 +151,12 @@ mod tests {
             owner: None,
             mode: Some(*mode),
         };
-        Queue { claims: modes.iter().enumerate().map(claim).collect(), version: 0, container_if_ordered: None }
+        Queue {
+            claims: modes.iter().enumerate().map(claim).collect(),
+            version: 0,
+            modified: 0,
+            container_if_ordered: None,
+        }
     }
 
     fn ways(modes: &[Mode]) -> Vec<Option<usize>> {

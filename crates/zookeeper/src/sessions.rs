@@ -21,7 +21,7 @@ use fencepost_core::{
     single_flight::SingleFlight,
     task::{self, Home},
 };
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use crate::{
     connection::Servers,
@@ -48,7 +48,7 @@ pub(crate) struct Sessions {
     home: Home,
     slots: Mutex<BTreeMap<Key, Slot>>,
     /// Changes while `slots` is locked. After that, there are no slots.
-    closed: watch::Sender<bool>,
+    pub(crate) closed: SetOnce<()>,
 }
 
 /// The place of one session.
@@ -90,7 +90,7 @@ impl Sessions {
             events,
             on_end,
             slots: Mutex::default(),
-            closed: watch::Sender::new(false),
+            closed: SetOnce::new(),
         }
     }
 
@@ -140,7 +140,7 @@ impl Sessions {
 
     fn slot(&self, key: Key) -> Result<Slot, Failure> {
         let mut slots = self.slots.lock();
-        if *self.closed.borrow() {
+        if self.closed.initialized() {
             return Err(Failure::closed());
         }
         let slot = slots.entry(key).or_insert_with(|| Slot {
@@ -203,16 +203,10 @@ impl Sessions {
         }
     }
 
-    /// Completes when the sessions are closed. Cancel safe.
-    pub(crate) async fn closed(&self) {
-        // The sender is in `self`, so the wait cannot fail.
-        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
-    }
-
     /// Takes out all sessions. From now on, the client opens none.
     pub(crate) fn close(&self) -> Vec<Arc<Session>> {
         let mut slots = self.slots.lock();
-        self.closed.send_replace(true);
+        let _ = self.closed.set(());
         std::mem::take(&mut *slots).into_values().filter_map(|slot| slot.session).collect()
     }
 }

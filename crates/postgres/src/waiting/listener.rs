@@ -36,7 +36,7 @@ const FIRST_CHECK: Duration = Duration::from_micros(500);
 /// Runs until the store is closed, whatever it awaits.
 pub(super) async fn run(client: Arc<Client>) {
     tokio::select! {
-        () = client.claims.until_closed() => disconnected(&client),
+        () = client.claims.closed.wait() => disconnected(&client),
         never = listen(&client) => never,
     }
 }

@@ -41,7 +41,7 @@ const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 pub(super) async fn run(client: Arc<Client>) {
     let gap = Notify::new();
     tokio::select! {
-        () = client.claims.until_closed() => {}
+        () = client.claims.closed.wait() => {}
         () = listen(&client, &gap) => {}
         never = receive_from_shards(&client, &gap) => never,
         never = keep_sending_heartbeats(&client, &gap) => never,

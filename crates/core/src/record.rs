@@ -240,7 +240,7 @@ impl Record {
         }
         let ours = self.holders.iter_mut().filter(|hold| hold.owner == *claim.owner());
         ours.for_each(|hold| hold.mode = Mode::Shared);
-        self.serve(now).map(Ok)
+        self.settle(now).map(Ok)
     }
 
     /// Removes the grant of this owner, or its place in the queue.
@@ -355,7 +355,7 @@ impl Record {
     fn leave(&mut self, now: Now, place: Option<usize>) -> Result<(), Full> {
         let Some(place) = place else { return Ok(()) };
         self.waiters.remove(place);
-        self.serve(now) // also those that waited only for this one
+        self.settle(now) // serves those that waited only for this one
     }
 
     /// Whether the holders leave room for one more, the queue aside.

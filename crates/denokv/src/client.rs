@@ -103,11 +103,11 @@ impl Client {
         (bells, to_ring)
     }
 
-    /// Writes the bells of other clients.
+    /// Writes the bells. The client's own is among them, since the answer to this write may never be read.
     fn ring(&self, bells: &BTreeSet<u32>) -> Vec<Mutation> {
         let until = self.database.now().ms() + BELL_LASTS;
-        let others = bells.iter().filter(|bell| **bell != self.bell);
-        let mutations = others.map(|bell| Mutation { expire_at_ms: until as i64, ..set(self.key_of_bell(*bell), &[]) });
+        let mutations =
+            bells.iter().map(|bell| Mutation { expire_at_ms: until as i64, ..set(self.key_of_bell(*bell), &[]) });
         mutations.take(ALL_BELLS / self.bell_key().len().max(100)).collect()
     }
 
@@ -151,7 +151,7 @@ impl Records for Client {
             return Ok(None);
         };
         let version = Some(Version { of_value: values::version(stamp, &value), bells: stored.bells });
-        // The client rings no bell for itself, so it wakes its own waiters here. That includes one whose claim has no answer yet (W1).
+        // The client's own waiters need not wait for the bell. That includes one whose claim has no answer yet (W1).
         if to_ring.contains(&self.bell) {
             self.waiters.note_message();
         }

@@ -4,9 +4,9 @@ use std::{cell::Cell, sync::Arc};
 
 use fencepost::{
     Locks, Ttl,
-    claim::{Claim, Claimant, Holding, Release, Renewal},
+    claim::{Claim, Claimant, Holder, Holding, Release, Renewal, SERVICE_TTL},
     clock::{BootClock, Clock},
-    error::Applied,
+    error::{Applied, Error, ErrorKind, Operation},
     lock::RELEASE_TIMEOUT,
 };
 
@@ -22,11 +22,12 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         let wanted = verb.ttl.unwrap_or(Ttl::DEFAULT);
-        if locks.store().grants_end_with_process()
-            || !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await?
-        {
+        if locks.store().grants_end_with_process() || !locks.store().any_client_renews() {
+            return renew_for_a_process(&locks, &verb.grant).await;
+        }
+        if !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await? {
             // It lasts anyway: all there is to know is whether it is still held.
-            return look_for(&locks, &verb.grant).await;
+            return Ok(held(&holder(&locks, &verb.grant).await?));
         }
         let claim = Claim { holding: holding(&verb.grant), ttl: wanted, claimant: Arc::new(Claimant::here()) };
         let answer = locks.store().renew(&[Arc::new(claim)]).await.pop();
@@ -47,6 +48,21 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     })
 }
 
+/// The grant belongs to the process that took it. That is no failure if it lasts as long as that process does.
+async fn renew_for_a_process(locks: &Locks, grant: &GrantArguments) -> Result<Ending, Ending> {
+    let holder = holder(locks, grant).await?;
+    let advice = if holder.claimant.label(SERVICE_TTL).is_some() {
+        "renew it through the `fencepost serve` that granted it"
+    } else if locks.store().grants_end_with_process() {
+        return Ok(held(&holder));
+    } else {
+        "acquire the lock with `fencepost run`, or with `fencepost acquire` without --no-keep, which renew their session"
+    };
+    let said = "the lock is held, but on this store only the process that acquired it can renew it";
+    let error = Error::new(ErrorKind::Unsupported, Operation::Renew, said).not_applied();
+    Err(error.on_lock(&grant.name).in_store(locks.capabilities().store).advise(advice).into())
+}
+
 /// A keeper or `fencepost run` would not know of a shorter lease, and go on after its end (T1).
 fn may_shorten(verb: &Renew) -> bool {
     verb.ttl.is_some() && !guardian::outer_locks().iter().any(|name| name == verb.grant.name.as_str())
@@ -61,15 +77,17 @@ async fn lasts_longer(locks: &Locks, grant: &GrantArguments, than: Ttl) -> Resul
 pub(crate) fn check(global: &Global, grant: &GrantArguments) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
-        look_for(&locks, grant).await
+        Ok(held(&holder(&locks, grant).await?))
     })
 }
 
-async fn look_for(locks: &Locks, grant: &GrantArguments) -> Result<Ending, Ending> {
-    Ok(match locks.store().holder(&grant.name, &grant.owner).await? {
-        Some(holder) => Ending { fence: holder.fence.map(|fence| fence.get()), ..Ending::done() },
-        None => lost(grant, "the lock is free, or another client holds it"),
-    })
+async fn holder(locks: &Locks, grant: &GrantArguments) -> Result<Holder, Ending> {
+    let holder = locks.store().holder(&grant.name, &grant.owner).await?;
+    holder.ok_or_else(|| lost(grant, "the lock is free, or another client holds it"))
+}
+
+fn held(holder: &Holder) -> Ending {
+    Ending { fence: holder.fence.map(|fence| fence.get()), ..Ending::done() }
 }
 
 /// Gives a grant back. A store that is away is asked again, as by a lease of the library.

@@ -72,13 +72,24 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
 }
 
 async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: WaitingTime) -> Result<Ending, Ending> {
-    let locks = take::open(global, verb.fenced, waiting_time).await?;
+    let signals = signals::hold().and_then(Signals::of).map_err(|error| Ending::internal(error.to_string()))?;
+    let locks = tokio::select! {
+        opened = take::open(global, verb.fenced, waiting_time) => opened?,
+        signal = signals.next_end() => return Err(Ending::interrupted(signal)),
+    };
     if locks.capabilities().freed_on_death == FreedOnDeath::AtOnce {
         let said =
             "--no-keep needs locks that outlive this process, and those in a directory or with `mode=session` do not";
         return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!("{said}; remove --no-keep")));
     }
-    let held = attempt(global, verb, &locks, waiting_time).await?;
+    let held = tokio::select! {
+        held = attempt(global, verb, &locks, waiting_time) => held?,
+        signal = signals.next_end() => {
+            // Nobody knows the owner value, so a place in the queue or the first of several locks would stay for its TTL.
+            waiting_time.part(locks.close()).await;
+            return Err(Ending::interrupted(signal));
+        }
+    };
     match print(global, verb, Kept::Granted(held.told())) {
         Ok(ending) => {
             // Neither released nor renewed: it is the script's from here on.

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Ttl, Wait,
-    claim::{Claim, Holder, Holding, Release, Renewal, Want},
+    claim::{Claim, Holder, Holding, Release, Renewal, SERVICE_TTL, Want},
     clock::{Moment, wall_unix_ms},
     lock::{AnyMode, Owner},
     store::deadline,
@@ -35,9 +35,7 @@ use crate::{
     problem::{self, Problem},
 };
 
-/// The label with the TTL of a lease by hand, for the service that renews it.
-const TTL: &str = "fencepost.ttl";
-/// The label with the longest time that it may be held.
+/// The label with the longest time that a lease by hand may be held.
 const MAX_HOLD: &str = "fencepost.max_hold";
 
 /// A lease that is held: for a lock, or for work that is done once.
@@ -150,7 +148,7 @@ pub(crate) async fn release(
 
 /// The labels of a lease by hand.
 pub(crate) fn labels(ttl: Duration, max_hold: Option<Duration>) -> impl Iterator<Item = (&'static str, String)> {
-    let spans = [(TTL, Some(ttl)), (MAX_HOLD, max_hold)];
+    let spans = [(SERVICE_TTL, Some(ttl)), (MAX_HOLD, max_hold)];
     spans.into_iter().filter_map(|(label, span)| Some((label, format!("{:?}", span?))))
 }
 
@@ -219,8 +217,13 @@ impl App {
         let left = self.left_in_store(name, holder, asked_at)?;
         let (most, expires_in) = (self.may_be_held(holder), holder.expires_in.unwrap_or_default());
         // Never less than what is left: the client relies on that.
-        let ttl =
-            holder.claimant.label(TTL).and_then(parse_span).unwrap_or(Ttl::DEFAULT.get()).max(expires_in).min(most);
+        let ttl = holder
+            .claimant
+            .label(SERVICE_TTL)
+            .and_then(parse_span)
+            .unwrap_or(Ttl::DEFAULT.get())
+            .max(expires_in)
+            .min(most);
         let Some(ttl) = Ttl::new(ttl).ok().filter(|ttl| ttl.get() >= expires_in) else { return Ok(left) };
         let claimant = Arc::new(holder.claimant.clone());
         let holding = Holding::one(Want { name: name.clone(), mode: holder.mode }, *owner);

@@ -123,7 +123,7 @@ fn what_the_system_protects_from_the_guardian_is_reported_by_number() {
     let run = ["./fencepost", "run", "--grace", "100ms", "--max-hold", "1s", "a", "--", "sh", "-c", protected];
     let mut running = Running::of(world.program("setpriv", &[&nobody[..], &run].concat()).current_dir(shared));
     let pid = running.line_pid();
-    // It keeps the pipes open, which only its end closes.
+    // `ended` would wait, because the protected process keeps the pipes open.
     let told = running.next_error();
     rustix::process::kill_process(pid, Signal::KILL).unwrap();
     assert!(

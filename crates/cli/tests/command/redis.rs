@@ -162,6 +162,17 @@ fn t1_renew_does_not_shorten_a_lease_behind_the_back_of_its_holder() {
 }
 
 #[test]
+fn c1_without_a_keeper_a_signal_leaves_none_of_several_locks_held() {
+    let (_server, world) = World::on_redis(&[]);
+    let _holder = world.hold(&[], "b");
+    let waiter = world.start(&["acquire", "--no-keep", "--ttl", "1h", "a", "b"]);
+    world.await_waiters("b", 1);
+    waiter.signal(Signal::TERM);
+    waiter.ended().with_code(143);
+    assert_eq!(world.finish(&["who", "a"]).stderr, "fencepost: a is free\n");
+}
+
+#[test]
 fn without_a_keeper_a_lock_lasts_for_its_ttl_unless_renewed() {
     let (_server, world) = World::on_redis(&[]);
     let finished = world.finish(&["acquire", "--no-keep", "--ttl", "1500ms", "a"]).with_code(0);

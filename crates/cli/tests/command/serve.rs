@@ -100,3 +100,13 @@ fn leases_in_a_directory_leave_the_service_files_to_work_with() {
     let probe = format!("curl -sf --max-time 5 --noproxy '*' http://{}/healthz", service.address);
     assert_eq!(service.world.shell(&probe).code, 0);
 }
+
+/// In a directory, the service holds the lock, and ends the lease unless its client renews it there.
+#[test]
+fn the_command_does_not_pretend_to_renew_a_lease_that_the_service_keeps() {
+    let service = Service::start(World::new(), &[]);
+    let take = format!("curl -s --noproxy '*' -X POST http://{}/v1/locks/job/take", service.address);
+    let granted: serde_json::Value = serde_json::from_str(&service.world.shell(&take).stdout).unwrap();
+    let refused = service.world.finish(&["renew", "job", "--owner", granted["owner"].as_str().unwrap()]).with_code(78);
+    assert!(refused.stderr.contains("fencepost serve"), "{}", refused.stderr);
+}

@@ -37,7 +37,11 @@ fn on_etcd() {
 #[test]
 fn on_zookeeper() {
     let server = ZooKeeperServer::start();
-    every_verb_works(&World::on(server.url()), 3);
+    let world = World::on(server.url());
+    every_verb_works(&world, 3);
+    // The listing shows the session's timeout, not how much of it is left.
+    let granted = world.finish(&["acquire", "--no-keep", "--ttl", "40s", "long"]).stdout;
+    world.finish(&["renew", "long", "--owner", granted.split(' ').next().unwrap()]).with_code(78);
 }
 
 /// The server grants 12 s, and a healthy lease falls to half of that. Neither grace that is asked for fits.
@@ -259,7 +263,7 @@ fn o2_a_script_takes_and_gives_back_by_the_owner_value(world: &World) {
     let renew = |name: &str, owner: &str| {
         let renewed = with("renew", name, owner);
         let refused = world.store.starts_with("zookeeper:") && renewed.stderr.contains("session");
-        assert_eq!(renewed.code == 0, !refused, "{}", renewed.stderr);
+        assert_eq!(renewed.code, if refused { 78 } else { 0 }, "{}", renewed.stderr);
     };
 
     let stale = &acquire(&["x"])[0][0];
@@ -279,7 +283,7 @@ fn o2_a_script_takes_and_gives_back_by_the_owner_value(world: &World) {
     let readers = [&["--shared", "x"][..], &["--shared", "--wait", "5s", "x"]].map(acquire);
     assert_eq!(world.who("x")["holders"].as_array().map(Vec::len), Some(2));
     assert_eq!(world.finish(&["acquire", "--wait", "0s", "x"]).code, 75);
-    for reader in readers {
+    for reader in readers.iter().rev() {
         renew("x", &reader[0][0]);
         assert_eq!(with("check", "x", &reader[0][0]).code, 0);
         assert_eq!(with("release", "x", &reader[0][0]).code, 0);

@@ -180,8 +180,12 @@ async fn a_store_whose_fences_are_too_low_is_refused_in_step_3_and_disturbs_no_o
         let error = three.lock("x").acquire().await.expect_err("no revision of etcd is as high as the time");
         assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
         assert!(error.to_string().contains("docs/moving.md"), "{error}");
-        let Ok(Acquired(mut reader)) = three.read_write("x").read().acquire().await else { panic!("the lock is free") };
-        reader.release().await.expect("the stores answer");
+        for lock in ["x", "never-written"] {
+            let Ok(Acquired(mut reader)) = three.read_write(lock).read().acquire().await else {
+                panic!("the lock is free")
+            };
+            reader.release().await.expect("the stores answer");
+        }
     }
     tokio::join!(two.close(), three.close());
     assert_eq!((redis.leftovers().await.len(), etcd.leftovers().await.len()), (1, 0), "but for the last fence");

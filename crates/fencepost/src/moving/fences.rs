@@ -59,6 +59,8 @@ impl MovingStore {
             self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
             clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
             return Ok(None);
+        } else if first.fence.is_none() && !self.fences_come_from_new().await? {
+            None // a reader of a lock without a last writer cannot tell whether the new store's fences are high enough
         } else {
             // A reader carries the last writer's fence, which can come from the old store. If the new store's fence is not
             // higher, a mark would make step 2 fail too.

@@ -47,7 +47,7 @@ impl LockName {
     }
 
     /// The name of something that belongs to this lock: `kind/name`. It can be a few bytes longer than a name. Names of
-    /// different kinds never collide.
+    /// different kinds never collide, if no kind has a `/`. A kind has at most [`MAX_KIND_BYTES`].
     pub fn of_kind(&self, kind: &'static str) -> Self {
         debug_assert!(!kind.contains('/') && kind.len() <= MAX_KIND_BYTES, "a kind is a short word");
         Self(format!("{kind}/{self}").into())

@@ -114,8 +114,8 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Sets the number of permits of a semaphore that is in use, and answers the old number. Nobody loses a permit: if
     /// more are held than the new number, the store grants new ones only when enough have come back. Waiters that want
-    /// more than the new number get [`ErrorKind::Mismatch`] at their next claim. If nobody holds or waits, the answer
-    /// is `None` and nothing changes, since the next claim sets the number.
+    /// more than the new number get [`ErrorKind::Mismatch`], at the latest when they are first in the queue. If nobody
+    /// holds or waits, the answer is `None` and nothing changes, since the next claim sets the number.
     ///
     /// Stores whose capabilities say `permits` implement it.
     fn resize<'a>(&'a self, name: &'a LockName, of: u32) -> BoxFuture<'a, Result<Option<u32>, Error>> {

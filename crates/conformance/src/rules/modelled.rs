@@ -1,10 +1,12 @@
 //! Random claims, on the store and on the memory store, which is the specification as a program. Both must grant and
-//! refuse the same ones, with the same slots.
+//! refuse the same ones, with the same slots. Now and then an administrator breaks the lock, or changes the limit.
+//!
+//! The variable `FENCEPOST_GAMES` plays each game that many times, with further seeds.
 
 use std::{fmt, sync::Arc};
 
 use fencepost_core::{
-    claim::{Claim, Claimed, Grant, Mode, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Mode, Patience, Release, Renewal},
     error::ErrorKind,
     fence::Fence,
     memory::MemorySpace,
@@ -15,11 +17,12 @@ use futures_util::future::join_all;
 
 use crate::{
     site::{DoesNotApply, Site, Verdict},
-    steps::{LONG, SOON, claim_as, nothing_left, store, within},
+    steps::{LONG, SOON, claim_as, name, nothing_left, store, within},
 };
 
 const ACTORS: usize = 6;
-const STEPS: usize = 60;
+const STEPS: usize = 70;
+const LOCK: &str = "m";
 
 pub async fn readers_and_writers_go_as_in_the_model(site: &dyn Site) -> Verdict {
     if !site.capabilities().shared {
@@ -43,20 +46,22 @@ pub async fn permits_go_as_in_the_model(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-async fn play(site: &dyn Site, seed: u64, modes: &[Mode]) {
+async fn play(site: &dyn Site, first_seed: u64, modes: &[Mode]) {
+    let games = std::env::var("FENCEPOST_GAMES").map_or(1, |games| games.parse().expect("a number of games"));
     let clients = [store(site).await, store(site).await];
-    let model: Arc<dyn Store> = Arc::new(MemorySpace::new().client());
-    let mut game =
-        Game { clients, model, actors: Default::default(), draws: fastrand::Rng::with_seed(seed), last_writer: None };
-    let mut story = Vec::new();
-    for step in 0..STEPS {
-        let actor = game.draws.usize(..ACTORS);
-        story.push(game.step(actor, modes, &format!("seed {seed}, step {step} after {story:?}")).await);
-        game.settle(&format!("seed {seed}, step {step} after {story:?}")).await;
-    }
-    for actor in 0..ACTORS {
-        game.leave(actor, "at the end").await;
-        game.settle("at the end").await;
+    for seed in (first_seed..).step_by(10).take(games) {
+        let (model, draws) = (Arc::new(MemorySpace::new().client()), fastrand::Rng::with_seed(seed));
+        let mut game =
+            Game { clients: clients.clone(), model, actors: Default::default(), draws, last_writer: None, limit: None };
+        let mut story = Vec::new();
+        for _ in 0..STEPS {
+            story.push(game.step(modes, &format!("seed {seed}, after {story:?}")).await);
+            game.settle(&format!("seed {seed}, after {story:?}")).await;
+        }
+        for actor in 0..ACTORS {
+            game.leave(actor, "at the end").await;
+            game.settle("at the end").await;
+        }
     }
 }
 
@@ -66,6 +71,8 @@ struct Game {
     actors: [Actor; ACTORS],
     draws: fastrand::Rng,
     last_writer: Option<Fence>,
+    /// The limit that the administrator has set last.
+    limit: Option<u32>,
 }
 
 #[derive(Clone, Default)]
@@ -91,12 +98,57 @@ impl Game {
         &self.clients[actor % 2]
     }
 
-    async fn step(&mut self, actor: usize, modes: &[Mode], told: &str) -> Step {
+    async fn step(&mut self, modes: &[Mode], told: &str) -> Step {
+        let actor = self.draws.usize(..ACTORS);
+        let anybody_waits = self.actors.iter().any(|actor| matches!(actor, Actor::Waits(_)));
+        match (self.draws.usize(..20), modes[self.draws.usize(..modes.len())]) {
+            // In a directory, a break makes waiters forget a changed limit.
+            (0, _) if self.limit.is_none() || !anybody_waits => self.force(actor, told).await,
+            (1 | 2, Mode::Permits { .. }) => self.resize(actor, told).await,
+            // Most clients know the new limit.
+            (6.., Mode::Permits { count, of }) => {
+                let of = self.limit.unwrap_or(of);
+                self.act(actor, Mode::Permits { count: count.min(of), of }, told).await
+            }
+            (_, mode) => self.act(actor, mode, told).await,
+        }
+    }
+
+    /// The holders release what they have lost, as a client does (L3).
+    async fn force(&mut self, by: usize, told: &str) -> Step {
+        let [ours, models] =
+            self.both(by, async |store| store.force(&name(LOCK), None).await.expect("an answer")).await;
+        assert_eq!(ours == Forced::NotHeld, models == Forced::NotHeld, "{by} breaks the lock: store and model, {told}");
+        for actor in 0..ACTORS {
+            if let Actor::Holds(claim) = self.actors[actor].clone() {
+                let answers =
+                    self.both(actor, async |store| store.release(&claim.holding).await.expect("a release")).await;
+                assert!(!answers.contains(&Release::Released), "{actor} has lost the lock: {answers:?}, {told}");
+                self.actors[actor] = Actor::Idle;
+            }
+        }
+        Step::Breaks(by)
+    }
+
+    async fn resize(&mut self, by: usize, told: &str) -> Step {
+        let of = *self.limit.insert(self.draws.u32(1..=4));
+        let [ours, models] =
+            self.both(by, async |store| store.resize(&name(LOCK), of).await.map_err(|error| error.kind())).await;
+        assert_eq!(ours, models, "{by} sets the limit to {of}: store and model, {told}");
+        Step::Resizes(by, of)
+    }
+
+    /// The answers of the store and of the model.
+    async fn both<T>(&self, actor: usize, ask: impl AsyncFn(&dyn Store) -> T) -> [T; 2] {
+        [ask(&**self.client(actor)).await, ask(&*self.model).await]
+    }
+
+    /// `mode` is what the actor asks for, if it is idle.
+    async fn act(&mut self, actor: usize, mode: Mode, told: &str) -> Step {
         match self.actors[actor].clone() {
             Actor::Idle => {
-                let mode = modes[self.draws.usize(..modes.len())];
                 let patience = if self.draws.usize(..3) == 0 { Patience::Once } else { Patience::Queue };
-                let claim = claim_as("m", LONG, mode);
+                let claim = claim_as(LOCK, LONG, mode);
                 let ours = self.client(actor).claim(&claim, patience).await;
                 if let Ok(Claimed::Granted(grant)) = &ours {
                     self.judge_fence(mode, grant, told);
@@ -129,10 +181,8 @@ impl Game {
 
     async fn leave(&mut self, actor: usize, told: &str) {
         let (Actor::Holds(claim) | Actor::Waits(claim)) = std::mem::take(&mut self.actors[actor]) else { return };
-        for store in [self.client(actor), &self.model] {
-            let answer = store.release(&claim.holding).await.expect("a release");
-            assert_eq!(answer, Release::Released, "{actor} leaves, {told}");
-        }
+        let answers = self.both(actor, async |store| store.release(&claim.holding).await.expect("a release")).await;
+        assert_eq!(answers, [Release::Released; 2], "{actor} leaves: store and model, {told}");
     }
 
     /// A waiter that has its turn in the model has it on the store, and nobody else.
@@ -147,6 +197,16 @@ impl Game {
         for (actor, claim) in waiting {
             match came(self.model.claim(&claim, Patience::Queue).await) {
                 Came::Granted(slots) => served.push((actor, claim, slots)),
+                Came::Refused(kind) => {
+                    // It wants more permits than the new limit. On some stores, it learns that only as the first waiter.
+                    let ours = came(self.client(actor).claim(&claim, Patience::Queue).await);
+                    assert!(
+                        [Came::Refused(kind), Came::Queued].contains(&ours),
+                        "{actor} wants too many: {ours:?}, {told}"
+                    );
+                    self.client(actor).release(&claim.holding).await.expect("a release");
+                    self.actors[actor] = Actor::Idle;
+                }
                 models => others.push((actor, claim, models)),
             }
         }
@@ -193,6 +253,8 @@ enum Step {
     Downgrades(usize),
     Stays(usize),
     Leaves(usize),
+    Breaks(usize),
+    Resizes(usize, u32),
 }
 
 impl fmt::Debug for Step {
@@ -202,6 +264,8 @@ impl fmt::Debug for Step {
             Self::Downgrades(actor) => write!(f, "{actor} becomes a reader"),
             Self::Stays(actor) => write!(f, "{actor} waits"),
             Self::Leaves(actor) => write!(f, "{actor} leaves"),
+            Self::Breaks(actor) => write!(f, "{actor} breaks the lock"),
+            Self::Resizes(actor, of) => write!(f, "{actor} sets the limit to {of}"),
         }
     }
 }

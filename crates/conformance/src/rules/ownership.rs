@@ -120,6 +120,8 @@ pub async fn o2_a_repeated_claim_answers_as_the_first(site: &dyn Site) -> Verdic
     assert_eq!(first.fence, again.fence, "the same grant has the same fence");
     queued(&store, &waiter).await;
     queued(&store, &waiter).await;
+    let again = store.claim(&holder, Patience::Queue).await;
+    assert!(matches!(again, Ok(Claimed::Granted(_))), "the holder does not queue behind its waiter: {again:?}");
     let states = store.inspect(Some(&name("x"))).await.expect("the listing");
     assert_eq!((states[0].holders.len(), states[0].waiters.len()), (1, 1));
     assert_eq!(store.release(&holder.holding).await.expect("an answer"), Release::Released);

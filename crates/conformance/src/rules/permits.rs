@@ -13,6 +13,7 @@ use fencepost_core::{
     claim::{Claim, Claimed, Mode, Patience, Release},
     mutex::Mutex,
 };
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 
 use crate::{
@@ -189,6 +190,49 @@ pub async fn a_change_of_the_limit_reaches_those_who_wait(site: &dyn Site) -> Ve
     // The change outlives those who were there when it was made.
     a.release(&holder.holding).await.expect("a release");
     granted(&a, &permits(2, 3)).await;
+    Ok(())
+}
+
+/// The waiter came under the old limit, and is the only client left when it gets its permit.
+pub async fn a_changed_limit_outlives_a_hand_over(site: &dyn Site) -> Verdict {
+    counts(site)?;
+    let (a, b) = (store(site).await, store(site).await);
+    let holder = permits(2, 2);
+    granted(&a, &holder).await;
+    let next = queue(&b, &permits(1, 2)).await;
+    assert_eq!(a.resize(&name("s"), 1).await.expect("an answer"), Some(2));
+    a.release(&holder.holding).await.expect("a release");
+    within(SOON, "the permit is free", next).await.expect("no panic").expect("a grant");
+    let refused = a.claim(&permits(1, 2), Patience::Once).await.expect_err("the limit is 1");
+    assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
+    assert!(matches!(a.claim(&permits(1, 1), Patience::Once).await, Ok(Claimed::Busy(_))));
+    Ok(())
+}
+
+/// As after an outage. Its claim still names the old limit.
+pub async fn w3_a_waiter_that_claims_again_after_a_change_of_the_limit_keeps_its_place(site: &dyn Site) -> Verdict {
+    counts(site)?;
+    let (a, b) = (store(site).await, store(site).await);
+    let (holder, waiter) = (permits(2, 2), permits(1, 2));
+    granted(&a, &holder).await;
+    queued(&b, &waiter).await;
+    a.resize(&name("s"), 1).await.expect("an answer");
+    queued(&b, &waiter).await;
+    a.release(&holder.holding).await.expect("a release");
+    within(SOON, "the permit is free", b.turn(&waiter)).await.expect("a grant");
+    Ok(())
+}
+
+/// As when one job starts on many hosts at the same moment.
+pub async fn c2_clients_that_try_once_together_are_not_busy_for_each_other(site: &dyn Site) -> Verdict {
+    const ALL: u32 = 16;
+    counts(site)?;
+    let clients = [store(site).await, store(site).await];
+    let claims: Vec<_> = (0..ALL).map(|_| permits(1, ALL)).collect();
+    let tries = claims.iter().zip(clients.iter().cycle()).map(|(claim, client)| client.claim(claim, Patience::Once));
+    for answer in join_all(tries).await {
+        assert!(matches!(answer, Ok(Claimed::Granted(_))), "there is a permit for each: {answer:?}");
+    }
     Ok(())
 }
 

@@ -100,11 +100,11 @@ impl LockTable {
         if let Some(grant) = self.confirm(now, claim, sent) {
             return Ok(Claimed::Granted(grant)); // a repeat of a claim whose answer was lost
         }
-        if let Some(refusal) = self.refusal(holding) {
-            self.leave_queue(now, &holding.owner);
+        let arrival = self.queue.get(&holding.owner).map(|queued| queued.arrival);
+        // A waiter keeps its place, although the limit that it names may have changed.
+        if let (None, Some(refusal)) = (arrival, self.refusal(holding)) {
             return Err(refusal);
         }
-        let arrival = self.queue.get(&holding.owner).map(|queued| queued.arrival);
         let busy = self.in_the_way(now, holding, arrival.unwrap_or(u64::MAX));
         Ok(match (arrival, patience) {
             (None, _) if self.admissible(holding, u64::MAX) => {
@@ -233,10 +233,11 @@ impl LockTable {
     /// Takes a lock from all its holders and tells them.
     pub(super) fn evict(&mut self, now: Moment, name: &LockName) {
         let owners = self.locks.get(name).map(|lock| lock.holders.clone()).unwrap_or_default();
-        for owner in owners {
-            if let Some(hold) = self.drop_hold(now, &owner) {
-                hold.party.client.losses.lost(owner, LossReason::Deleted);
-            }
+        // All of them first, so that the waiters get the lowest slots.
+        let holds: Vec<Hold> = owners.iter().filter_map(|owner| self.remove_hold(owner)).collect();
+        for Hold { party, .. } in holds {
+            party.client.losses.lost(party.holding.owner, LossReason::Deleted);
+            party.holding.wants().iter().for_each(|want| self.offer(now, &want.name));
         }
     }
 
@@ -299,11 +300,13 @@ impl LockTable {
         for (arrival, owner) in waiters {
             let Some(queued) = self.queue.get(&owner) else { continue };
             if self.admissible(&queued.party.holding, arrival) {
-                let Some(mut queued) = self.dequeue(&owner) else { continue };
+                let (mut party, offered) = (queued.party.clone(), queued.offered.clone());
                 // From now on it says when it was granted, and no longer when it came.
-                queued.party.since_unix_ms += now.since(queued.since).as_millis() as u64;
-                self.grant(queued.party, now.after(CONFIRM_WITHIN));
-                queued.offered.notify_one();
+                party.since_unix_ms += now.since(queued.since).as_millis() as u64;
+                // In this order, because a semaphore without holders and waiters forgets its limit.
+                self.grant(party, now.after(CONFIRM_WITHIN));
+                self.dequeue(&owner);
+                offered.notify_one();
             } else if queued.party.holding.wants().iter().any(|want| want.name == *name && want.mode != Mode::Shared) {
                 break; // everybody behind it waits for it (W3)
             }
@@ -377,7 +380,12 @@ impl LockTable {
         slots::lowest_free(&taken, *count).into()
     }
 
-    fn drop_hold(&mut self, now: Moment, owner: &Owner) -> Option<Hold> {
+    fn drop_hold(&mut self, now: Moment, owner: &Owner) {
+        let Some(hold) = self.remove_hold(owner) else { return };
+        hold.party.holding.wants().iter().for_each(|want| self.offer(now, &want.name));
+    }
+
+    fn remove_hold(&mut self, owner: &Owner) -> Option<Hold> {
         let hold = self.holds.remove(owner)?;
         for want in hold.party.holding.wants() {
             if let Some(lock) = self.locks.get_mut(&want.name) {
@@ -385,7 +393,6 @@ impl LockTable {
                 lock.leave();
             }
         }
-        hold.party.holding.wants().iter().for_each(|want| self.offer(now, &want.name));
         Some(hold)
     }
 

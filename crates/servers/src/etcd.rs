@@ -19,7 +19,7 @@ use crate::{
     lan::Place,
     log,
     network::Condition,
-    patience::pauses,
+    patience::{pauses, wait_until},
     process::{Process, started},
     wall_clock::WallClock,
 };
@@ -205,9 +205,7 @@ impl EtcdCluster {
         // The last of its threads may run for a moment yet.
         let Some(pid) = self.pid(member) else { return };
         let stopped = || std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") T "));
-        while !stopped() {
-            thread::sleep(Duration::from_millis(1));
-        }
+        wait_until("the member of etcd stops", stopped);
     }
 
     /// Lets a paused member run on.

@@ -18,9 +18,8 @@ use tempfile::TempDir;
 use crate::{
     in_memory,
     lan::Place,
-    log,
     patience::happens_within,
-    process::{Process, started},
+    process::{Process, controls, started},
     small_disk::SmallDisk,
     templates::Templates,
     unprivileged::{give_away, run, unprivileged_program},
@@ -167,34 +166,11 @@ impl PostgresServer {
         self.wait_for("SELECT current_setting('ssl') = 'on'");
     }
 
-    /// Where it listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
+    controls!();
 
     /// The URL of a database for clients.
     pub fn url(&self, database: &str) -> String {
         format!("postgres://postgres@{}/{database}", self.address)
-    }
-
-    /// The process id of its first process while it runs.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Ends it as a crash does: all its processes at once, without a checkpoint. Its data stay.
-    pub fn kill(&self) {
-        self.process.kill();
-    }
-
-    /// Stops it and all its processes as a frozen machine would stop: connections stay open and nothing is answered.
-    pub fn freeze(&self) {
-        self.process.signal_all(Signal::STOP);
-    }
-
-    /// Lets it run on.
-    pub fn thaw(&self) {
-        self.process.signal_all(Signal::CONT);
     }
 
     /// A copy of its data as they are, as `pg_basebackup` makes it.
@@ -241,11 +217,6 @@ impl PostgresServer {
     pub fn value(&self, database: &str, text: &str) -> String {
         let first = self.sql(database, text).into_iter().next().and_then(|row| row.into_iter().next());
         first.flatten().unwrap_or_else(|| panic!("{text}: no value"))
-    }
-
-    /// What it wrote to its log, or the end of that.
-    pub fn log(&self) -> String {
-        log::read(self.directory.path())
     }
 
     fn on_new_data(

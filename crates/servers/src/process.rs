@@ -50,12 +50,12 @@ macro_rules! controls {
 
         /// Stops it as a frozen machine would stop: connections stay open and nothing is answered.
         pub fn freeze(&self) {
-            self.process.signal(rustix::process::Signal::STOP);
+            self.process.signal_server(rustix::process::Signal::STOP);
         }
 
         /// Lets it run on.
         pub fn thaw(&self) {
-            self.process.signal(rustix::process::Signal::CONT);
+            self.process.signal_server(rustix::process::Signal::CONT);
         }
 
         /// What it wrote to its log, or the end of that.
@@ -148,9 +148,11 @@ impl Process {
         kill_process(pid, signal).expect("a signal to our own child");
     }
 
-    /// Sends a signal to the first process and its children, if it runs.
-    pub(crate) fn signal_all(&self, signal: Signal) {
-        if let Some(pid) = self.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+    /// Sends a signal to all processes of the server.
+    pub(crate) fn signal_server(&self, signal: Signal) {
+        if !self.ends_by_quit {
+            self.signal(signal);
+        } else if let Some(pid) = self.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             signal_family(pid, signal);
         }
     }

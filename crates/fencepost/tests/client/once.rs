@@ -159,7 +159,7 @@ async fn a_client_that_closes_still_keeps_the_result_of_finished_work() {
 async fn no_work_begins_with_a_lease_that_was_lost_while_the_client_looked_for_a_result() {
     let (clock, claimed) = (Arc::new(ManualClock::new()), AtomicBool::new(false));
     let time = clock.clone();
-    let faulty = Faulty::new("once-slow", clock.clone(), move |call| {
+    let faulty = Faulty::new("once-slow-store", clock.clone(), move |call| {
         match call {
             Call::Claim(_) => claimed.store(true, Relaxed),
             Call::Change(_) if claimed.load(Relaxed) => time.advance(Duration::from_secs(60)),

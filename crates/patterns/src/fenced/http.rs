@@ -11,12 +11,11 @@
 //! requests for all others.
 
 use std::{
-    collections::HashMap,
     fmt, io,
     panic::resume_unwind,
     path::{Path, PathBuf},
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -25,6 +24,8 @@ use fencepost_core::{
     backoff::Backoff,
     clock::{self, BootClock, Clock},
     fence::{Fence, clock::doubt},
+    name::LockName,
+    per_lock::PerLock,
 };
 use http::{Method, Request, Response, StatusCode, request::Parts};
 use tokio::{sync::OwnedMutexGuard, task::JoinError};
@@ -79,33 +80,9 @@ pub const FENCING_TOKEN: &str = "fencing-token";
 #[derive(Clone)]
 pub struct FencingLayer {
     directory: Arc<Path>,
-    queues: Arc<Queues>,
+    /// The requests of each resource in this process wait here, first come first served.
+    queues: Arc<PerLock<tokio::sync::Mutex<()>>>,
     resource: Arc<dyn Fn(&Parts) -> String + Send + Sync>,
-}
-
-/// Where the requests of each resource wait for each other in this process, first come first served. They are tasks that wait, so that
-/// no thread does.
-#[derive(Default)]
-struct Queues(Mutex<HashMap<String, Weak<Queue>>>);
-
-type Queue = tokio::sync::Mutex<()>;
-
-impl Queues {
-    fn of(&self, resource: &str) -> Arc<Queue> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(queue) = queues.get(resource).and_then(Weak::upgrade) {
-            return queue;
-        }
-        // Only when the map is full, so that a request does not pay for all others.
-        if queues.len() == queues.capacity() {
-            queues.retain(|_, queue| queue.strong_count() > 0);
-            let in_use = queues.len();
-            queues.reserve(in_use);
-        }
-        let queue = Arc::new(Queue::default());
-        queues.insert(resource.to_owned(), Arc::downgrade(&queue));
-        queue
-    }
 }
 
 /// The right to be at work on a resource: its record, locked, and the head of its queue. The record goes first.
@@ -155,10 +132,11 @@ impl FencingLayer {
             (Some(_), Some(_)) => return Err(Denied::Malformed),
         };
         let name = file_lock::file_name(&(self.resource)(request)).map_err(|_| Denied::Unnamed)?;
+        let queue = self.queues.get(&LockName::new(&name).map_err(|_| Denied::Unnamed)?);
         let until = BootClock.now().after(STEP_WITHIN);
         let turn = tokio::select! {
             biased;
-            turn = self.queues.of(&name).lock_owned() => turn,
+            turn = queue.lock_owned() => turn,
             () = BootClock.sleep_until(until) => return Err(Denied::Broken(file_lock::in_vain().into())),
         };
         let path: Arc<Path> = self.directory.join(name + ".fence").into();

@@ -34,23 +34,6 @@ pub(super) async fn row_is_locked(server: &PostgresServer) {
     eventually(SOON, "the row is locked", async || server.value("postgres", sleeping) == "1").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_busy_try_writes_nothing() {
-    let server = migrated(&["autovacuum=off", "bgwriter_lru_maxpages=0"]).await;
-    let (a, b) = (client(&server).await, client(&server).await);
-    granted(&a, &claim("x", TTL)).await;
-    let try_once = async || assert!(matches!(b.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Busy(_))));
-    try_once().await; // the first look at the row may note that its writer has committed
-    server.sql("postgres", "CHECKPOINT");
-    let before = wal(&server);
-    for _ in 0..20 {
-        try_once().await;
-    }
-    // The server itself writes a record of running transactions now and then.
-    let written = wal(&server) - before;
-    assert!(written < 200, "{written} bytes for 20 busy tries");
-}
-
 /// What the log of writes grows by; with `--nocapture` it prints the figures of the store's page.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_operation_writes_little() {

@@ -81,7 +81,7 @@ async fn one_that_is_busy_is_named_and_nothing_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_try_of_several_writes_nothing() {
+async fn a_busy_try_writes_nothing() {
     let server = migrated(&["autovacuum=off", "bgwriter_lru_maxpages=0"]).await;
     let (a, b) = (client(&server).await, client(&server).await);
     let all = several(&["a", "b", "c"]);
@@ -89,8 +89,10 @@ async fn a_busy_try_of_several_writes_nothing() {
     a.release(&all.holding).await.unwrap();
     granted(&b, &claim("c", TTL)).await;
     let try_once = async || {
-        let answer = a.claim(&several(&["a", "b", "c"]), Patience::Once).await;
-        assert!(matches!(answer, Ok(Claimed::Busy(_))), "{answer:?}");
+        for wanted in [claim("c", TTL), several(&["a", "b", "c"])] {
+            let answer = a.claim(&wanted, Patience::Once).await;
+            assert!(matches!(answer, Ok(Claimed::Busy(_))), "{answer:?}");
+        }
     };
     try_once().await; // the first look at the row may note that its writer has committed
     server.sql("postgres", "CHECKPOINT");
@@ -98,8 +100,9 @@ async fn a_busy_try_of_several_writes_nothing() {
     for _ in 0..20 {
         try_once().await;
     }
+    // The server itself writes a record of running transactions now and then.
     let written = super::rows::wal(&server) - before;
-    assert!(written < 200, "{written} bytes for 20 busy tries");
+    assert!(written < 200, "{written} bytes for 40 busy tries");
 }
 
 /// Everybody locks the rows in one order, whatever the order of the names and however many are new.

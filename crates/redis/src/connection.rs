@@ -235,8 +235,11 @@ impl Connection {
     /// Drops the connection unless it leads to `address`, and connects again at once, so that the connection for messages
     /// follows.
     pub(crate) async fn move_to(&self, address: &str) {
-        let here = self.server.borrow().as_ref().is_none_or(|server| server.address == address);
-        if !here {
+        // Twice, because the first `open` can join an attempt that has asked for the master before the announcement.
+        for _ in 0..2 {
+            if self.server.borrow().as_ref().is_none_or(|server| server.address == address) {
+                return;
+            }
             self.disconnect();
             self.open().await;
         }

@@ -21,6 +21,7 @@ use std::{
 };
 
 use fencepost_core::{error::ErrorKind, mutex::Mutex, task};
+use futures_util::TryFutureExt;
 use redis::{
     AsyncConnectionConfig, ProtocolVersion, PushInfo, PushKind, ServerErrorKind, Value,
     aio::{MultiplexedConnection, SendError},
@@ -133,10 +134,16 @@ impl Subscriptions {
             if self.is_subscribed(channel, &address) {
                 return Ok(true); // another waiter for the same lock was quicker
             }
-            if !Arc::ptr_eq(&cluster.master_of(slot(channel)).await?, &master) {
-                continue; // it was replaced meanwhile
+            let is_replaced = || cluster.master_of(slot(channel)).map_ok(|now| !Arc::ptr_eq(&now, &master));
+            if is_replaced().await? {
+                continue;
             }
-            let PushConnection { number, mut connection } = self.connection_to(cluster, &master).await?;
+            let PushConnection { number, mut connection } = match self.connection_to(cluster, &master).await {
+                Ok(connection) => connection,
+                // Waiters subscribe before they send anything, so nothing else would find the master's successor.
+                Err(_) if cluster.update_map(None).await.is_ok() && is_replaced().await? => continue,
+                Err(failure) => return Err(failure),
+            };
             match cmd("SSUBSCRIBE").arg(channel).query_async::<Value>(&mut connection).await {
                 Ok(Value::Push { kind: PushKind::SSubscribe, .. }) => {
                     if self.note(channel, number) {

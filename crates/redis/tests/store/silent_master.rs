@@ -45,6 +45,21 @@ async fn w1_a_waiter_subscribes_at_the_successor_of_a_silent_master() {
     within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn w1_a_waiter_finds_the_successor_that_comes_after_its_connection_has_ended() {
+    let set = ClusterSet::start();
+    let store = open(&format!("{}?timeout=500ms&connect_timeout=1s", set.url())).await.unwrap();
+    take(&open(&set.url()).await.unwrap(), "x", TTL).await;
+    queued(&store, &claim("x", TTL)).await;
+    set.settle();
+    let (old, new) = (set.master_of(set.slot_of("x")), set.replica_of(set.slot_of("x")));
+    assert_eq!(new.cli(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]), "OK");
+    old.freeze();
+    sleep(&BootClock, ms(6000)).await; // until the client has given up its connection for messages
+    assert_eq!(new.cli(&["CLUSTER", "FAILOVER", "TAKEOVER"]), "OK");
+    eventually(FAILOVER, "the waiter listens there", || subscriptions(new) == 1).await;
+}
+
 /// Only a heartbeat passes on a lock whose lease has ended.
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_heartbeats_to_a_silent_master_delay_none_to_another() {

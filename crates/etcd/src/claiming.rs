@@ -39,7 +39,7 @@ use crate::{
 /// The client bridges an outage of this length before a waiter fails.
 const BRIDGED: Duration = Duration::from_secs(5);
 
-/// A claim that tries once waits so long for earlier claims to take their slots. Their clients may be dead.
+/// A claim that tries once waits at most this long for earlier claims to take their slots. Their clients may be dead.
 const SLOTS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Takes a lock or a place in its queue.

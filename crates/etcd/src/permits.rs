@@ -245,9 +245,9 @@ impl Seen {
         let behind_lock = is_behind_lock(client, &prefix, &kvs, before).then_some(Refusal::LockInUse);
         let claims = PermitClaims::read(client, &prefix, kvs)?;
         // A change of the limit also changes it in the key of a waiter, which keeps its place.
-        let in_key =
+        let own_limit =
             own.as_ref().map(|own| Record::read(own, client.keys.recipe)).transpose()?.map(|own| own.permits().1);
-        let other_limit = claims.limit().filter(|limit| *limit != of && Some(*limit) != in_key);
+        let other_limit = claims.limit().filter(|limit| *limit != of && Some(*limit) != own_limit);
         let other_limit = other_limit.map(|of| Refusal::SemaphoreInUse { of });
         Ok(Self { own, claims, refusal: behind_lock.or(other_limit), oldest })
     }

@@ -46,8 +46,12 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     if removed {
         return Ok(Release::Released);
     }
-    let first = first(client, holding.name()).await?;
-    Ok(if first.is_some() { Release::HeldByOther } else { Release::AlreadyExpired })
+    for want in holding.wants() {
+        if first(client, &want.name).await?.is_some() {
+            return Ok(Release::HeldByOther);
+        }
+    }
+    Ok(Release::AlreadyExpired)
 }
 
 /// Takes a claim of this client out of the queue.
@@ -58,7 +62,7 @@ pub(crate) async fn leave_queue(client: &Client, claim: &Claim) -> Result<(), Fa
     Ok(())
 }
 
-/// Removes a claim of this client, and answers whether it was there. If etcd may still apply a request for it, the same
+/// Removes a claim of this client, and answers whether all of it was there. If etcd may still apply a request for it, the same
 /// transaction raises the barrier, so that request cannot bring the claim back.
 async fn remove(client: &Client, leaving: &Leaving) -> Result<bool, Failure> {
     let barred = match leaving.unclear && !leaving.session.is_lost() {
@@ -92,7 +96,7 @@ async fn delete_and_bar(client: &Client, leaving: &Leaving) -> Result<Answer<boo
     match client.connection.txn(all).await {
         Ok(Answer { message, unclear }) => {
             session.set_barrier_revision(revision(&message.header));
-            Ok(Answer { message: message.deleted() > 0, unclear })
+            Ok(Answer { message: message.deleted() == leaving.keys.len() as i64, unclear })
         }
         Err(failure) => {
             if failure.cause == Cause::SessionGone {
@@ -109,10 +113,10 @@ async fn delete_keys(client: &Client, Leaving { lock, keys, .. }: &Leaving) -> R
     }
     let all = txn(keys.iter().map(|key| delete(key)).collect());
     let Answer { message, unclear } = client.connection.txn(all).await?;
-    Ok(Answer { message: message.deleted() > 0, unclear })
+    Ok(Answer { message: message.deleted() == keys.len() as i64, unclear })
 }
 
-/// Removes the claims of an owner that another client made. Answers whether there were any.
+/// Removes the claims of an owner that another client made. Answers whether each lock had one.
 async fn remove_of_another_client(client: &Client, holding: &Holding) -> Result<bool, Failure> {
     let mut theirs = Vec::new();
     for want in holding.wants() {
@@ -121,7 +125,7 @@ async fn remove_of_another_client(client: &Client, holding: &Holding) -> Result<
             Record::read(kv, client.keys.recipe).is_ok_and(|record| record.owner() == Some(holding.owner))
         }));
     }
-    delete_claims(client, theirs.iter()).await
+    Ok(delete_claims(client, theirs.iter()).await? && theirs.len() >= holding.wants().len())
 }
 
 /// Deletes claims, of any client, unless their keys have been created anew. Answers whether any was still there.

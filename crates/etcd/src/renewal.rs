@@ -91,11 +91,15 @@ fn extend(client: &Client, claim: &Claim, session: &Session) -> Renewal {
 
 /// Renews a grant of which this client has only the owner value, as a script does. This keeps the whole session alive.
 async fn renew_for_another_client(client: &Client, claim: &Claim) -> Result<Renewal, Failure> {
-    let mut holders = Queue::read(client, claim.name()).await?.holders.into_iter();
-    let Some((theirs, _)) = holders.find(|(_, record)| record.owner() == Some(*claim.owner())) else {
-        return Ok(Renewal::Lost(why_lost(client, &claim.holding).await?));
-    };
-    match client.connection.keep_alive(theirs.lease).await? {
+    let mut lease = 0; // the same for all its locks
+    for want in claim.holding.wants() {
+        let mut holders = Queue::read(client, &want.name).await?.holders.into_iter();
+        let Some((theirs, _)) = holders.find(|(_, record)| record.owner() == Some(*claim.owner())) else {
+            return Ok(Renewal::Lost(why_lost(client, &claim.holding).await?));
+        };
+        lease = theirs.lease;
+    }
+    match client.connection.keep_alive(lease).await? {
         Some((counted_from, ttl)) => Ok(Renewal::Renewed { counted_from, ttl }),
         None => Ok(Renewal::Lost(LossReason::SessionExpired)),
     }

@@ -81,11 +81,10 @@ async fn repeat(attempt: Attempt<'_>, earlier: OwnClaim, patience: Patience) -> 
         (None, Mode::Permits { .. }) => permits::granted_before(attempt, &node).await?,
         (granted, _) => granted,
     };
+    let arrival = if earlier.ahead.is_some() { Arrival::Queued } else { Arrival::New };
     Ok(Some(match granted {
         Some(granted) => Claimed::Granted(attempt.grant(granted)?),
-        None => {
-            answer(attempt, Placed { node, queue, container: None, waits: earlier.ahead.is_some() }, patience).await?
-        }
+        None => answer(attempt, Placed { node, queue, container: None, arrival }, patience).await?,
     }))
 }
 
@@ -113,8 +112,14 @@ struct Placed {
     queue: Queue,
     /// Only for readers.
     container: Option<Container>,
-    /// Whether an earlier try has queued the claim.
-    waits: bool,
+    arrival: Arrival,
+}
+
+/// Whether an earlier try has queued the claim.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Arrival {
+    New,
+    Queued,
 }
 
 /// Creates the claim's node and reads the queue right after that. Creates the container if it is missing.
@@ -158,7 +163,7 @@ async fn place(attempt: Attempt<'_>, listing: SemaphorePermit<'_>, is_first_try:
             continue;
         }
         let unmarked = container.as_ref().filter(|container| !container.data.readers);
-        let Some(unmarked) = unmarked else { return Ok(Placed { node, queue, container, waits: false }) };
+        let Some(unmarked) = unmarked else { return Ok(Placed { node, queue, container, arrival: Arrival::New }) };
         // The mark would overwrite the limit of a semaphore.
         if let Some(of) = permits::limit(attempt, &mut queue).await? {
             attempt.leave(&node.name).await?;
@@ -201,11 +206,11 @@ async fn keep_one_node(attempt: Attempt<'_>, created: Created, mut queue: Queue)
 /// The answer to a claim that has a node in the queue.
 async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Result<Claimed, Failure> {
     let Attempt { client, claim, session, lock } = attempt;
-    let Placed { node, mut queue, mut container, waits } = placed;
+    let Placed { node, mut queue, mut container, arrival } = placed;
     loop {
         let limit = permits::limit(attempt, &mut queue).await?;
         let Some(position) = queue.position(&node.name) else { return Err(client.place_lost(claim.owner())) };
-        if let Err(failure) = check_fit(attempt.mode(), waits, &queue, position, limit) {
+        if let Err(failure) = check_fit(attempt.mode(), arrival, &queue, position, limit) {
             attempt.leave(&node.name).await?;
             return Err(failure);
         }
@@ -259,14 +264,14 @@ async fn answer(attempt: Attempt<'_>, placed: Placed, patience: Patience) -> Res
 }
 
 /// Fails if the claim does not fit the present use of the name, which its first user decides.
-fn check_fit(mode: Mode, waits: bool, queue: &Queue, position: usize, limit: Option<u32>) -> Result<(), Failure> {
+fn check_fit(mode: Mode, arrival: Arrival, queue: &Queue, position: usize, limit: Option<u32>) -> Result<(), Failure> {
     let ahead = &queue.claims[..position];
     if let Some(unknown) = ahead.iter().find(|claim| claim.mode.is_none()) {
         return Err(failure::later_version(&format!("the node {}", unknown.name)));
     }
     let refusal = match (mode, limit) {
-        // The limit may have changed since it came.
-        (Mode::Permits { count, .. }, Some(of)) if waits || ahead.is_empty() => {
+        // The limit may have changed since the waiter joined the queue.
+        (Mode::Permits { count, .. }, Some(of)) if arrival == Arrival::Queued || ahead.is_empty() => {
             (count > of).then_some(Refusal::SemaphoreInUse { of })
         }
         _ => Refusal::in_use(mode, limit).filter(|_| !ahead.is_empty()),

@@ -219,6 +219,7 @@ pub async fn w3_a_waiter_that_claims_again_after_a_change_of_the_limit_keeps_its
     a.resize(&name("s"), 1).await.expect("an answer");
     queued(&b, &waiter).await;
     a.release(&holder.holding).await.expect("a release");
+    assert_eq!(a.inspect(None).await.expect("the listing").len(), 1, "the waiter is listed before it takes its turn");
     within(SOON, "the permit is free", b.turn(&waiter)).await.expect("a grant");
     Ok(())
 }

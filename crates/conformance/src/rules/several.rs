@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use fencepost::{Attempt, ErrorKind, lock::MAX_NAMES};
-use fencepost_core::claim::{LossReason, Release};
+use fencepost_core::claim::{Claimed, LossReason, Mode, Patience, Release, Renewal};
 use tokio::task::JoinSet;
 
 use crate::{
-    site::{Site, Verdict},
-    steps::{LONG, SOON, acquired, is_busy, locks, ms, name, nothing_left, now, take, within},
+    site::{DoesNotApply, Site, Verdict},
+    steps::{
+        LONG, SOON, acquired, claim, claim_all, granted, is_busy, locks, ms, name, nothing_left, now, release, renewed,
+        store, take, within,
+    },
 };
 
 /// A,B against B,A. Source: redisson 1160, 4050.
@@ -30,6 +33,31 @@ pub async fn opposite_orders_do_not_deadlock(site: &dyn Site) -> Verdict {
     }
     within(LONG, "no circle of waiters", crowd.join_all()).await;
     nothing_left(site, SOON).await;
+    Ok(())
+}
+
+/// As another process would, and as a client does after a lost reply.
+pub async fn o2_one_step_for_several_locks_fails_as_a_whole_after_one_was_taken_over(site: &dyn Site) -> Verdict {
+    let (a, b) = (store(site).await, store(site).await);
+    let robbed = async |locks: [&str; 2]| {
+        let all = claim_all(&locks, LONG, Mode::Exclusive);
+        match a.claim(&all, Patience::Once).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                return Err(DoesNotApply("the store takes one lock at a time"));
+            }
+            granted => assert!(matches!(granted, Ok(Claimed::Granted(_))), "{granted:?}"),
+        }
+        b.force(&name(locks[1]), None).await.expect("an administrator's answer");
+        granted(&b, &claim(locks[1], LONG)).await;
+        Ok(all)
+    };
+    let all = robbed(["a", "b"]).await?;
+    assert!(matches!(renewed(&b, &all).await, Ok(Renewal::Lost(_))));
+    assert_ne!(release(&a, &all).await, Release::Released);
+
+    let all = robbed(["c", "d"]).await?;
+    assert!(!matches!(a.claim(&all, Patience::Once).await, Ok(Claimed::Granted(_))));
+    granted(&b, &claim("c", LONG)).await;
     Ok(())
 }
 

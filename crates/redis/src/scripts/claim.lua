@@ -41,7 +41,7 @@ if lock and lock.held then
 end
 
 local waiter = waiter_of(owner)
-if waiter then want = waiter.want end  -- the limit may have changed since it came
+if waiter then want = waiter.want end  -- the limit may have changed since the waiter joined the queue
 local used = unlike(lock, want)
 if used then
   if waiter then

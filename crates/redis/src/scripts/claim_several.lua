@@ -14,6 +14,16 @@ local function at(n)
 end
 
 local count, locks = #KEYS / 3, {}
+
+-- A repeated call finds some of the locks its own, if somebody has broken another.
+local function refused(reply)
+  for n = 1, count do
+    at(n)
+    take_from(read_lock(), owner)
+  end
+  return reply
+end
+
 for n = 1, count do
   at(n)
   local want = want_of(ARGV[3 + n])
@@ -24,10 +34,10 @@ for n = 1, count do
     local blocked = true
     if not (lock and lock.held) or lock.shared then lock, blocked = serve(lock) end
     local used = unlike(lock, want)
-    if used then return {'unlike', used, n} end
+    if used then return refused({'unlike', used, n}) end
     if blocked or not fits(want, lock) then
       local value, left = shown(lock)
-      return {'busy', value, left, redis.call('ZCARD', QUEUE), n}
+      return refused({'busy', value, left, redis.call('ZCARD', QUEUE), n})
     end
   end
   locks[n] = {lock = lock, want = want, mine = mine}

@@ -272,3 +272,18 @@ local function pass_on(lock, caller)
   return lock
 end
 
+-- Takes the lock, or its part of it, from `owner`, and passes that on. Returns whether `owner` had it, or had it last.
+local function take_from(lock, owner)
+  local record = lock and record_in(lock, owner)
+  if record then
+    remove_holder(lock, owner, record)
+    write_shared(lock)
+    pass_on(lock)
+  elseif lock and lock.owner == owner then
+    pass_on(nil)
+  else
+    return false
+  end
+  return true
+end
+

@@ -10,17 +10,8 @@ local lock, foreign = read_lock()
 if foreign then return foreign end
 go_on_when_full()
 
-if lock and lock.owner == owner then
-  pass_on(nil)
-  return lock.held and 1 or 0
-end
-local record = lock and record_in(lock, owner)
-if record then
-  remove_holder(lock, owner, record)
-  write_shared(lock)
-  pass_on(lock)
-  return 1
-end
+local held = lock and lock.held
+if take_from(lock, owner) then return held and 1 or 0 end
 
 local waiter = waiter_of(owner)
 if waiter then
@@ -32,4 +23,5 @@ if waiter then
   end
   return 1
 end
-return lock and lock.held and -1 or 0
+if lock and not held then pass_on(lock) end  -- the lease of a reader or of permits may have just ended
+return held and -1 or 0

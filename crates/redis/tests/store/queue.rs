@@ -21,17 +21,19 @@ async fn served<T>(waiter: JoinHandle<Result<T, fencepost_core::error::Error>>) 
 
 /// The waiter does not know that the lease is shorter now, so the release is the first to find its end.
 #[tokio::test(flavor = "multi_thread")]
-async fn w3_a_newcomer_does_not_pass_the_queue_after_the_late_release_of_a_reader() {
+async fn w3_the_late_release_of_a_reader_serves_the_queue() {
     let server = RedisServer::start();
     let (a, b) = (client(&server).await, client(&server).await);
     let reader = claim_as("x", TTL, Mode::Shared);
     granted(&a, &reader).await;
-    let turn = queue(&b, &claim("x", TTL)).await;
+    let waiter = claim("x", TTL);
+    let turn = queue(&b, &waiter).await;
     let short = Claim { ttl: claim("x", ms(10)).ttl, ..(*reader).clone() };
     renewed(&a, &Arc::new(short)).await.unwrap();
     sleep(&BootClock, ms(30)).await;
     release(&a, &reader).await;
-    assert!(matches!(a.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Busy(_))));
+    let holder = server.cli(&["GET", "fencepost:{x}"]);
+    assert!(holder.contains(&waiter.owner().to_string()), "the release has served the waiter: {holder}");
     served(turn).await;
 }
 

@@ -4,7 +4,7 @@ use std::{cell::Cell, sync::Arc};
 
 use fencepost::{
     Locks, Ttl,
-    claim::{Claim, Claimant, Holder, Holding, Release, Renewal, SERVICE_TTL},
+    claim::{Claim, Claimant, Holder, Holding, Release, Renewal, SERVICE_TTL_LABEL},
     clock::{BootClock, Clock},
     error::{Applied, Error, ErrorKind, Operation},
     lock::RELEASE_TIMEOUT,
@@ -22,12 +22,16 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
         let wanted = verb.ttl.unwrap_or(Ttl::DEFAULT);
-        if locks.store().grants_end_with_process() || !locks.store().any_client_renews() {
-            return renew_for_a_process(&locks, &verb.grant).await;
-        }
-        if !may_shorten(verb) && lasts_longer(&locks, &verb.grant, wanted).await? {
-            // It lasts anyway: all there is to know is whether it is still held.
-            return Ok(held(&holder(&locks, &verb.grant).await?));
+        match locks.store().holder(&verb.grant.name, &verb.grant.owner).await? {
+            Some(holder) => {
+                refuse_unless_ours_to_renew(&locks, &verb.grant, &holder)?;
+                let lasts_longer = holder.expires_in > Some(wanted.get()) && !may_shorten(verb);
+                if lasts_longer || !locks.store().any_client_renews() {
+                    return Ok(held(&holder)); // it lasts anyway
+                }
+            }
+            None if !locks.store().any_client_renews() => return Err(not_held(&verb.grant)),
+            None => {} // the renewal tells why
         }
         let claim = Claim { holding: holding(&verb.grant), ttl: wanted, claimant: Arc::new(Claimant::here()) };
         let answer = locks.store().renew(&[Arc::new(claim)]).await.pop();
@@ -48,19 +52,26 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
     })
 }
 
-/// The grant belongs to the process that took it. That is no failure if it lasts as long as that process does.
-async fn renew_for_a_process(locks: &Locks, grant: &GrantArguments) -> Result<Ending, Ending> {
-    let holder = holder(locks, grant).await?;
-    let advice = if holder.claimant.label(SERVICE_TTL).is_some() {
+/// Fails for a lease that this client cannot extend, unless it lasts as long as its process does.
+fn refuse_unless_ours_to_renew(locks: &Locks, grant: &GrantArguments, holder: &Holder) -> Result<(), Error> {
+    let (store, expires) = (locks.store(), holder.expires_in.is_some());
+    let advice = if holder.claimant.label(SERVICE_TTL_LABEL).is_some() && !(expires && store.any_client_renews()) {
         "renew it through the `fencepost serve` that granted it"
-    } else if locks.store().grants_end_with_process() {
-        return Ok(held(&holder));
+    } else if store.any_client_renews() {
+        return Ok(());
+    } else if !store.grants_end_with_process() {
+        "`fencepost run`, and `fencepost acquire` without --no-keep, renew their session themselves; use `fencepost check` then"
+    } else if expires && !locks.capabilities().expires {
+        "remove `mode=session` from the URL"
     } else {
-        "acquire the lock with `fencepost run`, or with `fencepost acquire` without --no-keep, which renew their session"
+        return Ok(());
     };
-    let said = "the lock is held, but on this store only the process that acquired it can renew it";
-    let error = Error::new(ErrorKind::Unsupported, Operation::Renew, said).not_applied();
-    Err(error.on_lock(&grant.name).in_store(locks.capabilities().store).advise(advice).into())
+    let error = Error::new(
+        ErrorKind::Unsupported,
+        Operation::Renew,
+        "the lock is held, but this client cannot renew its lease",
+    );
+    Err(error.not_applied().on_lock(&grant.name).in_store(locks.capabilities().store).advise(advice))
 }
 
 /// A keeper or `fencepost run` would not know of a shorter lease, and go on after its end (T1).
@@ -68,22 +79,17 @@ fn may_shorten(verb: &Renew) -> bool {
     verb.ttl.is_some() && !guardian::outer_locks().iter().any(|name| name == verb.grant.name.as_str())
 }
 
-async fn lasts_longer(locks: &Locks, grant: &GrantArguments, than: Ttl) -> Result<bool, Ending> {
-    let holder = locks.store().holder(&grant.name, &grant.owner).await?;
-    Ok(holder.is_some_and(|holder| holder.expires_in > Some(than.get())))
-}
-
 /// Tells whether a grant is still held.
 pub(crate) fn check(global: &Global, grant: &GrantArguments) -> Ending {
     crate::answer(global, async {
         let locks = take::browse(global).await?;
-        Ok(held(&holder(&locks, grant).await?))
+        let holder = locks.store().holder(&grant.name, &grant.owner).await?;
+        holder.as_ref().map(held).ok_or_else(|| not_held(grant))
     })
 }
 
-async fn holder(locks: &Locks, grant: &GrantArguments) -> Result<Holder, Ending> {
-    let holder = locks.store().holder(&grant.name, &grant.owner).await?;
-    holder.ok_or_else(|| lost(grant, "the lock is free, or another client holds it"))
+fn not_held(grant: &GrantArguments) -> Ending {
+    lost(grant, "the lock is free, or another client holds it")
 }
 
 fn held(holder: &Holder) -> Ending {

@@ -72,7 +72,8 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
 }
 
 async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: WaitingTime) -> Result<Ending, Ending> {
-    let signals = signals::hold().and_then(Signals::of).map_err(|error| Ending::internal(error.to_string()))?;
+    let blocked = signals::hold().map_err(|error| Ending::internal(error.to_string()))?;
+    let signals = Signals::of(blocked).map_err(|error| Ending::internal(error.to_string()))?;
     let locks = tokio::select! {
         opened = take::open(global, verb.fenced, waiting_time) => opened?,
         signal = signals.next_end() => return Err(Ending::interrupted(signal)),
@@ -83,13 +84,15 @@ async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: Wait
         return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!("{said}; remove --no-keep")));
     }
     let held = tokio::select! {
-        held = attempt(global, verb, &locks, waiting_time) => held?,
+        biased;
         signal = signals.next_end() => {
             // Nobody knows the owner value, so a place in the queue or the first of several locks would stay for its TTL.
             waiting_time.part(locks.close()).await;
             return Err(Ending::interrupted(signal));
         }
+        held = attempt(global, verb, &locks, waiting_time) => held?,
     };
+    let _ = blocked.before.thread_set_mask(); // nobody reads signals while stdout blocks
     match print(global, verb, Kept::Granted(held.told())) {
         Ok(ending) => {
             // Neither released nor renewed: it is the script's from here on.

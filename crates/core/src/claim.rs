@@ -154,7 +154,7 @@ const PROCESS: &str = "fencepost.process";
 /// The label that names the session which a claim ends with.
 const SESSION: &str = "fencepost.session";
 /// The label with the TTL of a lease that `fencepost serve` has granted to a client that renews it.
-pub const SERVICE_TTL: &str = "fencepost.ttl";
+pub const SERVICE_TTL_LABEL: &str = "fencepost.ttl";
 
 impl Claimant {
     /// This process on this host, without labels. The claim can outlive the process.

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Ttl, Wait,
-    claim::{Claim, Holder, Holding, Release, Renewal, SERVICE_TTL, Want},
+    claim::{Claim, Holder, Holding, Release, Renewal, SERVICE_TTL_LABEL, Want},
     clock::{Moment, wall_unix_ms},
     lock::{AnyMode, Owner},
     store::deadline,
@@ -148,7 +148,7 @@ pub(crate) async fn release(
 
 /// The labels of a lease by hand.
 pub(crate) fn labels(ttl: Duration, max_hold: Option<Duration>) -> impl Iterator<Item = (&'static str, String)> {
-    let spans = [(SERVICE_TTL, Some(ttl)), (MAX_HOLD, max_hold)];
+    let spans = [(SERVICE_TTL_LABEL, Some(ttl)), (MAX_HOLD, max_hold)];
     spans.into_iter().filter_map(|(label, span)| Some((label, format!("{:?}", span?))))
 }
 
@@ -219,7 +219,7 @@ impl App {
         // Never less than what is left: the client relies on that.
         let ttl = holder
             .claimant
-            .label(SERVICE_TTL)
+            .label(SERVICE_TTL_LABEL)
             .and_then(parse_span)
             .unwrap_or(Ttl::DEFAULT.get())
             .max(expires_in)

@@ -26,6 +26,9 @@ fn on_postgres() {
     let world = World::on(server.url("postgres"));
     assert_eq!(world.finish(&["migrate"]).code, 0);
     every_verb_works(&world, 1);
+    let granted = world.finish(&["acquire", "--no-keep", "lease"]).stdout;
+    let with_sessions = World::on(format!("{}?mode=session", world.store));
+    with_sessions.finish(&["renew", "lease", "--owner", granted.split(' ').next().unwrap()]).with_code(78);
 }
 
 #[test]
@@ -261,9 +264,7 @@ fn o2_a_script_takes_and_gives_back_by_the_owner_value(world: &World) {
     let with = |verb: &str, name: &str, owner: &str| world.finish(&[verb, name, "--owner", owner]);
     // A session belongs to the process that took the lock, and it is said so.
     let renew = |name: &str, owner: &str| {
-        let renewed = with("renew", name, owner);
-        let refused = world.store.starts_with("zookeeper:") && renewed.stderr.contains("session");
-        assert_eq!(renewed.code, if refused { 78 } else { 0 }, "{}", renewed.stderr);
+        with("renew", name, owner).with_code(if world.store.starts_with("zookeeper:") { 78 } else { 0 });
     };
 
     let stale = &acquire(&["x"])[0][0];

@@ -18,6 +18,9 @@
 //! If a function returns a `RedisResult` or a `PgResult`, its `Err` comes from the connection or the server. The
 //! outcome is then unknown unless the server refused the change. A refusal on which the caller can act is part of the
 //! answer, and then nothing was changed.
+//!
+//! The connection must not repeat a request by itself, or a change is made twice. So build a `ClusterConnection` of the crate
+//! `redis` with `retries(0)`.
 
 pub mod atomic;
 pub mod choosing;

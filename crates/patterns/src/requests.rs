@@ -101,6 +101,8 @@ impl Requests {
     /// same number by chance get [`Begun::InProgress`], and nothing worse. Use the level `READ COMMITTED`, the default:
     /// a transaction that sees the database as it was at its beginning would miss what another has committed since.
     ///
+    /// Call [`keep`](Self::keep) before you begin the same key again in this transaction. Otherwise it gets the work twice.
+    ///
     /// # Cancel safety
     /// Nothing changes before the transaction commits.
     pub async fn begin(&self, transaction: &Transaction<'_>, key: &str, payload: Option<&[u8]>) -> PgResult<Begun> {

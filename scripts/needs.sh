@@ -52,9 +52,15 @@ build_for_one_run() {
     export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 }
 
+# `./test` sets LINTS=no, unless it gets --lint.
+lints() {
+    [ "${LINTS-}" != no ]
+}
+
 # From now on, clippy's compiler makes the programs, so that the lints need no pass of their own. These are the variables that
 # `cargo clippy -- -D warnings` sets.
 lint_while_building() {
+    lints || return 0
     export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
 }
 

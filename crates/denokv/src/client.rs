@@ -30,7 +30,7 @@ pub(crate) struct Client {
     pub(crate) namespace: Namespace,
     pub(crate) waiters: Waiters<Version>,
     lines: Lines,
-    /// The number of this client's bell. Two clients with the same one would not wake each other.
+    /// The number of this client's bell.
     bell: u32,
 }
 

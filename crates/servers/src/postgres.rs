@@ -235,7 +235,7 @@ impl PostgresServer {
             let _templates = Templates::shared();
             make(&data);
             let (address, settings, _disk) = (place.free_address(), settings.clone(), disk.cloned());
-            let process = Process::new(place, clock).ending_by_quit();
+            let process = Process::new(place, clock).with_children();
             let server = Self { address, settings, process, data, _templates, directory, _disk };
             let up = server.try_launch();
             assert!(up || server.log().contains("could not bind"), "postgres does not start: {}", server.log());

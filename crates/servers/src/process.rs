@@ -72,13 +72,13 @@ pub(crate) struct Process {
     pub(crate) place: Place,
     /// The wall clock of the process, if it does not run on the machine's.
     clock: Option<Arc<WallClock>>,
-    ends_by_quit: bool,
+    has_children: bool,
     child: Mutex<Option<Child>>,
 }
 
 impl Process {
     pub(crate) fn new(place: &Place, clock: Option<&Arc<WallClock>>) -> Self {
-        Self { place: place.clone(), clock: clock.cloned(), ends_by_quit: false, child: Mutex::default() }
+        Self { place: place.clone(), clock: clock.cloned(), has_children: false, child: Mutex::default() }
     }
 
     pub(crate) fn at(place: &Place) -> Self {
@@ -89,9 +89,9 @@ impl Process {
         Self::new(&Place::default(), Some(clock))
     }
 
-    /// Ends by `SIGQUIT`, for a server whose first process ends the others then. After `SIGKILL`, they and their memory stay.
-    pub(crate) fn ending_by_quit(mut self) -> Self {
-        self.ends_by_quit = true;
+    /// For a server of several processes. It ends by `SIGQUIT`, at which the first one ends the others. After `SIGKILL`, they and their memory stay.
+    pub(crate) fn with_children(mut self) -> Self {
+        self.has_children = true;
         self
     }
 
@@ -101,7 +101,7 @@ impl Process {
         if let Some(clock) = &self.clock {
             clock.govern(command);
         }
-        let last_signal = if self.ends_by_quit { "QUIT" } else { "KILL" };
+        let last_signal = if self.has_children { "QUIT" } else { "KILL" };
         let child = self.place.spawn(command.stdin(Stdio::null()), last_signal);
         *self.child() = Some(child.unwrap_or_else(|error| panic!("the package {package} must be installed: {error}")));
     }
@@ -131,13 +131,13 @@ impl Process {
     pub(crate) fn kill(&self) {
         let Some(mut child) = self.child().take() else { return };
         if let Some(pid) = Pid::from_raw(child.id().cast_signed()) {
-            if self.ends_by_quit {
+            if self.has_children {
                 // A frozen process does not handle that signal.
                 signal_family(pid, Signal::CONT);
             }
             // It may have ended by itself.
             let _ =
-                if self.ends_by_quit { kill_process(pid, Signal::QUIT) } else { kill_process_group(pid, Signal::KILL) };
+                if self.has_children { kill_process(pid, Signal::QUIT) } else { kill_process_group(pid, Signal::KILL) };
         }
         let _ = child.wait();
     }
@@ -150,7 +150,7 @@ impl Process {
 
     /// Sends a signal to all processes of the server.
     pub(crate) fn signal_server(&self, signal: Signal) {
-        if !self.ends_by_quit {
+        if !self.has_children {
             self.signal(signal);
         } else if let Some(pid) = self.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             signal_family(pid, signal);

@@ -108,3 +108,15 @@ fn f1_no_fence_follows_one_that_is_out_of_range() {
         assert_eq!(answer.unwrap_err(), Full::Fences);
     }
 }
+
+#[test]
+fn w1_a_downgrade_lets_the_readers_behind_a_dead_waiter_in() {
+    let (mut record, writer) = (Record::default(), claim(Mode::Exclusive));
+    let (dead, reader) = (claim(Mode::Exclusive), claim(Mode::Shared));
+    granted(&mut record, at(0), &writer);
+    queued(&mut record, at(0), &dead);
+    queued(&mut record, at(0), &reader);
+    record.waiters[0].lasts = 0; // as when its session has ended
+    record.downgrade(at(100), &writer).unwrap().unwrap();
+    assert_eq!((record.holders.len(), record.waiters.len()), (2, 0));
+}

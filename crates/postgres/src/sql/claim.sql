@@ -131,7 +131,7 @@ BEGIN
 
         wanted.ticket := c.ticket;
 
-        -- The first claim decides what kind of lock the name is. A waiter keeps its place if the limit has changed since it came.
+        -- The first claim decides what kind of lock the name is. A waiter keeps its place if the limit has changed meanwhile.
         IF l.permits IS DISTINCT FROM a_of AND NOT coalesce(c.permits <= l.permits, false) THEN
             -- Waiters that are out of reach do not keep a free name.
             IF l.waiters > 0 AND l.owner IS NULL AND l.readers = 0 AND (fencepost.first_in_reach(l, a_owner)).ticket IS NULL THEN

@@ -57,14 +57,12 @@ fn refuse_unless_ours_to_renew(locks: &Locks, grant: &GrantArguments, holder: &H
     let (store, expires) = (locks.store(), holder.expires_in.is_some());
     let advice = if holder.claimant.label(SERVICE_TTL_LABEL).is_some() && !(expires && store.any_client_renews()) {
         "renew it through the `fencepost serve` that granted it"
-    } else if store.any_client_renews() {
+    } else if store.any_client_renews() || store.grants_end_with_process() && !expires {
         return Ok(());
-    } else if !store.grants_end_with_process() {
-        "`fencepost run`, and `fencepost acquire` without --no-keep, renew their session themselves; use `fencepost check` then"
-    } else if expires && !locks.capabilities().expires {
-        "remove `mode=session` from the URL"
+    } else if locks.capabilities().expires {
+        "`fencepost run`, and `fencepost acquire` without --no-keep, renew their lease themselves; use `fencepost check` then"
     } else {
-        return Ok(());
+        "remove `mode=session` from the URL"
     };
     let error = Error::new(
         ErrorKind::Unsupported,

@@ -1,10 +1,14 @@
 //! `acquire`: a lock for a script, with its keeper in the background.
 
-use std::{io, os::fd::OwnedFd};
+use std::{io, os::fd::OwnedFd, time::Duration};
 
-use fencepost::{Attempt, Efficiency, Locks, capabilities::FreedOnDeath};
+use fencepost::{
+    Attempt, Efficiency, Locks,
+    capabilities::FreedOnDeath,
+    clock::{self, BootClock},
+};
 use rustix::{
-    event::{PollFd, PollFlags},
+    event::{PollFd, PollFlags, Timespec},
     fs::OFlags,
     process::{Pid, PidfdFlags},
 };
@@ -72,8 +76,7 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
 }
 
 async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: WaitingTime) -> Result<Ending, Ending> {
-    let blocked = signals::hold().map_err(|error| Ending::internal(error.to_string()))?;
-    let signals = Signals::of(blocked).map_err(|error| Ending::internal(error.to_string()))?;
+    let signals = signals::hold().and_then(Signals::of).map_err(|error| Ending::internal(error.to_string()))?;
     let locks = tokio::select! {
         opened = take::open(global, verb.fenced, waiting_time) => opened?,
         signal = signals.next_end() => return Err(Ending::interrupted(signal)),
@@ -83,16 +86,20 @@ async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: Wait
             "--no-keep needs locks that outlive this process, and those in a directory or with `mode=session` do not";
         return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!("{said}; remove --no-keep")));
     }
+    let ready_to_print = async {
+        let held = attempt(global, verb, &locks, waiting_time).await?;
+        until_stdout_has_room().await;
+        Ok::<_, Ending>(held)
+    };
     let held = tokio::select! {
         biased;
         signal = signals.next_end() => {
-            // Nobody knows the owner value, so a place in the queue or the first of several locks would stay for its TTL.
+            // Nobody knows the owner value, so a lock or a place in the queue would stay for its TTL.
             waiting_time.part(locks.close()).await;
             return Err(Ending::interrupted(signal));
         }
-        held = attempt(global, verb, &locks, waiting_time) => held?,
+        held = ready_to_print => held?,
     };
-    let _ = blocked.before.thread_set_mask(); // nobody reads signals while stdout blocks
     match print(global, verb, Kept::Granted(held.told())) {
         Ok(ending) => {
             // Neither released nor renewed: it is the script's from here on.
@@ -104,6 +111,14 @@ async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: Wait
             locks.close().await;
             Err(not_taken(untold, released.err().map(Ending::from)))
         }
+    }
+}
+
+/// A write that blocks would keep this process from its signals and renewals.
+async fn until_stdout_has_room() {
+    let stdout = rustix::stdio::stdout();
+    while rustix::event::poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0) {
+        clock::sleep(&BootClock, Duration::from_millis(20)).await;
     }
 }
 

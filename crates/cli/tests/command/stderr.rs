@@ -1,13 +1,14 @@
-//! The reader of stderr hangs, as that of a log can.
+//! The reader of stderr or stdout hangs, as that of a log can.
 
 use std::{
     io::{PipeReader, PipeWriter, Read, Write},
     time::Duration,
 };
 
-use rustix::process::Signal;
+use fencepost_servers::KilledOnDrop;
+use rustix::process::{Pid, Signal};
 
-use crate::world::{LONG, Running, Timed, World, ends_within, within};
+use crate::world::{LONG, Running, Timed, World, ends_within, eventually, within};
 
 /// A pipe without room, and how many bytes it has.
 fn full_pipe() -> (PipeReader, PipeWriter, usize) {
@@ -47,4 +48,15 @@ fn a_signal_ends_the_wait_for_it() {
         ends_within(holder.pid(), LONG / 10)
     };
     assert!((0..10).any(ends_at_term));
+}
+
+#[test]
+fn a_signal_releases_a_lock_without_a_keeper_whose_owner_value_cannot_be_printed() {
+    let ((_server, world), (_reader, writer, _)) = (World::on_redis(&[]), full_pipe());
+    let mut command = world.command(&["acquire", "--no-keep", "--ttl", "1h", "a"]);
+    let mut taker = KilledOnDrop(command.stdout(writer).spawn().unwrap());
+    eventually(|| world.who("a")["holders"][0].is_object());
+    rustix::process::kill_process(Pid::from_child(&taker.0), Signal::TERM).unwrap();
+    world.await_free("a");
+    assert_eq!(within(LONG, move || taker.0.wait().unwrap().code()), Some(143));
 }

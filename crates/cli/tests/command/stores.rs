@@ -88,6 +88,14 @@ fn the_guardian_keeps_the_lock_of_a_directory_in_each_step_of_a_move() {
 }
 
 #[test]
+fn renew_does_not_pretend_to_extend_a_lease_during_a_move_to_a_directory() {
+    let ((_server, redis), directory) = (World::on_redis(&[]), World::new());
+    let owner = redis.finish(&["acquire", "--no-keep", "a"]).stdout;
+    let moving = World::on(format!("{}?moving_to={}", redis.store, directory.store));
+    moving.finish(&["renew", "a", "--owner", owner.trim(), "--ttl", "1h"]).with_code(78);
+}
+
+#[test]
 fn a_command_gets_no_grace_when_its_lock_ended_with_the_session() {
     let server = MysqlServer::start();
     let world = World::on(format!("{}?mode=session", server.url()));

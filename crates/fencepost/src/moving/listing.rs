@@ -27,7 +27,8 @@ impl MovingStore {
             let state = all.entry(name).or_insert(empty);
             for holder in holders {
                 if let Some(same) = state.holders.iter_mut().find(|same| same.owner == holder.owner) {
-                    same.expires_in = same.expires_in.into_iter().chain(holder.expires_in).min();
+                    // `None` if one of the stores ties the grant to its process.
+                    same.expires_in = same.expires_in.min(holder.expires_in);
                     if fences_of_old {
                         (same.fence, same.since_unix_ms) = (holder.fence, holder.since_unix_ms);
                     }

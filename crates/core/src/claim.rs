@@ -413,6 +413,13 @@ pub struct LockState {
     pub waiters: Vec<Waiter>,
 }
 
+impl LockState {
+    /// Whether anybody holds the lock or waits for it. Listings show only such locks.
+    pub fn is_in_use(&self) -> bool {
+        !self.holders.is_empty() || !self.waiters.is_empty()
+    }
+}
+
 fn for_people<S: serde::Serializer>(claimant: &Claimant, serializer: S) -> Result<S::Ok, S::Error> {
     claimant.without_process().serialize(serializer)
 }

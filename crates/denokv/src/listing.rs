@@ -21,7 +21,7 @@ const PAGE: i32 = 1000;
 pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
     let listed = if let Some(name) = only { one(client, name).await } else { all(client).await };
     let mut states = listed.map_err(|error| error.during(Operation::Inspect).about(only).in_store(STORE))?;
-    states.retain(|state| !state.holders.is_empty() || !state.waiters.is_empty());
+    states.retain(LockState::is_in_use);
     Ok(states)
 }
 

@@ -27,6 +27,6 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     }
     client.expire_ended(locks.iter_mut().map(|(_, seen)| &mut seen.record).collect()).await.map_err(failed)?;
     let mut states: Vec<_> = locks.into_iter().map(|(name, seen)| seen.record.shown(seen.now, name)).collect();
-    states.retain(|state| !state.holders.is_empty() || !state.waiters.is_empty());
+    states.retain(LockState::is_in_use);
     Ok(states)
 }

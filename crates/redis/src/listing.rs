@@ -56,7 +56,7 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
         for name in names {
             let found = Found::take(&mut answers)?;
             match found.state(name, now_unix_ms) {
-                Some(state) => states.extend((!state.holders.is_empty() || !state.waiters.is_empty()).then_some(state)),
+                Some(state) => states.extend(state.is_in_use().then_some(state)),
                 None if only.is_some() => return Err(failure::foreign()),
                 None => tracing::warn!(lock = %name, "the lock's key in Redis contains a value that is not a lock"),
             }

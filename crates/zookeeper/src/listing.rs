@@ -37,11 +37,7 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let mut states = Vec::new();
     for some in names.chunks(READ_AT_ONCE) {
         let read = try_join_all(some.iter().map(|name| read_state(client, &session, name.clone()))).await?;
-        states.extend(
-            read.into_iter()
-                .map(|(state, _)| state)
-                .filter(|state| !state.holders.is_empty() || !state.waiters.is_empty()),
-        );
+        states.extend(read.into_iter().map(|(state, _)| state).filter(LockState::is_in_use));
     }
     Ok(states)
 }

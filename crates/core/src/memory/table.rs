@@ -1,5 +1,7 @@
 //! Who holds, who waits and which fence comes next: every rule of the memory store, without a clock of its own.
 
+mod listing;
+
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
@@ -7,12 +9,10 @@ use std::{
 
 use tokio::sync::Notify;
 
+use self::listing::shown;
 use super::{CONFIRM_WITHIN, Client};
 use crate::{
-    claim::{
-        Claim, Claimant, Claimed, Contention, Forced, Grant, Holder, Holding, LockState, LossReason, Mode, Patience,
-        Release, Renewal, Waiter, Want,
-    },
+    claim::{Claim, Claimant, Claimed, Forced, Grant, Holding, LossReason, Mode, Patience, Release, Renewal, Want},
     clock::{Moment, Sent},
     fence::Fence,
     name::LockName,
@@ -200,23 +200,6 @@ impl LockTable {
     fn holds_another(&self, holding: &Holding) -> bool {
         let is_named = |want: &Want| want.name == *holding.name();
         self.holds.get(&holding.owner).is_some_and(|hold| !hold.party.holding.wants().iter().any(is_named))
-    }
-
-    pub(super) fn inspect(&mut self, now: Moment, only: Option<&LockName>) -> Vec<LockState> {
-        let names: Vec<LockName> = only.map_or_else(|| self.locks.keys().cloned().collect(), |name| vec![name.clone()]);
-        names.iter().for_each(|name| self.settle(now, name));
-        let state = |name: &LockName| {
-            let waiters = self.locks.get(name).into_iter().flat_map(|lock| &lock.waiters);
-            LockState {
-                name: name.clone(),
-                holders: self.holders_of(name).map(|hold| shown(now, hold, name)).collect(),
-                waiters: waiters
-                    .filter_map(|(_, owner)| self.queue.get(owner))
-                    .map(|queued| as_waiter(queued, name))
-                    .collect(),
-            }
-        };
-        names.iter().map(state).filter(|state| !state.holders.is_empty() || !state.waiters.is_empty()).collect()
     }
 
     pub(super) fn force(&mut self, now: Moment, name: &LockName, if_fence: Option<Fence>) -> Forced {
@@ -432,18 +415,6 @@ impl LockTable {
         let holders = self.locks.get(name).into_iter().flat_map(|lock| &lock.holders);
         holders.filter_map(|owner| self.holds.get(owner))
     }
-
-    fn in_the_way(&self, now: Moment, holding: &Holding, arrival: u64) -> Contention {
-        let several = holding.wants().len() > 1;
-        let held = |want: &&Want| self.holders_of(&want.name).any(|hold| conflict(&hold.party.holding, want));
-        let name = holding.wants().iter().find(held).map_or(holding.name(), |want| &want.name);
-        let waiters = self.locks.get(name).into_iter().flat_map(|lock| &lock.waiters);
-        Contention {
-            lock: several.then(|| name.clone()),
-            holder: self.holders_of(name).next().map(|hold| shown(now, hold, name)),
-            ahead: Some(waiters.take_while(|(number, _)| *number < arrival).count() as u64),
-        }
-    }
 }
 
 impl Given {
@@ -483,24 +454,4 @@ fn mode_of(holding: &Holding, name: &LockName) -> Mode {
 
 fn party(claim: &Claim, since_unix_ms: u64, client: &Arc<Client>) -> Party {
     Party { holding: claim.holding.clone(), claimant: claim.claimant.clone(), since_unix_ms, client: client.clone() }
-}
-
-fn shown(now: Moment, hold: &Hold, name: &LockName) -> Holder {
-    Holder {
-        claimant: (*hold.party.claimant).clone(),
-        owner: Some(hold.party.holding.owner),
-        mode: mode_of(&hold.party.holding, name),
-        slots: hold.given.slots.iter().copied().collect(),
-        fence: hold.given.fence,
-        since_unix_ms: Some(hold.party.since_unix_ms),
-        expires_in: Some(hold.expires.since(now)),
-    }
-}
-
-fn as_waiter(queued: &Queued, name: &LockName) -> Waiter {
-    Waiter {
-        claimant: (*queued.party.claimant).clone(),
-        mode: mode_of(&queued.party.holding, name),
-        since_unix_ms: Some(queued.party.since_unix_ms),
-    }
 }

@@ -89,7 +89,7 @@ fn merged(name: LockName, states: &[LockState], needed: usize) -> Option<LockSta
     let holders: Vec<_> = states.iter().flat_map(|state| state.holders.iter().cloned()).filter(is_grant).collect();
     let holders: Vec<_> = agreed(&holders, needed).into_iter().collect();
     let waiters = waiters(states, needed.min(states.len()));
-    (!holders.is_empty() || !waiters.is_empty()).then_some(LockState { name, holders, waiters })
+    Some(LockState { name, holders, waiters }).filter(LockState::is_in_use)
 }
 
 /// The holder that so many servers name. The lease ends with the shortest record of a quorum, and began with the first one.

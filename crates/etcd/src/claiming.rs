@@ -58,14 +58,15 @@ pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patienc
             client.claims.set_place(claim.owner(), place);
             Ok(Claimed::Queued(busy))
         }
-        ClaimState::Waits(place) if has_room => {
-            client.claims.set_place(claim.owner(), place);
-            match tokio::time::timeout(SLOTS_WITHIN, Box::pin(turn(client, claim))).await {
-                Ok(grant) => grant.map(Claimed::Granted).map_err(|failure| failure.after_unclear(true)),
-                Err(_) => leave_queue(client, claim).await.map(|()| Claimed::Busy(busy)),
+        ClaimState::Waits(place) => {
+            if has_room {
+                client.claims.set_place(claim.owner(), place);
+                if let Ok(grant) = tokio::time::timeout(SLOTS_WITHIN, Box::pin(turn(client, claim))).await {
+                    return grant.map(Claimed::Granted).map_err(|failure| failure.after_unclear(true));
+                }
             }
+            leave_queue(client, claim).await.map(|()| Claimed::Busy(busy))
         }
-        ClaimState::Waits(_) => leave_queue(client, claim).await.map(|()| Claimed::Busy(busy)),
         // Somebody has deleted the key meanwhile. A claim that may wait gets an error that leads to a new try, not the
         // answer "busy". Several locks have no place in a queue to lose.
         ClaimState::Gone if patience == Patience::Queue && claim.holding.wants().len() == 1 => {

@@ -116,7 +116,7 @@ impl PostgresConfig {
                 "the URL option `target_session_attrs` must be read-write, because a standby grants no locks",
             ));
         }
-        if settings.take("gssencmode").is_some_and(|wanted| wanted == "require") {
+        if settings.requires("gssencmode")? {
             return Err(
                 invalid("Fencepost encrypts connections with TLS, not with GSSAPI").advise("write sslmode=verify-full&gssencmode=disable in the URL, which also overrides a service and PGGSSENCMODE")
             );
@@ -177,8 +177,10 @@ fn checked_schema(schema: String) -> Result<String, Error> {
 /// could grant locks. So `require` and `verify-ca` mean `verify-full`. `allow` and `prefer` leave the choice to the
 /// server, and count as no option.
 fn tls_options(settings: &mut Settings<'_>) -> Result<Option<Tls>, Error> {
-    let wanted = match settings.take("sslmode").as_deref() {
-        None | Some("allow" | "prefer") => None,
+    let decides = |mode: &String| mode != "allow" && mode != "prefer";
+    let mode = settings.url.take("sslmode").filter(decides).or_else(|| settings.outside_url("sslmode").filter(decides));
+    let wanted = match mode.as_deref() {
+        None => None,
         Some("disable") => Some(false),
         Some("require" | "verify-ca" | "verify-full") => Some(true),
         Some(_) => return Err(invalid("the URL option `sslmode` must be verify-full or disable")),
@@ -193,7 +195,7 @@ fn tls_options(settings: &mut Settings<'_>) -> Result<Option<Tls>, Error> {
         return Err(invalid("`ca`, `cert` and `key` need `sslmode=verify-full`"));
     }
     // Like the certificate, it protects from somebody between client and server.
-    if settings.take("channel_binding").is_some_and(|wanted| wanted == "require") && !encrypted {
+    if settings.requires("channel_binding")? && !encrypted {
         return Err(invalid(
             "`channel_binding=require`, from the URL, a service or PGCHANNELBINDING, needs `sslmode=verify-full`",
         ));
@@ -358,6 +360,8 @@ mod tests {
         for demand in [("PGSSLROOTCERT", "system"), ("PGREQUIRESSL", "1")] {
             assert_eq!(read_with("postgres://bob@h/db", &[demand]).unwrap().tls, Some(Tls::default()));
         }
+        let undecided = read_with("postgres://bob@h/db?sslmode=prefer", &[("PGSSLMODE", "verify-full")]).unwrap();
+        assert_eq!(undecided.tls, Some(Tls::default()));
     }
 
     #[test]
@@ -380,6 +384,7 @@ mod tests {
             "postgres://b@h?sslmode=maybe",
             "postgres://b@h?gssencmode=require",
             "postgres://b@h?channel_binding=require",
+            "postgres://b@h?channel_binding=required",
             "postgres://b@h1,h2,h3?port=1,2",
             "postgres://b@h?port=x",
             "postgres://b@h:1?port=2",

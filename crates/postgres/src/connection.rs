@@ -146,8 +146,12 @@ impl Connection {
         }
         match self.in_time(session.query(Statement::FollowClock, &[])).await {
             Ok(_) => Ok(()),
-            // A role that may only look at locks.
-            Err(failure) if failure.kind == ErrorKind::PermissionDenied => Ok(()),
+            // A role that may only look at locks, unless it may not even call the function.
+            Err(failure)
+                if failure.kind == ErrorKind::PermissionDenied && !failure.message().contains("follow_clock") =>
+            {
+                Ok(())
+            }
             Err(failure) if failure.kind == ErrorKind::Misconfigured => {
                 Err(failure.advise("run `fencepost migrate --store URL`, which adds what `fence=clock` needs"))
             }

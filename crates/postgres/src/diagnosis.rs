@@ -9,6 +9,8 @@ use fencepost_core::{
 };
 use serde::Deserialize;
 
+use tokio_postgres::types::Type;
+
 use crate::{
     client::Client,
     failure::{self, Failure},
@@ -40,8 +42,9 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     let session = connection.session().await.map_err(failed)?;
     let before = wall_unix_ms(&*client.clock);
     let text = statements::diagnosis(&session.schema);
-    let answer = connection.in_time(session.query_text(&text, &[]));
-    let rows = answer.await.map_err(failed)?;
+    let functions = statements::functions();
+    let rows =
+        connection.in_time(session.query_text(&text, &[(&functions, Type::TEXT_ARRAY)])).await.map_err(failed)?;
     let after = wall_unix_ms(&*client.clock);
     let text: &str = one_value(&rows).map_err(failed)?;
     let server: Server = serde_json::from_str(text).map_err(|_| failed(failure::unexpected_answer()))?;

@@ -7,7 +7,7 @@
 
 use fencepost_core::{
     clock::BootClock,
-    error::{Error, Operation},
+    error::{Error, ErrorKind, Operation},
 };
 
 use crate::{
@@ -39,8 +39,8 @@ pub enum Migrated {
 /// that use locks need fewer rights, see [`script`].
 ///
 /// # Errors
-/// [`PermissionDenied`](fencepost_core::error::ErrorKind::PermissionDenied) without the right to create;
-/// [`Misconfigured`](fencepost_core::error::ErrorKind::Misconfigured) for tables of a newer version.
+/// [`PermissionDenied`](ErrorKind::PermissionDenied) without the right to create;
+/// [`Misconfigured`](ErrorKind::Misconfigured) for tables of a newer version.
 ///
 /// # Cancel safety
 /// Safe: the server does all of it or nothing.
@@ -62,6 +62,9 @@ async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrat
         Ok(()) => Ok(done),
         Err(failure) => match found(connection, config).await? {
             Some(VERSION) if is_up_to_date().await? => Ok(Migrated::UpToDate),
+            Some(_) if failure.kind == ErrorKind::PermissionDenied => {
+                Err(failure.advise("run `fencepost migrate` with the role that owns the schema and its tables"))
+            }
             _ => Err(failure),
         },
     }
@@ -88,12 +91,13 @@ pub(crate) async fn has_our_functions(session: &Session, schema: &str) -> Result
     // With full names, since the `search_path` is the role's (see `pinned.sql`).
     let ours = "SELECT pg_catalog.count(*) FROM pg_catalog.pg_proc AS f \
                 WHERE f.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace($1)::pg_catalog.oid \
-                AND pg_catalog.strpos($2, f.prosrc) OPERATOR(pg_catalog.>) 0 \
+                AND f.proname::pg_catalog.text OPERATOR(pg_catalog.=) ANY ($3) AND pg_catalog.strpos($2, f.prosrc) OPERATOR(pg_catalog.>) 0 \
                 AND EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attname OPERATOR(pg_catalog.=) 'table_oid' \
                 AND attrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1 OPERATOR(pg_catalog.||) '.state')::pg_catalog.oid)";
-    let with: [(Parameter<'_>, Type); 2] = [(&schema, Type::TEXT), (&statements::schema(schema), Type::TEXT)];
+    let (script, names) = (statements::schema(schema), statements::functions());
+    let with: [(Parameter<'_>, Type); 3] = [(&schema, Type::TEXT), (&script, Type::TEXT), (&names, Type::TEXT_ARRAY)];
     let found: i64 = one_value(&session.query_text(ours, &with).await?)?;
-    Ok(usize::try_from(found) == Ok(statements::functions()))
+    Ok(usize::try_from(found) == Ok(names.len()))
 }
 
 /// The SQL that creates them, for users with their own migrations. Its comments name the rights that roles need.

@@ -158,12 +158,13 @@ impl Session {
         self.read_only = column(3)?.as_deref() == Some("on");
         self.pooled = column(4)?.as_deref() != Some(mark);
         if !self.pooled {
-            // Settings that older servers do not know. The last one: a crash must not take a grant back.
+            // Settings that older servers do not know. The last one: a crash must not take a grant back, also after the server has
+            // reloaded its settings. Only `local` goes on following them, since an administrator is more likely to raise it.
             const OURS: &str = "SELECT pg_catalog.set_config(s.name, s.value, false) FROM (VALUES \
                 ('idle_session_timeout', '0'), ('transaction_timeout', '0'), ('tcp_user_timeout', '35s')) \
                 AS s (name, value) WHERE pg_catalog.current_setting(s.name, true) IS NOT NULL \
-                UNION ALL SELECT pg_catalog.set_config('synchronous_commit', 'on', false) \
-                WHERE pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'";
+                UNION ALL SELECT pg_catalog.set_config('synchronous_commit', pg_catalog.replace(now, 'off', 'on'), false) \
+                FROM pg_catalog.current_setting('synchronous_commit') AS now WHERE now OPERATOR(pg_catalog.<>) 'local'";
             // Separate, since some servers refuse any value (on Windows, or version 14 on other systems than Linux).
             const CHECKED: &str = "SELECT pg_catalog.set_config('client_connection_check_interval', '10s', false) \
                 WHERE pg_catalog.current_setting('client_connection_check_interval', true) IS NOT NULL";

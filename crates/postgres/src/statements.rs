@@ -227,7 +227,7 @@ pub(crate) fn listen_for_cells(schema: &str) -> String {
     )
 }
 
-/// Reads the settings that matter for locks.
+/// Reads the settings that matter for locks. Its parameter is [`functions`].
 pub(crate) fn diagnosis(schema: &str) -> String {
     within(schema, include_str!("sql/diagnosis.sql"))
 }
@@ -245,9 +245,10 @@ pub(crate) fn upgrade(schema: &str, from: i32) -> Option<String> {
     Some(within(schema, &[&[head], steps, &FUNCTIONS, &[COLUMNS]].concat().join("\n")))
 }
 
-/// The number of functions.
-pub(crate) fn functions() -> usize {
-    FUNCTIONS.iter().map(|text| text.matches("\nCREATE OR REPLACE FUNCTION ").count()).sum()
+/// The names of the functions.
+pub(crate) fn functions() -> Vec<&'static str> {
+    let definitions = FUNCTIONS.iter().flat_map(|text| text.split("\nCREATE OR REPLACE FUNCTION fencepost.").skip(1));
+    definitions.filter_map(|definition| Some(definition.split_once('(')?.0)).collect()
 }
 
 /// The rights that a role needs: to use locks, and to look at them.

@@ -72,6 +72,15 @@ impl<'a> Settings<'a> {
         self.url.take(name).or_else(|| self.outside_url(name))
     }
 
+    /// Whether a setting that is `disable`, `prefer` or `require` is the last of these.
+    pub(super) fn requires(&mut self, name: &str) -> Result<bool, Error> {
+        match self.take(name).as_deref() {
+            None | Some("disable" | "prefer") => Ok(false),
+            Some("require") => Ok(true),
+            Some(_) => Err(invalid(format!("the setting `{name}` must be disable, prefer or require"))),
+        }
+    }
+
     /// The value from the service or the environment.
     pub(super) fn outside_url(&self, name: &str) -> Option<String> {
         let variable = || VARIABLES.iter().find(|(setting, _)| *setting == name).map(|(_, variable)| *variable);

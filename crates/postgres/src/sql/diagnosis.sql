@@ -6,7 +6,7 @@
 -- hidden    those whose state this role may not see (pg_read_all_stats)
 -- awaited   all that stream and that a commit can wait for, subscribers and backups too
 -- missing   the rights that a role needs for locks and does not have
--- executes  whether it may call the functions
+-- executes  whether it may call the functions that $1 names; only an administrator needs `tidy`
 -- unlogged  whether a crash empties one of the tables
 -- keyless   whether one of them lacks its primary key
 -- filtered  whether row-level security can hide rows from this role
@@ -55,7 +55,12 @@ SELECT pg_catalog.json_build_object(
         ) AS n (place, needed)
         WHERE NOT pg_catalog.has_table_privilege(n.place, n.needed)
     ),
-    'executes', pg_catalog.has_function_privilege('fencepost.take'::pg_catalog.regproc::pg_catalog.oid, 'EXECUTE'),
+    'executes', NOT EXISTS (
+        SELECT FROM pg_catalog.pg_proc AS f JOIN pg_catalog.pg_class AS c ON c.relnamespace OPERATOR(pg_catalog.=) f.pronamespace
+        WHERE c.oid OPERATOR(pg_catalog.=) 'fencepost.state'::pg_catalog.regclass::pg_catalog.oid
+        AND f.proname::pg_catalog.text OPERATOR(pg_catalog.=) ANY (pg_catalog.array_remove($1, 'tidy'))
+        AND NOT pg_catalog.has_function_privilege(f.oid, 'EXECUTE')
+    ),
     'unlogged', EXISTS (SELECT FROM tables AS t WHERE t.relpersistence OPERATOR(pg_catalog.=) 'u'),
     'keyless', EXISTS (SELECT FROM tables AS t WHERE NOT EXISTS (
         SELECT FROM pg_catalog.pg_index AS i WHERE i.indrelid OPERATOR(pg_catalog.=) t.oid AND i.indisprimary

@@ -3,7 +3,8 @@
 --
 -- A session's grants are looked at only: whose session has ended, or is another one by now, has lost them. It is asked on
 -- the session's own connection, so that the answer also shows that this lives. A client with leases does not change such a
--- grant either, since its holder would not learn of the new end.
+-- grant either, since its holder would not learn of the new end. Where commits wait for a standby, a session's renewal writes
+-- to the log, so that it waits too. Otherwise a primary that is cut off would go on renewing after its standby was promoted.
 --
 -- Answers for each: 'renewed', 'expired', 'ended' (the session that it lived by), 'taken' (another holds), 'deleted' (nobody
 -- does), 'locked' (ask again).
@@ -48,6 +49,10 @@ BEGIN
         END IF;
         answers := answers || coalesce(answer, 'deleted');
     END LOOP;
+    IF a_in_session AND current_setting('synchronous_standby_names') <> '' THEN
+        PERFORM FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = ANY (a_names)
+        LIMIT 1 FOR KEY SHARE SKIP LOCKED;
+    END IF;
     RETURN answers;
 END $$;
 

@@ -102,8 +102,11 @@ async fn what_an_administrator_did_to_the_tables_is_told() {
     );
     let error = open(&url).await.unwrap().change(&change).await.unwrap_err();
     assert!(error.to_string().contains("hides the row"), "{error}");
-    sql("REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA fencepost FROM PUBLIC");
+    // As after an upgrade that has added the function. Claims need it only after a restart.
+    sql("REVOKE EXECUTE ON FUNCTION fencepost.now_us, fencepost.follow_clock FROM PUBLIC");
     says(&findings(&url).await, "rights", Severity::Unusable, "EXECUTE");
+    let error = open(&url).await.unwrap().make_fences_follow_clock().await.unwrap_err();
+    assert!(error.to_string().contains("follow_clock"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

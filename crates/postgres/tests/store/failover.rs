@@ -1,15 +1,15 @@
 //! A primary that dies, a standby that is promoted, a dump that is restored: what becomes of fences, holders and waiters.
 
 use fencepost_core::{
-    claim::{Claimed, LossReason, Patience, Release, Renewal},
+    claim::{Claimed, LossReason, Mode, Patience, Release, Renewal},
     error::{Applied, ErrorKind, Retry},
     store::Store,
 };
 use fencepost_servers::{PgBouncer, PostgresServer};
 
 use super::{
-    SOON, TTL, answered, claim, client, config, eventually, granted, granted_again, migrated, ms, open, queue, renewed,
-    renewed_again, within,
+    SOON, TTL, answered, claim, claim_as, client, config, eventually, granted, granted_again, migrated, ms, open,
+    queue, renewed, renewed_again, within,
 };
 
 /// A client of both, whichever takes writes.
@@ -277,4 +277,44 @@ async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_wr
     let told = within(SOON * 2, "the holder is told", lost.recv()).await;
     assert_eq!(told, Some((*holder.owner(), LossReason::SessionExpired)));
     granted_again(&store, &claim("y", TTL), SOON * 2).await;
+}
+
+/// The standby knows no session, so it grants the lock as soon as it is promoted.
+#[tokio::test(flavor = "multi_thread")]
+async fn l1_a_primary_without_its_synchronous_standby_renews_no_session() {
+    let primary = migrated(&[]).await;
+    let standby = primary.standby("s1");
+    primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 's1'");
+    primary.sql("postgres", "SELECT pg_reload_conf()");
+    primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
+    let mut holders = Vec::new();
+    for (lock, mode) in [("x", Mode::Exclusive), ("r", Mode::Shared)] {
+        let store = open(&format!("{}?mode=session&timeout=1s", primary.url("postgres"))).await.unwrap();
+        let holder = claim_as(lock, TTL, mode);
+        granted_again(&store, &holder, SOON).await;
+        renewed_again(&store, &holder, SOON).await;
+        holders.push((store, holder));
+    }
+    standby.kill();
+    for (store, holder) in &holders {
+        assert_eq!(renewed(store, holder).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_reload_of_the_settings_does_not_turn_off_the_wait_for_the_disk() {
+    let server = migrated(&[]).await;
+    let store = client(&server).await;
+    server.sql(
+        "postgres",
+        "CREATE TABLE public.seen (setting text); \
+         CREATE FUNCTION public.note() RETURNS trigger LANGUAGE plpgsql AS \
+         $$ BEGIN INSERT INTO public.seen VALUES (current_setting('synchronous_commit')); RETURN NULL; END $$; \
+         CREATE TRIGGER note AFTER INSERT OR UPDATE ON fencepost.locks EXECUTE FUNCTION public.note()",
+    );
+    server.sql("postgres", "ALTER SYSTEM SET synchronous_commit = off");
+    server.sql("postgres", "SELECT pg_reload_conf()");
+    server.wait_for("SELECT current_setting('synchronous_commit') = 'off'");
+    granted(&store, &claim("x", TTL)).await;
+    assert_eq!(server.value("postgres", "SELECT string_agg(DISTINCT setting, ' ') FROM public.seen"), "on");
 }

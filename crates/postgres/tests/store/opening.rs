@@ -137,6 +137,17 @@ async fn the_documented_rights_are_enough_and_less_is_told() {
     assert_eq!(refused(&of("nobody")).await.kind(), ErrorKind::PermissionDenied);
     let error = migrate(&config(&format!("{}?schema=other", of("nobody")))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+    server.sql("postgres", "DROP FUNCTION fencepost.batch");
+    let error = migrate(&config(&of("app"))).await.unwrap_err();
+    assert!(error.advice().unwrap().contains("the role that owns"), "{error}");
+}
+
+/// The server keeps no text of such a function.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_of_the_user_in_the_schema_needs_no_upgrade() {
+    let server = migrated(&[]).await;
+    server.sql("postgres", "CREATE FUNCTION fencepost.one() RETURNS integer RETURN 1");
+    assert_eq!(migrate(&config(&server.url("postgres"))).await.unwrap(), Migrated::UpToDate);
 }
 
 /// The role that people make for looking, and a database that was switched to read-only. It is no standby.

@@ -23,6 +23,7 @@ pub struct StoreUrl {
     hosts: Vec<String>,
     /// One for each host, where hosts have logins of their own.
     logins: Vec<Login>,
+    empty_hosts: usize,
     path: String,
     options: BTreeMap<String, String>,
 }
@@ -80,6 +81,13 @@ impl StoreUrl {
             login,
             hosts,
             logins,
+            empty_hosts: authority
+                .rsplit('@')
+                .next()
+                .unwrap_or_default()
+                .split(',')
+                .filter(|host| host.is_empty())
+                .count(),
             path: decoded("URL's path", path)?,
             options: options(query)?,
         })
@@ -124,6 +132,11 @@ impl StoreUrl {
     /// `host` or `host:port`, as written, in the order given.
     pub fn hosts(&self) -> &[String] {
         &self.hosts
+    }
+
+    /// How many places in the list of hosts are empty, as where a variable was not set. [`hosts`](Self::hosts) leaves them out.
+    pub fn empty_hosts(&self) -> usize {
+        self.empty_hosts
     }
 
     /// User and password of the host at `place`: its own, as in `scheme://a:b@h1,c:d@h2`, or else the login before all
@@ -311,7 +324,7 @@ impl fmt::Debug for StoreUrl {
 fn misplaced_option(before_options: &str) -> Option<&str> {
     // A password can contain all this.
     let login = before_options.strip_prefix("//").and_then(|rest| rest.split('/').next()?.rfind('@'));
-    let parts = before_options[login.map_or(0, |at| at + "//".len())..].split(['&', ';']).skip(1);
+    let parts = before_options[login.map_or(0, |at| at + "//".len())..].split(['&', ';', ',']).skip(1);
     let mut options = parts.filter_map(|part| Some(part.split_once('=')?.0));
     options.find(|option| ["fence", "moving_from", "moving_to", "network"].contains(option) || is_secret(option))
 }
@@ -391,9 +404,12 @@ mod tests {
         for unclear in ["mysql://bob:/hunter2@h/db", "mysql://bob:12/hunter2@h/db", "mysql://bob:a@b/hunter2@h/db"] {
             assert_eq!(StoreUrl::parse(unclear).unwrap().to_string(), "mysql://…@h/db");
         }
-        for slip in
-            ["file:/locks&moving_to=redis://:hunter2@h", "postgres://h/db;sslPassword=hunter2", "redis://h&fence=clock"]
-        {
+        for slip in [
+            "file:/locks&moving_to=redis://:hunter2@h",
+            "postgres://h/db;sslPassword=hunter2",
+            "redis://h&fence=clock",
+            "rediss+cluster://h:6380,password=hunter2,ssl=True",
+        ] {
             assert!(StoreUrl::parse(slip).unwrap_err().to_string().contains("write `?`"), "{slip}");
         }
         for sound in [

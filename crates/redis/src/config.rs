@@ -84,8 +84,7 @@ impl RedisConfig {
             }
         };
         let mut config = Self::new(host, port);
-        let path = Some(url.path().trim_start_matches('/').to_owned()).filter(|path| !path.is_empty());
-        config.database = database(&exactly_one("database", path, url.take("db"))?.unwrap_or_default())?;
+        config.database = database(url.take("db"), url.path())?;
         config.take_options(&mut url)?;
         url.finish(&options_of(config.tls.is_some()))?;
         Ok(config)
@@ -199,8 +198,10 @@ pub(crate) fn refuse_twice<'a>(servers: impl Iterator<Item = &'a RedisConfig>) -
     Ok(())
 }
 
-pub(crate) fn database(path: &str) -> Result<u32, Error> {
-    match path.strip_prefix('/').unwrap_or(path) {
+/// The number of the database, from the option `db` or the end of the path.
+pub(crate) fn database(option: Option<String>, path: &str) -> Result<u32, Error> {
+    let path = Some(path.trim_start_matches('/').to_owned()).filter(|path| !path.is_empty());
+    match exactly_one("database", path, option)?.unwrap_or_default().as_str() {
         "" => Ok(0),
         number => number.parse().map_err(|_| {
             invalid("the path of the URL must be a database number")

@@ -32,7 +32,7 @@ impl ClusterConfig {
             return Err(invalid("the URL names no node of the cluster").advise("write redis+cluster://NODE,NODE"));
         }
         let mut node = RedisConfig::new("", 0);
-        node.database = database(url.path())?;
+        node.database = database(url.take("db"), url.path())?;
         node.take_options(&mut url)?;
         let at = |host: &String| host_and_port(host, DEFAULT_PORT).map(|(host, port)| node.at(&host, port));
         let nodes = url.hosts().iter().map(at).collect::<Result<Vec<_>, _>>()?;
@@ -54,6 +54,7 @@ mod tests {
     fn a_url_names_nodes() {
         let config = read("redis+cluster://bob:pw@a,b:7000/1?timeout=150ms").unwrap();
         assert!(config.nodes.iter().all(|node| node.database == 1));
+        assert_eq!(read("redis+cluster://a?db=2").unwrap().nodes[0].database, 2);
         assert_eq!(config.nodes.iter().map(RedisConfig::address).collect::<Vec<_>>(), ["a:6379", "b:7000"]);
         assert!(config.nodes.iter().all(|node| node.password.as_deref() == Some("pw")));
         assert!(!format!("{config:?}").contains("pw"));

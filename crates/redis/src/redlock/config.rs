@@ -73,12 +73,20 @@ impl RedlockConfig {
             ))
             .advise("name three or five independent masters"));
         }
+        // With one server less, a majority still has a server in common with each majority of all.
+        if url.empty_hosts() > 1 {
+            return Err(invalid(
+                "the list of servers in the URL has empty places, so other clients may count other majorities",
+            )
+            .advise("name all servers; a variable in the URL may not be set"));
+        }
         refuse_fence(&mut url)?;
         let (option, file) = (url.take("user"), url.take("password_file").map(password_from).transpose()?);
         let node_limit = limit(&mut url, "node_timeout", Quorum::NODE_LIMIT)?;
         let connect_timeout = limit(&mut url, "connect_timeout", CONNECT_TIMEOUT)?;
         let (drift, restart_guard) = (drift(&mut url)?, restart_guard(&mut url)?);
         let tls = (url.scheme() == "redlocks").then(|| tls_options(&mut url)).transpose()?;
+        let database = database(url.take("db"), url.path())?;
         let mut nodes: Vec<RedisConfig> = Vec::new();
         for (place, text) in url.hosts().iter().enumerate() {
             let (host, port) = host_and_port(text, DEFAULT_PORT)?;
@@ -88,7 +96,7 @@ impl RedlockConfig {
             }
             let (user, password) = url.login_of(place);
             nodes.push(RedisConfig {
-                database: database(url.path())?,
+                database,
                 user: exactly_one("user", user.map(str::to_owned), option.clone())?,
                 // A login of its own comes before the one for all.
                 password: password.map(str::to_owned).or_else(|| file.clone()),
@@ -187,5 +195,11 @@ mod tests {
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{bad}");
             assert!(!error.to_string().contains("hunter2"), "{error}");
         }
+    }
+
+    #[test]
+    fn variables_that_are_not_set_do_not_shrink_the_quorum() {
+        assert_eq!(read("redlock://a,b,c,").unwrap().nodes.len(), 3);
+        assert!(read("redlock://:x@a,,").unwrap_err().to_string().contains("empty places"));
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use fencepost_core::{
-    claim::{Forced, Holder, LockState, Waiter},
+    claim::{Forced, Holder, LockState, Release, Waiter},
     error::{Error, Operation},
     fence::Fence,
     name::LockName,
@@ -54,8 +54,25 @@ async fn ask_all(client: &QuorumClient, only: Option<&LockName>) -> Vec<Result<V
 pub(super) async fn force(client: &QuorumClient, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
     let limit = 2 * client.quorum.node_limit; // a read and a script
     let asked = client.nodes.iter().map(|node| within(limit, listing::force(&node.client, name, if_fence)));
+    let mut answers = join_all(asked).await;
+    let with_the_fence = answers.iter().find_map(|answer| match answer {
+        Ok(Forced::Broken(Some(holder))) => Some((holder.owner?, holder.clone())),
+        _ => None,
+    });
+    // Some records of a grant can lack its fence. They would be enough for the holder to go on.
+    if let Some((owner, holder)) = &with_the_fence {
+        let again = client.nodes.iter().zip(answers).map(|(node, answer)| async move {
+            match answer {
+                Ok(Forced::OtherFence(_)) if within(limit, node.release(name, owner)).await? == Release::Released => {
+                    Ok(Forced::Broken(Some(holder.clone())))
+                }
+                answer => answer,
+            }
+        });
+        answers = join_all(again).await;
+    }
     let (mut broken, mut others, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    for (node, answer) in join_all(asked).await.into_iter().enumerate() {
+    for (node, answer) in answers.into_iter().enumerate() {
         match answer {
             Ok(Forced::Broken(holder)) => broken.extend(holder.filter(is_grant)),
             Ok(Forced::OtherFence(fence)) => others.push(fence),

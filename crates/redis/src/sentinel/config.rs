@@ -45,7 +45,7 @@ impl SentinelConfig {
                 .advise("write redis+sentinel://SENTINEL,SENTINEL,SENTINEL/SERVICE"));
         }
         let mut master = RedisConfig::new("", 0);
-        master.database = database(number)?;
+        master.database = database(url.take("db"), number)?;
         master.take_options(&mut url)?;
         let within = limit(&mut url, "sentinel_timeout", ANSWERS_WITHIN)?;
         let from_file = url.take("sentinel_password_file").map(password_from).transpose()?;

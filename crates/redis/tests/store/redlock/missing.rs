@@ -226,6 +226,28 @@ async fn f1_a_record_that_is_put_back_has_its_fence() {
     assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
 }
 
+/// Another process does not know the fence, so the records that it puts back have none.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_break_by_fence_also_takes_the_records_that_lack_it() {
+    let servers = servers(3);
+    let fenced = async || Arc::new(Arc::into_inner(client(&servers).await).unwrap().with_clock_fences());
+    let (store, other, held) = (fenced().await, fenced().await, claim("x", LONG));
+    let grant = steps::granted(&store, &held).await;
+    let record = |server: &RedisServer| server.cli(&["GET", "fencepost:{x}"]);
+    eventually(SOON, "all have the fence", || servers.iter().all(|server| record(server).contains("\"fence\":"))).await;
+    for server in &servers[..2] {
+        server.cli(&["FLUSHALL"]);
+        eventually_async(SOON, "the record is there again", async || {
+            is_renewed(&steps::renewed(&other, &held).await) && record(server).contains(&held.owner().to_string())
+        })
+        .await;
+        assert!(!record(server).contains("\"fence\":"));
+    }
+    let broken = other.force(held.name(), grant.fence).await.unwrap();
+    assert!(matches!(broken, Forced::Broken(_)), "{broken:?}");
+    assert!(matches!(steps::renewed(&store, &held).await, Ok(Renewal::Lost(_))));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn l2_a_server_that_was_a_replica_counts_again() {
     let (servers, other) = (servers(1), RedisServer::start());

@@ -120,12 +120,13 @@ impl Keys {
     /// The claim of a child of a lock. `None` for a foreign node.
     pub(crate) fn claim(&self, name: String) -> Option<ClaimNode> {
         let (owner, mode, number) = match self.recipe {
-            Recipe::Fencepost => {
+            // A holder with the other recipe is a holder too.
+            Recipe::Fencepost if !name.starts_with(CURATOR) => {
                 let (owner, rest) = (name.get(..2 * OWNER_BYTES)?, name.get(2 * OWNER_BYTES..)?);
                 let (wanted, number) = rest.strip_prefix('-')?.split_once('-')?;
                 (Some(owner.parse().ok()?), mode(wanted), appended(number)?)
             }
-            Recipe::Curator => (curator_owner(&name), Some(Mode::Exclusive), trailing(&name)?),
+            _ => (curator_owner(&name), Some(Mode::Exclusive), trailing(&name)?),
         };
         Some(ClaimNode { name, number, owner, mode })
     }

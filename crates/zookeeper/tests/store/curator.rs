@@ -118,6 +118,21 @@ async fn each_waits_for_the_other() {
     assert!(place.nodes("x")[0].starts_with("_c_"));
 }
 
+/// As while the option is added or removed host by host.
+#[tokio::test]
+async fn clients_with_different_recipes_exclude_each_other() {
+    let place = Place::new();
+    let (ours, theirs) = (open(&place.url()).await.unwrap(), curator(&place).await);
+    for (first, second) in [(&theirs, &ours), (&ours, &theirs)] {
+        let (holder, waiter) = (take(first, "x", LONG).await, claim("x", LONG));
+        let turn = queue(second, &waiter).await;
+        assert_eq!(second.inspect(None).await.unwrap()[0].waiters.len(), 1);
+        release(first, &holder).await;
+        within(SOON, "the turn comes", turn).await.unwrap().unwrap();
+        release(second, &waiter).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_is_inside_with_the_other() {
     const ROUNDS: usize = 40;

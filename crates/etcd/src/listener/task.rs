@@ -59,11 +59,11 @@ pub(super) enum Command {
     Forget {
         ids: Range<u64>,
     },
-    /// The client has read the key of a holder after its watch failed: the key is there, and the watch goes on from
-    /// this revision. `None` if the client could not read it.
+    /// The client has read the key of a holder after its watch failed. `found` is the key and the revision from which the
+    /// watch goes on, or `None` if the client could not read it.
     Read {
         id: u64,
-        from: Option<i64>,
+        found: Option<(KeyValue, i64)>,
     },
     /// What a waiter waits for has happened before its watch began.
     Missed {
@@ -305,12 +305,13 @@ impl Task {
                 self.watch(id, Watch { from, watcher: Watcher::Waiter(waiter), number: 0 });
             }
             Command::Forget { ids } => ids.for_each(|id| self.forget(id)),
-            Command::Read { id, from: Some(from) } => {
+            Command::Read { id, found: Some((kv, from)) } => {
+                self.happened(id, false, &kv);
                 if let Some(watch) = self.watches.remove(&id) {
                     self.watch(id, Watch { from, ..watch });
                 }
             }
-            Command::Read { id, from: None } => self.read_soon(id),
+            Command::Read { id, found: None } => self.read_soon(id),
             Command::Missed { id } => {
                 if let Some(Watch { watcher: Watcher::Waiter(waiter), .. }) = self.watches.get(&id) {
                     waiter.call(&self.claims, &*self.clock);
@@ -453,13 +454,15 @@ impl Task {
         task::spawn(async move {
             clock::sleep(&*clock, READ_AFTER).await;
             let _reading = reading.acquire().await;
-            let from = match connection.range(exactly(&key).keys_only()).await {
-                Ok(read) if read.kvs.is_empty() => return claims.lose(&owner, LossReason::Deleted),
-                Ok(read) => Some(revision(&read.header) + 1),
+            let found = match connection.range(exactly(&key)).await {
+                Ok(mut read) => match read.kvs.pop() {
+                    Some(kv) => Some((kv, revision(&read.header) + 1)),
+                    None => return claims.lose(&owner, LossReason::Deleted),
+                },
                 Err(_) => None,
             };
             if let Some(commands) = commands.upgrade() {
-                let _ = commands.send(Command::Read { id, from }); // the task has ended
+                let _ = commands.send(Command::Read { id, found }); // the task has ended
             }
         });
     }

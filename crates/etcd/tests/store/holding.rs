@@ -241,16 +241,20 @@ async fn l4_a_deletion_is_heard_after_a_broken_stream_and_a_compaction() {
     let store = open(&format!("etcd://{}", network.address)).await.unwrap();
     let mut losses = losses(&store);
     let (deleted, kept) = (take(&store, "x", TTL).await, take(&store, "y", TTL).await);
+    let overwritten = take(&store, "z", TTL).await;
+    let key = cluster.etcdctl(&["get", "--prefix", "--keys-only", "fencepost/locks/z/"]);
     let waiting = queue(&store, &claim("y", TTL)).await;
     sleep(&BootClock, ms(200)).await; // the holders' watches have begun
     network.set(Condition::Cut); // briefly, since the waiter gives up after some seconds
     cluster.etcdctl(&["del", "--prefix", "fencepost/locks/x/"]);
+    cluster.etcdctl(&["put", key.trim(), "other"]);
     let status = cluster.etcdctl(&["put", "noise", "x", "-w", "fields"]);
     let revision = status.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).unwrap().to_owned();
     cluster.etcdctl(&["compact", revision.trim()]);
     network.set(Condition::Fair);
-    let lost = within(SOON * 2, "it is told", losses.recv()).await.unwrap();
-    assert_eq!(lost, (deleted.holding.owner, LossReason::Deleted));
+    let lost = within(SOON * 2, "both hear of it", async { [losses.recv().await, losses.recv().await] }).await;
+    assert!(lost.contains(&Some((deleted.holding.owner, LossReason::Deleted))), "{lost:?}");
+    assert!(lost.contains(&Some((overwritten.holding.owner, LossReason::TakenOver))), "{lost:?}");
     assert!(matches!(renewed(&store, &kept).await.unwrap(), Renewal::Renewed { .. }));
     assert_eq!(release(&store, &kept).await, Release::Released);
     within(SOON * 2, "the waiter has its turn", waiting).await.unwrap().unwrap();

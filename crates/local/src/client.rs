@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claim, Mode},
+    claim::Claim,
     clock::{Clock, wall_unix_ms},
     name::LockName,
     particulars::Particulars,
@@ -64,11 +64,7 @@ impl Client {
     }
 
     pub(crate) fn taker<'a>(&self, claim: &'a Claim, claimant: &'a str) -> Taker<'a> {
-        let seats = match claim.holding.wants()[0].mode {
-            Mode::Exclusive => Seats::None,
-            Mode::Shared => Seats::Readers,
-            Mode::Permits { of, .. } => Seats::Permits(of),
-        };
+        let seats = Seats::of_mode(claim.holding.wants()[0].mode);
         Taker { owner: claim.owner(), claimant: claimant.as_bytes(), since_unix_ms: wall_unix_ms(&*self.clock), seats }
     }
 

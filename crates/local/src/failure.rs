@@ -40,10 +40,17 @@ pub(crate) enum Failure {
 pub(crate) enum RetryAfter {
     /// Another process has locked the directory's floor.
     FloorLocked,
-    /// The floor's ceiling must be raised to this number, which takes an fsync.
-    CeilingReached(u64),
-    /// Another client has locked the seats of a lock.
-    SeatsLocked(PathBuf),
+    /// The floor's ceiling must be raised, which takes an fsync.
+    CeilingReached(NewCeiling),
+    /// Another client has locked a lock's seats, or its file for a look.
+    Locked(PathBuf),
+}
+
+/// How high the floor's ceiling must be now, and to where a raising sets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NewCeiling {
+    pub(crate) needed: u64,
+    pub(crate) wanted: u64,
 }
 
 impl Failure {

@@ -42,7 +42,7 @@ use fencepost_core::{fence::Fence, owner::Owner};
 use rustix::{fd::OwnedFd, fs::Mode, io::Errno};
 
 use crate::{
-    failure::{Failure, RetryAfter},
+    failure::{Failure, NewCeiling, RetryAfter},
     files::{self, read_full, touch, write_all},
     keys::lock_files,
     record::{BootId, array_at, u64_at},
@@ -56,6 +56,10 @@ const REPAIR: &str =
 pub(crate) const RANGE: u64 = 1 << 16;
 /// Ranges that one fsync of a new ceiling is enough for.
 const AHEAD: u64 = 1 << 10;
+/// How far a new ceiling lies above what is needed now.
+const SPARE: u64 = RANGE * (AHEAD - 1);
+/// The same for fences that are far ahead of the clock. In microseconds, it is about the time that a raising takes.
+const LEAST_SPARE: u64 = 4_096;
 
 const FILE: &str = ".floor";
 const MAGIC: [u8; 8] = *b"FENCEFLR";
@@ -139,9 +143,9 @@ impl Floor {
         }
     }
 
-    /// Raises the ceiling above `to` unless it is there already, and waits for the disk. [`Failure::Again`] as for
+    /// Raises the ceiling unless it is high enough already, and waits for the disk. [`Failure::Again`] as for
     /// [`lock`](Self::lock).
-    pub(crate) fn raise(&self, to: u64) -> Result<(), Failure> {
+    pub(crate) fn raise(&self, to: NewCeiling) -> Result<(), Failure> {
         self.lock()?.raise(to)
     }
 
@@ -196,14 +200,16 @@ impl LockedFloor<'_> {
         if next.range < above {
             return Err(self.behind());
         }
-        self.give_out(next, next.range + 1, RANGE)
+        self.give_out(next, next.range + 1, RANGE, SPARE)
     }
 
     /// The same by the clock: a range of one fence, which is `now_us`, microseconds since 1970, or the next free one after
     /// that. An old floor does no harm here, since the time is above all fences that it has forgotten.
     pub(crate) fn time(&self, above: u64, now_us: u64) -> Result<(u64, u64), Failure> {
         let next = self.counters()?.next;
-        self.give_out(next, now_us.max(next.range.max(above) + 1), 1)
+        let fence = now_us.max(next.range.max(above) + 1);
+        // Clients with different boot ids each begin at the other's ceiling. With the full spare, they would run away from the clock.
+        self.give_out(next, fence, 1, SPARE.saturating_sub(fence - now_us).max(LEAST_SPARE))
     }
 
     /// Whether the next range begins above `number`.
@@ -214,22 +220,23 @@ impl LockedFloor<'_> {
     /// Lets the next range begin above `number`, which is above all that was given out. [`Failure::Again`] if the ceiling must
     /// be raised first.
     pub(crate) fn skip_to(&self, number: u64) -> Result<(), Failure> {
-        self.give_out(self.counters()?.next, number, 1).map(drop)
+        self.give_out(self.counters()?.next, number, 1, SPARE).map(drop)
     }
 
-    fn give_out(&self, next: Next, first: u64, count: u64) -> Result<(u64, u64), Failure> {
+    fn give_out(&self, next: Next, first: u64, count: u64, spare: u64) -> Result<(u64, u64), Failure> {
         let end = first.checked_add(count - 1).filter(|end| *end <= Fence::MAX);
         let end = end.ok_or_else(|| Failure::Exhausted { path: self.floor.path.clone() })?;
         if end > next.ceiling {
-            return Err(Failure::Again(RetryAfter::CeilingReached(end)));
+            let wanted = end.saturating_add(spare).min(Fence::MAX);
+            return Err(Failure::Again(RetryAfter::CeilingReached(NewCeiling { needed: end, wanted })));
         }
         self.write(&Next { range: end, ..next }.bytes(&self.floor.boot), NEXT)?;
         Ok((first, end))
     }
 
-    fn raise(&self, to: u64) -> Result<(), Failure> {
+    fn raise(&self, to: NewCeiling) -> Result<(), Failure> {
         let Counters { slots, mut next } = self.counters()?;
-        if to <= next.ceiling {
+        if to.needed <= next.ceiling {
             return Ok(()); // another process has raised it
         }
         // From here on, both slots are on the disk as they were read. A process that was killed may have written one of
@@ -239,8 +246,8 @@ impl LockedFloor<'_> {
             self.sync_directories()?;
         }
         next.ceiling = slots.into_iter().flatten().fold(next.ceiling, u64::max);
-        if to > next.ceiling {
-            next.ceiling = to.saturating_add(RANGE * (AHEAD - 1)).min(Fence::MAX);
+        if to.needed > next.ceiling {
+            next.ceiling = to.wanted;
             self.replace_lower(slots, next.ceiling)?;
         }
         self.write(&next.bytes(&self.floor.boot), NEXT)

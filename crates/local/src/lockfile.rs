@@ -25,7 +25,7 @@ use rustix::{fd::OwnedFd, fs::FlockOperation, io::Errno};
 use self::status::FileStatus;
 use crate::{
     directory::Directory,
-    failure::Failure,
+    failure::{Failure, RetryAfter},
     files::{self, inode_at, read_full, touch, write_all},
     floor::LockedFloor,
     keys::LockPaths,
@@ -123,17 +123,12 @@ impl LockFile {
 
     fn grant(&self, directory: &Directory, paths: &LockPaths, taker: Taker<'_>) -> Result<TakeOutcome, Failure> {
         let path = &paths.file;
-        let (fence, status) = match self.content(paths)? {
+        let content = self.content(paths)?;
+        if let Some(holder) = self.anyone_seated(paths, self.seats_in(&content, paths)?)? {
+            return Ok(if self.is_at(path)? { TakeOutcome::Shared(Box::new(holder)) } else { TakeOutcome::Stale });
+        }
+        let (fence, status) = match content {
             Content::Used { identity, last } => {
-                if last.seats != Seats::None
-                    && let Some(holder) = self.anyone_seated(paths, last.seats)?
-                {
-                    return Ok(if self.is_at(path)? {
-                        TakeOutcome::Shared(Box::new(holder))
-                    } else {
-                        TakeOutcome::Stale
-                    });
-                }
                 // The record holds the semaphore's limit. Its waiters need that limit, so this claim must not replace the record.
                 if let Seats::Permits(of) = last.seats
                     && let Some(Mode::Permits { .. }) = queue::first_mode(paths)?
@@ -203,10 +198,16 @@ impl LockFile {
 
     /// Which seats the record says that there may be. A read that overlaps a holder's write can look damaged, so this reads again.
     pub(crate) fn seats(&self, paths: &LockPaths) -> Result<Seats, Failure> {
-        Ok(match self.content(paths).or_else(|_| self.content(paths))? {
-            Content::Used { last, .. } => last.seats,
-            Content::New => Seats::None,
-        })
+        self.seats_in(&self.content(paths).or_else(|_| self.content(paths))?, paths)
+    }
+
+    /// A file that somebody has emptied looks new, and its readers or holders of permits still hold.
+    fn seats_in(&self, content: &Content, paths: &LockPaths) -> Result<Seats, Failure> {
+        let Content::Used { last, .. } = content else {
+            let seated = seats::anyone(paths, self.identity(&paths.file)?)?;
+            return Ok(seated.map_or(Seats::None, |record| Seats::of_mode(record.mode())));
+        };
+        Ok(last.seats)
     }
 
     /// One of the readers or holders of permits, if there are any.
@@ -382,19 +383,16 @@ impl LockFile {
 
     /// Locks the file, for a grant or to look at the seats. False if somebody has locked it.
     pub(crate) fn try_lock(&self, path: &Path) -> Result<bool, Failure> {
-        for round in 0..200 {
+        for _ in 0..100 {
             if files::try_lock(&self.file, path)? {
                 return Ok(true);
             } else if self.is_held(path)? {
                 return Ok(false);
             }
             // Another client only checks whether it is held, or has just released it.
-            match round < 100 {
-                true => std::thread::yield_now(),
-                false => std::thread::sleep(std::time::Duration::from_micros(200)),
-            }
+            std::thread::yield_now();
         }
-        Err(Failure::Stuck { path: path.to_owned(), what: "is locked by another process that does not continue" })
+        Err(Failure::Again(RetryAfter::Locked(path.to_owned())))
     }
 
     fn record_next(

@@ -122,8 +122,11 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        // If this fails, the ticket counts as a dead owner's once the descriptor is closed.
-        let _ = rustix::fs::unlink(&self.path);
+        // If somebody has removed the ticket, its number can be another waiter's by now.
+        if self.file.as_ref().is_some_and(|file| rustix::fs::fstat(file).is_ok_and(|status| status.st_nlink > 0)) {
+            // If this fails, the ticket counts as a dead owner's once the descriptor is closed.
+            let _ = rustix::fs::unlink(&self.path);
+        }
         // Before the queue's directory is removed: while a file in it is open, that costs ext4 a millisecond and more.
         drop(self.file.take());
     }

@@ -18,7 +18,7 @@
 use std::path::Path;
 
 use fencepost_core::{
-    claim::{Claimant, Holder},
+    claim::{Claimant, Holder, Mode},
     fence::Fence,
     owner::{OWNER_BYTES, Owner},
 };
@@ -83,7 +83,17 @@ pub(crate) enum Seats {
 impl Seats {
     const READERS: u32 = u32::MAX;
 
-    fn number(self) -> u32 {
+    /// The seats of a claim.
+    pub(crate) fn of_mode(mode: Mode) -> Self {
+        match mode {
+            Mode::Exclusive => Self::None,
+            Mode::Shared => Self::Readers,
+            Mode::Permits { of, .. } => Self::Permits(of),
+        }
+    }
+
+    /// As the record has it. The highest limit counts as the one below it.
+    pub(crate) fn number(self) -> u32 {
         match self {
             Self::None => 0,
             Self::Readers => Self::READERS,

@@ -18,7 +18,7 @@ use fencepost_core::clock::{self, BootClock, Clock};
 
 use crate::{
     directory::Directory,
-    failure::{Failure, RetryAfter},
+    failure::{Failure, NewCeiling, RetryAfter},
 };
 
 /// The first pause. Other processes lock the floor for microseconds, or for one fsync.
@@ -43,7 +43,7 @@ pub(crate) async fn retry<T>(
         let now = BootClock.now();
         if now >= *until.get_or_insert_with(|| now.after(AT_MOST)) {
             return Err(match waited {
-                Err(Failure::Again(RetryAfter::SeatsLocked(path))) => {
+                Err(Failure::Again(RetryAfter::Locked(path))) => {
                     Failure::Stuck { path, what: "is locked by another process that does not continue" }
                 }
                 _ => directory.floor.stuck(),
@@ -62,7 +62,7 @@ pub(crate) async fn retry<T>(
 
 /// Raises the ceiling on a thread that may wait for the disk. If the caller drops the call, this goes on and harms
 /// nobody.
-async fn raise_ceiling(directory: &Arc<Directory>, to: u64) -> Result<(), Failure> {
+async fn raise_ceiling(directory: &Arc<Directory>, to: NewCeiling) -> Result<(), Failure> {
     let directory = Arc::clone(directory);
     let raising = move || directory.floor.raise(to);
     match tokio::runtime::Handle::try_current() {

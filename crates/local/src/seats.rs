@@ -143,7 +143,7 @@ impl SeatsLock {
             };
             // On NFS too: it locks files alone, and the kernel itself keeps the locks on directories.
             if !files::try_lock(&seats, &path)? {
-                return Err(Failure::Again(RetryAfter::SeatsLocked(path)));
+                return Err(Failure::Again(RetryAfter::Locked(path)));
             }
             // Somebody may have removed it by hand.
             if inode_at(&path)? == Some(inode_of(&seats, &path)?) {
@@ -160,11 +160,11 @@ impl Seat {
         let path = paths.seats().join(&record.owner);
         let unnamed = paths.seats().join(format!("{UNNAMED}{}", record.owner));
         let written = files::write_locked(&unnamed, &text, directory.file_mode, directory.directory_mode);
-        let Some(file) = written? else { return Err(Failure::Again(RetryAfter::SeatsLocked(unnamed))) };
+        let Some(file) = written? else { return Err(Failure::Again(RetryAfter::Locked(unnamed))) };
         let inode = inode_of(&file, &unnamed)?;
         match rustix::fs::rename(&unnamed, &path) {
             Ok(()) => {}
-            Err(Errno::NOENT) => return Err(Failure::Again(RetryAfter::SeatsLocked(unnamed))),
+            Err(Errno::NOENT) => return Err(Failure::Again(RetryAfter::Locked(unnamed))),
             Err(errno) => return Err(Failure::system("naming", &unnamed)(errno)),
         }
         Ok(Self { path, inode, file })

@@ -72,7 +72,7 @@ pub(crate) fn take_at(
 fn exclusive_holder(lock: &LockFile, paths: &LockPaths, mode: Mode) -> Result<Contention, Failure> {
     if lock.anyone_seated(paths, lock.seats(paths)?)?.is_some() {
         // Then nobody holds it exclusively. Another client has locked the file only to find that out.
-        return Err(Failure::Again(RetryAfter::SeatsLocked(paths.file.clone())));
+        return Err(Failure::Again(RetryAfter::Locked(paths.file.clone())));
     }
     // A client that wants the lock exclusively gives way to waiters for permits, and has the file locked until then.
     if matches!(mode, Mode::Permits { .. }) && !matches!(queue::first_mode(paths)?, Some(Mode::Permits { .. })) {
@@ -138,13 +138,13 @@ pub(crate) fn resize(client: &Client, name: &LockName, of: u32) -> Result<Option
         return Err(Failure::Refused(Refusal::NoPermits));
     }
     let paths = client.paths(name);
-    let _seats_lock = SeatsLock::take(&client.directory, &paths)?;
     let Some(lock) = LockFile::open_existing(&paths)? else { return Ok(None) };
+    let _seats_lock = SeatsLock::take(&client.directory, &paths)?;
     let waits = queue::first_mode(&paths)?;
     if !lock.try_lock(&paths.file)? {
         exclusive_holder(&lock, &paths, Mode::Permits { count: 1, of })?;
         // Another client has locked the file, and gives way to the waiters.
-        return Err(Failure::Again(RetryAfter::SeatsLocked(paths.file)));
+        return Err(Failure::Again(RetryAfter::Locked(paths.file)));
     }
     let seats = lock.seats(&paths)?;
     let seated = lock.anyone_seated(&paths, seats)?;
@@ -189,7 +189,9 @@ fn limit_for(mode: Mode, used: Option<&Use>, arrival: Arrival) -> Result<u32, Fa
         (Mode::Permits { count, .. }, Some(Use::Semaphore { of })) if arrival == Arrival::FromQueue && count <= *of => {
             return Ok(*of);
         }
-        (Mode::Permits { of, .. }, Some(Use::Semaphore { of: limit })) if of != *limit => {
+        (Mode::Permits { of, .. }, Some(Use::Semaphore { of: limit }))
+            if Seats::Permits(of).number() != Seats::Permits(*limit).number() =>
+        {
             Refusal::SemaphoreInUse { of: *limit }
         }
         (Mode::Permits { of, .. }, Some(Use::Semaphore { .. }) | None) => return Ok(of),

@@ -62,6 +62,7 @@ async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<
     let mut watched = None;
     // The waiters from this number up to ours have left. To find that out again, each regular look would list the queue.
     let mut gap = None;
+    let mut pauses = [].iter();
     while let Some(number) = client.claims.ticket_number(claim.owner()) {
         let number = gap.take().unwrap_or(number);
         let ahead = if has_had_the_lock(paths, watched.take())? { None } else { queue::before(paths, number)? };
@@ -75,9 +76,10 @@ async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<
                 let watch = FileWatch::new(&ahead.ticket);
                 (watched, gap) = (ahead.waiter, Some(ahead.number + 1));
                 if queue::lives(&ahead.ticket)? {
+                    let pause = *pauses.next().unwrap_or(&BACKSTOP_BEHIND);
                     tokio::select! {
-                        () = watch.event() => {}
-                        () = clock::sleep(&BootClock, BACKSTOP_BEHIND) => {}
+                        () = watch.event() => pauses = SOON[1..].iter(),
+                        () = clock::sleep(&BootClock, pause) => {}
                     }
                 }
             }

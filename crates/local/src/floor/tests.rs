@@ -21,7 +21,7 @@ fn next(floor: &Floor) -> u64 {
 }
 
 /// To where the ceiling must be raised.
-fn reached(floor: &Floor) -> u64 {
+fn reached(floor: &Floor) -> NewCeiling {
     match floor.lock().unwrap().new_range(0) {
         Err(Failure::Again(RetryAfter::CeilingReached(to))) => to,
         other => panic!("{other:?}"),
@@ -151,4 +151,23 @@ fn f1_the_last_fence_fits_63_bits() {
     set(directory.path(), &slot_bytes(Fence::MAX), SLOTS[0]);
     assert!(matches!(floor.lock().unwrap().new_range(0), Err(Failure::Exhausted { .. })));
     assert!(matches!(floor.lock().unwrap().time(0, Fence::MAX + 1), Err(Failure::Exhausted { .. })));
+}
+
+/// Two containers with boot ids of their own take turns.
+#[test]
+fn f1_fences_by_the_clock_stay_near_it_across_boot_ids() {
+    let directory = tempfile::tempdir().unwrap();
+    let floors = [floor(directory.path(), 1), floor(directory.path(), 2)];
+    let mut last = 0;
+    for (round, floor) in (0..20).zip(floors.iter().cycle()) {
+        let now_us = (1 << 50) + round * 1_000;
+        let given = || floor.lock().unwrap().time(0, now_us);
+        let Err(Failure::Again(RetryAfter::CeilingReached(to))) = given() else {
+            panic!("the other one's ceiling counts")
+        };
+        floor.raise(to).unwrap();
+        let (fence, _) = given().unwrap();
+        assert!(fence > last && fence < now_us + 2 * SPARE, "{fence} after {last}, at {now_us}");
+        last = fence;
+    }
 }

@@ -49,7 +49,7 @@ impl Scene {
                 Err(Failure::Again(RetryAfter::CeilingReached(to))) => {
                     let _ = self.directory.floor.raise(to);
                 }
-                Err(Failure::Again(RetryAfter::FloorLocked)) => thread::yield_now(),
+                Err(Failure::Again(_)) => thread::yield_now(),
                 outcome => return outcome.unwrap(),
             }
         }

@@ -297,3 +297,30 @@ async fn w3_no_newcomer_passes_the_queue_of_a_broken_lock() {
     assert_eq!(refused.kind(), ErrorKind::Mismatch);
     within(store.turn(&waiter)).await.unwrap();
 }
+
+/// As by `exec 9>x.lock` in a script for `flock`.
+#[tokio::test]
+async fn a_file_that_was_emptied_keeps_its_readers_and_permits() {
+    let scene = Scene::new();
+    let store = scene.store();
+    let (reading, first) = (reader(), permits(1, 2));
+    granted(&store, &reading).await;
+    granted(&store, &first).await;
+    for file in ["x.lock", "s.lock"] {
+        fs::write(scene.file(file), "").unwrap();
+    }
+    let other = scene.store();
+    assert!(is_busy(&other, &claim("x")).await);
+    assert_eq!(&*granted(&other, &permits(1, 2)).await.slots, [1]);
+    store.release(&reading.holding).await.unwrap();
+    granted(&other, &claim("x")).await;
+}
+
+#[tokio::test]
+async fn the_highest_limit_is_a_limit_like_others() {
+    let scene = Scene::new();
+    let store = scene.store();
+    for slot in 0..2 {
+        assert_eq!(&*granted(&store, &permits(1, u32::MAX)).await.slots, [slot]);
+    }
+}

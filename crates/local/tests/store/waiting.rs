@@ -129,3 +129,15 @@ async fn a_client_that_is_paused_in_a_look_at_a_new_ticket_holds_up_nobody() {
     flock(&looked_at, FlockOperation::NonBlockingLockExclusive).unwrap();
     assert!(matches!(store.claim(&waiter, Patience::Queue).await, Ok(Claimed::Queued(_))));
 }
+
+#[tokio::test]
+async fn o2_a_waiter_whose_ticket_was_removed_leaves_the_next_one_with_its_number() {
+    let scene = Scene::new();
+    let store = scene.store();
+    granted(&store, &claim("x")).await;
+    let first = queued(&store, "x").await;
+    fs::remove_dir_all(scene.file("x.queue")).unwrap();
+    queued(&store, "x").await;
+    store.release(&first.holding).await.unwrap();
+    assert_eq!(store.inspect(None).await.unwrap()[0].waiters.len(), 1);
+}

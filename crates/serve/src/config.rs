@@ -25,8 +25,8 @@ pub struct Config {
     pub plaintext: bool,
     /// How long clients have to end their work when the service stops.
     pub grace: Duration,
-    /// The most clients that are connected at a time. With more, the service answers only probes. Half of the files that the
-    /// system lets this process open are a limit too.
+    /// The most clients that are connected at a time. With more, the service answers only probes. A quarter of the files that
+    /// the system lets this process open is a limit too.
     pub connections: usize,
     /// Names under which browsers may reach the service, beside `localhost` and addresses.
     pub hosts: Vec<String>,

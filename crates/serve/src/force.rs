@@ -7,6 +7,7 @@ use fencepost::{
     Fence, LockName,
     claim::{Forced, Holding, Mode, Release, Want},
 };
+use fencepost_core::presence::Presence;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -98,8 +99,9 @@ impl App {
         let mut broken = false;
         for (holder, owner) in holders.iter().zip(owners) {
             let holding = Holding::one(Want { name: name.clone(), mode: holder.mode }, owner);
+            // Also if the caller goes away, or the answer is lost: the store may have released it.
+            let _stream = Presence::until(|| self.streams.released(name, &owner));
             broken |= self.locks.store().release(&holding).await? == Release::Released;
-            self.streams.released(name, &owner);
         }
         Ok(Broken { broken, holder: broken.then(|| Party::holding(first)) })
     }

@@ -268,11 +268,24 @@ pub(crate) async fn keep<H: Hold>(
             end = app.stopping.begun() => end,
             never = warn => never,
         };
-        let left = end.min(hold_until).since(clock.now());
-        // A lease that is nearly over may not be renewed again.
-        let left = lease.remaining().filter(|lasts| *lasts <= recovered_at).map_or(left, |lasts| lasts.min(left));
-        losing("the service is stopping", left).await;
-        app.stopping.over(clock).await;
+        let warn = async {
+            loop {
+                let left = end.min(hold_until).since(clock.now());
+                // A lease that is nearly over may not be renewed again.
+                let shorter = lease.remaining().filter(|lasts| *lasts <= recovered_at && *lasts < left);
+                losing("the service is stopping", shorter.unwrap_or(left)).await;
+                match shorter {
+                    Some(lasts) => renewed(app, lease, lasts, look_every).await,
+                    None if lease.remaining().is_none_or(|lasts| lasts >= left) => std::future::pending().await,
+                    None => lasts_at_most(app, lease, warn_at).await,
+                };
+            }
+        };
+        tokio::select! {
+            biased;
+            never = warn => never,
+            () = app.stopping.over(clock) => {}
+        }
     };
     let show_life = async {
         loop {

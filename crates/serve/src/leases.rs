@@ -186,6 +186,7 @@ impl App {
     pub(crate) async fn check(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
         let (asked_at, holder) = (self.now(), self.holder(name, owner).await?);
         let remaining = match self.kept.remaining(owner, self.now()) {
+            Some(Duration::ZERO) => return Err(Problem::lost(name.as_str(), "it has expired")),
             Some(remaining) => remaining,
             None => self.left_in_store(name, &holder, asked_at)?,
         };

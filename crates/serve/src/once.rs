@@ -150,11 +150,9 @@ pub(crate) async fn keep(
     Body(Keep { owner, result }): Body<Keep>,
 ) -> Result<StatusCode, Problem> {
     let kept = app.locks.once(key.as_str()).keep(&owner, &result).await;
-    if !matches!(kept, Err(NotKept::Unknown(_)))
-        && let Some(lease) = app.kept.remove(&lock(&key)?, &owner)
-    {
-        // The store has released it. A watcher may have heard of that, which makes no difference.
-        let _ = lease.detach().await;
+    if !matches!(kept, Err(NotKept::Unknown(_))) {
+        // The release in `keep` can have failed. A dropped lease is released in the background.
+        drop(app.kept.remove(&lock(&key)?, &owner));
     }
     match kept {
         Ok(()) => Ok(StatusCode::NO_CONTENT),

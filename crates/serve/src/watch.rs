@@ -11,7 +11,7 @@ use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Efficiency, Locks,
     claim::LockState,
-    clock,
+    clock::{self, Moment},
     watch::{self, Change},
 };
 use fencepost_core::mutex::Mutex;
@@ -32,6 +32,8 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often it looks otherwise, for those who ask later what happened.
 const LOOK_IDLY_EVERY: Duration = Duration::from_secs(5);
+/// How old the first snapshot of a stream can be.
+const MAX_AGE: Duration = Duration::from_secs(1);
 /// The changes that the service remembers.
 const REMEMBERED: usize = 500;
 /// How long it remembers them.
@@ -119,6 +121,10 @@ pub(crate) async fn who(State(app): State<Arc<App>>, Name(name): Name) -> Result
 pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
     Ok(events::stream_kept_alive(move |client| async move {
+        tokio::select! {
+            () = app.watcher.is_up_to_date(app.locks.clock().now()) => {}
+            _ = app.stopping.begun() => return,
+        }
         loop {
             let (snapshot, mut changes) = app.watcher.subscribe(&access);
             client.tell("snapshot", &snapshot).await;
@@ -144,6 +150,8 @@ pub(crate) struct Watcher {
     seen: Mutex<Seen>,
     changes: broadcast::Sender<Arc<Event>>,
     somebody: tokio::sync::Notify,
+    /// When the last look that succeeded began.
+    looked_at: tokio::sync::watch::Sender<Option<Moment>>,
 }
 
 #[derive(Debug, Default)]
@@ -155,15 +163,22 @@ struct Seen {
 impl Default for Watcher {
     fn default() -> Self {
         let (changes, _) = broadcast::channel(1024);
-        Self { seen: Mutex::default(), changes, somebody: tokio::sync::Notify::new() }
+        Self { seen: Mutex::default(), changes, somebody: tokio::sync::Notify::new(), looked_at: Default::default() }
     }
 }
 
 impl Watcher {
+    /// Completes when the last look began at most [`MAX_AGE`] before `now`.
+    async fn is_up_to_date(&self, now: Moment) {
+        let _watching = self.changes.subscribe();
+        self.somebody.notify_one();
+        let is_recent = |at: &Option<Moment>| at.is_some_and(|at| now.since(at) <= MAX_AGE);
+        let _ = self.looked_at.subscribe().wait_for(is_recent).await; // the sender is here
+    }
+
     fn subscribe(&self, access: &Access) -> (Snapshot, broadcast::Receiver<Arc<Event>>) {
         let seen = self.seen.lock();
         let changes = self.changes.subscribe();
-        self.somebody.notify_one();
         let locks = seen.states.iter().filter(|state| access.sees(state.name.as_str())).map(Lock::of).collect();
         let events = seen.last.iter().filter(|event| access.sees(&event.name)).map(|event| (**event).clone()).collect();
         (Snapshot { locks, events }, changes)
@@ -182,6 +197,7 @@ impl Watcher {
                 clock::sleep(clock, LOOK_EVERY.max(took_now)).await;
                 continue;
             }
+            self.looked_at.send_replace(Some(began));
             // The longer the list, the more seldom: nine tenths of the store's time are for locks, and nearly all if nobody watches.
             // One stall is no long list.
             let took = took_now.min(std::mem::replace(&mut took_before, took_now));

@@ -178,6 +178,19 @@ fn a_client_that_is_losing_its_lock_learns_of_a_stop() {
 }
 
 #[test]
+fn l1_a_client_learns_that_its_lease_ends_before_the_grace() {
+    let server = fencepost_servers::RedisServer::start();
+    let mut world = World::set_up(Some(&server.url()), |config| config.grace = Duration::from_secs(60));
+    let mut holder = world.listen("POST", "/v1/locks/a/hold?ttl=2s");
+    holder.expect("held");
+    let _stopped = world.stop();
+    let mut left = || holder.expect("losing")["remaining_ms"].as_u64().unwrap();
+    while left() < 2_000 {} // under load, a renewal can be late
+    server.freeze();
+    while left() > 2_000 {}
+}
+
+#[test]
 fn l4_a_stream_ends_when_somebody_releases_its_lease() {
     let directory = tempfile::tempdir().unwrap();
     let world = World::on(&format!("file:{}", directory.path().display()));

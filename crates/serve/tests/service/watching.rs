@@ -118,3 +118,13 @@ fn l4_a_stream_hears_at_once_that_its_own_service_has_broken_its_permit() {
     assert_eq!(world.post("/v1/locks/a/break", &seen.to_string()).json()["broken"], true);
     assert_eq!(holder.told_within(Duration::from_secs(5)).trim(), "event: lost");
 }
+
+/// While nobody watches, the service looks only every five seconds.
+#[test]
+fn the_first_snapshot_is_not_older_than_a_second() {
+    let world = World::new();
+    thread::sleep(Duration::from_millis(200));
+    assert_eq!(world.post("/v1/locks/a/take", "").status, 201);
+    thread::sleep(Duration::from_millis(1_100));
+    assert_eq!(world.listen("GET", "/v1/events").expect("snapshot")["locks"][0]["name"], "a");
+}

@@ -7,6 +7,8 @@ use fencepost::{
     claim::Mode,
     clock::{BootClock, Clock, Moment},
     error::{Operation, Retry},
+    registry::capabilities_of,
+    url::StoreUrl,
 };
 use fencepost_core::backoff::Backoff;
 
@@ -163,6 +165,10 @@ pub(crate) async fn warned<L>(
     waiting_time: WaitingTime,
     acquiring: impl Future<Output = Result<Attempt<L>, Error>>,
 ) -> Result<Attempt<L>, Error> {
+    if !global.quiet && names.iter().any(is_store_url) {
+        // Without the name, which can contain a password.
+        exit::say("warning: a lock's name is the URL of a store; to lock in that store, write `--store` before it");
+    }
     tokio::pin!(acquiring);
     let acquiring = async {
         tokio::select! {
@@ -174,6 +180,10 @@ pub(crate) async fn warned<L>(
     };
     // Some stores take several locks one after the other.
     WaitingTime { answers: names.len() as u32, ..waiting_time }.bound(acquiring).await
+}
+
+fn is_store_url(name: &LockName) -> bool {
+    name.as_str().contains("://") && StoreUrl::parse(name.as_str()).is_ok_and(|url| capabilities_of(&url).is_some())
 }
 
 /// Warns when this process waits for the command that it is part of: locks are not re-entrant (O4).

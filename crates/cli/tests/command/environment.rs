@@ -34,6 +34,16 @@ fn a_fencepost_inside_the_command_uses_the_same_store_and_namespace() {
     assert_eq!(finish(&mut command).stdout, "0\n75\n");
 }
 
+/// Without the flag, the URL is one of several locks in the default store, which excludes no other host.
+#[test]
+fn a_store_that_stands_in_the_place_of_a_lock_is_warned_of() {
+    let world = World::new();
+    let stderr = |name| finish(&mut world.command(&["run", name, "a", "--", "true"])).with_code(0).stderr;
+    let warned = stderr("redis://:hunter2@10.0.0.5");
+    assert!(warned.contains("write `--store`") && !warned.contains("hunter2"), "{warned}");
+    assert_eq!(stderr("https://example.org/a"), "");
+}
+
 /// O4: not re-entrant. It would hang without a word.
 #[test]
 fn o4_who_asks_for_the_lock_that_its_command_runs_under_is_told_that_it_waits_for_itself() {

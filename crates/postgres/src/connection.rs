@@ -22,6 +22,7 @@ use crate::{
     abandoned::AbandonedSessions,
     config::PostgresConfig,
     failure::{self, Cause, Failure},
+    record::one_value,
     session::{Message, PATH, Parameter, Session},
     statements::{Statement, VERSION},
     tls::Tls,
@@ -129,8 +130,22 @@ impl Connection {
         let Ok(rows) = self.in_time(session.query(Statement::Standing, &[])).await else { return false };
         let is_true = |column| rows.first().is_some_and(|row| matches!(row.try_get(column), Ok(true)));
         let (read_only, restored) = (is_true(0), is_true(1));
-        restored
-            || read_only && self.primary.took_writes() && self.unversioned().await.is_ok_and(|other| !other.read_only)
+        restored || read_only && self.another_takes_writes().await
+    }
+
+    /// Fails if the server has become read-only and another one takes writes. The next call goes there.
+    pub(crate) async fn expect_primary(&self) -> Result<(), Failure> {
+        let session = self.session().await?;
+        let read_only: bool = one_value(&self.send(&session, Statement::IsReadOnly, &[]).await?)?;
+        if read_only && self.another_takes_writes().await {
+            self.forget(&session);
+            return Err(Failure::unavailable("the server is no longer the primary"));
+        }
+        Ok(())
+    }
+
+    async fn another_takes_writes(&self) -> bool {
+        self.primary.took_writes() && self.unversioned().await.is_ok_and(|other| !other.read_only)
     }
 
     /// Makes fences follow the server's clock, now and on each later connection, which can lead to a restored database.

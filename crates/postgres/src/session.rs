@@ -47,9 +47,11 @@ pub(crate) type Parameter<'a> = &'a (dyn ToSql + Sync);
 /// A message that the server sent by itself.
 pub(crate) type Message = String;
 
-/// Makes the server warn of a commit that its standby did not confirm. Behind a pooler, the role's settings could
-/// suppress the warning. No statement of ours has a condition of its own.
-const WARNED: &str = " WHERE pg_catalog.set_config('client_min_messages', 'warning', true) IS NOT NULL";
+/// Makes a commit wait for the disk, and makes the server warn if its standby did not confirm it. Behind a pooler, the role's
+/// settings could prevent both. No statement of ours has a condition of its own. As a subquery, it runs before the function.
+const DURABLE: &str = " WHERE (SELECT pg_catalog.concat(pg_catalog.set_config('client_min_messages', 'warning', true), \
+    pg_catalog.set_config('synchronous_commit', \
+    pg_catalog.replace(pg_catalog.current_setting('synchronous_commit'), 'off', 'on'), true))) IS NOT NULL";
 
 /// The `search_path` of our own statements. With the role's own path, every user who may create objects there could
 /// change what they do.
@@ -234,7 +236,7 @@ impl Session {
         let typed: Vec<(Parameter<'_>, Type)> = with.iter().copied().zip(statement.types().iter().cloned()).collect();
         let text = prepared.text.get_or_init(|| statement.text(&self.schema));
         if self.pooled {
-            return self.client.query_typed(&format!("{text}{WARNED}"), &typed).await;
+            return self.client.query_typed(&format!("{text}{DURABLE}"), &typed).await;
         }
         let unprepared = self.client.query_typed(text, &typed);
         if prepared.used.fetch_add(1, Relaxed) == 0 {

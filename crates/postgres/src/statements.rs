@@ -93,6 +93,7 @@ pub(crate) enum Statement {
     TakeSessionLock,
     /// Whether the server is read-only, and whether a restore has replaced the tables since `TakeSessionLock`.
     Standing,
+    IsReadOnly,
     Take,
     TakeSeveral,
     Claim,
@@ -164,6 +165,7 @@ impl Statement {
                         OPERATOR(pg_catalog.<>) 'fencepost.locks'::pg_catalog.regclass::integer",
                 &[],
             ),
+            Self::IsReadOnly => ("SELECT pg_catalog.current_setting('transaction_read_only')::boolean", &[]),
             Self::Take => (
                 "SELECT fencepost.take($1, $2, $3, $4, $5, $6, $7, $8, $9)",
                 &[TEXT, TEXT, BYTES, LONG, TEXT, INT, TEXT, BOOL, BOOL],

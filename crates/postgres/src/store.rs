@@ -196,6 +196,12 @@ impl Store for PostgresStore {
         Some(self)
     }
 
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async {
+            self.client.connection.expect_primary().await.map_err(|failure| failure.error(Operation::Inspect, None))
+        })
+    }
+
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(diagnosis::diagnose(&self.client))
     }

@@ -1,7 +1,8 @@
 //! Locks inside your own transaction: they end with it, by commit or rollback, and however the client dies.
 //!
 //! If the protected data are in the same database, you need nothing else: no TTL, no fence, no table of Fencepost. You
-//! lend the transaction to the lock and use it through the lock; nothing stays on its connection.
+//! lend the transaction to the lock and use it through the lock; nothing stays on its connection. Such a lock and a lock of
+//! the store do not exclude each other, also if they have the same name.
 //!
 //! ```no_run
 //! # async fn example(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {

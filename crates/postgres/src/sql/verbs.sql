@@ -52,6 +52,9 @@ BEGIN
     IF a_in_session AND current_setting('synchronous_standby_names') <> '' THEN
         PERFORM FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = ANY (a_names)
         LIMIT 1 FOR KEY SHARE SKIP LOCKED;
+        IF NOT FOUND THEN -- only then, since subscribers to the log can see it
+            PERFORM pg_logical_emit_message(true, 'fencepost_renewal', '');
+        END IF;
     END IF;
     RETURN answers;
 END $$;

@@ -288,13 +288,15 @@ async fn l1_a_primary_without_its_synchronous_standby_renews_no_session() {
     primary.sql("postgres", "SELECT pg_reload_conf()");
     primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
     let mut holders = Vec::new();
-    for (lock, mode) in [("x", Mode::Exclusive), ("r", Mode::Shared)] {
+    for (lock, mode) in [("x", Mode::Exclusive), ("r", Mode::Shared), ("row", Mode::Exclusive)] {
         let store = open(&format!("{}?mode=session&timeout=1s", primary.url("postgres"))).await.unwrap();
         let holder = claim_as(lock, TTL, mode);
         granted_again(&store, &holder, SOON).await;
         renewed_again(&store, &holder, SOON).await;
         holders.push((store, holder));
     }
+    let forgotten = super::connected(&primary.url("postgres")).await;
+    forgotten.batch_execute("BEGIN; SELECT FROM fencepost.locks WHERE name = 'row' FOR UPDATE").await.unwrap();
     standby.kill();
     for (store, holder) in &holders {
         assert_eq!(renewed(store, holder).await.unwrap_err().kind(), ErrorKind::Unavailable);
@@ -304,7 +306,8 @@ async fn l1_a_primary_without_its_synchronous_standby_renews_no_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn f1_a_reload_of_the_settings_does_not_turn_off_the_wait_for_the_disk() {
     let server = migrated(&[]).await;
-    let store = client(&server).await;
+    let pooler = PgBouncer::before(server.address(), 1, &[]);
+    let (direct, pooled) = (client(&server).await, open(&pooler.url("postgres")).await.unwrap());
     server.sql(
         "postgres",
         "CREATE TABLE public.seen (setting text); \
@@ -315,6 +318,23 @@ async fn f1_a_reload_of_the_settings_does_not_turn_off_the_wait_for_the_disk() {
     server.sql("postgres", "ALTER SYSTEM SET synchronous_commit = off");
     server.sql("postgres", "SELECT pg_reload_conf()");
     server.wait_for("SELECT current_setting('synchronous_commit') = 'off'");
-    granted(&store, &claim("x", TTL)).await;
+    granted(&direct, &claim("x", TTL)).await;
+    granted(&pooled, &claim("y", TTL)).await;
     assert_eq!(server.value("postgres", "SELECT string_agg(DISTINCT setting, ' ') FROM public.seen"), "on");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_primary_confirms_no_holder() {
+    let old = migrated(&[]).await;
+    let new = old.standby("s1");
+    cut_off(&new);
+    let (store, lost) = (open(&both(&old, &new)).await.unwrap(), claim("x", TTL));
+    granted(&store, &lost).await;
+    let store: &dyn Store = &*store;
+    old.sql("postgres", "ALTER SYSTEM SET default_transaction_read_only = on");
+    old.sql("postgres", "SELECT pg_reload_conf()");
+    old.wait_for("SELECT current_setting('default_transaction_read_only') = 'on'");
+    assert!(store.holder(lost.name(), lost.owner()).await.unwrap().is_some(), "nobody else can get the lock so far");
+    new.promote();
+    assert_eq!(store.holder(lost.name(), lost.owner()).await.unwrap(), None);
 }

@@ -63,11 +63,22 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
         }
         // Nothing was changed. If this change was made before, it says so.
         Ok(match find(client, &change.key).await? {
-            Some(cell) if cell.by == change.by => Changed::Done(cell.version),
+            Some(cell) if cell.by == change.by => {
+                wait_for_replicas(client).await?;
+                Changed::Done(cell.version)
+            }
             found => Changed::Conflict(found),
         })
     };
     made.await.map_err(of(&change.key))
+}
+
+/// MariaDB shows a commit before its replica has confirmed it. A later commit waits for both, if it changes a row. This one is of no
+/// namespace, and looks like a removed cell.
+async fn wait_for_replicas(client: &Client) -> Result<(), Failure> {
+    let text = "INSERT INTO fencepost_cells (namespace, name, version, writer) VALUES ('', '', 0, '') \
+                ON DUPLICATE KEY UPDATE version = version + 1";
+    client.connection.call(text.to_owned()).await.map(drop).map_err(Failure::outcome_unknown)
 }
 
 /// Changes the row if it is as expected. Not repeated: if another client has changed the cell after the first try, the second

@@ -14,7 +14,7 @@ use crate::{
     client::Client,
     config,
     failure::{self, Failure, unless_conflict},
-    sign::Sign,
+    sign_of_life::SignOfLife,
     statements, waiting,
 };
 
@@ -83,7 +83,7 @@ async fn ask(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step
 fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
     let holders = record.holders.iter().map(|hold| (&hold.owner, &hold.claimant));
     let mut all = holders.chain(record.waiters.iter().map(|place| (&place.owner, &place.claimant)));
-    all.any(|(owner, claimant)| owner == claim.owner() && Sign::of(claimant) != Sign::of(&claim.claimant))
+    all.any(|(owner, claimant)| owner == claim.owner() && SignOfLife::of(claimant) != SignOfLife::of(&claim.claimant))
 }
 
 /// Takes or confirms a lock by one statement, if its condition is met.
@@ -94,7 +94,7 @@ async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> R
             statements::take(&client.namespace, claim, &client.particulars.of(&claim.claimant, statements::json))
         }
         // The offer may name an earlier session, and a late statement must not write one.
-        (Step::Confirm, _) if Sign::of(&claim.claimant).is_some() => return Ok(None),
+        (Step::Confirm, _) if SignOfLife::of(&claim.claimant).is_some() => return Ok(None),
         (Step::Confirm, Mode::Exclusive) => statements::confirm(&client.namespace, claim),
         // Many readers get their offers at once, and each must confirm within a second.
         (Step::Confirm, Mode::Shared) => statements::renew_among_others(&client.namespace, claim),

@@ -22,7 +22,7 @@ use crate::{
     config::MysqlConfig,
     connection::Connection,
     failure::{self, FENCE_ADVICE, Failure, STORE, unless_conflict},
-    sign::Sign,
+    sign_of_life::SignOfLife,
     statements::{self, Version},
     waiters::Waiters,
 };
@@ -40,7 +40,7 @@ pub(crate) struct Client {
     pub(crate) home: Home,
     pub(crate) losses: Losses,
     /// The grants of `mode=session` with their signs; `None` after the loss was reported.
-    pub(crate) session_grants: Mutex<HashMap<(Owner, LockName), Option<Sign>>>,
+    pub(crate) session_grants: Mutex<HashMap<(Owner, LockName), Option<SignOfLife>>>,
     lines: Lines,
 }
 
@@ -78,7 +78,7 @@ impl Client {
     }
 
     /// Those of the signs whose sessions have ended. Sends nothing unless one is of another connection.
-    pub(crate) async fn ended(&self, signs: HashSet<Sign>) -> Result<HashSet<Sign>, Failure> {
+    pub(crate) async fn ended(&self, signs: HashSet<SignOfLife>) -> Result<HashSet<SignOfLife>, Failure> {
         let others: Vec<_> = signs.into_iter().filter(|sign| Some(*sign) != self.connection.sign()).collect();
         let mut ended = HashSet::new();
         for some in others.chunks(CHUNK) {
@@ -98,8 +98,12 @@ impl Client {
     pub(crate) async fn expire_ended(&self, records: Vec<&mut Record>) -> Result<(), Failure> {
         let mut ends = Vec::new();
         for Record { holders, waiters, .. } in records {
-            ends.extend(holders.iter_mut().filter_map(|hold| Some((Sign::of(&hold.claimant)?, &mut hold.expires))));
-            ends.extend(waiters.iter_mut().filter_map(|place| Some((Sign::of(&place.claimant)?, &mut place.lasts))));
+            ends.extend(
+                holders.iter_mut().filter_map(|hold| Some((SignOfLife::of(&hold.claimant)?, &mut hold.expires))),
+            );
+            ends.extend(
+                waiters.iter_mut().filter_map(|place| Some((SignOfLife::of(&place.claimant)?, &mut place.lasts))),
+            );
         }
         let ended = self.ended(ends.iter().map(|(sign, _)| *sign).collect()).await?;
         ends.into_iter().filter(|(sign, _)| ended.contains(sign)).for_each(|(_, end)| *end = 0);

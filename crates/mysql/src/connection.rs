@@ -18,14 +18,14 @@ use crate::{
     config::{Mode, MysqlConfig},
     failure::{self, Cause, Failure},
     session::{Answer, Delivery, Session, Silence},
-    sign::Sign,
+    sign_of_life::SignOfLife,
     statements::{TABLES, takes_writes},
 };
 
 /// How long a client in `mode=session` keeps a connection that does not answer, since its grants end with it.
 const SESSION_SILENCE: Duration = Duration::from_secs(15);
 /// The longest that a client with leases keeps one. Its server may be gone for good.
-const LONGEST_SILENCE: Duration = Duration::from_secs(60);
+const MAX_SILENCE: Duration = Duration::from_secs(60);
 /// How often a client that only reads asks whether the server takes writes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -52,7 +52,7 @@ impl Connection {
             addresses.map(|(place, address)| Ok((address, settings.options(place)?))).collect::<Result<_, Error>>()
         };
         let (usual, longest) = match config.mode {
-            Mode::Lease => (config.timeout, LONGEST_SILENCE),
+            Mode::Lease => (config.timeout, MAX_SILENCE),
             Mode::Session => (config.timeout.max(SESSION_SILENCE), SESSION_SILENCE),
         };
         Ok(Self {
@@ -151,7 +151,7 @@ impl Connection {
     }
 
     /// The sign of the connection, while it lives.
-    pub(crate) fn sign(&self) -> Option<Sign> {
+    pub(crate) fn sign(&self) -> Option<SignOfLife> {
         self.primary.current().ok()??.sign
     }
 

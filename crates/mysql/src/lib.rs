@@ -36,7 +36,7 @@ mod listing;
 mod release;
 mod renewal;
 mod session;
-mod sign;
+mod sign_of_life;
 mod statements;
 mod store;
 mod waiters;

@@ -9,13 +9,13 @@ use std::{sync::Arc, time::Duration};
 
 use fencepost_core::claim::LossReason;
 
-use crate::{client::Client, sign::Sign};
+use crate::{client::Client, sign_of_life::SignOfLife};
 
 /// How long a holder can miss that its connection was closed.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs until the store is closed. `known` is the sign of the first session.
-pub(crate) async fn listen(client: Arc<Client>, mut known: Sign) {
+pub(crate) async fn listen(client: Arc<Client>, mut known: SignOfLife) {
     while tokio::time::timeout(CHECK_EVERY, client.waiters.until_closed()).await.is_err() {
         if !client.session_grants.lock().is_empty() {
             client.connection.check_sign().await;

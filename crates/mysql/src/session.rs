@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     failure::{self, Cause, Failure},
-    sign::Sign,
+    sign_of_life::SignOfLife,
     statements::{column, takes_writes},
 };
 
@@ -66,7 +66,7 @@ pub(crate) struct Session {
     /// Whether other servers take writes to the same tables.
     pub(crate) has_peers: bool,
     /// In `mode=session`.
-    pub(crate) sign: Option<Sign>,
+    pub(crate) sign: Option<SignOfLife>,
 }
 
 #[derive(Debug)]
@@ -164,7 +164,7 @@ impl Session {
             let said = "the server is one of several primaries of Galera or Group Replication, and the others cannot see that a session lives";
             return Err(Failure::misconfigured(said).advise("use `mode=lease`"));
         }
-        let sign = Sign::random()?;
+        let sign = SignOfLife::random()?;
         self.send(format!("SELECT GET_LOCK({sign}, 0)"), Delivery::Repeatable).await?;
         if !self.holds(sign).await? {
             let said = "the connection did not keep its `GET_LOCK`, as behind a proxy that shares connections";
@@ -174,7 +174,7 @@ impl Session {
     }
 
     /// Whether this connection holds the sign where others look for it: on the server that takes writes.
-    pub(crate) async fn holds(&self, sign: Sign) -> Result<bool, Failure> {
+    pub(crate) async fn holds(&self, sign: SignOfLife) -> Result<bool, Failure> {
         let text = format!("SELECT @@global.read_only, IS_USED_LOCK({sign}) <=> CONNECTION_ID()");
         let rows = self.send(text, Delivery::Repeatable).await?.rows;
         let row = rows.first().ok_or_else(failure::unexpected_answer)?;

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     failure::{self, Failure},
-    sign::Sign,
+    sign_of_life::SignOfLife,
 };
 
 /// Creates the tables.
@@ -257,7 +257,7 @@ pub(crate) fn read_served<'a>(
 }
 
 /// Whether the server is read-only, then for each sign whether it is free.
-pub(crate) fn read_signs(signs: &[Sign]) -> String {
+pub(crate) fn read_signs(signs: &[SignOfLife]) -> String {
     format!("SELECT @@global.read_only, {}", list(signs.iter().map(|sign| format!("IS_FREE_LOCK({sign}) <=> 1"))))
 }
 

@@ -10,7 +10,7 @@ use fencepost_core::{
     record::{records::Seen, waiters},
 };
 
-use crate::{sign::Sign, statements::Version};
+use crate::{sign_of_life::SignOfLife, statements::Version};
 
 type Common = waiters::Waiters<Version, Progress>;
 
@@ -29,7 +29,7 @@ pub(crate) struct Progress {
     /// When somebody was served last, or the first waiter of this client came.
     moved: Option<Moment>,
     /// Of its holders in `mode=session`.
-    signs: Vec<Sign>,
+    signs: Vec<SignOfLife>,
 }
 
 #[derive(Debug, Default)]
@@ -88,13 +88,13 @@ impl Waiters {
         self.with(name, |lock| {
             // Otherwise the answer came late.
             if lock.version() == seen.version.as_ref() {
-                lock.own.signs = seen.record.holders.iter().filter_map(|hold| Sign::of(&hold.claimant)).collect();
+                lock.own.signs = seen.record.holders.iter().filter_map(|hold| SignOfLife::of(&hold.claimant)).collect();
             }
         });
     }
 
     /// The signs of the holders that this client waits for, with their locks.
-    pub(crate) fn signs(&self) -> Vec<(LockName, Sign)> {
+    pub(crate) fn signs(&self) -> Vec<(LockName, SignOfLife)> {
         let mut signs = Vec::new();
         self.each(|name, lock| signs.extend(lock.own.signs.iter().map(|sign| (name.clone(), *sign))));
         signs

@@ -4,14 +4,14 @@ use fencepost_core::{
     cells::{Cells, Change, Changed, Expected},
     claim::{Claimed, Mode, Patience, Release, Renewal},
     diagnosis::{Finding, Severity},
-    error::ErrorKind,
+    error::{Applied, ErrorKind},
     store::Store,
 };
 use fencepost_servers::{Certificates, Condition, MysqlServer, Network};
 
 use super::{
-    SOON, TTL, answers_again, claim, claim_as, client, eventually, granted, granted_again, ms, name, open, queue,
-    release, take, within,
+    SOON, TTL, answered, answers_again, claim, claim_as, client, eventually, granted, granted_again, ms, name, open,
+    queue, release, take, within,
 };
 
 /// Each of these settings breaks programs that depend on the default.
@@ -411,6 +411,24 @@ async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
     assert!((1..=12).contains(&waiting[0].parse().unwrap()), "{waiting:?}");
     server.sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF");
     granted_again(&store, &claim("x", TTL), SOON).await;
+}
+
+/// MariaDB shows the first try's row while its commit waits. After a failover, another client would make the same change.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_change_of_a_cell_waits_for_the_replica_too() {
+    let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1", "binlog-format=ROW"]);
+    if !server.sql("SELECT VERSION()")[0].contains("MariaDB") {
+        return eprintln!("skipped: MySQL has other names for these settings");
+    }
+    take(&client(&server).await, "creates the tables", TTL).await;
+    let store = open(&format!("{}?timeout=500ms", server.url())).await.unwrap();
+    server.sql("SET GLOBAL rpl_semi_sync_master_timeout = 1000000, GLOBAL rpl_semi_sync_master_enabled = ON");
+    let (cells, change) = (store.cells().unwrap(), Change::write(name("c"), Expected::Absent, *b"1").unwrap());
+    for _ in 0..3 {
+        assert_eq!(cells.change(&change).await.unwrap_err().applied(), Applied::Unknown);
+    }
+    server.sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF");
+    assert!(matches!(answered(SOON, "commits go on", async || cells.change(&change).await).await, Changed::Done(_)));
 }
 
 /// Debian's server without its extras lacks these plugins. So a script plays the first steps of the login.

@@ -24,9 +24,9 @@ use crate::failure::Failure;
 
 /// Displays as the SQL literal of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Sign(Owner);
+pub(crate) struct SignOfLife(Owner);
 
-impl Sign {
+impl SignOfLife {
     pub(crate) fn random() -> Result<Self, Failure> {
         Owner::random().map(Self).map_err(|_| Failure::unavailable("the system gave no random name for the session"))
     }
@@ -44,7 +44,7 @@ impl Sign {
     }
 }
 
-impl fmt::Display for Sign {
+impl fmt::Display for SignOfLife {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'fencepost {}'", self.0)
     }

@@ -117,19 +117,24 @@ impl Keys {
         }
     }
 
-    /// The claim of a child of a lock. `None` for a foreign node.
+    /// The claim of a child of a lock, also of a client with the other recipe. `None` for a foreign node.
     pub(crate) fn claim(&self, name: String) -> Option<ClaimNode> {
-        let (owner, mode, number) = match self.recipe {
-            // A holder with the other recipe is a holder too.
-            Recipe::Fencepost if !name.starts_with(CURATOR) => {
-                let (owner, rest) = (name.get(..2 * OWNER_BYTES)?, name.get(2 * OWNER_BYTES..)?);
-                let (wanted, number) = rest.strip_prefix('-')?.split_once('-')?;
-                (Some(owner.parse().ok()?), mode(wanted), appended(number)?)
+        let (owner, mode, number) = match fencepost_claim(&name) {
+            Some((owner, mode, number)) => (Some(owner), mode, number),
+            None if self.recipe == Recipe::Curator || name.starts_with(CURATOR) => {
+                (curator_owner(&name), Some(Mode::Exclusive), trailing(&name)?)
             }
-            _ => (curator_owner(&name), Some(Mode::Exclusive), trailing(&name)?),
+            None => return None,
         };
         Some(ClaimNode { name, number, owner, mode })
     }
+}
+
+/// The parts of a name in Fencepost's own layout.
+fn fencepost_claim(name: &str) -> Option<(Owner, Option<Mode>, i64)> {
+    let (owner, rest) = name.split_at_checked(2 * OWNER_BYTES)?;
+    let (wanted, number) = rest.strip_prefix('-')?.split_once('-')?;
+    Some((owner.parse().ok()?, mode(wanted), appended(number)?))
 }
 
 /// The parent of the nodes for held permits.

@@ -126,7 +126,8 @@ async fn clients_with_different_recipes_exclude_each_other() {
     for (first, second) in [(&theirs, &ours), (&ours, &theirs)] {
         let (holder, waiter) = (take(first, "x", LONG).await, claim("x", LONG));
         let turn = queue(second, &waiter).await;
-        assert_eq!(second.inspect(None).await.unwrap()[0].waiters.len(), 1);
+        let listed = second.inspect(None).await.unwrap().remove(0);
+        assert_eq!((listed.holders[0].owner, listed.waiters.len()), (Some(*holder.owner()), 1));
         release(first, &holder).await;
         within(SOON, "the turn comes", turn).await.unwrap().unwrap();
         release(second, &waiter).await;

@@ -202,7 +202,8 @@ impl Barrier {
     }
 
     /// The same barrier, but the store removes it this long after its last change. Parties that wait keep it from expiring. If
-    /// none of them reaches the store for half this time, it can expire all the same, and they go on.
+    /// none of them reaches the store for half this time, it can expire all the same, and they go on. Give all parties the same
+    /// time: each sets its own when it comes or leaves, and a party with a longer one, or none, writes too late.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] outside the limits of a [`Ttl`](crate::Ttl).

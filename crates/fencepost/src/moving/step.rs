@@ -49,11 +49,15 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
         let of = |url: &StoreUrl| url.clone().take(option).or(default.map(str::to_owned));
         of(url).zip(of(&other)).is_none_or(|(one, two)| one == two)
     });
-    let is_redlock = url.scheme().starts_with("redlock");
-    if url.scheme() == other.scheme() && same_path && shares_host && (same_options || is_redlock) {
+    let schemes = [url.scheme(), other.scheme()];
+    let is_redlock = schemes.iter().any(|scheme| scheme.starts_with("redlock"));
+    // Redlock has the same keys on each of its servers as a single Redis.
+    let same_keys = schemes[0] == schemes[1] || is_redlock && schemes.iter().all(|scheme| scheme.starts_with("red"));
+    if same_keys && same_path && shares_host && same_options {
         return Err(if is_redlock {
-            invalid("the old and the new Redlock have a server in common, so they cannot be two stores")
-                .advise("add or replace one server at a time, as docs/stores/redlock.md says")
+            invalid("a server of the Redlock is also in the other store, so they cannot be two stores").advise(
+                "give the Redlock another database, as in redlock://A,B,C/1, or replace one of its servers at a time",
+            )
         } else {
             invalid("the URL names the same store as old and as new")
                 .advise("name two different stores; write an option in which they differ into both URLs")

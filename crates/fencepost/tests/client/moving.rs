@@ -180,6 +180,7 @@ async fn what_two_stores_cannot_do_together_is_refused() {
         "memory:one?moving_to=memory:one",
         "file:/one?moving_to=file:/one/",
         "redlock://a,b,c?moving_to=redlock://a,b,c,d,e",
+        "redis://a?moving_to=redlock://a,b,c",
     ] {
         let error = Locks::open(same).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");

@@ -117,24 +117,27 @@ enum Change {
     WantsNoMore,
 }
 
-/// The time from each holder's death to the next grant of its lock.
+/// The time from each holder's death to the next grant of its lock. Without one, to the end of the last attempt.
 pub(super) fn recovery(pass: &mut Pass<'_>) {
     let timeline = pass.timeline;
+    let mut last_attempts = HashMap::new();
+    for attempt in &timeline.attempts {
+        let last = last_attempts.entry(attempt.lock).or_default();
+        *last = (attempt.ended, attempt.line).max(*last);
+    }
     for (place, died) in &timeline.deaths {
         let hold = &timeline.holds[*place];
         let part = &pass.order[&hold.lock];
         let next = part.partition_point(|other| timeline.holds[*other as usize].granted <= *died);
-        let Some(next) = part.get(next).map(|next| &timeline.holds[*next as usize]) else { continue };
-        let took = next.granted - died;
-        pass.measures.slowest_recovery = pass.measures.slowest_recovery.max(Some(took));
+        let next = part.get(next).map(|next| &timeline.holds[*next as usize]);
+        let (at, line) = next.map_or(last_attempts[&hold.lock], |next| (next.granted, next.line));
+        let took = at.saturating_sub(*died);
+        pass.measures.slowest_recovery = pass.measures.slowest_recovery.max(next.map(|_| took));
         if pass.options.slowest_recovery.is_some_and(|most| took > most) {
-            let said = format!(
-                "{} was granted again {} after {} had died",
-                pass.text(hold.lock),
-                span(took),
-                pass.called(hold)
-            );
-            pass.found(Kind::SlowRecovery, next.granted, &[hold.line, next.line], said);
+            let how = if next.is_some() { "granted again" } else { "still not granted" };
+            let said =
+                format!("{} was {how} {} after {} had died", pass.text(hold.lock), span(took), pass.called(hold));
+            pass.found(Kind::SlowRecovery, at, &[hold.line, line], said);
         }
     }
 }

@@ -6,19 +6,25 @@ use std::collections::BTreeMap;
 use super::Pass;
 use crate::{event::Holding, finding::Kind, holds::Hold};
 
-/// A grant that was asked for after another had been answered has the higher fence, or as a reader the same one. Between
-/// two readers there is no order.
+/// A later grant has the higher fence, or as a reader the same one. Between two readers there is no order.
+///
+/// A grant is later than those that were answered before its request. If it is surely held when its answer comes, it is also later
+/// than those that were answered while it waited.
 pub(super) fn order(pass: &mut Pass<'_>) {
     let holds = &pass.timeline.holds;
+    let later_than = |hold: &Hold| match hold.sure_within(pass.options.tolerance) > hold.granted {
+        true => (hold.granted, hold.line),
+        false => (hold.asked, hold.asked_line),
+    };
     let mut pairs = Vec::new();
     for line in lines(pass) {
-        let mut by_asking: Vec<u32> = line.clone();
-        by_asking.sort_by_key(|place| (holds[*place as usize].asked, holds[*place as usize].asked_line));
+        let mut in_order: Vec<u32> = line.clone();
+        in_order.sort_by_key(|place| later_than(&holds[*place as usize]));
         let mut granted = line.iter().map(|place| *place as usize).peekable();
         let (mut of_writers, mut of_readers): (Option<usize>, Option<usize>) = (None, None);
-        for place in by_asking.into_iter().map(|place| place as usize) {
-            let Hold { asked, asked_line, .. } = holds[place];
-            while let Some(before) = granted.next_if(|before| holds[*before].is_granted_before(asked, asked_line)) {
+        for place in in_order.into_iter().map(|place| place as usize) {
+            let (at, line) = later_than(&holds[place]);
+            while let Some(before) = granted.next_if(|before| holds[*before].is_granted_before(at, line)) {
                 let highest = if reads(&holds[before]) { &mut of_readers } else { &mut of_writers };
                 if holds[before].fence > highest.and_then(|highest| holds[highest].fence) {
                     *highest = Some(before);

@@ -35,7 +35,8 @@ fn by_definition(lives: &[Life], deeds: &[Deed]) -> BTreeSet<(Kind, u64)> {
             let one_sequence = later.shares_fences_with(earlier) && !readers;
             let too_high =
                 earlier.fence > later.fence || (earlier.holding == Holding::Shared && earlier.fence == later.fence);
-            if one_sequence && (earlier.granted, j) < (later.asked, i) && later.fence.is_some() && too_high {
+            let began = if later.sure_until() > later.granted { later.granted } else { later.asked };
+            if one_sequence && (earlier.granted, j) < (began, i) && later.fence.is_some() && too_high {
                 found.insert((Kind::FenceBackwards, later.granted));
             }
         }

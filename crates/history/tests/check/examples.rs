@@ -285,6 +285,32 @@ fn who_is_passed_over_and_who_waits_for_the_dead_is_measured() {
 }
 
 #[test]
+fn a_lock_that_never_recovers_recovers_too_slowly() {
+    let lines = r#"{"at":0,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":1,"by":"a","event":"ok","answer":"granted","ttl":1000}
+        {"at":5,"by":"a","event":"died"}
+        {"at":600,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":700,"by":"b","event":"fail","why":"busy"}"#;
+    let within =
+        |ms: u64| findings_with(lines, &Options { slowest_recovery: Some(ms * 1_000_000), ..Options::default() });
+    assert_only(&within(694), Kind::SlowRecovery);
+    assert!(within(695).list.is_empty());
+}
+
+#[test]
+fn a_waiter_has_a_higher_fence_than_a_holder_that_asked_after_it() {
+    let findings = findings(
+        r#"{"at":0,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
+        {"at":1,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
+        {"at":2,"by":"a","event":"ok","answer":"granted","fence":5}
+        {"at":3,"by":"a","event":"invoke","verb":"release","lock":"x","grant":"a1"}
+        {"at":4,"by":"a","event":"ok","answer":"released"}
+        {"at":5,"by":"b","event":"ok","answer":"granted","fence":3}"#,
+    );
+    assert_only(&findings, Kind::FenceBackwards);
+}
+
+#[test]
 fn a_session_that_died_may_be_succeeded_at_once() {
     let findings = findings(
         r#"{"at":0,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}

@@ -51,7 +51,9 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     let granted = leases.iter().filter_map(Lease::remaining).max().map_or(ttl, |left| left.max(ttl));
     let window = span.saturating_sub(now().since(began)).max(granted.mul_f64(0.5));
     let watched = watch(target, &store, window).await?;
-    let share = watched.cpu.as_secs_f64() / window.as_secs_f64() * 100.0;
+    // In the long run, a lease is renewed three times in a TTL. The window is too short for that, and has each about once.
+    let period = granted.as_secs_f64() / 3.0 * watched.renewed as f64 / outcome.size as f64;
+    let share = watched.cpu.as_secs_f64() / if watched.renewed > 0 { period } else { window.as_secs_f64() } * 100.0;
     outcome.figures.push(Figure::new("processor", share, "% of a core").with(Goal::AtMost(2.0)));
     if expires {
         renewals(&mut outcome, &watched, granted, window);

@@ -9,6 +9,7 @@ mod cleaning;
 mod crowds;
 mod elections;
 mod endings;
+mod examples;
 mod faults;
 mod fenced_by;
 mod guarded;
@@ -27,7 +28,6 @@ mod renewal;
 mod settings;
 mod several;
 mod waiting;
-mod workers;
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -6,7 +6,6 @@ mod atomic;
 mod claims;
 mod cluster;
 mod database;
-mod examples;
 mod fenced;
 mod fenced_http;
 mod hybrid;

@@ -1,11 +1,13 @@
 //! A holder is paused, the lock passes on, and it writes late: to a file that checks fences, and to one that does not.
 //!
-//! `cargo run -p fencepost-patterns --example late`
+//! `cargo run -p fencepost --example late`
 
 use std::time::Duration;
 
-use fencepost::{Acquired, Correctness, Lease, LockName, Locks};
-use fencepost_patterns::fenced::{FencedFile, Refused};
+use fencepost::{
+    Acquired, Correctness, Lease, LockName, Locks,
+    patterns::fenced::{FencedFile, Refused},
+};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,6 +1,6 @@
 //! One writer in place of a lock for each change: an actor that owns its account.
 //!
-//! `cargo run -p fencepost-patterns --example single_writer`
+//! `cargo run -p fencepost --example single_writer`
 //!
 //! The actor takes the lease of its account once, answers as many orders as come, and writes with the lease's fence. A second one
 //! that takes over has a newer fence, and the first one's next write is refused: it ends by that, and not by a guess.
@@ -13,8 +13,10 @@
 
 use std::time::Duration;
 
-use fencepost::{Acquired, Correctness, Lease, LockName, Locks};
-use fencepost_patterns::fenced::{FencedFile, Refused};
+use fencepost::{
+    Acquired, Correctness, Lease, LockName, Locks,
+    patterns::fenced::{FencedFile, Refused},
+};
 use tokio::sync::{mpsc, oneshot};
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;

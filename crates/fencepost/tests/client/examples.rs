@@ -1,15 +1,28 @@
-//! The workers example: jobs that move when a worker is killed, with one owner at a time.
+//! The examples that need no server end as they say.
 
 use std::process::Command;
 
 use serde_json::Value;
 
+fn output_of(example: &str, arguments: &[&str]) -> String {
+    let output = Command::new(crate::example(example)).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn the_late_write_is_refused_where_fences_are_checked() {
+    assert!(output_of("late", &[]).contains("another client has acquired the lock since; nothing was written"));
+}
+
+#[test]
+fn a_second_owner_shuts_out_the_first() {
+    assert!(output_of("single_writer", &[]).contains("the first one is refused: Err("));
+}
+
 #[test]
 fn f1_every_job_of_a_killed_worker_is_taken_over_and_each_has_one_owner_at_a_time() {
-    let output = Command::new(crate::example("workers")).arg("--json").output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {said}", output.status);
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report: Value = serde_json::from_str(&output_of("workers", &["--json"])).unwrap();
     let jobs = report["jobs"].as_object().unwrap();
     assert_eq!(jobs.keys().collect::<Vec<_>>(), ["A", "B", "C", "D", "E", "F"]);
     for (job, stretches) in jobs {

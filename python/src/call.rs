@@ -21,7 +21,7 @@ use fencepost::{Error, blocking};
 use pyo3::{IntoPyObjectExt, exceptions::PyRuntimeError, prelude::*};
 use tokio::{task::JoinHandle, time::timeout};
 
-use crate::{errors, own::Own};
+use crate::{errors, forks::Own};
 
 /// How soon a thread that waits handles a signal, for instance Ctrl-C.
 const SIGNAL_DELAY: Duration = Duration::from_millis(50);

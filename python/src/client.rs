@@ -77,7 +77,7 @@ impl Store {
 /// Closes the store in the background. Locks that were dropped just before are still released.
 impl Drop for Store {
     fn drop(&mut self) {
-        crate::own::notice_fork();
+        crate::forks::notice_fork();
         let Some(locks) = self.locks.get().get().cloned() else { return };
         let Ok(closing) = blocking::spawn(async move { locks.close().await }) else { return };
         with_open(|open| {

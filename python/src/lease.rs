@@ -14,7 +14,7 @@ use futures_util::future::select_all;
 use pyo3::prelude::*;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{call::Call, client::Store, errors, own::Own, spans::Span};
+use crate::{call::Call, client::Store, errors, forks::Own, spans::Span};
 
 /// If it is dropped, the client releases it in the background.
 #[pyclass(frozen, module = "fencepost._native")]

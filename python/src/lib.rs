@@ -15,10 +15,10 @@
 mod call;
 mod client;
 mod errors;
+mod forks;
 mod lease;
-mod own;
+mod monitoring;
 mod spans;
-mod telling;
 mod values;
 
 #[pyo3::pymodule]
@@ -28,20 +28,20 @@ mod _native {
         call::{Call, Mailbox, Ticket},
         client::{Client, ReadWrite, close_all, directories_of, migrate, open},
         lease::Lease,
-        telling::{end_log, metrics_now, next_records},
+        monitoring::{end_log, metrics_now, next_records},
         values::{Leaders, Turn, Work, leaders, once, once_per, read_cell, set_cell},
     };
 
     #[pymodule_init]
     fn init() {
-        crate::own::notice_fork();
-        crate::telling::install();
+        crate::forks::notice_fork();
+        crate::monitoring::install();
     }
 
     /// Call it in the child of a fork.
     #[pyo3::pyfunction]
     fn forked() {
-        crate::own::notice_fork();
+        crate::forks::notice_fork();
         fencepost::fork::in_child(); // in a namespace of its own, a child can have its parent's id
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     call::Call,
     client::{Client, Options, Store, with_options},
     errors::{self, json},
-    own::Own,
+    forks::Own,
     spans::Span,
 };
 

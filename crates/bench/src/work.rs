@@ -57,7 +57,7 @@ fn granted<T>(attempt: Attempt<T>) -> Result<T, Error> {
 /// The longest time until all waiters have their places.
 const QUEUED_WITHIN: Duration = Duration::from_secs(60);
 /// Between two looks at the queue: listing a thousand keeps the server from giving places.
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// Waits until so many wait for this lock.
 async fn queued(locks: &Locks<Efficiency>, name: &str, count: usize) -> Result<(), Error> {
@@ -69,7 +69,7 @@ async fn queued(locks: &Locks<Efficiency>, name: &str, count: usize) -> Result<(
             return Ok(());
         }
         clock::sleep(&BootClock, pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_PAUSE);
     }
     Err(broken(format!("{count} waiters did not get their places within {QUEUED_WITHIN:?}")))
 }

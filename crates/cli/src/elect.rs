@@ -35,7 +35,7 @@ const SHORT: Duration = Duration::from_secs(10);
 /// The first pause, and the one after a command that did not fail.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// What the pauses grow to while the command fails.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// Carries the verb out.
 pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
@@ -88,7 +88,7 @@ impl Candidate<'_> {
                 How::Short => FIRST_PAUSE,
                 How::Failed => pause,
             };
-            pause = if let How::Failed = how { (pause * 2).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
+            pause = if let How::Failed = how { (pause * 2).min(MAX_PAUSE) } else { FIRST_PAUSE };
             // Spread, so that candidates that fail alike do not keep step.
             let span = span.mul_f64(fastrand::f64().mul_add(0.25, 0.75));
             let pausing = async {

@@ -73,7 +73,7 @@ use crate::{
 };
 
 /// For how long a client tries to keep a result at most.
-const LONGEST_OUTAGE: Duration = Duration::from_secs(60);
+const MAX_OUTAGE: Duration = Duration::from_secs(60);
 
 /// How long a result is kept, unless [`Once::keep_for`] says otherwise.
 pub const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
@@ -380,7 +380,7 @@ impl<P: Purpose> OnceGuard<P> {
 
     async fn keep_json(mut self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
         // While the lease lasts, nobody does the work again.
-        let lasts = self.lease.remaining().unwrap_or(LONGEST_OUTAGE).min(LONGEST_OUTAGE);
+        let lasts = self.lease.remaining().unwrap_or(MAX_OUTAGE).min(MAX_OUTAGE);
         self.place.cell.raw.outage_limit = self.place.cell.raw.outage_limit.max(lasts);
         // Also if the client closes meanwhile: a waiter that found no result would do the work again.
         let kept = self.place.cell.raw.client.cleaner.before_release(self.lease.name(), self.place.keep(json)).await;

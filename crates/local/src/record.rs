@@ -42,7 +42,7 @@ const VERSION: u32 = 1;
 const NAME: usize = 128;
 const ISSUED_BYTES: usize = 72;
 /// The longest JSON. The store leaves out the longest labels if it would be longer.
-const LONGEST_JSON: usize = PAGE - TAKERS_PART;
+const MAX_JSON_BYTES: usize = PAGE - TAKERS_PART;
 
 /// The boot of this kernel. Until it ends, every process can read what another wrote, synced or not.
 pub(crate) type BootId = [u8; 16];
@@ -250,7 +250,8 @@ pub(crate) fn claimant_in(bytes: &[u8]) -> Option<&[u8]> {
 
 /// The claimant as JSON, short enough for the page.
 pub(crate) fn claimant_json(claimant: &Claimant) -> String {
-    let fitting = |claimant: &Claimant| serde_json::to_string(claimant).ok().filter(|json| json.len() <= LONGEST_JSON);
+    let fitting =
+        |claimant: &Claimant| serde_json::to_string(claimant).ok().filter(|json| json.len() <= MAX_JSON_BYTES);
     if let Some(whole) = fitting(claimant) {
         return whole;
     }

@@ -23,7 +23,7 @@ use crate::{
 
 /// The first pause. Other processes lock the floor for microseconds, or for one fsync.
 const FIRST_PAUSE: Duration = Duration::from_micros(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(10);
 /// After that, the other process must have been stopped while it had the lock.
 const AT_MOST: Duration = Duration::from_secs(3);
 
@@ -53,7 +53,7 @@ pub(crate) async fn retry<T>(
             Ok(()) => {}
             Err(Failure::Again(_)) => {
                 clock::sleep(&BootClock, pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                pause = (pause * 2).min(MAX_PAUSE);
             }
             Err(failure) => return Err(failure),
         }

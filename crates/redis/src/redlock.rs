@@ -56,7 +56,7 @@ mod stamps;
 mod store;
 mod voting;
 mod waiting;
-mod won;
+mod won_round;
 
 use std::sync::Arc;
 

@@ -34,7 +34,7 @@ use tokio_rustls::TlsConnector;
 use crate::{
     config::{Tls, ZooKeeperConfig},
     failure::{self, Failure},
-    wire::{Answer, Greeting, LONGEST_FRAME, Reader, hello, login},
+    wire::{Answer, Greeting, MAX_FRAME_BYTES, Reader, hello, login},
 };
 use host::{Address, Host, Rejection};
 
@@ -260,7 +260,7 @@ impl Frames {
 
     /// The body of the next frame, if all of it is here.
     pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>, Garbled> {
-        self.next_within(LONGEST_FRAME)
+        self.next_within(MAX_FRAME_BYTES)
     }
 
     fn next_within(&mut self, longest: usize) -> Result<Option<Vec<u8>>, Garbled> {

@@ -9,6 +9,6 @@ mod request;
 
 pub(crate) use code::Code;
 pub(crate) use reply::{
-    Answer, Change, Children, Created, Done, Event, Greeting, LONGEST_FRAME, Node, Reader, Stat, XID_EVENT,
+    Answer, Change, Children, Created, Done, Event, Greeting, MAX_FRAME_BYTES, Node, Reader, Stat, XID_EVENT,
 };
 pub(crate) use request::{Lifetime, Request, Step, XID_LOGIN, hello, login};

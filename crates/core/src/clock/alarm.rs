@@ -23,7 +23,7 @@ use super::{BootClock, Clock, Moment};
 use crate::fork::PerProcess;
 
 /// Even without a kernel timer an alarm is never later than this.
-const LONGEST_NAP: Duration = Duration::from_millis(100);
+const MAX_NAP: Duration = Duration::from_millis(100);
 
 /// Completes at a moment of the boot clock.
 #[derive(Debug)]
@@ -165,11 +165,11 @@ impl Alarms {
                 return;
             }
             // A timer that cannot be read must not turn into a busy loop.
-            thread::sleep(LONGEST_NAP);
+            thread::sleep(MAX_NAP);
             return;
         }
         let nap = match next {
-            Some(at) => at.since(BootClock.now()).min(LONGEST_NAP),
+            Some(at) => at.since(BootClock.now()).min(MAX_NAP),
             None => Duration::from_secs(3600),
         };
         let _unlocked = self.changed.wait_timeout(state, nap);

@@ -21,7 +21,7 @@ const STEP: Duration = Duration::from_millis(250);
 /// The limit for a TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 /// More than the line in which Redis says that it is in protected mode.
-const LONGEST_LINE: u64 = 2000;
+const MAX_LINE_BYTES: u64 = 2000;
 
 /// The first byte of an alert record (RFC 8446, 5.1).
 const TLS_ALERT: char = '\u{15}';
@@ -91,7 +91,7 @@ async fn reply(config: &RedisConfig) -> Option<Reply> {
 async fn line(stream: &mut BufReader<TcpStream>) -> String {
     let mut line = Vec::new();
     // A connection reset ends the line too.
-    let _ = stream.take(LONGEST_LINE).read_until(b'\n', &mut line).await;
+    let _ = stream.take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await;
     String::from_utf8_lossy(&line).into_owned()
 }
 

@@ -18,7 +18,7 @@ use super::{
     node::{Answer, Node},
     rounds::{self, Answers, contention, granted, retract, trace_of_claim, trace_of_set, undecided},
     voting,
-    won::Won,
+    won_round::WonRound,
 };
 use crate::{claims::Messages, record};
 
@@ -72,7 +72,7 @@ async fn try_round(client: &QuorumClient, claim: &Claim, patience: Patience) -> 
     let (sent, verdict, answers) = rounds::run(client, claim, ask, |taken| *taken).await;
     match (verdict, patience) {
         (Verdict::Won { ttl }, _) => {
-            let grant = granted(client, claim, Won::by_claims(round, &answers), (sent, ttl), std::iter::empty())?;
+            let grant = granted(client, claim, WonRound::by_claims(round, &answers), (sent, ttl), std::iter::empty())?;
             Ok(Tried::Decided(Claimed::Granted(grant)))
         }
         (Verdict::Lost(Defeat::Outvoted), Patience::Once) => {
@@ -123,7 +123,7 @@ async fn answered_once(
 ) -> Result<Tried, Error> {
     let defeat = match verdict {
         Verdict::Won { ttl } => {
-            let won = Won::by_claims(round, &answers);
+            let won = WonRound::by_claims(round, &answers);
             let known = answers.into_iter().flatten().filter_map(|answer| match answer {
                 Ok(Answer::Granted(known)) => Some(known),
                 _ => None,

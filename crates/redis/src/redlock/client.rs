@@ -23,7 +23,7 @@ use super::{
     places::Places,
     restoring::Renewals,
     stamps::Stamps,
-    won::Won,
+    won_round::WonRound,
 };
 use crate::{failure::Failure, waiting};
 
@@ -41,7 +41,7 @@ pub(super) struct QuorumClient {
     /// By lock. They order its queue.
     pub(super) tickets: Stamps,
     /// The round in which each lease was won, until its release.
-    won: Mutex<HashMap<Owner, Won>>,
+    won: Mutex<HashMap<Owner, WonRound>>,
     places: Mutex<HashMap<Owner, Places>>,
     /// Each release and each renewal has a receiver until all servers have answered it.
     pub(super) unfinished: watch::Sender<()>,
@@ -69,12 +69,12 @@ impl QuorumClient {
         self.nodes.first().is_some_and(|node| node.client.is_fenced())
     }
 
-    pub(super) fn note_won(&self, owner: &Owner, won: Won) {
+    pub(super) fn note_won(&self, owner: &Owner, won: WonRound) {
         self.won.lock().insert(*owner, won);
     }
 
     /// `None` for a lease that another process took.
-    pub(super) fn won(&self, owner: &Owner) -> Option<Won> {
+    pub(super) fn won(&self, owner: &Owner) -> Option<WonRound> {
         self.won.lock().get(owner).copied()
     }
 
@@ -84,7 +84,7 @@ impl QuorumClient {
     }
 
     /// Removes a waiter or holder. Answers how a holder won its lease.
-    pub(super) fn forget(&self, owner: &Owner) -> Option<Won> {
+    pub(super) fn forget(&self, owner: &Owner) -> Option<WonRound> {
         self.nodes.iter().for_each(|node| waiting::leave(&node.client, owner));
         self.places().remove(owner);
         self.won.lock().remove(owner)

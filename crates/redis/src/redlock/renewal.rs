@@ -11,7 +11,7 @@ use fencepost_core::{
 };
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
-use super::{client::QuorumClient, node::Node, won::Won};
+use super::{client::QuorumClient, node::Node, won_round::WonRound};
 use crate::{
     failure::{self, Failure},
     renewal::BATCH,
@@ -89,7 +89,7 @@ async fn renew_batch(client: &QuorumClient, claims: &[Arc<Claim>]) -> Vec<Result
             }
         }
     }
-    let of_another_process = Won::by_another_process(wall_unix_ms(&*client.clock));
+    let of_another_process = WonRound::by_another_process(wall_unix_ms(&*client.clock));
     let won = leases.iter().enumerate().filter(|(_, lease)| lease.is_won());
     let won: Vec<_> =
         won.map(|(place, _)| (place, client.won(claims[place].owner()).unwrap_or(of_another_process))).collect();

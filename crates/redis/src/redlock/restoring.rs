@@ -22,7 +22,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use fencepost_core::{claim::Claim, error::Applied, mutex::Mutex, owner::Owner};
 
-use super::{cleanup::release_later, node::Node, pending::What, won::Won};
+use super::{cleanup::release_later, node::Node, pending::What, won_round::WonRound};
 
 /// The leases whose renewal or release is under way.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ impl Renewals {
 impl Renewing {
     /// Writes the records that a server lacks, one after the other: there may be thousands, and the server has just started.
     /// `missing` has the index of each claim that a quorum renewed.
-    pub(super) async fn restore(&self, node: &Arc<Node>, missing: Vec<(usize, Won)>) {
+    pub(super) async fn restore(&self, node: &Arc<Node>, missing: Vec<(usize, WonRound)>) {
         for (place, won) in missing {
             let claim = &self.claims[place];
             if self.was_released(claim) {

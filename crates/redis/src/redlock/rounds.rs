@@ -34,7 +34,7 @@ use super::{
     node::{Answer, Known, Node},
     pending::What,
     requests::Requests,
-    won::Won,
+    won_round::WonRound,
 };
 use crate::failure::{self, Failure};
 
@@ -169,7 +169,7 @@ pub(super) async fn retract<T>(
 pub(super) fn granted(
     client: &QuorumClient,
     claim: &Claim,
-    won: Won,
+    won: WonRound,
     (sent, ttl): (Sent, Duration),
     known: impl Iterator<Item = Known>,
 ) -> Result<Grant, Error> {

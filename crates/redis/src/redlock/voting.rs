@@ -29,7 +29,7 @@ use super::{
     pending::What,
     places::{Place, Places, vote_lasts},
     rounds::{self, Answers, contention, granted, retract, trace_of_claim, undecided},
-    won::Won,
+    won_round::WonRound,
 };
 use crate::{claims::Notice, failure::Failure, waiting};
 
@@ -122,7 +122,7 @@ pub(super) async fn confirm(client: &QuorumClient, claim: &Claim, places: &mut P
         places.at.fill(Place::None(now));
         return Ok(None);
     };
-    let won = Won::by_confirmations(number);
+    let won = WonRound::by_confirmations(number);
     let grant = granted(client, claim, won, (sent, ttl), answers.into_iter().flatten().flatten().flatten())?;
     for (node, place) in client.nodes.iter().zip(&places.at) {
         if place.is_vote(now) {

@@ -10,7 +10,7 @@ pub(crate) const XID_EVENT: i32 = -1;
 
 /// The size limit of a frame. A listing of a hundred thousand waiters fits. The first line of any other protocol, read
 /// as a length, does not.
-pub(crate) const LONGEST_FRAME: usize = 16 * 1024 * 1024;
+pub(crate) const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;
 
 /// Reads Jute's encoding. Every method answers `None` if the bytes end early or make no sense.
 #[derive(Clone, Debug)]

@@ -6,14 +6,14 @@ use crate::failure::Failure;
 
 /// The round in which a lease was won.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Won {
+pub(super) struct WonRound {
     pub(super) round: u64,
     pub(super) fence: Option<Fence>,
     /// The bit of each server at which the claim may still arrive.
     unanswered: u32,
 }
 
-impl Won {
+impl WonRound {
     /// By a round of claims, with the answer of each server that came before the verdict.
     pub(super) fn by_claims<T>(round: u64, answers: &[Option<Result<T, Failure>>]) -> Self {
         let unanswered = answers.iter().enumerate().filter(|(_, answer)| !matches!(answer, Some(Ok(_))));

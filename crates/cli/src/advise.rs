@@ -1,4 +1,4 @@
-//! `fencepost advise`: walks the tree from the need to what serves it.
+//! `fencepost advise`: asks the questions of the decision tree, and prints the recommendation.
 
 use std::{
     fmt::Write as _,
@@ -19,7 +19,7 @@ use crate::{
     listing,
 };
 
-/// Carries the verb out.
+/// Runs `fencepost advise`.
 pub(crate) fn advise(global: &Global, verb: &Advise) -> Ending {
     ask_and_tell(global, verb).unwrap_or_else(|ending| ending)
 }
@@ -31,7 +31,7 @@ fn ask_and_tell(global: &Global, verb: &Advise) -> Result<Ending, Ending> {
     Ok(listing::show(global, &advice, Advice::for_people))
 }
 
-/// What was said to which question, and what comes of it.
+/// The user's choice for each question, and the recommendation that follows from the choices.
 #[derive(Serialize)]
 struct Advice {
     way: Vec<Said>,
@@ -46,7 +46,7 @@ struct Said {
     choice: &'static str,
 }
 
-/// Whether the store that was named can serve it.
+/// Whether the store of `--store` is suitable for the recommendation.
 #[derive(Serialize)]
 struct Judged {
     name: &'static str,
@@ -57,7 +57,7 @@ struct Judged {
     serves: bool,
 }
 
-/// The answer, by what was said in flags and, on a terminal, by asking for the rest.
+/// Follows the tree to a recommendation. It takes the choices from the flags; on a terminal, it asks for missing ones.
 fn walk(verb: &Advise) -> Result<(Vec<Said>, &'static Answer), Ending> {
     let mut way: Vec<Said> = Vec::new();
     let mut at = TREE;
@@ -83,8 +83,8 @@ fn walk(verb: &Advise) -> Result<(Vec<Said>, &'static Answer), Ending> {
     }
 }
 
-/// Asks on the terminal until one of the choices is given, by its name or number. The questions go to stderr, so that
-/// the answer can be piped.
+/// Asks on the terminal until the user enters the name or number of a choice.
+/// The questions go to stderr, so that the user can pipe the recommendation.
 fn ask(question: &'static Question) -> Result<&'static fencepost::patterns::choosing::Choice, Ending> {
     let mut text = format!("{}\n  {}\n", question.asks, question.since);
     for (number, choice) in (1..).zip(question.choices) {
@@ -115,7 +115,7 @@ fn missing(question: &Question) -> Ending {
     Ending::usage(format!("{} Answer with --{} {}", question.asks, question.word, words.join("|")))
 }
 
-/// The facts about the store of this URL, which is not connected to.
+/// The capabilities of the store with this URL. It does not connect to the store.
 fn capabilities(url: &str) -> Result<Capabilities, Ending> {
     let url = StoreUrl::parse(url)?;
     capabilities_of(&url).ok_or_else(|| Ending::usage(format!("no store has the URL scheme `{}:`", url.scheme())))

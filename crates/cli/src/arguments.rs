@@ -51,7 +51,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    // Its help is made of what this build knows.
+    // The help of this flag lists the stores of this build.
     #[arg(long, value_name = "URL", env = "FENCEPOST_STORE", hide_env_values = true, global = true)]
     #[arg(help = store_help(), long_help = format!("{}\n\n{PASSWORDS}", store_help()))]
     store: Option<String>,
@@ -75,14 +75,14 @@ the password into a file and name the file in the URL: ?password_file=/path.
 
 `lab` starts its own servers. It takes words that `lab list` prints, such as redis, instead of a URL.";
 
-/// The stores of this build by their URLs. The memory store is left out: it ends with the process, so that a command
-/// which takes a lock there excludes nobody.
+/// The help of `--store`, with the URL of each store of this build.
+/// It omits the memory store, whose locks exclude no other process.
 fn store_help() -> String {
     let stores = registry::SCHEMES.iter().filter(|scheme| scheme.names != memory::SCHEME.names);
-    // One without a scheme is another one with an option.
+    // An entry without a scheme name is a variant of another store, which an option selects.
     let urls = stores.filter_map(|scheme| {
         let (name, url) = (scheme.names.first()?, (scheme.capabilities)().url);
-        // A store of several schemes states its first one's.
+        // A store with several schemes has only the URL of the first one in its capabilities.
         let own = url.split_once(':').is_some_and(|(of, _)| of == *name);
         Some(if own { url.to_owned() } else { format!("{name}:…") })
     });
@@ -295,7 +295,7 @@ impl Arguments {
     /// Reads the command line.
     ///
     /// # Errors
-    /// A text for stdout when help or the version was asked for, else one line that says what is wrong.
+    /// A text for stdout if the user asked for help or the version. Otherwise one line that describes the mistake.
     pub(crate) fn read() -> Result<Self, NotRun> {
         let arguments: Vec<_> = std::env::args_os().collect();
         let mut arguments = Self::try_parse_from(&arguments)
@@ -321,13 +321,13 @@ impl Arguments {
     }
 }
 
-/// `run -- -x -- COMMAND` as clap reads it: names that begin with a dash stand between two `--`, and clap takes all behind the
-/// first one for the command.
+/// Rewrites `run -- -x -- COMMAND` so that clap can read it. Names that begin with a dash stand between two `--`.
+/// Without this step, clap would read all arguments after the first `--` as the command.
 fn names_between_dashes(mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     let first = arguments.iter().position(|argument| argument == "--")?;
     let names = arguments[first + 1..].iter().position(|argument| argument == "--")?;
     let names = &mut arguments[first + 1..][..names];
-    // A command whose lock was forgotten, such as `git checkout -- FILE`, is not taken for names.
+    // The user may have forgotten the lock's name, as in `run -- git checkout -- FILE`. Do not read that command as names.
     names.first().filter(|name| name.as_encoded_bytes().starts_with(b"-"))?;
     for name in names {
         let mut marked = OsString::from(values::NOT_A_FLAG);

@@ -29,14 +29,14 @@ pub(crate) struct Bench {
     pub(crate) distance: Option<Duration>,
 }
 
-/// The flag is called `--seconds`, so that a number alone is clear.
+/// Accepts a number without a unit too, since the flag's name, `--seconds`, gives the unit.
 fn total(text: &str) -> Result<Duration, String> {
     let total = text.parse().map_or_else(|_| positive_span(text), |seconds| Ok(Duration::from_secs(seconds)))?;
     let fits = (Duration::from_secs(1)..=Duration::from_secs(3600)).contains(&total);
     fits.then_some(total).ok_or_else(|| "it is 1s at least and 1h at most".into())
 }
 
-/// Beyond a second the run's own time limits would be measured.
+/// With a round trip of more than a second, the benchmark would measure its own time limits.
 fn distance(text: &str) -> Result<Duration, String> {
     let far = |span: Duration| {
         if span > Duration::from_secs(1) { Err("it must be at most one second".into()) } else { Ok(span) }
@@ -54,7 +54,7 @@ pub(crate) fn measure(global: &Global, verb: Bench) -> Ending {
             only: verb.only,
             distance: verb.distance,
             beside: verb.beside,
-            // Without it the start of the command is left out, which the report says.
+            // Without this path, the benchmark skips the start-up time of the command, and the report says so.
             command: std::env::current_exe().ok(),
             ..Plan::new(url)
         };
@@ -65,11 +65,11 @@ pub(crate) fn measure(global: &Global, verb: Bench) -> Ending {
         };
         let run = async {
             let report = fencepost_bench::run(&plan, &mut progress).await;
-            // Its last part may have blocked this thread while a signal came.
+            // The last part of the benchmark may have blocked this thread while a signal arrived.
             tokio::task::yield_now().await;
             report
         };
-        // A run that is dropped removes its directory.
+        // A signal drops the run, and the run then removes its directory.
         let report = tokio::select! {
             biased;
             signal = crate::signals::interrupted() => Err(Ending::interrupted(signal)),
@@ -81,12 +81,12 @@ pub(crate) fn measure(global: &Global, verb: Bench) -> Ending {
     })
 }
 
-/// A bar on stderr where people look at it, else nothing.
+/// A progress bar on stderr. It is hidden with `--quiet`, or if stderr is not a terminal.
 pub(crate) fn bar(quiet: bool, steps: u64) -> ProgressBar {
     if quiet || !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    // The template is ours and sound.
+    // The template is a valid constant, so the fallback is never needed.
     let style = ProgressStyle::with_template("{bar:30} {percent:>3} %  {elapsed}  {msg}");
     ProgressBar::new(steps).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

@@ -9,7 +9,7 @@ use fencepost::{
 
 pub(crate) use fencepost::clock::instant;
 
-/// Who holds, since when, and for how long yet, as one phrase.
+/// One phrase that names the holder, the time of the grant, and the time until the lease ends.
 pub(crate) fn holder(holder: &Holder) -> String {
     let mut said = claimant(&holder.claimant);
     if let Some(since) = holder.since_unix_ms {
@@ -22,7 +22,7 @@ pub(crate) fn holder(holder: &Holder) -> String {
     said
 }
 
-/// Who, without what a terminal would obey.
+/// Describes a client, without characters that could control a terminal.
 pub(crate) fn claimant(claimant: &Claimant) -> String {
     // The library does not limit labels.
     let mut text = harmless(&claimant.to_string());
@@ -51,8 +51,8 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
-/// A text from a store, which anybody may have written, without what a terminal would obey: control characters, and those
-/// that end a line, are not seen, or turn the direction of what follows ("Trojan Source", CVE-2021-42574).
+/// Makes a text from a store safe for a terminal, since any client can have written it. It replaces control characters, line breaks,
+/// invisible characters, and characters that change the direction of the text ("Trojan Source", CVE-2021-42574).
 pub(crate) fn harmless(text: &str) -> String {
     let obeyed = |c: char| {
         c.is_control()

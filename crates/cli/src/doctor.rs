@@ -48,9 +48,9 @@ struct Diagnosis {
     findings: Vec<Finding>,
 }
 
-/// Carries the verb out.
+/// Runs `fencepost doctor`.
 pub(crate) fn doctor(global: &Global, verb: &Doctor) -> Ending {
-    // The warnings at opening are findings too, and would be said twice.
+    // Log only with `--verbose`. The warnings from opening the store are findings too, and would appear twice.
     if global.verbose > 0 {
         crate::log(global);
     }
@@ -94,7 +94,7 @@ impl Diagnosis {
         }
     }
 
-    /// A table of all findings. Below it, what to change, the worst first.
+    /// A table of all findings, and below it the recommended changes, the worst finding first.
     fn for_people(&self) -> String {
         let mut rows = vec![["RESULT", "CHECK", "SETTING"].map(str::to_owned)];
         for finding in &self.findings {

@@ -1,4 +1,4 @@
-//! `fencepost elect`: runs the command while this process leads, and stands for leader again afterwards.
+//! `fencepost elect`: runs the command while this process leads, and becomes a candidate again afterwards.
 //!
 //! # Design
 //!
@@ -30,14 +30,14 @@ use crate::{
 };
 use report::Report;
 
-/// A leadership that lasted less than this is followed by a pause.
+/// The candidate pauses after a leadership that is shorter than this.
 const SHORT: Duration = Duration::from_secs(10);
 /// The first pause, and the one after a command that did not fail.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// What the pauses grow to while the command fails.
+/// The pauses double up to this limit while the command fails.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// Carries the verb out.
+/// Runs `fencepost elect`.
 pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
     let waiting_time = WaitingTime::begin(elect.taking.wait);
     let (names, mode) = (std::slice::from_ref(&elect.name), Mode::Exclusive);
@@ -55,15 +55,15 @@ struct Candidate<'a> {
     report: Report<'a>,
 }
 
-/// What became of a campaign that another one follows.
+/// The result of a campaign after which this process campaigns again.
 struct Over {
-    /// What there is to say of it.
+    /// The message about the campaign.
     said: String,
     how: How,
 }
 
 enum How {
-    /// The leadership lasted.
+    /// The leadership lasted for at least `SHORT`.
     Long,
     Short,
     Failed,
@@ -89,7 +89,7 @@ impl Candidate<'_> {
                 How::Failed => pause,
             };
             pause = if let How::Failed = how { (pause * 2).min(MAX_PAUSE) } else { FIRST_PAUSE };
-            // Spread, so that candidates that fail alike do not keep step.
+            // Jitter, so that candidates with the same failure do not all try again at the same time.
             let span = span.mul_f64(fastrand::f64().mul_add(0.25, 0.75));
             let pausing = async {
                 // `unless_interrupted` polls this first. It must see a signal that came during the release before the announcement.
@@ -101,7 +101,7 @@ impl Candidate<'_> {
                 clock::sleep(&BootClock, span).await;
             };
             if let Err(interrupted) = self.supervisor.unless_interrupted(pausing).await {
-                // A claim that failed may have left something in the store.
+                // A failed claim may have left a record in the store.
                 waiting_time.part(locks.close()).await;
                 return Err(interrupted);
             }
@@ -112,7 +112,7 @@ impl Candidate<'_> {
     /// One campaign, and the leadership that it leads to.
     ///
     /// # Errors
-    /// How this process ends, if no other campaign follows.
+    /// The ending of this process, if no other campaign follows.
     async fn campaign(
         &self,
         locks: &Locks<Efficiency>,
@@ -134,13 +134,13 @@ impl Candidate<'_> {
             Ok(Err(error)) => error.into(),
             Err(interrupted) => interrupted,
         };
-        // The place in the queue goes before this process does.
+        // Leave the queue before this process ends.
         waiting_time.part(locks.close()).await;
         Err(Ending { waited_ms, ..ending })
     }
 
-    /// Whether to go on after an error: a store that is away comes back, and a lease can be lost before the leader's first word.
-    /// A waiting time bounds what was asked for.
+    /// Whether to campaign again after an error. A store can come back, and a lease can be lost before the leader publishes its word.
+    /// With `--wait` or `--once`, every error ends this process.
     fn bears(&self, error: &Error) -> bool {
         let passes = error.retry() == Retry::Later || matches!(error.kind(), fencepost::ErrorKind::Lost(_));
         passes && self.elect.taking.wait.is_none() && !self.elect.once
@@ -173,7 +173,7 @@ impl Candidate<'_> {
         Ok(Over { said, how })
     }
 
-    /// `--priority never`: until a signal or the waiting time ends it.
+    /// For `--priority never`: waits for a signal or for the end of the waiting time.
     async fn stand_by(&self, waiting_time: WaitingTime) -> Ending {
         let name = &self.elect.name;
         self.report.say(&format!("this process never leads {name}: its priority is `never`"));

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{display, signals::Caught, stderr::Stderr};
 
-/// The command line or an input in it was refused (`EX_USAGE`).
+/// The command line or a value in it is wrong (`EX_USAGE`).
 pub(crate) const USAGE: u8 = 64;
 /// `once`: the key stands for another command or payload, or its result could not be kept (`EX_DATAERR`).
 pub(crate) const NOT_THE_SAME: u8 = 65;
@@ -19,13 +19,13 @@ pub(crate) const NOT_THE_SAME: u8 = 65;
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// Anything that should not happen: a corrupt record, a foreign value, a broken guardian (`EX_SOFTWARE`).
 pub(crate) const INTERNAL: u8 = 70;
-/// Another holds the lock (`EX_TEMPFAIL`).
+/// Another client holds the lock (`EX_TEMPFAIL`).
 pub(crate) const BUSY: u8 = 75;
 /// The lease was lost, and the command was stopped.
 pub(crate) const LOST: u8 = 76;
 /// The store refused for lack of rights (`EX_NOPERM`).
 pub(crate) const PERMISSION: u8 = 77;
-/// The store, or its set-up, cannot give what was asked (`EX_CONFIG`).
+/// The store, or its configuration, does not support the request (`EX_CONFIG`).
 pub(crate) const UNSUPPORTED: u8 = 78;
 /// The command was found and could not be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
@@ -80,56 +80,56 @@ pub(crate) struct Ending {
     /// The message for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) message: Option<String>,
-    /// Whether a timer on many hosts finds this on most of them, so that cron shall not send it as mail.
+    /// Whether this ending is normal on most hosts of a shared timer. Then the program omits the message, so that cron sends no mail.
     #[serde(skip)]
     pub(crate) usual: bool,
-    /// Whether the answer is on stdout, and says it all.
+    /// Whether the whole answer is on stdout, so that `--json` adds no line on stderr.
     #[serde(skip)]
     pub(crate) answered: bool,
-    /// Whether the terminal's interrupt key ended it.
+    /// Whether the terminal's interrupt key ended the verb.
     #[serde(skip)]
     pub(crate) by_interrupt_key: bool,
 }
 
-/// Fences by the names of their locks. In a box: an ending is what most functions here fail with.
+/// Fences by the names of their locks. `Ending` boxes them to stay small, since it is the error type of most functions here.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Fences(BTreeMap<String, u64>);
 
 impl Ending {
-    /// It went as wished.
+    /// The verb succeeded.
     pub(crate) fn done() -> Self {
         Self::coded("done", 0)
     }
 
-    /// It went as wished, and the answer is on stdout.
+    /// The verb succeeded, and its answer is on stdout.
     pub(crate) fn answered() -> Self {
         Self { answered: true, ..Self::done() }
     }
 
-    /// Itself as an error, unless its exit code is 0.
+    /// Returns this ending as an error, unless its exit code is 0.
     #[cfg(feature = "lab")]
     pub(crate) fn or_fail(self) -> Result<(), Self> {
         if self.exit_code == 0 { Ok(()) } else { Err(self) }
     }
 
-    /// One word and an exit code, nothing to say.
+    /// An outcome and an exit code, without a message.
     pub(crate) fn coded(outcome: &str, exit_code: u8) -> Self {
         Self { outcome: outcome.into(), exit_code, ..Self::default() }
     }
 
-    /// The line for people.
+    /// Sets the message for people.
     pub(crate) fn saying(mut self, message: impl Into<String>) -> Self {
         self.message = Some(message.into());
         self
     }
 
-    /// One thing more to say.
+    /// Appends to the message.
     pub(crate) fn adding(self, message: impl std::fmt::Display) -> Self {
         let before = self.message.as_ref().map_or_else(String::new, |before| format!("{before}; "));
         self.saying(format!("{before}{message}"))
     }
 
-    /// The same, if there is more to say.
+    /// Appends `more` to the message, if it is `Some`.
     pub(crate) fn adding_any(self, more: Option<String>) -> Self {
         match more {
             Some(more) => self.adding(more),
@@ -137,7 +137,7 @@ impl Ending {
         }
     }
 
-    /// The fences of what was held: one for each name, or none.
+    /// Adds the fences of the locks. `fences` has one for each name, or is empty.
     pub(crate) fn with_fences(mut self, names: &[LockName], fences: &[u64]) -> Self {
         match (names, fences) {
             (_, []) => {}
@@ -150,7 +150,7 @@ impl Ending {
         self
     }
 
-    /// A command line that was refused.
+    /// The command line is wrong.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::coded("usage", USAGE).saying(message)
     }
@@ -160,14 +160,14 @@ impl Ending {
         Self::coded("failed", INTERNAL).saying(message)
     }
 
-    /// Ended by a signal to this command.
+    /// A signal to this process ended the verb.
     pub(crate) fn interrupted(by: Caught) -> Self {
         let code = 128u8.saturating_add(u8::try_from(by.number).unwrap_or(127));
         let by_interrupt_key = by.by_key && by.number == Signal::INT.as_raw();
         Self { by_interrupt_key, ..Self::coded("interrupted", code) }
     }
 
-    /// Another holds it: who, since when, for how long yet.
+    /// Another client holds the lock. The message names the holder and the times of its lease.
     pub(crate) fn busy(names: &[LockName], mode: Mode, busy: &Contention, code: u8) -> Self {
         let lock = match (names, &busy.lock) {
             ([name], _) => name.to_string(),
@@ -188,7 +188,7 @@ impl Ending {
         Self::coded("busy", code).saying(said)
     }
 
-    /// Tells it as asked, and answers the exit code.
+    /// Prints the message and the JSON line to stderr, as the flags ask, and returns the exit code.
     pub(crate) fn tell(&self, json: bool, quiet: bool) -> u8 {
         if let Some(message) = self.message.as_ref().filter(|_| !quiet || self.exit_code == USAGE) {
             write_line(Stderr::AtTheEnd, &for_people(message));
@@ -225,7 +225,7 @@ pub(crate) fn listed(names: &[LockName]) -> String {
     }
 }
 
-/// A span as the endings have it.
+/// A span in milliseconds, for the JSON output.
 pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
@@ -240,7 +240,7 @@ fn for_people(message: &str) -> String {
 }
 
 fn write_line(mut stderr: Stderr, line: &str) {
-    // One write, so that lines of several processes do not mix. A closed stderr is nobody's loss.
+    // One write, so that lines of several processes do not mix. A closed stderr is not an error.
     let _ = stderr.write_all(format!("{line}\n").as_bytes());
 }
 

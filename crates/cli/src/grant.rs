@@ -27,11 +27,11 @@ pub(crate) fn renew(global: &Global, verb: &Renew) -> Ending {
                 refuse_unless_ours_to_renew(&locks, &verb.grant, &holder)?;
                 let lasts_longer = holder.expires_in > Some(wanted.get()) && !may_shorten(verb);
                 if lasts_longer || !locks.store().any_client_renews() {
-                    return Ok(held(&holder)); // it lasts anyway
+                    return Ok(held(&holder)); // the lease needs no renewal from this client
                 }
             }
             None if !locks.store().any_client_renews() => return Err(not_held(&verb.grant)),
-            None => {} // the renewal tells why
+            None => {} // the renewal returns the reason for the loss
         }
         let claim = Claim { holding: holding(&verb.grant), ttl: wanted, claimant: Arc::new(Claimant::here()) };
         let answer = locks.store().renew(&[Arc::new(claim)]).await.pop();
@@ -72,7 +72,8 @@ fn refuse_unless_ours_to_renew(locks: &Locks, grant: &GrantArguments, holder: &H
     Err(error.not_applied().on_lock(&grant.name).in_store(locks.capabilities().store).advise(advice))
 }
 
-/// A keeper or `fencepost run` would not know of a shorter lease, and go on after its end (T1).
+/// Whether `renew` may shorten the lease: only with `--ttl`, and never inside a `fencepost run` that holds the lock.
+/// A keeper or `fencepost run` would not notice the shorter lease, and would continue after its end (T1).
 fn may_shorten(verb: &Renew) -> bool {
     verb.ttl.is_some() && !guardian::outer_locks().iter().any(|name| name == verb.grant.name.as_str())
 }
@@ -94,7 +95,7 @@ fn held(holder: &Holder) -> Ending {
     Ending { fence: holder.fence.map(|fence| fence.get()), ..Ending::done() }
 }
 
-/// Gives a grant back. A store that is away is asked again, as by a lease of the library.
+/// Releases a grant. If the store is out of reach, it tries again, as a `Lease` of the library does.
 pub(crate) fn release(global: &Global, grant: &GrantArguments) -> Ending {
     crate::answer(global, async {
         let until = BootClock.now().after(RELEASE_TIMEOUT);

@@ -1,8 +1,8 @@
-//! The guardian: a small process between this command and the command it runs.
+//! The guardian: a small process between the supervisor (the `fencepost` process that renews the lease) and the command.
 //!
-//! It starts the command, knows the lease's deadline and ends the command's whole tree before that passes, whatever
-//! becomes of the process that renews the lease: stopped, killed or stuck. On stores where a lock is a descriptor it
-//! holds those too, and lets them go only when nothing of the command runs any more.
+//! The guardian starts the command, and ends the command's whole process tree before the lease's deadline. It does so even if the
+//! supervisor is stopped, killed or stuck. On stores where a lock is a descriptor, the guardian also holds the descriptors. It closes them
+//! only after the last process of the command has ended.
 //!
 //! # Design
 //!
@@ -17,9 +17,9 @@
 //! if the store could not open one of them, the guardian starts nothing. Rejected: a guardian for each command of an
 //! election, which would be forked from a process that has threads by then.
 //!
-//! **When `fencepost` is killed, the guardian gives the lock back.** Otherwise the next one would wait for the end of the lease
-//! behind a process that is dead. The guardian does so only after the last process of the command is gone, by the owner value,
-//! as `fencepost release` does. If both are killed, the lease ends by itself.
+//! **When `fencepost` is killed, the guardian releases the lock.** Otherwise the next waiter would wait until the lease of a dead process
+//! ends. The guardian first waits until the last process of the command is gone. Then it releases by the owner value, as `fencepost
+//! release` does. If both processes are killed, the lease ends by itself.
 //!
 //! **`FENCEPOST_LOCK`, `FENCEPOST_OWNER` and `FENCEPOST_FENCE` have a line for each lock.** Names contain no line
 //! break, so nothing needs quoting, and one lock is one plain value. Rejected: commas, which names may contain; a
@@ -64,27 +64,27 @@ use crate::{
     wire::{Ended, Line, Order, Report, Start, Told},
 };
 
-/// What listings of processes call it, where they do not show the command line.
+/// The guardian's name in process listings that do not show the command line.
 const NAME: &CStr = c"guardian";
 
-/// A command, and what it runs under. Known before the fork.
+/// A command, and the locks that it runs under. Both are known before the fork.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Job<'a> {
     pub(crate) global: &'a Global,
     /// The locks, sorted.
     pub(crate) names: &'a [LockName],
-    /// How each of them is held.
+    /// The mode of each lock.
     pub(crate) mode: Mode,
     pub(crate) taking: &'a Taking,
     pub(crate) guarded: &'a Guarded,
     /// Before this time is over, the guardian does not release the lock of a killed supervisor.
     pub(crate) min_hold: Duration,
-    /// Where the command writes what it prints, if that is not where this program does.
+    /// The command's stdout, if it differs from the stdout of this program.
     pub(crate) stdout: Option<BorrowedFd<'a>>,
 }
 
-/// Guards the command from start to end, as often as it is started. It never returns to what the process was forked from.
-/// `mask` has the signals that this program was started with as held back.
+/// The guardian's main function: guards each run of the command from start to end, and then exits the process.
+/// `mask` has the signals that were blocked when this program started.
 pub(crate) fn keep(line: Line, job: &Job<'_>, mask: SigSet) -> ! {
     if let Err(error) = guard(line, job, mask) {
         crate::exit::say(&format!("the guardian cannot work: {error}"));
@@ -93,8 +93,8 @@ pub(crate) fn keep(line: Line, job: &Job<'_>, mask: SigSet) -> ! {
 }
 
 fn guard(line: Line, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
-    // A name of its own: who kills all that are called like the program kills the other process only, and then this
-    // one ends the command.
+    // The guardian has its own name, so that a kill by the program's name hits only the supervisor.
+    // The guardian then ends the command.
     nix::sys::prctl::set_name(NAME)?;
     // A group of its own: a signal to the job, or the terminal's keys, must not reach the guardian.
     rustix::process::setpgid(None, None)?;
@@ -111,8 +111,8 @@ fn guard(line: Line, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for the order to start and guards that command to its end. Answers the line unless the other side is gone.
-/// `unreleased` is the grant that the guardian must release if the other side is killed, and since when.
+/// Waits for the order to start, and guards the command until it ends. Returns the line, or `None` if the supervisor is gone.
+/// `unreleased` has the grant that the guardian must release if the supervisor is killed, and the time of the order to start.
 fn guard_once(
     line: Line,
     job: &Job<'_>,
@@ -126,7 +126,7 @@ fn guard_once(
         line.send(&why, &[])
     };
     if locks.len() != start.descriptors {
-        // The kernel leaves out what this process may not open any more: the lock would be free with the other side's end.
+        // The kernel drops descriptors above this process's limit. Without them, the supervisor's death would free the lock.
         let too_many = rustix::io::Errno::MFILE.raw_os_error();
         not_started(locks, Report::NotStarted(too_many))?;
         return Ok(Some(line));
@@ -148,7 +148,7 @@ fn guard_once(
         && let Some(terminal) = Terminal::of_this_session()
     {
         terminal.lend(command);
-        // It may have reached for the terminal before it had it, and been stopped for that.
+        // The kernel may have stopped the command for using the terminal before it got the terminal.
         let _ = rustix::process::kill_process_group(command, Signal::CONT);
     }
     let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
@@ -166,8 +166,7 @@ fn guard_once(
     Ok(guardian.line)
 }
 
-/// The order to start, with all that was ordered since: this process may have been paused, and the lease renewed or
-/// lost meanwhile.
+/// The order to start, with all later orders. The supervisor may have renewed or lost the lease while the guardian was paused.
 struct Due {
     start: Start,
     locks: Vec<OwnedFd>,
@@ -175,7 +174,7 @@ struct Due {
     signals: Vec<i32>,
 }
 
-/// `None` when the other side is gone: nothing is started for nobody.
+/// Returns `None` if the supervisor is gone. Then the guardian must not start the command.
 fn wait_for_start(line: &Line, unreleased: &mut Option<(Told, Moment)>) -> io::Result<Option<Due>> {
     let mut due: Option<Due> = None;
     loop {
@@ -189,7 +188,7 @@ fn wait_for_start(line: &Line, unreleased: &mut Option<(Told, Moment)>) -> io::R
             (Ok(Some((Order::Deadline(deadline), _))), Some(due)) => due.start.deadline = Some(deadline),
             (Ok(Some((Order::Lost, _))), Some(due)) => due.lost = true,
             (Ok(Some((Order::Signal(signal), _))), Some(due)) => due.signals.push(signal),
-            (Ok(Some(_)), None) => {} // about a command that is not yet to be
+            (Ok(Some(_)), None) => {} // no command is due, so the order does not apply
             (Ok(None), _) => return Ok(None),
             (Err(error), None) if error.kind() == io::ErrorKind::WouldBlock => {
                 poll(&mut [PollFd::new(line, PollFlags::IN)])?;
@@ -200,7 +199,7 @@ fn wait_for_start(line: &Line, unreleased: &mut Option<(Told, Moment)>) -> io::R
     }
 }
 
-/// Starts the command in its process group, with every signal as this program found it.
+/// Starts the command in its process group, with the signal state that this program inherited.
 fn spawn(job: &Job<'_>, mask: SigSet, start: &Start) -> io::Result<Pid> {
     let [program, arguments @ ..] = &job.guarded.command[..] else { return Err(io::ErrorKind::InvalidInput.into()) };
     let mut command = prepared(program.clone(), job, mask, start)?;
@@ -223,8 +222,8 @@ fn prepared(program: OsString, job: &Job<'_>, mask: SigSet, start: &Start) -> io
         command.stdout(stdout.try_clone_to_owned()?);
     }
     let store = job.global.store().map_err(io::Error::other)?;
-    // All that it takes to name the grant. A `fencepost` in the command uses the same store and namespace, however this
-    // one was told of them, unless it is told otherwise itself.
+    // These variables identify the grant. A `fencepost` inside the command uses the same store and namespace by default, even if this
+    // process got them from flags.
     command
         .env("FENCEPOST_STORE", StoreUrl::passed_on(&store))
         .env("FENCEPOST_NAMESPACE", job.global.namespace.as_str());
@@ -258,18 +257,18 @@ pub(crate) fn outer_locks() -> Vec<String> {
     stated.iter().flat_map(|names| names.lines()).map(str::to_owned).collect()
 }
 
-/// One for each lock, in the order of their names. A name has no line break.
+/// Joins one value for each lock, in the order of the locks' names. A name has no line break.
 fn lines<T: ToString>(all: &[T]) -> String {
     all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 struct Guardian<'a> {
-    /// `None` once the other side is gone.
+    /// `None` once the supervisor is gone.
     line: Option<Line>,
     locks: Vec<OwnedFd>,
     /// The command's pid, and the number of its process group unless it joined one.
     command: Pid,
-    /// The process group that it joined. There are others in that, who are none of the guardian's business.
+    /// The process group that the command joined. The guardian must not signal the other processes in that group.
     job: Option<Pid>,
     /// How the command itself ended.
     end: Option<WaitStatus>,
@@ -281,7 +280,7 @@ struct Guardian<'a> {
 }
 
 impl Guardian<'_> {
-    /// Until nothing of the command is left, or what is left cannot be killed.
+    /// Runs until all processes of the command have ended, or the guardian cannot kill the remaining ones.
     fn watch(&mut self) -> io::Result<()> {
         loop {
             let none_left = self.reap();
@@ -301,7 +300,7 @@ impl Guardian<'_> {
         }
     }
 
-    /// Takes in what children did; answers whether none is left.
+    /// Handles the children that have ended or stopped. Returns whether no child is left.
     fn reap(&mut self) -> bool {
         while let Ok(Some(_)) = self.children.read_signal() {}
         loop {
@@ -356,8 +355,8 @@ impl Guardian<'_> {
         }
     }
 
-    /// The command's own process group, while it is surely that: once the command has ended, its number may be a stranger's, and
-    /// what is left is found by descent.
+    /// The command's own process group, while the command runs. After its end, an unrelated process can get the same number.
+    /// The guardian then finds the remaining processes by walking the tree.
     fn own_group(&self) -> Option<Pid> {
         (self.end.is_none() && self.job.is_none()).then_some(self.command)
     }
@@ -378,13 +377,13 @@ impl Guardian<'_> {
         if self.end.is_some() {
             self.left_behind = reach;
         }
-        // Continued as well: a stopped process would not see it before the KILL.
+        // Also send CONT: a stopped process would not see the TERM before the KILL.
         tree::signal_all(Signal::CONT, tree::any_group);
     }
 
     fn kill(&mut self) {
         if let Some(group) = self.own_group() {
-            // The group first and at once, so that it cannot fork away from under the walk.
+            // Kill the whole group first, in one call, so that no process escapes the walk by forking.
             let _ = rustix::process::kill_process_group(group, Signal::KILL);
         }
         tree::signal_all(Signal::KILL, tree::any_group);
@@ -420,14 +419,14 @@ impl Guardian<'_> {
 
     fn report(&self, report: &Report) {
         if let Some(line) = &self.line {
-            // A reader that is gone shows as the end of the line.
+            // If the supervisor is gone, the next read finds the line closed.
             let _ = line.send(report, &[]);
         }
     }
 }
 
 fn arm(timer: &OwnedFd, at: Option<Moment>) -> io::Result<()> {
-    // Zero disarms it, which a deadline must not do.
+    // Zero disarms the timer, so a deadline is at least 1.
     let nanos = at.map_or(0, |at| at.as_nanos().max(1));
     let it_value = Timespec { tv_sec: (nanos / 1_000_000_000) as _, tv_nsec: (nanos % 1_000_000_000) as _ };
     let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };

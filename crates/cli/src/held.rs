@@ -14,7 +14,7 @@ use crate::wire::Told;
 
 /// A lease of any kind, or several.
 pub(crate) trait AnyLease {
-    /// What the command learns of it.
+    /// The values of the grant that the command gets in its environment.
     fn told(&self) -> Told;
 
     /// When the first lease ends unless it is renewed; `None` on stores that do not expire leases.
@@ -32,7 +32,7 @@ pub(crate) trait AnyLease {
     /// The descriptors that hold the locks for as long as any process has them open, on stores where locks are files.
     fn descriptors(&self) -> io::Result<Vec<OwnedFd>>;
 
-    /// Of several, [`Release::HeldByOther`] if that is so for one.
+    /// Releases the locks. For several locks, it returns [`Release::HeldByOther`] if another client holds any of them.
     fn release(self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>>;
 }
 
@@ -100,7 +100,7 @@ impl AnyLease for Several<Efficiency> {
     }
 }
 
-/// The owner value and the fence for each lock. A store that grants several locks in one step gives them the same.
+/// The owner value and the fence for each lock. Locks that the store granted in one step share both.
 fn told<H: Hold>(leases: &[Lease<Efficiency, H>]) -> Told {
     let mut told = Told::default();
     for lease in leases {

@@ -56,7 +56,7 @@ pub(crate) fn acquire(global: &Global, verb: Acquire) -> Ending {
     }
 }
 
-/// The process whose end ends the keeping: the named one, or the caller. `None` when nobody's does.
+/// The process whose end makes the keeper release the lock: that of `--for-pid`, or else the caller. `None` with `--detach`.
 fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
     if verb.detach {
         return Ok(None);
@@ -66,7 +66,7 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
         None => rustix::process::getppid(),
     };
     let opened = pid.ok_or(rustix::io::Errno::SRCH).and_then(|pid| {
-        // Opened before the lock is asked for: a caller that ends meanwhile is noticed all the same.
+        // Open it before the claim, so that the keeper also notices a caller that ends during the wait.
         rustix::process::pidfd_open(pid, PidfdFlags::empty())
     });
     opened.map(Some).map_err(|error| {
@@ -102,7 +102,7 @@ async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: Wait
     };
     match print(global, verb, Kept::Granted(held.told())) {
         Ok(ending) => {
-            // Neither released nor renewed: it is the script's from here on.
+            // Do not release or renew the lease: the script is responsible for it from here on.
             std::mem::forget(held);
             Ok(ending)
         }
@@ -114,7 +114,7 @@ async fn take_without_keeper(global: &Global, verb: &Acquire, waiting_time: Wait
     }
 }
 
-/// A write that blocks would keep this process from its signals and renewals.
+/// A blocked write would stop this process from handling signals and renewing the lease.
 async fn until_stdout_has_room() {
     let stdout = rustix::stdio::stdout();
     while rustix::event::poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0) {
@@ -134,12 +134,12 @@ async fn attempt(
         Ok(Attempt::Busy(busy)) => Ending::busy(&wanted.names, wanted.mode(), &busy, exit::BUSY),
         Err(error) => error.into(),
     };
-    // What the attempt left in the store goes before this process does.
+    // Remove the attempt's records from the store before this process ends.
     waiting_time.part(locks.close()).await;
     Err(ending)
 }
 
-/// In the process that was called: waits for the keeper's word and prints it.
+/// Runs in the parent process: waits for the keeper's answer and prints it.
 fn await_keeper(global: &Global, verb: &Acquire, line: &Line) -> Ending {
     let kept = match hear(line) {
         Ok(Some(kept)) => kept,
@@ -148,7 +148,7 @@ fn await_keeper(global: &Global, verb: &Acquire, line: &Line) -> Ending {
     };
     match print(global, verb, kept) {
         Ok(ending) => {
-            // Only from here on is the lock the script's. Without this word the keeper gives it back.
+            // The script has the owner value now. Without this message, the keeper releases the lock.
             let _ = line.send(&Taken, &[]);
             ending
         }
@@ -162,7 +162,7 @@ fn await_keeper(global: &Global, verb: &Acquire, line: &Line) -> Ending {
     }
 }
 
-/// The keeper's next word; `None` when it has ended.
+/// The keeper's next message; `None` if the keeper has ended.
 fn hear(line: &Line) -> io::Result<Option<Kept>> {
     loop {
         match line.receive::<Kept>() {
@@ -175,7 +175,7 @@ fn hear(line: &Line) -> io::Result<Option<Kept>> {
     }
 }
 
-/// The owner value reached nobody, and the lock was given back, unless that failed.
+/// The ending for an owner value that this process could not print. It adds the result of the release to the message.
 fn not_taken(untold: Ending, release: Option<Ending>) -> Ending {
     let release = release.map_or_else(
         || "the lock is released".to_owned(),
@@ -184,11 +184,11 @@ fn not_taken(untold: Ending, release: Option<Ending>) -> Ending {
     Ending { message: untold.message.map(|message| format!("{message}; {release}")), ..untold }
 }
 
-/// The word that somebody knows the owner value now.
+/// The message to the keeper that the script has got the owner value.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Taken;
 
-/// Tells the process that asked for the lock. Fails when nobody heard of the grant.
+/// Prints the grant for the script. Fails if it cannot write to stdout, or no process reads it.
 fn print(global: &Global, verb: &Acquire, kept: Kept) -> Result<Ending, Ending> {
     let told = match kept {
         Kept::Granted(told) => told,
@@ -199,7 +199,7 @@ fn print(global: &Global, verb: &Acquire, kept: Kept) -> Result<Ending, Ending> 
     Ok(Ending::answered())
 }
 
-/// A line for each lock: owner value, fence, slots; what is missing at its end is left out.
+/// A line for each lock: owner value, fence, slots. It omits missing values at the end of a line.
 fn in_lines(told: &Told) -> String {
     let slots = told.slots.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     let line = |(number, owner): (usize, &String)| {
@@ -236,8 +236,7 @@ fn in_json(verb: &Acquire, told: &Told) -> String {
     format!("{value}\n")
 }
 
-/// Whether what is printed is lost. A stdout that was closed is `/dev/null` by the time that this program runs: the
-/// language's runtime sees to that.
+/// Whether stdout is `/dev/null`. This includes a closed stdout, which Rust's runtime replaces with `/dev/null` before `main`.
 fn stdout_leads_nowhere() -> bool {
     let null = rustix::fs::stat("/dev/null").map(|null| null.st_rdev);
     rustix::fs::fstat(rustix::stdio::stdout()).is_ok_and(|stdout| Ok(stdout.st_rdev) == null)
@@ -281,7 +280,7 @@ impl Keeper<'_> {
                 if line.send(&told, &[]).is_ok() && line.next::<Taken>().await.is_some() {
                     drop(line);
                     self.watch_over(&*held, caller, signals).await;
-                    // An outcome that stays unknown ends with the TTL; there is nobody left to tell.
+                    // If the release fails, the lease ends with its TTL. No process is left to receive the error.
                     let _ = held.release().await;
                 } else if let Err(error) = held.release().await {
                     self.refuse(&line, error.into());
@@ -297,7 +296,7 @@ impl Keeper<'_> {
         let _ = line.send(&Kept::Failed(ending), &[]);
     }
 
-    /// Until the lease is released by its owner value or lost, the caller is gone, or somebody ends the keeper.
+    /// Waits until the lease is released by its owner value or lost, the caller is gone, or a signal ends the keeper.
     async fn watch_over(&self, held: &dyn AnyLease, caller: Option<OwnedFd>, signals: &Signals) {
         leave_stdio();
         let caller = caller.and_then(|caller| Readable::new(caller).ok());
@@ -327,7 +326,7 @@ fn leave_stdio() {
     fork::replace_inherited_descriptors(&null);
 }
 
-/// Completes when the other side is gone. Nothing is said on the line before the grant.
+/// Completes when the parent process is gone. The parent sends no message before the grant.
 async fn gone(line: &Line<Readable>) {
     line.next::<Taken>().await;
 }

@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 
 use crate::{arguments::Global, exit::Ending, signals::interrupted};
 
-/// What an exit code of these verbs says, beside those of every verb.
+/// The exit codes of `lab run` and `lab check`, for the help.
 const CODES: &str = "\
 Exit codes:
   0      run: all verdicts are as expected; check: no fault
@@ -30,7 +30,7 @@ Exit codes:
   70     a file cannot be written
   128+n  signal n ended `lab`";
 
-/// The same for `twice`.
+/// The exit codes of `lab twice`, for the help.
 const TWICE_CODES: &str = "\
 Exit codes:
   0      no difference
@@ -88,10 +88,10 @@ pub(crate) enum Lab {
     },
 }
 
-/// Carries out one of its verbs.
+/// Runs a verb of `fencepost lab`.
 pub(crate) fn lab(global: &Global, verb: Lab) -> Ending {
     if global.verbose > 0 {
-        crate::log(global); // else without the warnings of stores that are set up badly on purpose
+        crate::log(global); // otherwise, hide the warnings of stores that are set up badly on purpose
     }
     let outcome = match verb {
         Lab::List => list::list(global),
@@ -117,13 +117,13 @@ fn runtime() -> Result<Runtime, Ending> {
     runtime.map_err(|error| Ending::internal(format!("cannot start: {error}")))
 }
 
-/// Does the work until it is done or somebody wants this process to end. Whatever is under way then is dropped, and so ended.
+/// Runs `work` until it completes or a signal asks this process to end. A signal drops `work`, which ends its processes.
 fn until_interrupted<T>(global: &Global, work: impl Future<Output = Result<T, Ending>>) -> Result<T, Ending> {
     if global.verbose == 0 {
         hush_workers();
     }
     runtime()?.block_on(async {
-        // Listened for before the work begins: the first server that it starts must not outlive this process.
+        // Listen for signals before the work starts a server, so that no server outlives this process.
         let interrupted = interrupted();
         tokio::select! {
             done = work => done,
@@ -135,7 +135,7 @@ fn until_interrupted<T>(global: &Global, work: impl Future<Output = Result<T, En
     })
 }
 
-/// Where a server's driver panics on a thread of the runtime, the verdict says why. After an interrupt, nobody asks.
+/// Hides panics on the runtime's threads. If a server's driver panics, the verdict has the reason; after an interrupt, it does not matter.
 fn hush_workers() {
     let main = std::thread::current().id();
     let tell = std::panic::take_hook();

@@ -66,7 +66,7 @@ pub(crate) fn who(global: &Global, name: &LockName) -> Ending {
     })
 }
 
-/// Nobody holds a lock or waits for it.
+/// The ending for a lock without holders and waiters.
 fn free(said: String, doubt: Option<String>) -> Ending {
     Ending::done().saying(said).adding_any(doubt)
 }
@@ -78,7 +78,7 @@ async fn running_once(locks: &fencepost::Locks, key: &LockName) -> Option<String
     Some(format!("{} does the work of this key under the lock {lock}", display::claimant(&holder.claimant)))
 }
 
-/// What is kept beside the locks. Who may only look at locks is shown those.
+/// Turns a denied permission into an empty list, so that a user who may read only locks still sees the locks.
 fn allowed<T>(global: &Global, answer: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
     match answer {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -123,17 +123,17 @@ pub(crate) fn break_by_force(global: &Global, verb: &Break) -> Ending {
     })
 }
 
-/// Each change of one lock's holders and waiters, until interrupted or nobody reads.
+/// Prints each change of one lock's holders and waiters, until a signal arrives or the reader of stdout is gone.
 pub(crate) fn watch(global: &Global, name: &LockName) -> Ending {
     let doubt = global.doubt();
     crate::answer_until_signal(global, async {
         let locks = take::browse(global).await?;
         let mut seen = LockState { name: name.clone(), holders: Vec::new(), waiters: Vec::new() };
-        // For people, who would see nothing. Programs get events alone.
+        // Without this message, people would see no output for a free lock. With `--json`, `watch` prints only events.
         let mut idle = (!global.json).then(|| free(format!("{name} is free; waiting for changes"), doubt));
         loop {
             let now = tokio::select! {
-                biased; // where nothing changes, nothing is written that would tell
+                biased; // without a change, no write would notice that the reader is gone
                 () = until_nobody_reads() => return Ok(Ending::answered()),
                 now = patiently(global, async || look(&locks, name).await) => now?,
             };
@@ -152,7 +152,7 @@ pub(crate) fn watch(global: &Global, name: &LockName) -> Ending {
     })
 }
 
-/// What `call` finds. While the store is away, it is called again every second, and people are told once.
+/// Returns the result of `call`. While the store is out of reach, it repeats the call every second, and prints one message.
 async fn patiently<T>(global: &Global, mut call: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
     let mut told = global.quiet;
     loop {
@@ -168,7 +168,7 @@ async fn patiently<T>(global: &Global, mut call: impl AsyncFnMut() -> Result<T, 
     }
 }
 
-/// Without a change nothing is written, and nothing would tell.
+/// Completes when the reader of stdout is gone. It polls, since no write would notice that while nothing changes.
 async fn until_nobody_reads() {
     while !crate::nobody_reads() {
         clock::sleep(&BootClock, LOOK_EVERY).await;

@@ -72,7 +72,7 @@ fn main() {
     if ending.by_interrupt_key {
         signals::die_of_interrupt();
     }
-    // Not a return: a runtime thread that waits for a name server must not hold up the end.
+    // Exit instead of returning: a runtime thread that waits for a name server must not delay the end.
     std::process::exit(i32::from(code))
 }
 
@@ -123,7 +123,7 @@ fn carry_out(arguments: Arguments) -> Ending {
     }
 }
 
-/// Writes to stdout what is of use only while it has a reader.
+/// Writes a text that must reach a reader to stdout. Fails if the reader is gone.
 fn hand_over(text: &str) -> Result<(), Ending> {
     if write(text.as_bytes())? { Ok(()) } else { Err(Ending::internal("no process reads stdout")) }
 }
@@ -133,7 +133,7 @@ fn print(text: &str) -> Ending {
     write(text.as_bytes()).map_or_else(|ending| ending, |_| Ending::answered())
 }
 
-/// Writes to stdout; answers whether anybody still reads.
+/// Writes to stdout. Returns `false` if the reader is gone.
 fn write(mut text: &[u8]) -> Result<bool, Ending> {
     let stdout = std::io::stdout();
     while !text.is_empty() {
@@ -157,8 +157,8 @@ fn nobody_reads() -> bool {
     poll(&mut watched, Some(&at_once)).is_ok() && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Begins to log to stderr: warnings, on a terminal also why it takes long, with `-v` this program's own steps, and with `-vv` what
-/// libraries say. Called in the process that does the work.
+/// Starts logging to stderr: warnings, and on a terminal also the reasons for a delay. `-v` adds this program's steps, and `-vv` the logs
+/// of libraries. Call it in the process that does the work.
 fn log(global: &arguments::Global) {
     // With `--json`, programs read stderr too.
     log_at(global.verbose, !global.quiet && !global.json);
@@ -195,7 +195,7 @@ fn answer(global: &arguments::Global, work: impl Future<Output = Result<Ending, 
     block_on(work)
 }
 
-/// The same for work that only a signal ends. The kernel does not end process 1 of a container for a signal, so that one listens.
+/// Like `answer`, for work that only a signal ends. The kernel does not end process 1 of a container for a signal, so it must listen.
 fn answer_until_signal(global: &arguments::Global, work: impl Future<Output = Result<Ending, Ending>>) -> Ending {
     answer(global, async {
         let is_first = std::process::id() == 1;

@@ -11,7 +11,7 @@ use crate::{arguments::Arguments, exit::Ending};
 pub(crate) fn page(verb: Option<&str>) -> Result<String, Ending> {
     // The packages have no page about `help`, so no page may refer to it.
     let mut whole = Arguments::command().disable_help_subcommand(verb != Some("help"));
-    // What every verb takes over from the whole is known from here on.
+    // This copies the global flags into each verb.
     whole.build();
     let command = match verb {
         None => Some(&whole),
@@ -33,7 +33,7 @@ fn render(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
     if command.has_subcommands() {
         page.render_subcommands_section(out)?;
     }
-    // Examples and exit codes: lines that stay lines.
+    // Examples and exit codes must keep their line breaks.
     for section in command.get_after_help().map(ToString::to_string).iter().flat_map(|text| text.split("\n\n")) {
         let (heading, lines) = section.split_once(':').unwrap_or(("", section));
         writeln!(out, ".SH {}\n.nf", heading.to_uppercase())?;

@@ -32,7 +32,7 @@ pub(crate) struct Migrate {
     pub(crate) from: Option<i32>,
 }
 
-/// Makes the tables, or prints what makes them.
+/// Creates or upgrades the tables, or prints the SQL for that.
 pub(crate) fn migrate(global: &Global, verb: &Migrate) -> Ending {
     crate::answer(global, async {
         let config = config(global, verb.print)?;
@@ -53,7 +53,7 @@ pub(crate) fn migrate(global: &Global, verb: &Migrate) -> Ending {
     })
 }
 
-/// Lets a table refuse stale fences, or prints what does.
+/// Makes a table reject writes with an older fence, or prints the SQL for that.
 pub(crate) fn fence_table(global: &Global, verb: &FenceTable) -> Ending {
     crate::answer(global, async {
         if let Some(url) = global.stated_store().map(StoreUrl::parse).transpose()?
@@ -89,7 +89,7 @@ fn fenced(verb: &FenceTable) -> Ending {
     Ending::done().saying(format!("the table {} rejects writes with an older fence from now on", verb.table))
 }
 
-/// The database that was named. What is only printed needs none.
+/// The configuration of the database that `--store` names. `--print` works without a database.
 fn config(global: &Global, print: bool) -> Result<PostgresConfig, Ending> {
     let url = match global.stated_store() {
         Some(url) => StoreUrl::parse(url)?,

@@ -1,4 +1,4 @@
-//! `fencepost once`: runs the command unless it was run for this key, and says what it said then.
+//! `fencepost once`: runs the command once for a key. Later calls repeat its output and its exit code.
 
 mod output;
 
@@ -34,7 +34,7 @@ use crate::{
 /// How long the reader of stdout has for the rest of the output, after a signal.
 const LAST_OUTPUT: Duration = Duration::from_secs(2);
 
-/// What a run leaves for those who ask again.
+/// The result of a run, which the store keeps for later calls.
 #[derive(Debug, Serialize, Deserialize)]
 struct Printed {
     exit_code: u8,
@@ -46,14 +46,14 @@ struct Printed {
 #[serde(rename_all = "snake_case")]
 enum Stdout {
     Text(String),
-    /// What is no UTF-8, in hexadecimal digits.
+    /// Output that is not UTF-8, in hexadecimal digits.
     Hex(String),
 }
 
-/// Carries the verb out.
+/// Runs `fencepost once`.
 pub(crate) fn once(global: &Global, verb: &Verb) -> Ending {
     let waiting_time = WaitingTime::begin(verb.taking.wait);
-    // Told to the command as the lock that it runs under.
+    // The command finds this name in `FENCEPOST_LOCK`.
     let lock = [verb.key.of_kind("once")];
     let (reader, writer) = match io::pipe() {
         Ok(pipe) => pipe,
@@ -176,8 +176,8 @@ impl Asked<'_> {
         Ending { held_ms: Some(exit::millis(held)), ..ending }
     }
 
-    /// Stores the result, and answers why it may not be stored. It waits until the second signal: a service manager sends only one,
-    /// and the result would be lost. The first one sets `must_end`.
+    /// Stores the result, and returns a message if that may have failed. The first signal only sets `must_end`; the second one ends the
+    /// wait. A service manager sends only one signal, and that signal must not lose the result.
     async fn keep(&self, guard: OnceGuard<Efficiency>, printed: &Printed, must_end: &mut bool) -> Option<String> {
         let mut storing = pin!(guard.keep(printed));
         let mut stored = self.supervisor.unless_interrupted(&mut storing).await;

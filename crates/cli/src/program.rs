@@ -8,10 +8,10 @@ use std::{
     path::PathBuf,
 };
 
-/// The longest first line that is looked at; the kernel looks at 256 bytes.
+/// The most bytes to read of the first line. The kernel also reads 256 bytes.
 const LINE: u64 = 256;
 
-/// What the system did not find, when that is not the program itself; `None` when it is.
+/// Describes the missing interpreter, loader or library of a program. `None` if the program itself is missing.
 pub(crate) fn lacks(program: &OsStr) -> Option<String> {
     let mut line = Vec::new();
     BufReader::new(File::open(found(program)?).ok()?.take(LINE)).read_until(b'\n', &mut line).ok()?;

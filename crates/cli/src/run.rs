@@ -1,4 +1,4 @@
-//! `fencepost run`: takes what is named, has the guardian start the command, and ends as the command ends.
+//! `fencepost run`: acquires the locks, lets the guardian start the command, and exits with the command's exit code.
 //!
 //! # Design
 //!
@@ -26,7 +26,7 @@ use crate::{
     take::{self, WaitingTime},
 };
 
-/// Carries the verb out.
+/// Runs `fencepost run`.
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     let waiting_time = WaitingTime::begin(run.taking.wait);
     let (names, mode) = (&run.wanted.names[..], run.wanted.mode());
@@ -50,7 +50,7 @@ impl Once<'_> {
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
         let waited = self.waiting_time.spent();
         if !matches!(attempt, Ok(Ok(Attempt::Acquired(_)))) {
-            // The places in the queues, and those of several locks that were free, go before this process does.
+            // Before this process ends, leave the queues, and release the locks that it already got of several.
             self.waiting_time.part(locks.close()).await;
         }
         let ending = match attempt {
@@ -82,12 +82,12 @@ impl Once<'_> {
         self.supervisor.released(held.release(), fences, began, ending).await
     }
 
-    /// `--once-per`: whether it is due is asked under the lock, so that nobody finds it due while another's command runs.
+    /// `--once-per`: checks whether the command is due. It checks under the lock, so that no host finds it due while another one runs it.
     async fn turn(&self, locks: &Locks<Efficiency>, held: &dyn AnyLease) -> Result<Option<Turn>, Ending> {
         let Some(period) = self.run.once_per else { return Ok(None) };
         let name = &self.run.wanted.names[0];
         let once = locks.once_per(name.as_str(), period.get())?;
-        // The waiting time does not end this: a claim that is dropped can still use up the period.
+        // The waiting time does not limit this claim, since a dropped claim can still use up the period.
         let claiming = self.supervisor.unless_interrupted(once.claim());
         let due = tokio::select! {
             biased;
@@ -107,14 +107,14 @@ impl Once<'_> {
         }
     }
 
-    /// `--once-per`: whether another does the work of this period. One that has held the lock for longer may hang.
+    /// `--once-per`: whether another client does the work of this period. A holder that is older than one period may hang.
     fn is_run_now(&self, busy: &Contention) -> bool {
         let since = busy.holder.as_ref().and_then(|holder| holder.since_unix_ms);
         let ago = since.map(|since| Duration::from_millis(clock::wall_unix_ms(&BootClock).saturating_sub(since)));
         ago.zip(self.run.once_per).is_some_and(|(ago, period)| ago < period.get())
     }
 
-    /// Gives the turn back when nothing was done in it.
+    /// Gives the turn back if the command did not start. With `--retry-failed`, it also does so if the command failed or was cut short.
     async fn settle(&self, turn: Option<Turn>, outcome: Outcome) -> Ending {
         let Outcome { ending, end, cut_short, .. } = outcome;
         let nothing_done = match end {
@@ -129,7 +129,7 @@ impl Once<'_> {
         }
     }
 
-    /// `--min-hold`: until then, unless the lease is lost or somebody wants this process to end.
+    /// Keeps the lock until `--min-hold` is over, the lease is lost, or a signal asks this process to end.
     async fn hold_on(&self, held: &dyn AnyLease, began: Moment, ending: Ending) -> Ending {
         let until = began.after(self.run.min_hold);
         tokio::select! {

@@ -38,10 +38,10 @@ pub(crate) struct Serve {
     grace: Duration,
 }
 
-/// Carries the verb out.
+/// Runs `fencepost serve`.
 pub(crate) fn serve(global: &Global, verb: Serve) -> Ending {
     crate::log_at(global.verbose, !global.quiet);
-    // Before there are other threads, which inherit it.
+    // Block the signals before other threads start, so that they inherit the mask.
     let held = match signals::hold() {
         Ok(held) => held,
         Err(error) => return Ending::internal(error.to_string()),
@@ -102,6 +102,6 @@ fn refused(error: io::Error) -> Ending {
 fn allow_many_connections() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
-    // Without it, the service serves fewer clients at once.
+    // If this fails, the service only serves fewer clients at once.
     let _ = setrlimit(Resource::Nofile, limit);
 }

@@ -1,7 +1,7 @@
-//! Signals as something to wait for instead of something that strikes.
+//! Turns signals into events that the program waits for.
 //!
-//! They are blocked from before the fork on and read from a descriptor, so that none is lost between two states and
-//! no handler runs anywhere. The command that is run starts with the mask that this program was started with.
+//! The program blocks the signals before the fork, and reads them from a descriptor. So it loses no signal between two states, and no
+//! handler runs. The command starts with the signal mask that this program inherited.
 
 use std::io;
 
@@ -16,8 +16,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::{fork, readable::Readable};
 
-/// What is passed on to the command, or ends a wait; real-time signals besides. Left out are those that tell of a fault in this
-/// process, of its own children, pipes and limits.
+/// The signals that this process forwards to the command, or that end a wait. Real-time signals count too.
+/// The list omits signals about this process's own faults, children, pipes and limits.
 const PASSED_ON: [i32; 14] = [
     libc::SIGHUP,
     libc::SIGINT,
@@ -35,31 +35,31 @@ const PASSED_ON: [i32; 14] = [
     libc::SIGPWR,
 ];
 
-/// Signals that are held back, to be read.
+/// The signals that this process has blocked in order to read them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Blocked {
     read: SigSet,
-    /// Those that this program was started with as held back.
+    /// The signals that were blocked when this program started.
     pub(crate) before: SigSet,
 }
 
-/// Holds back what is to be passed on, and what would stop us for touching the terminal.
+/// Blocks the signals to forward, and those that would stop this process for using the terminal.
 ///
-/// What is ignored already stays so: `nohup` and a shell's background jobs mean it, and the command inherits it.
+/// An ignored signal stays ignored: `nohup` and a shell's background jobs ignore signals on purpose, and the command inherits that.
 pub(crate) fn hold() -> io::Result<Blocked> {
     let passed_on = PASSED_ON.into_iter().chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
     let mut read = fork::set_of(passed_on.filter(|signal| !fork::was_ignored(*signal)));
     read.add(Signal::SIGCONT);
-    // The terminal stops a whole job for one that reaches for it. This process stops when its command has.
+    // The terminal stops a whole background job if one of its processes uses the terminal. This process stops only after its command.
     let mut blocked = read;
     blocked.add(Signal::SIGTTIN);
     blocked.add(Signal::SIGTTOU);
-    // Only the guardian reads it; blocked from here on so that no child's end is missed.
+    // Only the guardian reads SIGCHLD. Block it now, so that the guardian misses no child's end.
     blocked.add(Signal::SIGCHLD);
     Ok(Blocked { read, before: blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
 }
 
-/// A descriptor that tells of children that ended or stopped.
+/// A descriptor that becomes readable when a child ends or stops.
 pub(crate) fn of_children() -> io::Result<SignalFd> {
     let mut children = SigSet::empty();
     children.add(Signal::SIGCHLD);
@@ -67,7 +67,7 @@ pub(crate) fn of_children() -> io::Result<SignalFd> {
     Ok(SignalFd::with_flags(&children, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?)
 }
 
-/// A descriptor that tells of signals that are held back and ask this process to end.
+/// A descriptor that becomes readable when a blocked signal asks this process to end.
 pub(crate) fn of_endings() -> io::Result<SignalFd> {
     let endings = SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM]);
     Ok(SignalFd::with_flags(&endings, SfdFlags::SFD_CLOEXEC)?)
@@ -75,11 +75,11 @@ pub(crate) fn of_endings() -> io::Result<SignalFd> {
 
 /// Stops this process as the terminal's stop key would.
 ///
-/// Answers `true` when it is continued, or `false` at once when the system finds that nobody could continue it.
+/// Returns `true` after a CONT. Returns `false` at once if the kernel finds that no process could continue this one.
 pub(crate) fn stop_this_process() -> bool {
     let mut stop = SigSet::empty();
     stop.add(Signal::SIGTSTP);
-    // Let through for a moment; nothing else of ours reads it meanwhile.
+    // Unblock TSTP for a moment. No other code of this process reads it meanwhile.
     let let_through = stop.thread_swap_mask(SigmaskHow::SIG_UNBLOCK);
     let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TSTP);
     if let_through.is_ok() {
@@ -88,13 +88,13 @@ pub(crate) fn stop_this_process() -> bool {
     is_pending(Signal::SIGCONT)
 }
 
-/// Whether a signal that is held back has come. It stays there to be read.
+/// Whether a blocked signal has arrived. The signal stays pending, so that a later read gets it.
 fn is_pending(signal: Signal) -> bool {
     let has_one = |signals: SignalFd| poll(&mut [PollFd::new(&signals, PollFlags::IN)], Some(&Timespec::default()));
     SignalFd::with_flags(&signal.into(), SfdFlags::SFD_CLOEXEC).is_ok_and(|signals| has_one(signals) == Ok(1))
 }
 
-/// The stream of signals that were held back.
+/// The stream of blocked signals.
 #[derive(Debug)]
 pub(crate) struct Signals(Readable);
 
@@ -102,11 +102,11 @@ pub(crate) struct Signals(Readable);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Caught {
     pub(crate) number: i32,
-    /// Whether the terminal sent it, for a key or a change of its size: to every process of the job that has it.
+    /// Whether the terminal sent the signal, for a key or a change of its size. It sends those to every process of the foreground job.
     pub(crate) by_key: bool,
 }
 
-/// The size of the kernel's record of one signal (signalfd(2)): first the number, at 8 who sent it (sigaction(2)).
+/// The size of the kernel's record of one signal (signalfd(2)). The number is at offset 0, and the origin at offset 8 (sigaction(2)).
 const RECORD: usize = 128;
 const SI_KERNEL: i32 = 0x80;
 const OF_TERMINALS: [i32; 5] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTSTP, libc::SIGWINCH];
@@ -126,7 +126,7 @@ impl Signals {
                 let field =
                     |at: usize| i32::from_ne_bytes([record[at], record[at + 1], record[at + 2], record[at + 3]]);
                 let number = field(0);
-                // The kernel also sends ALRM and the like, for timers, and those to one process.
+                // The kernel also sends timer signals such as ALRM, but only to one process.
                 let by_key = field(8) == SI_KERNEL && OF_TERMINALS.contains(&number);
                 Caught { number, by_key }
             }
@@ -134,7 +134,7 @@ impl Signals {
         }
     }
 
-    /// The next one that ends things, as it would end a program that does nothing about signals.
+    /// The next signal that would end a program without signal handlers.
     pub(crate) async fn next_end(&self) -> Caught {
         loop {
             let caught = self.next().await;
@@ -147,8 +147,8 @@ impl Signals {
     }
 }
 
-/// Completes when somebody wants this process to end. It listens from the call on, by handlers: for verbs that start many programs, which
-/// would inherit blocked signals.
+/// Completes when a signal asks this process to end. It installs handlers at the call, and blocks no signal.
+/// Verbs that start many programs use it, since those programs would inherit blocked signals.
 #[cfg(feature = "bench")]
 pub(crate) fn interrupted() -> impl Future<Output = Caught> {
     use std::task::Poll;
@@ -164,8 +164,8 @@ pub(crate) fn interrupted() -> impl Future<Output = Caught> {
     })
 }
 
-/// Dies of the interrupt key as if nothing had held it back. A shell goes on with its script unless the line that was
-/// interrupted died of it; the code is 130 all the same. Answers where the signal is ignored.
+/// Ends this process by an unblocked SIGINT. After the interrupt key, a shell stops its script only if the program died of the signal.
+/// The exit code is 130 either way. The function returns if this process ignores SIGINT.
 pub(crate) fn die_of_interrupt() {
     let mut interrupt = SigSet::empty();
     interrupt.add(Signal::SIGINT);

@@ -4,9 +4,9 @@
 //!
 //! # Design
 //!
-//! **A line that finds no room is dropped, and counted.** Rejected: a thread that writes from a queue. It must drop lines too, and
-//! the fork of the guardian allows no other thread. The price: a write can still block if the command fills the pipe right after the
-//! look for room. Then the guardian ends the command with the lease.
+//! **The writer drops and counts a line that finds no room.** Rejected: a thread that writes from a queue. It must drop lines too, and the
+//! fork of the guardian allows no other thread. The price: a write can still block if the command fills the pipe right after the check for
+//! room. Then the guardian ends the command before the lease ends.
 
 use std::{
     io::{self, Write},

@@ -1,4 +1,4 @@
-//! A command under something held: started through the guardian, attended to, and ended before that is lost.
+//! Runs a command under a lease: starts it through the guardian, and forwards signals, deadlines and losses to the guardian.
 //!
 //! # Design
 //!
@@ -46,20 +46,20 @@ use crate::{
     wire::{Ended, Line, Order, Report, Start, Told},
 };
 
-/// The process that holds, beside the guardian that runs.
+/// The process that holds the lease. Its guardian runs the command.
 pub(crate) struct Supervisor<'a> {
     pub(crate) job: Job<'a>,
     pub(crate) signals: Signals,
     line: Line<Readable>,
     guardian: BorrowedFd<'a>,
     terminal: Option<Terminal>,
-    /// Of the store, once it is open.
+    /// When the store frees the lock of a dead holder. `open` sets it.
     freed_on_death: Cell<FreedOnDeath>,
-    /// Whether its leases live by this client's session. They count from a heartbeat, so they can fall to half of their TTL.
+    /// Whether the store's leases depend on this client's session. Such a lease counts from a heartbeat, so it can fall to half its TTL.
     by_session: Cell<bool>,
 }
 
-/// How the command ended, and how that is told.
+/// How the command ended, and the ending that this process reports.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) ending: Ending,
@@ -77,13 +77,13 @@ pub(crate) struct Outcome {
 pub(crate) enum End {
     /// By itself, with this code.
     Code(u8),
-    /// It was stopped for the sake of the lease.
+    /// The guardian stopped it because the lease was lost or about to end.
     Stopped,
     /// It was not started: the lease had ended before.
     TooLate,
     /// It cannot be started.
     NotStarted,
-    /// Nobody knows.
+    /// The guardian died, so the command's end is unknown.
     Broken,
 }
 
@@ -119,13 +119,13 @@ impl Job<'_> {
     }
 }
 
-/// Answers what this process has of its guardian. Before any thread exists: the guardian is a copy of this process.
+/// Forks the guardian, and returns its descriptor, the line to it, and the blocked signals. Call it before any other thread exists.
 fn fork_guardian(job: &Job<'_>) -> io::Result<(OwnedFd, Line, signals::Blocked)> {
     let held = signals::hold()?;
-    // None that ended before is left over either, should another program have been here before this one.
+    // Reap children that have already ended. A program that ran in this process before `exec` may have left some.
     while let tree::Change::Of(..) = tree::next_change() {}
     fork::forget_children()?;
-    // Should the guardian be killed, the command falls to this process, which ends it.
+    // If the guardian is killed, this process becomes the command's parent and ends it.
     tree::adopt_orphans()?;
     if tree::is_out_of_sight() && !job.global.quiet {
         exit::say(
@@ -143,10 +143,10 @@ fn fork_guardian(job: &Job<'_>) -> io::Result<(OwnedFd, Line, signals::Blocked)>
     }
 }
 
-/// Until the guardian has ended, which it does when the line does. Otherwise it would fall to process 1, and in many containers
-/// that never asks for the end of a process that it did not start.
+/// Waits for the guardian, which ends when the line closes. Otherwise process 1 would inherit the guardian.
+/// In many containers, process 1 never reaps a process that it did not start.
 fn await_end(guardian: &OwnedFd) {
-    // Longer than it takes to end what it may still guard. Somebody may have stopped it.
+    // This is longer than the guardian needs to kill the command. Without a limit, a stopped guardian would block this process.
     let most = Timespec { tv_sec: 2 * KILLING_LASTS.as_secs() as i64, tv_nsec: 0 };
     let _ = rustix::event::poll(&mut [PollFd::new(guardian, PollFlags::IN)], Some(&most));
 }
@@ -175,7 +175,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// The command under what is held, from its start to its end. A leader has a term.
+    /// Runs the command under the lease, from its start to its end. Only a leader passes a `term`.
     pub(crate) async fn run(&self, held: &dyn AnyLease, term: Option<u64>) -> Outcome {
         match self.start(held, term) {
             Ok(place) => self.attend(held, place).await,
@@ -187,7 +187,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Releases what was held since `began`, and adds to the ending what there is to say of it.
+    /// Awaits the release. It adds the fences, the time since `began`, and any problem of the release to the ending.
     pub(crate) async fn released(
         &self,
         release: impl Future<Output = Result<Release, Error>>,
@@ -197,7 +197,7 @@ impl Supervisor<'_> {
     ) -> Ending {
         let lasted = BootClock.now().since(began);
         let ending = match release.await {
-            // On stores that tell of no loss, the release is the first to know.
+            // On stores that send no message about a loss, the release can be the first to notice one.
             Ok(Release::HeldByOther) if ending.exit_code != exit::LOST => ending
                 .adding("the release found the lock with another client, so both may have worked at the same time"),
             Ok(_) => ending,
@@ -224,13 +224,13 @@ impl Supervisor<'_> {
     }
 
     fn tell(&self, order: &Order) {
-        // A guardian that is gone is heard of on the line.
+        // If the guardian is gone, the next read finds the line closed.
         let _ = self.line.send(order, &[]);
     }
 
-    /// It must act now, and somebody may have stopped it.
+    /// Sends CONT to the guardian. It must act now, and a signal may have stopped it.
     fn wake_guardian(&self) {
-        // A guardian that is gone is heard of on the line.
+        // If the guardian is gone, the next read finds the line closed.
         let _ = rustix::process::pidfd_send_signal(self.guardian, Signal::CONT);
     }
 
@@ -242,7 +242,7 @@ impl Supervisor<'_> {
         loop {
             tokio::select! {
                 biased;
-                // First, so that a key which ended the command is known before its end is.
+                // Signals come first, so that this process sees a key's signal before the report that the command died of it.
                 caught = self.signals.next() => {
                     if caught.number == Signal::CONT.as_raw() {
                         self.lend_terminal(place);
@@ -275,7 +275,7 @@ impl Supervisor<'_> {
                         let held_too_long = told.is_some() && told == held.hold_until();
                         let outcome = self.ended(&ended, by_interrupt_key, held_too_long, lost);
                         let by_quit_key = by_key && ended.signal == Some(Signal::QUIT.as_raw());
-                        // Some shells do not pass on that the terminal has closed. Then only the command is told.
+                        // Some shells do not forward the HUP of a closed terminal. Then only the command gets that signal.
                         let has_closed = || self.terminal.is_some() && Terminal::of_this_session().is_none();
                         let by_hang_up = ended.signal == Some(Signal::HUP.as_raw()) && has_closed();
                         let asked_by = |signals| outcome.by_our_signal || by_quit_key || by_hang_up || asked_to_end(signals, ended.signal);
@@ -307,8 +307,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// When to look whether the lease was extended: often enough that the guardian hears of each renewal long
-    /// before it would ask the command to end.
+    /// Sleeps until the next check for a renewal. The checks are frequent, so that the guardian gets each new deadline long before it would
+    /// send TERM to the command.
     async fn next_look(&self, told: Option<Moment>) {
         let left = told.map_or(Duration::MAX, |told| told.since(BootClock.now()));
         let often = self.job.taking.ttl.get().min(left.max(Ttl::MIN)) / 12;
@@ -370,7 +370,7 @@ impl Supervisor<'_> {
         Outcome { runs_on: !ended.unkillable.is_empty(), ..outcome }
     }
 
-    /// The command fell to this process, which must not let the lock go while it runs.
+    /// This process has inherited the command from the dead guardian. It must kill the command before it releases the lock.
     async fn guardian_died(&self, place: RunsIn) -> Outcome {
         let give_up = BootClock.now().after(KILLING_LASTS);
         let left = loop {
@@ -390,8 +390,8 @@ impl Supervisor<'_> {
         End::Broken.told(Ending::internal(format!("somebody killed the guardian process; {command}")))
     }
 
-    /// The command was stopped from the terminal or for reaching for it: this process stops as well, so that the shell notices.
-    /// The guardian's deadline goes on.
+    /// Stops this process too, if the stop key or a use of the terminal has stopped the command. So the shell notices the stop.
+    /// The guardian still ends the command before the deadline.
     fn stop_as_well(&self, signal: i32, place: RunsIn, came: &mut Vec<Caught>) {
         let by_terminal = [Signal::TSTP, Signal::TTIN, Signal::TTOU].map(Signal::as_raw);
         if !by_terminal.contains(&signal) {
@@ -420,7 +420,7 @@ impl Supervisor<'_> {
         self.tell(&Order::Signal(Signal::CONT.as_raw()));
     }
 
-    /// Answers whether this job had it to lend.
+    /// Lends the terminal to the command's own group. Returns `false` if the command has no such group, or this job lacks the terminal.
     fn lend_terminal(&self, place: RunsIn) -> bool {
         let (Some(terminal), RunsIn::Own(Some(group))) = (&self.terminal, place) else { return false };
         let is_ours = terminal.is_ours();
@@ -430,7 +430,7 @@ impl Supervisor<'_> {
         is_ours
     }
 
-    /// Answers whether the command's own group had it.
+    /// Takes the terminal back. Returns whether the command's own group had the terminal.
     fn take_terminal_back(&self, place: RunsIn) -> bool {
         matches!((&self.terminal, place), (Some(terminal), RunsIn::Own(Some(group))) if terminal.take_back(group))
     }
@@ -444,7 +444,7 @@ type Loss = (LockName, LossReason);
 enum RunsIn {
     /// In a process group of its own, known once it runs.
     Own(Option<Pid>),
-    /// In the process group of this job: what the terminal sends to this process, it sends to the command.
+    /// In the process group of this job. The terminal sends its signals to both this process and the command.
     InThisJob,
 }
 
@@ -455,8 +455,8 @@ impl End {
     }
 }
 
-/// Continues a stopped job that nobody else could continue, and answers whether it is one. The kernel would have ignored the stop
-/// key, but takes the guardian for a shell.
+/// Continues this job after the stop key if no shell could continue it, and returns whether it did.
+/// The kernel normally ignores the stop key for such a job, but it takes the guardian for a shell.
 fn undo_stop_key(signal: i32, place: RunsIn) -> bool {
     place == RunsIn::InThisJob
         && signal == Signal::TSTP.as_raw()
@@ -464,14 +464,14 @@ fn undo_stop_key(signal: i32, place: RunsIn) -> bool {
         && rustix::process::kill_current_process_group(Signal::CONT).is_ok()
 }
 
-/// Whether signals that came asked for the end of more than the command: those that always mean it, or another
-/// that the command died of.
+/// Whether a signal in `came` asks this process to end too. INT, QUIT and TERM always do.
+/// Another signal does only if the command died of it.
 fn asked_to_end(came: &[Caught], died_of: Option<i32>) -> bool {
     let ends = [Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw);
     came.iter().any(|caught| ends.contains(&caught.number) || died_of == Some(caught.number))
 }
 
-/// What there is to say of processes that would not die.
+/// The message about processes that did not die, if there are any.
 fn running_on(processes: &[i32]) -> Option<String> {
     let which = || format!("fencepost could not end these processes, which continue without the lock: {processes:?}");
     (!processes.is_empty()).then(which)

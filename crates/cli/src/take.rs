@@ -1,4 +1,4 @@
-//! Opening the store and taking what was named, within one waiting time for both.
+//! Opens the store and acquires the locks, within one waiting time for both.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
     held::AnyLease,
 };
 
-/// Sets the flags of [`Taking`] on a request, with what is left of the waiting time. The library's requests have no common type.
+/// Applies the flags of [`Taking`] and the remaining waiting time to a request. The library's requests have no common type.
 macro_rules! on_terms {
     ($request:expr, $taking:expr, $waiting_time:expr) => {{
         let taking: &crate::arguments::Taking = $taking;
@@ -31,9 +31,9 @@ macro_rules! on_terms {
 }
 pub(crate) use on_terms;
 
-/// How long past the waiting time the library's own answer is awaited, which names the holder.
+/// How long after the waiting time this process still awaits the library's answer, which names the holder.
 const ANSWER_WITHIN: Duration = Duration::from_millis(100);
-/// How long past the waiting time what is left in the store may be given back.
+/// How long after the waiting time this process may take to remove its records from the store.
 const PART_WITHIN: Duration = Duration::from_millis(300);
 
 /// The waiting time, from its beginning.
@@ -41,7 +41,7 @@ const PART_WITHIN: Duration = Duration::from_millis(300);
 pub(crate) struct WaitingTime {
     began: Moment,
     limit: Option<Duration>,
-    /// How many answers of the store may still be missing at its end.
+    /// How many answers of the store may still be missing when the waiting time ends.
     answers: u32,
 }
 
@@ -56,12 +56,12 @@ impl WaitingTime {
         BootClock.now().since(self.began)
     }
 
-    /// The answer of what has to be done before the command starts.
+    /// Awaits `work`, a step before the start of the command, within the waiting time.
     ///
     /// # Errors
     /// Those of `work`; [`ErrorKind::Unavailable`] when the store has not answered at the end of the waiting time.
     pub(crate) async fn bound<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        // "Try once" bounds the tries, not the one try's time: that is the store's own limit for one call.
+        // "Try once" limits the number of tries, not the time of the try. The store has its own time limit for one call.
         let Some(limit) = self.limit.filter(|limit| !limit.is_zero()) else { return work.await };
         tokio::select! {
             biased;
@@ -73,7 +73,7 @@ impl WaitingTime {
         }
     }
 
-    /// Lets `giving_back` finish, unless the waiting time ends that as well: what is left then comes free after its TTL.
+    /// Awaits `giving_back`. With a waiting time, it gives up shortly after that time; the remaining records then end with their TTL.
     pub(crate) async fn part<T>(&self, giving_back: impl Future<Output = T>) -> Option<T> {
         let Some(limit) = self.limit else { return Some(giving_back.await) };
         let end = self.began.after(limit).max(BootClock.now());
@@ -84,18 +84,18 @@ impl WaitingTime {
         }
     }
 
-    /// What is left for the acquire. Opening may have used it up: then it tries once.
+    /// The time that remains for the acquire. If opening the store has used it up, the acquire tries once.
     pub(crate) fn left(&self) -> Wait {
         self.limit.map_or(Wait::Forever, |limit| limit.saturating_sub(self.spent()).into())
     }
 }
 
-/// Opens the store. `fenced` insists on fences. Without it the command serves every purpose, and tells the fence wherever the
-/// store issues one. What the locks protect outlives this process: the guardian ends it and releases the locks.
+/// Opens the store. With `fenced`, the store must issue fences. Otherwise any store will do, and the command gets a fence if there is one.
+/// The locks allow no takeover, since the command can outlive this process: the guardian ends the command and releases the locks.
 ///
 /// # Errors
 /// The store's own; [`ErrorKind::Unavailable`] when the waiting time is over first;
-/// [`ErrorKind::Unsupported`] when fences are insisted on and there are none.
+/// [`ErrorKind::Unsupported`] if `fenced` is set and the store issues no fences.
 pub(crate) async fn open(
     global: &Global,
     fenced: bool,
@@ -110,8 +110,8 @@ pub(crate) async fn open(
     Ok(locks.for_efficiency().without_takeover())
 }
 
-/// The answer of `call`, which is made again while that can help, the last time at `until`: a server restarts, or has no
-/// connection free.
+/// Returns the result of `call`. It repeats the call while a retry can help, the last time at `until`.
+/// A retry helps, for example, if the server restarts or has no free connection.
 pub(crate) async fn insist<T>(until: Moment, call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
     loop {
@@ -174,7 +174,7 @@ pub(crate) async fn warned<L>(
         tokio::select! {
             biased;
             attempt = &mut acquiring => attempt,
-            // Beside it, so that it takes nothing from the waiting time.
+            // The check runs beside the acquire, so that it uses none of the waiting time.
             () = warn_of_ourselves(global, locks, names, mode) => acquiring.await,
         }
     };
@@ -210,18 +210,18 @@ async fn warn_of_ourselves(global: &Global, locks: &Locks<Efficiency>, names: &[
     }
 }
 
-/// Opens the store to look, or to use a grant that somebody else took.
+/// Opens the store to list locks, or to use a grant that another process took.
 pub(crate) async fn browse(global: &Global) -> Result<Locks, Ending> {
     browse_until(global, BootClock.now()).await
 }
 
-/// The same, and asks again until then.
+/// Like `browse`, but tries again until `until` while the store is out of reach.
 pub(crate) async fn browse_until(global: &Global, until: Moment) -> Result<Locks, Ending> {
     let url = url(global)?;
     Ok(insist(until, async || builder(global, &url).open().await).await?)
 }
 
-/// Opens the store for a service: with metrics, and also a store that starts a little later, or one in the memory of this process.
+/// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later, and does not warn of `memory:`.
 #[cfg(feature = "serve")]
 pub(crate) async fn open_for_others(global: &Global) -> Result<Locks, Ending> {
     let url = global.store().map_err(Ending::usage)?;
@@ -240,7 +240,7 @@ pub(crate) async fn open_for_others(global: &Global) -> Result<Locks, Ending> {
     Ok(insist(until, open).await?)
 }
 
-/// The store's URL, with a word for who locks nobody out.
+/// The store's URL. It warns of the memory store, which excludes no other process.
 fn url(global: &Global) -> Result<String, Ending> {
     let url = global.store().map_err(Ending::usage)?;
     if url.starts_with("memory:") && !global.quiet {

@@ -1,4 +1,4 @@
-//! Lending the terminal to the command's process group and taking it back, where nobody else of this job needs it.
+//! Lends the terminal to the command's process group and takes it back, if no other process of this job needs the terminal.
 //!
 //! # Design
 //!
@@ -26,8 +26,8 @@ impl Terminal {
         rustix::fs::open("/dev/tty", flags, Mode::empty()).ok().map(Self)
     }
 
-    /// The process group of this job, when others are in it: those of a pipeline, or a script. The terminal belongs to one group,
-    /// so that the command must be in theirs, or they are stopped as soon as they read the terminal or set its modes.
+    /// The process group of this job, if it has other processes, such as those of a pipeline or a script. The command must join that group.
+    /// The terminal belongs to one group, and stops the processes of other groups when they read it or set its modes.
     pub(crate) fn shared_by(&self) -> Option<Pid> {
         let (this, group) = (rustix::process::getpid(), rustix::process::getpgrp());
         let alone =
@@ -35,19 +35,18 @@ impl Terminal {
         (!alone).then_some(group)
     }
 
-    /// Whether this process's job has it.
+    /// Whether this process's job has the terminal.
     pub(crate) fn is_ours(&self) -> bool {
         rustix::termios::tcgetpgrp(&self.0).is_ok_and(|group| group == rustix::process::getpgrp())
     }
 
-    /// Gives it to `group`. The signal that punishes a background job for this is blocked in every process that
-    /// calls it.
+    /// Gives the terminal to `group`. Every caller has blocked SIGTTOU, which would stop a background job for this call.
     pub(crate) fn lend(&self, group: Pid) {
-        // It fails when the group is gone already, and then nobody misses the terminal.
+        // The call fails if the group is gone. Then the group does not need the terminal.
         let _ = rustix::termios::tcsetpgrp(&self.0, group);
     }
 
-    /// Takes it back from `group`; answers whether that had it.
+    /// Takes the terminal back from `group`. Returns whether `group` had the terminal.
     pub(crate) fn take_back(&self, group: Pid) -> bool {
         rustix::termios::tcgetpgrp(&self.0).is_ok_and(|holder| holder == group)
             && rustix::termios::tcsetpgrp(&self.0, rustix::process::getpgrp()).is_ok()

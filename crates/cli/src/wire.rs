@@ -1,4 +1,4 @@
-//! The line between this command and the process it forked: whole messages, with the descriptors that go along.
+//! The line between this process and the process that it forked: a socket for whole messages and their descriptors.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -23,10 +23,10 @@ const LONGEST: usize = 32 * 1024;
 /// The most descriptors that the kernel takes along with one message (unix(7), `SCM_MAX_FD`).
 const MAX_DESCRIPTORS: usize = 253;
 
-/// What the command tells the guardian.
+/// A message from the supervisor to the guardian.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// What the command needs is held: start it. The locks' descriptors come along where there are any.
+    /// The supervisor holds the locks: start the command. The message carries the locks' descriptors, if there are any.
     Start(Start),
     /// The lease was extended: its end in nanoseconds of the boot clock.
     Deadline(u64),
@@ -61,7 +61,7 @@ pub(crate) struct Start {
 pub(crate) struct Told {
     /// The owner value for each lock, in the order of their names.
     pub(crate) owners: Vec<String>,
-    /// The fence for each lock; none where the store issues none, or nobody has written yet.
+    /// The fence for each lock. It is empty if the store issues no fences, or for a reader of a lock that has had no writer yet.
     pub(crate) fences: Vec<u64>,
     /// The slots of permits.
     pub(crate) slots: Vec<u32>,
@@ -69,7 +69,7 @@ pub(crate) struct Told {
     pub(crate) term: Option<u64>,
 }
 
-/// What the guardian tells the command.
+/// A message from the guardian to the supervisor.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Report {
     /// The command runs, under this number.
@@ -82,7 +82,7 @@ pub(crate) enum Report {
     Stopped(i32),
     /// It has ended, and processes that it has started still run.
     Lingering,
-    /// Nothing of it runs any more, but for what is listed.
+    /// All processes of the command have ended, except those in `unkillable`.
     Ended(Ended),
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct Ended {
     pub(crate) signal: Option<i32>,
     /// Whether the guardian ended it because the lease was lost or about to be.
     pub(crate) for_the_lease: bool,
-    /// Whether all of it had ended before the lease's deadline.
+    /// Whether all processes of the command had ended before the lease's deadline.
     pub(crate) in_time: bool,
     /// How many processes the command had left behind that had to be ended.
     pub(crate) left_behind: usize,
@@ -103,12 +103,12 @@ pub(crate) struct Ended {
     pub(crate) unkillable: Vec<i32>,
 }
 
-/// What the keeper tells the command that started it.
+/// A message from the keeper to the process that started it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Kept {
-    /// The lock is held and kept.
+    /// The keeper holds the lock and renews its lease.
     Granted(Told),
-    /// It is not, and this is how the command ends.
+    /// The keeper failed. `fencepost acquire` reports this ending.
     Failed(crate::exit::Ending),
 }
 
@@ -130,9 +130,9 @@ impl Line {
         Readable::new(self.0).map(Line)
     }
 
-    /// Says nothing more; the other side sees the end of the line and can still speak.
+    /// Closes the sending half. The other side sees the end of the line, and can still send.
     pub(crate) fn hang_up(&self) {
-        // It fails when the other side is gone, who needs no telling.
+        // The call fails only if the other side is gone already.
         let _ = rustix::net::shutdown(&self.0, rustix::net::Shutdown::Write);
     }
 
@@ -165,7 +165,7 @@ impl<D: AsFd> Line<D> {
         if !descriptors.is_empty() && !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
             return Err(io::Error::other(format!("more than {MAX_DESCRIPTORS} descriptors for one message")));
         }
-        // A dead other side is seen as the end of the line, not as a signal that kills us.
+        // `NOSIGNAL`: if the other side is dead, the call must fail instead of killing this process with SIGPIPE.
         rustix::net::sendmsg(&self.0, &[IoSlice::new(&text)], &mut control, SendFlags::NOSIGNAL)?;
         Ok(())
     }
@@ -184,7 +184,7 @@ fn receive<T: DeserializeOwned>(line: BorrowedFd<'_>) -> io::Result<Option<(T, V
     let flags = RecvFlags::CMSG_CLOEXEC;
     let mut receive = || rustix::net::recvmsg(line, &mut [IoSliceMut::new(&mut text)], &mut control, flags);
     let received = match receive() {
-        // The other side is gone and had not read all of ours. The kernel says so once, ahead of its last words.
+        // The other side ended without reading all our messages. The kernel reports that once, before the messages that remain.
         Err(Errno::CONNRESET) => receive(),
         received => received,
     }?;

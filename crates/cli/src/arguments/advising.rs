@@ -1,19 +1,19 @@
-//! The flags of `advise`: one for each question of the tree, so that the tree alone says what can be asked.
+//! The flags of `advise`: one for each question of the tree, so that only the tree defines the questions.
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, builder::PossibleValue};
 use fencepost::patterns::choosing::{Question, TREE};
 
-/// What was said on the command line, as question and choice.
+/// The answers on the command line, each as question and choice.
 #[derive(Debug)]
 pub(crate) struct Advise(Vec<(&'static str, String)>);
 
 impl Advise {
-    /// What was said to a question.
+    /// The user's answer to a question.
     pub(crate) fn said(&self, to: &Question) -> Option<&str> {
         self.0.iter().find(|(question, _)| *question == to.word).map(|(_, choice)| choice.as_str())
     }
 
-    /// The questions that something was said to.
+    /// The questions that the user has answered.
     pub(crate) fn questions(&self) -> impl Iterator<Item = &'static str> {
         self.0.iter().map(|(question, _)| *question)
     }

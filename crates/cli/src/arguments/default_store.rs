@@ -11,15 +11,15 @@ use fencepost_core::invisible;
 use super::Global;
 
 impl Global {
-    /// The store's URL, if one was said.
+    /// The store's URL, if the user gave one.
     pub(crate) fn stated_store(&self) -> Option<&str> {
         self.store.as_deref()
     }
 
-    /// The store's URL: as said, or a directory in the user's state directory.
+    /// The store's URL: the one that the user gave, or else a directory in the user's state directory.
     pub(crate) fn store(&self) -> Result<String, String> {
         match &self.store {
-            // Most often a variable that somebody thought was set. The default would exclude nobody elsewhere.
+            // The usual cause is an unset shell variable. The default store would exclude no client on another host.
             Some(url) if url.is_empty() => {
                 return Err(
                     "the store URL is empty; set --store or FENCEPOST_STORE to a URL, or remove both to use the \
@@ -48,7 +48,7 @@ impl Global {
         })
     }
 
-    /// Why a lock may be held although nobody holds it in this store: the user may mean another one.
+    /// A hint for the message that a lock is free, if the user may have meant another store.
     pub(crate) fn doubt(&self) -> Option<String> {
         let url = StoreUrl::parse(&self.store().ok()?).ok().filter(|url| url.scheme() == "file")?;
         let directory = Path::new(url.path());
@@ -66,7 +66,7 @@ fn default_store(state: Option<PathBuf>, home: Option<PathBuf>) -> Option<String
         &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
     let state = state.filter(|state| state.is_absolute());
     let state = state.or_else(|| Some(home.filter(|home| home.is_absolute())?.join(".local/state")))?;
-    // With single slashes: a user without a home has `/`, and two slashes at the beginning of a URL's path name a host.
+    // Remove double slashes. The home directory can be `/`, and a URL's path that begins with `//` names a host.
     let directory: PathBuf = state.join("fencepost").components().collect();
     Some(format!("file:{}", percent_encoding::percent_encode(directory.as_os_str().as_bytes(), KEPT)))
 }

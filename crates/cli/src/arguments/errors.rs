@@ -3,17 +3,17 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use fencepost::lock::Owner;
 
-/// Whether JSON was asked for, in a command line that cannot be understood.
+/// Whether the command line has `--json`. This also works for a command line that clap rejects.
 pub(crate) fn asks_for_json() -> bool {
     std::env::args_os().skip(1).take_while(|argument| argument != "--").any(|argument| argument == "--json")
 }
 
-/// Why a command line is not carried out.
+/// Why the program runs no verb for a command line.
 #[derive(Debug)]
 pub(crate) enum NotRun {
-    /// Help or the version was asked for.
+    /// The user asked for help or the version.
     Told(String),
-    /// It is wrong.
+    /// The command line is wrong.
     Wrong(String),
 }
 
@@ -32,7 +32,7 @@ impl NotRun {
                     );
                     return NotRun::Wrong(said);
                 }
-                // The first paragraph says what is wrong, at times over several lines; the rest is usage.
+                // The first paragraph describes the mistake, sometimes on several lines. The rest shows the usage.
                 let said = text.strip_prefix("error: ").unwrap_or(&text);
                 let said: Vec<_> = said.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
                 let similar = text
@@ -40,7 +40,7 @@ impl NotRun {
                     .filter_map(|line| line.trim().strip_prefix("tip: "))
                     .find(|tip| tip.contains("similar"));
                 let similar = similar.map(|tip| format!("; {tip}")).unwrap_or_default();
-                // What follows NAME is a second name, or no argument at all.
+                // If the user forgot `--`, clap reads the command as a second name, or as an unexpected argument.
                 let is_about_it = |line: &&str| line.contains("<COMMAND>") || line.starts_with("unexpected argument");
                 let meant = meant(error);
                 let behind = if is_negative_number(error) {
@@ -58,7 +58,7 @@ impl NotRun {
     }
 }
 
-/// What this program calls the verbs and flags that people know from other ones.
+/// A hint for a user who wrote a verb or flag of another program, or omitted a flag: it names the right one.
 fn meant(error: &clap::Error) -> Option<String> {
     let wrong = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg))?;
     let right = match wrong.to_string().as_str() {
@@ -97,7 +97,7 @@ fn without_secrets(error: &clap::Error) -> String {
     })
 }
 
-/// `FENCEPOST_OWNER` has several, if the command has several locks.
+/// Whether the argument contains an owner value. It can contain several, as `FENCEPOST_OWNER` does for several locks.
 fn has_owner_value(argument: &str) -> bool {
     argument.split(|c: char| !c.is_ascii_hexdigit()).any(|word| word.parse::<Owner>().is_ok())
 }
@@ -108,7 +108,7 @@ fn verb_of(text: &str) -> Option<&str> {
     usage.split(' ').next().filter(|word| word.starts_with(|first: char| first.is_ascii_lowercase()))
 }
 
-/// The verb that was asked for, where this build was made without it.
+/// The verb that the user asked for, if this build does not include it.
 fn left_out(error: &clap::Error) -> Option<&'static str> {
     const OPTIONAL: [&str; 5] = ["bench", "fence-table", "lab", "migrate", "serve"];
     let Some(ContextValue::String(verb)) = error.get(ContextKind::InvalidSubcommand) else { return None };

@@ -1,4 +1,4 @@
-//! The flags of whatever runs a command under something held: `run`, `elect` and `once`; and how a lock is taken.
+//! The flags of `run`, `elect` and `once`, which run a command under a lock, and the flags for acquiring a lock.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -12,11 +12,11 @@ use fencepost::{LockName, Ttl, claim::Mode, semaphore::MAX_PERMITS};
 use super::values::{PRIORITY, Priority, key, label, name, positive_span, priority, retention, span, ttl, word};
 use crate::{exit, guardian::plan::OnLost};
 
-/// The most locks of one `run`: their names fit into one variable of the environment, which takes 128 KiB, and their
-/// descriptors into one message to the guardian, which takes 253.
+/// The most locks of one `run`. Their names must fit into one environment variable (128 KiB).
+/// Their descriptors must fit into one message to the guardian (253).
 const MAX_LOCKS: usize = 250;
 
-// What is to be held, and how.
+// Which locks to hold, and in which mode.
 #[derive(Debug, Args)]
 pub(crate) struct Wanted {
     /// The names of the locks; `fencepost` holds all of them or none. Write -- before a name that begins with a dash
@@ -68,7 +68,7 @@ impl Wanted {
         }
     }
 
-    /// Puts the names into the order in which everything is told of them.
+    /// Sorts the names. All output about the locks has this order.
     pub(super) fn sort(&mut self) {
         self.names.sort();
     }
@@ -92,7 +92,7 @@ impl Wanted {
         None
     }
 
-    /// Why a flag that is given does not go with several names.
+    /// The error message for a flag that works with one lock only, if the user gave it with several names.
     fn about_one(&self, given: bool, flag: &str) -> Option<String> {
         (given && self.names.len() > 1)
             .then(|| format!("{flag} works with one lock only, but the command line names {}", self.names.len()))
@@ -173,7 +173,7 @@ pub(crate) struct Once {
 }
 
 impl Once {
-    /// What the key stands for. No argument has a zero byte in it.
+    /// The fingerprint of the work: `--fingerprint`, or else the command. Zero bytes separate the arguments, which cannot contain one.
     pub(crate) fn payload(&self) -> Vec<u8> {
         match &self.fingerprint {
             Some(stated) => stated.as_bytes().to_vec(),
@@ -186,7 +186,7 @@ impl Once {
     }
 }
 
-// How a command is run, whatever is held.
+// How to run the command, under any kind of lock.
 #[derive(Debug, Args)]
 pub(crate) struct Guarded {
     /// Fail if the store issues no fences
@@ -209,7 +209,7 @@ pub(crate) struct Guarded {
 }
 
 impl Guarded {
-    /// The grace asked for, or the default for this TTL.
+    /// The value of `--grace`, or the default for this TTL.
     pub(crate) fn grace(&self, taking: &Taking) -> Duration {
         let lasting = taking.max_hold.map_or(taking.ttl.get(), |most| most.min(taking.ttl.get()));
         self.grace.unwrap_or((lasting / 6).min(Duration::from_secs(10)))
@@ -230,7 +230,7 @@ impl Guarded {
     }
 }
 
-// How a lock is taken.
+// How to acquire a lock.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Taking {
     /// How long the lock stays held if this process dies, on stores with a TTL; 10ms to 365d
@@ -247,7 +247,7 @@ pub(crate) struct Taking {
     pub(crate) labels: Vec<(String, String)>,
 }
 
-/// The most bytes of all labels together: a store keeps them in the lock's record, along with the rest of it.
+/// The most bytes of all labels together. A store keeps the labels in the lock's record.
 const LABELS: usize = 1024;
 
 impl Taking {

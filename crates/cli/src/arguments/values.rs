@@ -1,4 +1,4 @@
-//! What stands behind a flag, from text to type.
+//! Parses the values of flags and arguments.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub(super) fn name(text: &str) -> Result<LockName, String> {
     LockName::new(unmarked(text)).map_err(|error| error.to_string())
 }
 
-/// The most bytes of a key: the lock `once/KEY` has a name as well.
+/// The most bytes of a key. `once/KEY` must fit into the limit for a lock's name.
 const KEY: usize = 507;
 
 pub(super) fn key(text: &str) -> Result<LockName, String> {
@@ -83,9 +83,9 @@ pub(super) const PRIORITY: &str = "priority";
 /// A candidate's place among the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// It never leads.
+    /// The candidate never leads.
     Never,
-    /// The highest leads next.
+    /// The candidate with the highest number leads next.
     Of(i32),
 }
 

@@ -1,10 +1,10 @@
-//! Who hears whether this process leads: people on stderr, systemd, and those who ask over HTTP.
+//! Reports whether this process leads: on stderr, to systemd, and over HTTP.
 //!
 //! # Design
 //!
-//! **For systemd, a candidate is ready.** Only one host leads, so the service would never start on the others if it were ready only as
-//! the leader. The status line says who is what. The command keeps `NOTIFY_SOCKET`, so that it can send its own messages.
-//! Rejected: being ready once the command runs.
+//! **For systemd, a candidate is ready.** Only one host leads. If only the leader were ready, the service would never finish starting on
+//! the other hosts. The status line says whether this process leads. The command keeps `NOTIFY_SOCKET`, so that it can send its own
+//! messages. Rejected: being ready once the command runs.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ impl<'a> Report<'a> {
     }
 }
 
-/// What `systemctl status` shows. Nobody misses one, since another follows.
+/// Sets the line that `systemctl status` shows. It ignores a failure, since the next status replaces this one.
 fn tell_status(line: &str) {
     let _ = systemd::tell(&format!("STATUS={}", display::harmless(line)));
 }

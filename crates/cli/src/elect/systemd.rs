@@ -16,7 +16,7 @@ use std::{
     },
 };
 
-/// Sends `message` if systemd wants to know; else does nothing.
+/// Sends `message` if systemd has set `NOTIFY_SOCKET`.
 pub(super) fn tell(message: &str) -> io::Result<()> {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match socket.as_bytes() {

@@ -1,16 +1,16 @@
-//! When the guardian does what to the command: a pure state machine, with times in and steps out.
+//! Decides when the guardian sends which signal to the command: a pure state machine, with times in and steps out.
 
 use std::time::Duration;
 
 use fencepost::clock::Moment;
 
-/// How long is tried to kill what does not die.
+/// How long the guardian tries to kill processes that do not die.
 pub(crate) const KILLING_LASTS: Duration = Duration::from_secs(5);
-/// How often it looks for what is left meanwhile.
+/// How often the guardian repeats the KILL during that time.
 const KILL_AGAIN_AFTER: Duration = Duration::from_millis(5);
-/// The most that the command gets between TERM and KILL when this program itself was killed.
+/// The longest time between TERM and KILL after the supervisor was killed.
 const ORPHAN_GRACE: Duration = Duration::from_secs(2);
-/// The most time before the deadline that is set aside for the killing itself.
+/// The guardian starts to kill at most this long before the deadline, since killing takes time.
 const KILL_AHEAD: Duration = Duration::from_millis(250);
 
 /// What `fencepost` does to the command when the lease is lost, or about to end.
@@ -24,14 +24,14 @@ pub(crate) enum OnLost {
     Ignore,
 }
 
-/// What is to be done now.
+/// What the guardian must do now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Ask the whole tree to end.
     Term,
-    /// Kill whatever is there.
+    /// Kill the whole tree.
     Kill,
-    /// Report what would not die.
+    /// Report the processes that did not die.
     GiveUp,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Step {
 enum Phase {
     /// The command runs.
     Running,
-    /// It ended by itself; what it left behind may finish.
+    /// The command ended by itself. The processes that it left behind may finish.
     Lingering { until: Moment },
     /// TERM was sent.
     Ending { kill_at: Moment },
@@ -79,7 +79,7 @@ impl Plan {
         self.deadline = Some(deadline);
     }
 
-    /// The lease is lost for certain. Answers what is to be done at once.
+    /// The lease is lost for certain. Returns the step that is due at once.
     pub(crate) fn lost(&mut self, now: Moment) -> Option<Step> {
         if self.on_lost == OnLost::Ignore {
             return None;
@@ -88,17 +88,17 @@ impl Plan {
         self.end(now, self.grace)
     }
 
-    /// The process that renews the lease is gone. Answers what is to be done at once.
+    /// The process that renews the lease is gone. Returns the step that is due at once.
     pub(crate) fn orphaned(&mut self, now: Moment) -> Option<Step> {
         if self.on_lost == OnLost::Ignore {
-            self.on_lost = OnLost::Term; // running on was wished for, running unwatched was not
+            self.on_lost = OnLost::Term; // `ignore` covers a loss, not the supervisor's death
         }
-        // If the lock is free already, the next holder is on its way.
+        // If the lock is free already, another client can get it at once. Then the command gets no grace.
         let grace = if self.ends_with_supervisor { Duration::ZERO } else { self.grace.min(ORPHAN_GRACE) };
         self.end(now, grace)
     }
 
-    /// The command itself ended, and something of it still runs. Answers whether that is news.
+    /// The command has ended, but some of its processes still run. Returns whether this changes the phase.
     pub(crate) fn left_behind(&mut self, now: Moment) -> bool {
         let was_running = self.phase == Phase::Running;
         if was_running {
@@ -107,7 +107,7 @@ impl Plan {
         was_running
     }
 
-    /// Whether the command was ended for the sake of the lease.
+    /// Whether the guardian ended the command because the lease was lost or about to end.
     pub(crate) fn is_for_the_lease(&self) -> bool {
         self.for_the_lease
     }
@@ -128,7 +128,7 @@ impl Plan {
         [own, self.kill_by()].into_iter().flatten().min()
     }
 
-    /// What is to be done now, and notes that it was.
+    /// Returns the step that is due now, and records it as done.
     pub(crate) fn due(&mut self, now: Moment) -> Option<Step> {
         let passed = |at: Option<Moment>| at.is_some_and(|at| now >= at);
         if let Phase::Killing { next, give_up_at } = self.phase {
@@ -158,7 +158,7 @@ impl Plan {
         }
     }
 
-    /// Begins the end: KILL follows after `grace`. An end that has begun can only come sooner.
+    /// Starts to end the command: KILL follows after `grace`. A later call can only move the KILL to an earlier time.
     fn end(&mut self, now: Moment, grace: Duration) -> Option<Step> {
         if let Phase::Ending { kill_at } = &mut self.phase {
             *kill_at = now.after(grace).min(*kill_at);

@@ -1,4 +1,4 @@
-//! Gives back what a killed `fencepost` still holds in the store.
+//! Releases the locks that a killed `fencepost` still holds in the store.
 
 use fencepost::{
     claim::{Holding, Want},
@@ -9,7 +9,7 @@ use fencepost::{
 use super::Job;
 use crate::{exit::Ending, take, wire::Told};
 
-/// Releases the locks of `told`. Nobody is left who could be told of an error.
+/// Releases the locks of `told`. It ignores errors, since the supervisor that would report them is dead.
 pub(super) fn for_the_dead(job: &Job<'_>, told: &Told) {
     let until = BootClock.now().after(RELEASE_TIMEOUT);
     crate::block_on(async {
@@ -22,7 +22,7 @@ pub(super) fn for_the_dead(job: &Job<'_>, told: &Told) {
     });
 }
 
-/// One for each owner value. Several locks that the store granted in one step have the same.
+/// A holding for each owner value. Locks that the store granted in one step share their owner value.
 fn holdings(job: &Job<'_>, told: &Told) -> Vec<Holding> {
     let mut holdings: Vec<(Owner, Vec<Want>)> = Vec::new();
     for (name, owner) in job.names.iter().zip(&told.owners) {

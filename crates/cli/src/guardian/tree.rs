@@ -1,8 +1,8 @@
-//! Everything that descends from this process, and how it is ended.
+//! Finds and signals all descendants of this process.
 //!
-//! This process is a *subreaper*: what loses its parent becomes its child instead of init's, whatever session or
-//! process group it moved to. So the tree below it is all that the command ever started, except what it had
-//! somebody else start (a service manager, `at`, a container engine).
+//! This process is a *subreaper*: an orphan becomes its child instead of init's, in whichever session or process group the orphan is. So
+//! the tree below this process has all processes that the command started. It lacks only those that another program started for the command
+//! (a service manager, `at`, a container engine).
 
 use std::{
     collections::{HashMap, HashSet},
@@ -15,7 +15,7 @@ use rustix::{
     process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus},
 };
 
-/// Makes this process the one that orphans below it fall to.
+/// Makes this process the parent of all orphans below it.
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
 }
@@ -44,9 +44,9 @@ pub(crate) fn next_change() -> Change {
     }
 }
 
-/// Sends `signal` to every descendant whose process group is `meant`. Answers how many it was meant for.
+/// Sends `signal` to every descendant whose process group `meant` accepts. Returns the number of these descendants.
 ///
-/// Processes that are born meanwhile may be missed: for a kill, call it until [`Change::NoneLeft`].
+/// It can miss processes that start during the call. To kill all, call it until [`Change::NoneLeft`].
 pub(crate) fn signal_all(signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
     let mut reached = 0;
     walk(|parent, child| {
@@ -58,7 +58,7 @@ pub(crate) fn signal_all(signal: Signal, meant: impl Fn(Option<Pid>) -> bool) ->
     reached
 }
 
-/// For [`signal_all`]: whatever group it is in.
+/// For [`signal_all`]: accepts every process group.
 pub(crate) fn any_group(_group: Option<Pid>) -> bool {
     true
 }
@@ -98,7 +98,7 @@ fn walk(mut visit: impl FnMut(Pid, Pid)) {
     }
 }
 
-/// Who is whose child.
+/// The children of each process.
 enum Families {
     /// As the kernel lists it for each process.
     Listed,
@@ -130,8 +130,8 @@ impl Families {
     }
 }
 
-/// Signals `child` only while it is the process that was seen below `parent`: its number may have passed on to a
-/// stranger since.
+/// Signals `child` only if it is still the process that the walk found below `parent`.
+/// An unrelated process may have got its number since.
 fn signal_one(parent: Pid, child: Pid, signal: Signal) -> Result<(), Errno> {
     let descriptor = rustix::process::pidfd_open(child, PidfdFlags::empty())?;
     let (this, above) = (rustix::process::getpid(), || stat(child).and_then(|stat| stat.parent));

@@ -72,7 +72,7 @@ pub(super) fn check(global: &Global, verb: &Check) -> Result<Ending, Ending> {
 }
 
 impl Source {
-    /// The history; broken lines are told, and refused unless the rest of it is wanted.
+    /// Reads the history. It prints the first broken lines, and fails if there are any, unless the user gave `--rest`.
     pub(super) fn read(&self) -> Result<History, Ending> {
         let Reading { history, broken, foreign } = fencepost_history::read(BufReader::new(opened(&self.file)?));
         let file = self.file.display();
@@ -113,7 +113,7 @@ fn described(findings: &Findings, verdict: Verdict) -> String {
     for finding in &findings.list {
         let lines: Vec<_> = finding.lines.iter().map(u32::to_string).collect();
         let lines = format!("line{} {}", if lines.len() == 1 { "" } else { "s" }, lines.join(" and "));
-        // Names in a history may be anybody's.
+        // A history can contain any characters in its names.
         text.push_str(&format!("{lines}: {}\n", display::harmless(&finding.said)));
     }
     let measures = &findings.measures;

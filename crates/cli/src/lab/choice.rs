@@ -1,4 +1,4 @@
-//! Which scenarios, on which stores: from words to what they name.
+//! Selects the scenarios and stores that the command line names.
 
 use fencepost_lab::{SUBJECTS, Scenario, Subject, scenarios};
 
@@ -7,7 +7,7 @@ use crate::{
     exit::{Ending, say},
 };
 
-/// The scenarios of these names, each once; all without any.
+/// The scenarios with these names, each once. Without names, all scenarios.
 pub(super) fn scenarios(names: &[String]) -> Result<Vec<&'static dyn Scenario>, Ending> {
     if names.is_empty() {
         return Ok(scenarios::ALL.to_vec());

@@ -1,4 +1,4 @@
-//! `lab list`: the scenarios, and what is expected.
+//! `lab list`: the scenarios and their expected verdicts.
 
 use fencepost_lab::{Expected, Scenario, Subject, Verdict, scenarios};
 use serde::Serialize;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::choice;
 use crate::{arguments::Global, exit::Ending, listing};
 
-/// A scenario for programs.
+/// A scenario as the JSON output shows it.
 #[derive(Serialize)]
 struct Listed {
     scenario: &'static str,
@@ -17,7 +17,7 @@ struct Listed {
     stores: Vec<On>,
 }
 
-/// What is expected of it on a store.
+/// The expected verdict of a scenario on one store.
 #[derive(Serialize)]
 struct On {
     store: String,

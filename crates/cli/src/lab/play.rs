@@ -49,7 +49,7 @@ enum How {
 pub(super) fn play(global: &Global, verb: &Run) -> Result<Ending, Ending> {
     let plan = plan(global, verb)?;
     if let Some(out) = &verb.out {
-        // Minutes of playing are not to be lost for a directory that cannot be written to.
+        // Check the directory first, so that a failed write does not waste minutes of playing.
         report::prepare(out).map_err(Ending::internal)?;
     }
     let bar = crate::bench::bar(global.quiet, plan.cells.len() as u64);
@@ -91,7 +91,7 @@ fn plan(global: &Global, verb: &Run) -> Result<Plan, Ending> {
     Ok(Plan { cells, trials: verb.trials, seed, at_once: verb.at_once.into(), agent, cut_by, faults: Faults::Made })
 }
 
-/// Moves this process into namespaces where they are wanted, before it has threads.
+/// Moves this process into namespaces if a scenario needs them. Call it before the process has threads.
 fn cut_by(verb: &Run, cells: &[(&'static dyn Scenario, Subject)]) -> CutBy {
     let wish = match verb.cut_by {
         None => Wish::Either,
@@ -109,7 +109,7 @@ fn cut_by(verb: &Run, cells: &[(&'static dyn Scenario, Subject)]) -> CutBy {
     chosen
 }
 
-/// Writes the report where it was asked for; else what was not as expected, since it may not come again.
+/// Writes the report into `--out`. Without that flag, it saves the unexpected results in a temporary directory, since they may not recur.
 fn kept(done: &[Cell], verb: &Run, seed: u64) -> Result<(), Ending> {
     if let Some(out) = &verb.out {
         report::save(done, out).map_err(Ending::internal)?;
@@ -125,7 +125,7 @@ fn kept(done: &[Cell], verb: &Run, seed: u64) -> Result<(), Ending> {
     Ok(())
 }
 
-/// One line for each cell, and what to do about one that is not as expected.
+/// Prints a line for the cell. For an unexpected verdict, it adds the reason and the command that repeats the trial.
 fn told(cell: &Cell, global: &Global) -> Ending {
     let Some(trial) = cell.most_telling().filter(|_| !global.quiet && !global.json) else { return Ending::done() };
     let name = cell.scenario.about().name;
@@ -141,7 +141,7 @@ fn told(cell: &Cell, global: &Global) -> Ending {
 
 fn ending(done: &[Cell]) -> Ending {
     let count = done.iter().filter(|cell| !cell.as_expected()).count();
-    // A trial among many may be the one that differs.
+    // Look at every trial, since only one of many may have an unexpected verdict.
     let verdicts = done.iter().flat_map(|cell| cell.trials.iter().map(|trial| (trial.verdict, cell.expected.verdict)));
     match worst(verdicts.filter_map(|(verdict, expected)| (verdict != expected).then_some(verdict))) {
         None => Ending::done().saying(format!("{} as expected", cells(done.len()))),

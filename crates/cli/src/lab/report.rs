@@ -1,4 +1,4 @@
-//! `lab report`: pages of what was played, or of somebody's own history.
+//! `lab report`: writes the pages for an earlier `lab run`, or for a user's own history.
 
 use std::{
     fs,
@@ -44,7 +44,7 @@ pub(super) fn report(verb: &Report) -> Result<Ending, Ending> {
     Ok(Ending::done())
 }
 
-/// Where the page of a file goes; that of stdin goes to stdout.
+/// The path of the page for a history file. `None` for stdin, whose page goes to stdout.
 fn beside(file: &Path) -> Option<PathBuf> {
     let mut page = file.as_os_str().to_owned();
     page.push(".html");

@@ -35,7 +35,7 @@ struct Leading<'a> {
     who: Person<'a>,
 }
 
-/// Who leads, and each change, until interrupted or nobody reads.
+/// Prints the leader and each change, until a signal arrives or the reader of stdout is gone.
 pub(crate) fn observe(global: &Global, named: &Named) -> Ending {
     crate::answer_until_signal(global, async {
         let locks = take::browse(global).await?.for_efficiency();

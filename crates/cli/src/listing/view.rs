@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::{display, exit};
 
-/// What goes by one name.
+/// The lock and the group that have the same name.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Lock<'a> {
     /// The name of the lock.

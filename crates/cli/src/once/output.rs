@@ -1,4 +1,4 @@
-//! What the command of `once` prints: this process passes it on, and remembers it for the store.
+//! Copies the output of the command of `once` to stdout, and keeps a copy for the store.
 
 use std::{
     io,
@@ -18,7 +18,7 @@ const CHUNK: usize = 64 * 1024;
 
 pub(super) struct Output<'a> {
     pipe: &'a Readable,
-    /// Up to a little more than the store can keep: enough to know that it cannot.
+    /// At most one byte more than the store can keep. That byte shows that the output is too long.
     kept: Vec<u8>,
     unprinted: mpsc::Sender<Vec<u8>>,
     printing: JoinHandle<Result<(), Ending>>,
@@ -33,7 +33,7 @@ impl<'a> Output<'a> {
     /// Passes on what the command prints, as fast as the reader takes it. Ends only if the pipe fails. Cancel safe.
     pub(super) async fn copy(&mut self) -> io::Error {
         loop {
-            // If this process cannot print, the command goes on all the same. Its result is for those who ask again.
+            // If this process cannot print, the command still continues, since later calls need its result.
             let room = self.unprinted.reserve().await.ok();
             let chunk = match self.pipe.read(|pipe| read(pipe, CHUNK)).await {
                 Ok(chunk) => chunk,
@@ -46,19 +46,19 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// After the command's end, answers its output, and a future that completes when all of it is printed.
+    /// Call it after the command has ended. Returns the output, and a future that completes when all output is printed.
     pub(super) fn finish(self) -> (Vec<u8>, impl Future<Output = Result<(), Ending>> + use<>) {
         let Self { pipe, mut kept, unprinted, printing } = self;
         let rest = rustix::io::ioctl_fionread(pipe).map_err(io::Error::from);
         let rest = rest.and_then(|bytes| read(pipe.as_fd(), bytes as usize)).unwrap_or_default();
         remember(&mut kept, &rest);
-        // If the other task has ended, its answer says why.
+        // If the printing task has ended, its result has the reason.
         tokio::spawn(async move { drop(unprinted.send(rest).await) });
         (kept, async { printing.await.unwrap_or_else(failed) })
     }
 }
 
-/// What there is to read, if anything. Without waiting.
+/// Reads up to `most` bytes without waiting.
 fn read(pipe: BorrowedFd<'_>, most: usize) -> io::Result<Vec<u8>> {
     let mut chunk = vec![0; most];
     match rustix::io::read(pipe, &mut chunk)? {

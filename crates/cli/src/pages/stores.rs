@@ -28,7 +28,7 @@ pub(super) fn short() -> String {
     head.to_owned() + &rows(linked, in_short)
 }
 
-/// A row for each store: its name, its URLs, and what is told of it. URLs of which the same is told share a row.
+/// A row for each store: its name, its URLs, and the columns from `told`. URLs with equal columns share a row.
 fn rows(name: fn(&Capabilities) -> String, told: fn(&Capabilities) -> String) -> String {
     let stores: Vec<_> = SCHEMES.iter().map(|scheme| (scheme.capabilities)()).collect();
     let alike = stores.chunk_by(|a, b| a.store == b.store && told(a) == told(b)).map(|alike| {

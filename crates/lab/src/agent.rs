@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// The label of a claim with the name that its grant has in the history.
 pub(crate) const LABEL: &str = "grant";
 
-/// With this environment variable, the other clients count as on the host of a process. Otherwise they cannot see that it has ended.
+/// If a process has this environment variable, the other clients count as on its host. Only then can they see that it has ended.
 pub(crate) const SAME_HOST: &str = "FENCEPOST_LAB_SAME_HOST";
 
 /// An order to the process.

@@ -203,7 +203,7 @@ impl ClientProcess {
         self.order(Task::Write { grant: grant.to_owned(), resource }).await
     }
 
-    /// Stops the process. It carries out the orders of the meantime when it wakes.
+    /// Stops the process. When it wakes, it carries out the orders that arrived meanwhile.
     pub(crate) fn pause(&self) -> Result<(), Stop> {
         self.fault(PAUSED, Phase::Begin, self.stop())
     }
@@ -247,7 +247,7 @@ impl ClientProcess {
 
     /// Kills the process, and waits for its end.
     pub(crate) async fn kill(&mut self) -> Result<(), Stop> {
-        // The history ends its beliefs at this moment, because nobody knows when the process ran last.
+        // The history ends the client's beliefs at this moment, because the laboratory cannot know when the process last ran.
         let at = now();
         let done = match self.faults {
             Faults::Made => signal_group(self.child.id(), Signal::KILL),
@@ -263,7 +263,7 @@ impl ClientProcess {
         Ok(())
     }
 
-    /// How many of its bytes have arrived at the store, if a relay counts them.
+    /// How many of the client's bytes have arrived at the store, if a relay counts them.
     pub(crate) fn arrived(&self) -> u64 {
         self.to_store.as_ref().map_or(0, |route| route.network.arrived())
     }
@@ -360,7 +360,7 @@ fn command(role: &Role, agent: &AgentCommand) -> Result<Command, Stop> {
 /// one. The answers are kept, because starting Python takes long.
 fn python_with(module: &str) -> Option<PathBuf> {
     static FOUND: Mutex<BTreeMap<String, Option<PathBuf>>> = Mutex::new(BTreeMap::new());
-    // What is on the path may be a script that finds the program, and takes longer than Python to start.
+    // The `python3` on the path may be a slow wrapper script. So ask for the real executable.
     let program_that_knows_it = |python: PathBuf| {
         let ask = format!("import sys, {module}; print(sys.executable, end='')");
         let answer = std::process::Command::new(python).args(["-c", &ask]).output().ok()?;

@@ -2,14 +2,14 @@
 //!
 //! # Design
 //!
-//! **With namespaces, each server and each client is a host with a cable, and the cable is taken away.** Packets
-//! vanish, and nobody receives a FIN or a RST. No relay is as realistic as the kernel's own retransmissions, and
-//! servers that know each other's addresses need none.
+//! **With namespaces, each server and each client is a host with a cable, and the laboratory unplugs the cable.** Packets vanish, and no
+//! side receives a FIN or a RST. The kernel's own retransmissions are more realistic than any relay. Servers that know each other's
+//! addresses need no relay.
 //!
-//! **A relay needs no rights, so every machine can play the scenario.** It loses the ends of connections as well as
-//! bytes. In front of a member of a cluster, it learns from the kernel which other member speaks. The history names the
-//! way and the reason, and a test compares the verdicts of both ways. All other network faults, such as a late reply or
-//! a repeated request, are always made by relays.
+//! **A relay needs no rights, so every machine can play the scenario.** A relay drops bytes, and hides that a connection has closed. In
+//! front of a member of a cluster, it asks the kernel which other member has connected. The history says how the laboratory cut the network
+//! and why, and a test compares the verdicts of both ways. Relays always make the other network faults, such as a late reply or a repeated
+//! request.
 
 use fencepost_servers::Namespaces;
 

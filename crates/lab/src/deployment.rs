@@ -1,15 +1,15 @@
-//! The stands: each starts the servers of one store, and makes faults there.
+//! The deployments: each starts the servers of one store, and makes faults there.
 //!
 //! # Design
 //!
 //! **Each store has its own route through relays:**
 //!
 //! - one server: one relay in front of it; Redlock: one in front of each server;
-//! - Sentinel: a further sentinel names the relay as the master. It watches a service of another name, so the sentinels
-//!   that decide do not count it. The servers know each other by relays too, so a master can be cut off together with
-//!   the clients that know its own address;
-//! - Cluster: relays with the ports of the nodes at another host. Clients keep that host when the nodes tell their
-//!   ports only.
+//! - Sentinel: an extra sentinel names the relay as the master. It watches a service with another name, so the sentinels
+//!   that decide do not count it. The servers also reach each other through relays. So the laboratory can cut off a master
+//!   together with the clients that know its direct address;
+//! - Cluster: relays listen on the nodes' ports, at another host address. The nodes announce only their ports, so the clients
+//!   keep using that host address.
 
 mod cluster;
 mod denokv;

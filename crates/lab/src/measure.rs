@@ -11,17 +11,17 @@ use serde::Serialize;
 /// The result of a measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct Measured {
-    /// A word for it, which its files are called by.
+    /// A short name, which its files get too.
     pub name: &'static str,
     /// The question.
     pub question: &'static str,
     /// The command that measures it again.
     pub command: String,
-    /// Processors of the machine: times differ from one to the next.
+    /// The number of processors, since times differ between machines.
     pub cores: usize,
     /// The head of each column.
     pub columns: Vec<&'static str>,
-    /// The rows, each with as many cells.
+    /// The rows, each with a cell for each column.
     pub rows: Vec<Vec<String>>,
     /// Notes for the reader.
     pub notes: Vec<&'static str>,
@@ -31,8 +31,7 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// A heading, the command, a table and the drawing, as Markdown. `pictures` is where the drawing lies, seen from the
-    /// page.
+    /// A heading, the command, a table and the drawing, as Markdown. `pictures` is the drawing's folder, relative to the page.
     pub fn markdown(&self, pictures: &str) -> String {
         let Self { question, cores, command, name, .. } = self;
         let head = format!("## {question}\n\nOn {cores} cores, by `{command}`.\n\n");
@@ -51,7 +50,7 @@ impl Measured {
     /// Writes it into a directory: a page, the drawing, and the figures for programs.
     ///
     /// # Errors
-    /// In words, when something cannot be written.
+    /// A message, if it cannot write a file.
     pub fn save(&self, into: &Path) -> Result<(), String> {
         fs::create_dir_all(into).map_err(|error| format!("{}: {error}", into.display()))?;
         let figures = serde_json::to_string_pretty(self).map_err(|error| error.to_string())?;
@@ -67,7 +66,7 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Milliseconds, with as many digits as mean something.
+/// Formats milliseconds, with only the significant digits.
 fn millis(millis: f64) -> String {
     match millis {
         0.0 => "0 ms".to_owned(),
@@ -78,7 +77,7 @@ fn millis(millis: f64) -> String {
     }
 }
 
-/// The middle one; `None` of none.
+/// The median; `None` if there are no values.
 fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()

@@ -91,7 +91,7 @@ fn cell_name(cell: &Cell) -> String {
 /// Makes a directory for a report, and checks that it is writable.
 ///
 /// # Errors
-/// In words, when it cannot.
+/// A message, if it cannot create the directory or write into it.
 pub fn prepare(into: &Path) -> Result<(), String> {
     let at = |error: std::io::Error| format!("{}: {error}", into.display());
     fs::create_dir_all(into).map_err(at)?;
@@ -101,7 +101,7 @@ pub fn prepare(into: &Path) -> Result<(), String> {
 /// Writes the report with its histories, drawings and summary, and the servers' logs of each unexpected verdict.
 ///
 /// # Errors
-/// In words, when something cannot be written.
+/// A message, if it cannot write a file.
 pub fn save(cells: &[Cell], into: &Path) -> Result<(), String> {
     let at = |error: std::io::Error| format!("{}: {error}", into.display());
     fs::create_dir_all(into).map_err(at)?;
@@ -128,7 +128,7 @@ pub fn save(cells: &[Cell], into: &Path) -> Result<(), String> {
 /// Writes the report of an earlier run anew, from its histories.
 ///
 /// # Errors
-/// In words, when something cannot be read or written.
+/// A message, if it cannot read or write a file.
 pub fn render(dir: &Path) -> Result<(), String> {
     write(&load(dir)?, dir)
 }

@@ -199,7 +199,7 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
     let events = recorder.events();
     let mut findings = check(&recorder::history(&events), &Options::default());
     if subject.renews_unseen() && !findings.overlap() {
-        // On a slow machine, it holds for longer than its first promise. A finding with a second line is from a look into the store.
+        // On a slow machine, such a client outlasts its only recorded TTL. Keep findings with a second line: those come from the store.
         findings.list.retain(|finding| finding.kind != Kind::BeliefBeyondLease || finding.lines.len() > 1);
     }
     let (verdict, why) = judge(reached, &findings, subject, scenario.idle_limit());
@@ -253,8 +253,8 @@ fn only_believed(findings: &Findings) -> bool {
             .all(|finding| matches!(finding.kind, Kind::DoubleGrant | Kind::BeliefOverlap | Kind::LateAccepted))
 }
 
-/// The verdict where a lock may be granted twice, since the resource tells the holders apart. If a clock was behind, the resource
-/// rejects the newest holder: its fence is too low. Then work waits, and that is no breach either.
+/// The verdict where the store may grant a lock twice, since the resource tells the holders apart. If a clock was behind, the newest holder
+/// has too low a fence, and the resource rejects it. That delays work, but is no breach either.
 fn as_the_resource_has_it(findings: &Findings, idle_limit: u64) -> Verdict {
     let waits = findings.has(Kind::RightfulRefused);
     let mut breaches = findings.clone();

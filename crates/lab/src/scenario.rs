@@ -2,9 +2,9 @@
 //!
 //! # Design
 //!
-//! **Each scenario gives each subject a verdict or a reason, by type.** No default can hide a forgotten cell. Subjects
-//! that are there for comparison, and variants of a store, say once what applies to them elsewhere. Rejected: a dash,
-//! which can mean "does not apply" or "not written yet".
+//! **The type forces each scenario to give each subject a verdict or a reason.** No default can hide a forgotten cell. A subject for
+//! comparison, or a variant of a store, states one reason for all scenarios that omit it. Rejected: a dash, which can mean "does not apply"
+//! or "not written yet".
 //!
 //! **A fault that needs a right can be refused.** The cell is then NOT-RUN, the page keeps the expectation, and the
 //! test reports that it was not confirmed. Rejected: leaving such scenarios out of the page.
@@ -103,7 +103,7 @@ impl Scenario for Script {
         self.setup.cuts_the_network
     }
 
-    /// etcd and Redis have limits of their own.
+    /// etcd and Redis need no small disk, since the scenario fills their quota or their memory.
     fn fills_the_disk(&self, on: Subject) -> bool {
         self.setup.fills_the_disk && matches!(on.store, StoreKind::File | StoreKind::Postgres | StoreKind::ZooKeeper)
     }

@@ -152,7 +152,7 @@ impl StoreKind {
         !matches!(self, File | PostgresSession | PgBouncer | Sentinel | Cluster | Redlock | Mysql | DenoKv)
     }
 
-    /// Whether another server can take over from the leader.
+    /// Whether the cost measurement kills a leader of this store. On Redlock, any server stands for the leader.
     pub(crate) fn has_a_leader(self) -> bool {
         use StoreKind::{EtcdCluster, PostgresSynchronous, Redlock, Sentinel, ZooKeeperEnsemble};
         matches!(self, Sentinel | Redlock | PostgresSynchronous | EtcdCluster | ZooKeeperEnsemble)
@@ -170,13 +170,13 @@ impl Subject {
         self.client == Client::Fenced || (self.client == Client::Library && self.store.issues_fences())
     }
 
-    /// Whether two clients can hold a lock by the class of the store, so that the resource has to tell them apart. Then a lock that
-    /// was granted twice is no breach by itself.
+    /// Whether the store's class allows two holders of a lock, so that the resource must tell them apart.
+    /// Then a double grant alone is no breach.
     pub(crate) fn leaves_it_to_the_resource(self) -> bool {
         self.client == Client::Fenced
     }
 
-    /// Whether the client keeps its lease alive without a trace in the history, which then knows only the first promise.
+    /// Whether the client renews its lease without events in the history. The history then has only the first TTL.
     pub(crate) fn renews_unseen(self) -> bool {
         matches!(
             (self.client, self.store),
@@ -257,7 +257,7 @@ impl Subject {
         })
     }
 
-    /// What is added to the store's name for `--store`, and to its heading, for another client than this library.
+    /// The suffixes for the store's name in `--store` and for its heading. They are empty for this library.
     fn client_names(self) -> (&'static str, &'static str) {
         match self.client {
             Client::Library => ("", ""),

@@ -1,5 +1,5 @@
-//! Is the work really idempotent? Runs a command once on one copy of its data, and twice at once on another copy, and
-//! tells what differs.
+//! Tests whether a job is idempotent. It runs the job once on one copy of its data, and twice at once on another copy.
+//! Then it reports the differences between the copies.
 
 mod database;
 mod directory;
@@ -13,25 +13,25 @@ use tokio::process::{Child, Command};
 pub use self::{database::in_databases, directory::in_directories};
 use crate::{fault::signal_group, stage::pause};
 
-/// What shall be run.
+/// The job to test.
 #[derive(Clone, Debug)]
 pub struct Job {
     /// The command and its arguments.
     pub command: Vec<OsString>,
-    /// How long after the first one the second one starts.
+    /// How long after the first run the second run starts.
     pub apart: Duration,
 }
 
-/// What came of it.
+/// The result of the comparison.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
-    /// How the one that ran alone ended.
+    /// How the single run ended.
     pub once: Ended,
-    /// How the two that ran at once ended.
+    /// How the two concurrent runs ended.
     pub twice: [Ended; 2],
-    /// What differs after two at once from what one alone leaves: a path, or a table or sequence of a database.
+    /// The paths, tables or sequences that differ between the copy with one run and the copy with two runs.
     pub differences: Vec<Differs>,
-    /// Links that lead out of the copies: what is done through them is done to what they lead to.
+    /// Links that lead out of the copies. A job that writes through such a link changes the real target.
     pub outside: Vec<String>,
 }
 
@@ -42,12 +42,12 @@ pub struct Ended {
     pub code: Option<i32>,
     /// The signal's number.
     pub signal: Option<i32>,
-    /// Whether processes that it had started went on, and were killed.
+    /// Whether it left processes running, which the laboratory killed.
     pub outlived: bool,
 }
 
 impl Ended {
-    /// Whether it did its work.
+    /// Whether it ended with exit code 0.
     pub fn well(self) -> bool {
         self.code == Some(0)
     }
@@ -77,19 +77,19 @@ pub struct Differs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Difference {
-    /// Only two at once leave it.
+    /// It exists only after the two concurrent runs.
     OnlyTwice,
-    /// Only one alone leaves it.
+    /// It exists only after the single run.
     OnlyOnce,
     /// Its content differs.
     Content,
-    /// It is another kind of thing, or may be used by others.
+    /// Its file type or its permissions differ.
     Kind,
-    /// So many rows are left by one alone, and by two at once.
+    /// The number of rows in a table differs.
     Rows {
-        /// By one alone.
+        /// After the single run.
         once: i64,
-        /// By two at once.
+        /// After the two concurrent runs.
         twice: i64,
     },
 }
@@ -100,25 +100,25 @@ pub enum Failure {
     /// There is no such command.
     #[error("the command {0} was not found")]
     NotFound(String),
-    /// There is, and it cannot be started.
+    /// The command exists, but the system cannot start it.
     #[error("the command {0} cannot be executed: {1}")]
     NotExecutable(String, io::Error),
-    /// Anything else, in words.
+    /// Any other failure, with its message.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What a job leaves running may end by itself for so long.
+/// How long the processes that a job leaves behind have to end by themselves.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// How often it is looked whether it has.
+/// How often the laboratory checks whether those processes have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl Job {
-    /// Runs it alone. `onto` points a command at what it works on.
+    /// Runs the job alone. `onto` points the command at its copy.
     ///
     /// # Cancel safety
-    /// Dropped, it kills what it started.
+    /// Dropping the future kills the job's processes.
     async fn once(&self, onto: impl Fn(&mut Command)) -> Result<Ended, Failure> {
         Ok(self.started("once", &onto)?.ended().await?)
     }
@@ -140,8 +140,8 @@ impl Job {
             return Err(Failure::Failed("there is no command".to_owned()));
         };
         let mut command = Command::new(program);
-        // A group of its own, so that all of it can be ended. A process in the background of a terminal must not read from it, and
-        // stdout is for the answer.
+        // The job gets its own process group, so that one signal ends all its processes. It gets no stdin, since a background process must
+        // not read the terminal. Its output goes to stderr, since stdout is for the result.
         command.args(arguments).env("FENCEPOST_TWICE", which).process_group(0);
         command.stdin(Stdio::null()).stdout(io::stderr());
         onto(&mut command);
@@ -156,20 +156,20 @@ impl Job {
     }
 }
 
-/// A command that runs. Killed with all that is in its group when dropped before its end.
+/// A running command. Dropping it before its end kills its whole process group.
 struct Running {
     child: Child,
-    /// None once nothing of it runs any more: the number may be another's then.
+    /// The process group. `None` after all its processes have ended, since another process can then get the number.
     group: Option<u32>,
 }
 
 impl Running {
-    /// Waits for its end, and for that of all that it started in its group: what still writes cannot be compared.
+    /// Waits until the command and all processes in its group have ended. A process that still writes would spoil the comparison.
     async fn ended(mut self) -> io::Result<Ended> {
         let status = self.child.wait().await?;
         let by_itself = self.empty_within(GRACE).await;
         if !by_itself {
-            // It may end just now.
+            // The call fails if the group has just ended.
             let _ = signal_group(self.group, Signal::KILL);
             self.empty_within(GRACE).await;
         }
@@ -195,7 +195,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if self.group.is_some() {
-            // Nothing of it may run any more.
+            // The call fails if the group has already ended.
             let _ = signal_group(self.group, Signal::KILL);
         }
     }

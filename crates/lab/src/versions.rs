@@ -1,4 +1,4 @@
-//! Which servers are installed, beside those that the expectations were seen on.
+//! Compares the versions of the installed servers with the versions that gave the expected verdicts.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -27,7 +27,7 @@ const MARIADB: Server =
     Server { name: "MariaDB", seen_on: "10.11", installed: || said_by(MysqlServer::program(), "Ver ") };
 const ZOOKEEPER: Server = Server { name: "ZooKeeper", seen_on: "3.8", installed: zookeeper_jar };
 
-/// What to tell people about the servers of these stores: those of other versions than the expectations are from.
+/// A remark for each server of these stores whose version differs from the one that gave the expected verdicts.
 pub fn remarks(stores: impl Iterator<Item = StoreKind>) -> Vec<String> {
     let mut servers: Vec<Server> = stores.filter_map(server).collect();
     servers.sort_by_key(|server| server.name);
@@ -59,14 +59,14 @@ fn server(store: StoreKind) -> Option<Server> {
     }
 }
 
-/// The word behind `mark` in what a program says of its version. One that is missing is told elsewhere.
+/// The word after `mark` in the program's `--version` output. `None` for a missing program, which the deployment reports.
 fn said_by(program: impl AsRef<OsStr>, mark: &str) -> Option<String> {
     let output = Command::new(program).arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     said.split_once(mark)?.1.split_whitespace().next().map(str::to_owned)
 }
 
-/// Of the package's file there is one with its version in its name.
+/// The version of ZooKeeper. The package installs one jar file that has the version in its name.
 fn zookeeper_jar() -> Option<String> {
     let jars = std::fs::read_dir("/usr/share/java").ok()?.flatten().map(|entry| entry.file_name());
     let version = |jar: OsString| Some(jar.to_str()?.strip_prefix("zookeeper-")?.strip_suffix(".jar")?.to_owned());

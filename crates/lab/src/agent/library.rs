@@ -24,7 +24,7 @@ use super::{
     say, tell,
 };
 
-/// Opens the store and obeys.
+/// Opens the store and carries out the orders.
 pub(super) async fn serve(role: Role) -> Result<(), Box<dyn std::error::Error>> {
     let clock = PacedClock::of(role.pace);
     let store = registry::open_store(&role.url, Namespace::default(), clock.clone()).await?;
@@ -72,7 +72,7 @@ struct Actor {
     resource: ResourceClient,
 }
 
-/// A grant, which a task of its own keeps.
+/// A grant. Its own task keeps its lease.
 struct KeptGrant {
     holding: Holding,
     fence: Option<u64>,
@@ -151,7 +151,7 @@ impl Actor {
     ) {
         let mut told = false;
         loop {
-            // A question that lies ready when the process wakes is answered first: it races with the watchdog.
+            // After a pause, answer a waiting question first, so that the question races with the watchdog.
             let (order, question) = tokio::select! {
                 biased;
                 question = asked.recv() => match question {
@@ -226,7 +226,7 @@ impl Actor {
         What::Ok { answer: Answer::Granted, fence, ttl, from, until: until.map(truly), slots }
     }
 
-    /// How a grant is held, and its fence. One that is not there was alone, and has none to show.
+    /// The mode and the fence of a grant. An unknown grant counts as exclusive and has no fence.
     async fn told(&self, grant: &str) -> (Holding, Option<u64>) {
         self.held.lock().await.get(grant).map_or((Holding::Alone, None), |held| (held.holding, held.fence))
     }

@@ -1,4 +1,4 @@
-//! Locks as many programs write them first. The client believes in its lease until it releases it, and never asks whose lock it releases.
+//! Locks as many programs first write them. The client relies on its lease until it releases it, and a release does not check the owner.
 //!
 //! On Redis, `SET key owner NX PX ttl` acquires and `DEL key` releases. One variant has a fence from `INCR` on the same server, and
 //! another believes only until its TTL has passed on the monotonic clock. On PostgreSQL it is `pg_try_advisory_lock`, even if the
@@ -17,7 +17,7 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use super::{Client, Message, Order, Outcome, Role, Task, done, now, resource_client::ResourceClient, say, tell};
 
-/// How often it tries again while another holds.
+/// How often the client tries again while another client holds the lock.
 const POLL: Duration = Duration::from_millis(20);
 
 pub(super) async fn serve(role: Role) -> Result<(), Box<dyn std::error::Error>> {

@@ -7,7 +7,7 @@ use fencepost_core::{
     store::BoxFuture,
 };
 
-/// A clock at so many hundredths of its pace, from the process's start on.
+/// A clock that runs at `pace` percent of the true speed, from the start of the process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PacedClock {
     began: Moment,
@@ -19,7 +19,7 @@ impl PacedClock {
         Arc::new(Self { began: BootClock.now(), pace: pace.max(1) })
     }
 
-    /// When it is truly this moment of the clock's. Histories are told in true times.
+    /// Converts a moment of this clock to the true time. Histories have true times.
     pub(super) fn truly(&self, moment: Moment) -> Moment {
         let since = moment.as_nanos().saturating_sub(self.began.as_nanos());
         let true_since = u128::from(since) * 100 / u128::from(self.pace);

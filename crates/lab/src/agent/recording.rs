@@ -19,7 +19,7 @@ use super::{LABEL, paced::PacedClock, tell, tell_at};
 #[derive(Debug)]
 pub(super) struct Recording {
     store: Arc<dyn Store>,
-    /// Renewals are asked for in the background, beside whatever the client asks itself.
+    /// The watchdog's name in the history. The watchdog renews in the background, beside the client's own requests.
     by: String,
     grants: Grants,
     clock: Arc<PacedClock>,
@@ -96,8 +96,8 @@ impl StoreLayer for Recording {
         })
     }
 
-    /// The client releases a lost lease by itself, maybe before its holder has written down the loss. That ends the store's promise.
-    /// It does not end the holder's belief, so a release under a holder's feet still shows.
+    /// The client releases a lost lease by itself, perhaps before the holder has recorded the loss. `Freed` ends the store's promise.
+    /// It does not end the holder's belief, so the checker still finds a release that comes too early.
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         for (grant, _) in self.grants.lock().extract_if(|_, (owner, _)| *owner == holding.owner) {
             tell(&self.by, What::Freed { grant, why: "the client released it in the background".to_owned() });
@@ -106,12 +106,12 @@ impl StoreLayer for Recording {
     }
 }
 
-/// The client takes locks of every store, and tells the fence where one was issued.
+/// `Efficiency` lets the client use every store. The client still records the fence if the store issues one.
 impl TypedStore for Recording {
     type Serves = Efficiency;
 }
 
-/// The TTL in nanoseconds, where grants expire: what lives by its connection is not promised beyond that.
+/// The TTL in nanoseconds. `None` if grants do not expire: such a grant lasts only as long as its connection.
 pub(super) fn promised(store: &dyn Store, ttl: Option<Duration>) -> Option<u64> {
     let ttl = ttl.filter(|_| store.capabilities().expires)?;
     u64::try_from(ttl.as_nanos()).ok()

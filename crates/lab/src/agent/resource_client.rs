@@ -16,7 +16,7 @@ impl ResourceClient {
         self.ask(order, Request { grant, fence, kind: RequestKind::Read }, resource).await;
     }
 
-    /// As one of many readers.
+    /// Reads under a shared lock.
     pub(super) async fn look(&self, order: u64, grant: String, fence: Option<u64>, resource: SocketAddr) {
         self.ask(order, Request { grant, fence, kind: RequestKind::Look }, resource).await;
     }
@@ -29,7 +29,7 @@ impl ResourceClient {
     async fn ask(&self, order: u64, request: Request, resource: SocketAddr) {
         match ask(resource, &request).await {
             Ok(answer) => {
-                // Before the order is done: the next one may be a write.
+                // Save the version before reporting the outcome, since the next order may be a write.
                 self.0.lock().await.insert(request.grant, answer.version);
                 done(order, answer.taken.into(), "");
             }

@@ -28,7 +28,7 @@ impl Cluster {
     pub(super) fn start() -> Result<Arc<dyn Deployment>, Stop> {
         needs("redis-server", "redis-server")?;
         let set = ClusterSet::start();
-        // So that who comes by a network of his own goes on by it.
+        // The nodes announce only their ports, so that a client that connects through a relay keeps using the relay.
         set.tell_ports_only();
         Ok(Arc::new(Self { set, copies: Copies::default() }))
     }
@@ -53,13 +53,12 @@ impl Cluster {
 }
 
 impl Deployment for Cluster {
-    /// A client finds out that a master stands still when that has not answered for so long. The usual two seconds are longer
-    /// than anybody waits here.
+    /// A client notices a frozen master only after this timeout. The default of two seconds is longer than the scenarios wait.
     fn url(&self) -> String {
         format!("{}?timeout=1s", self.set.url())
     }
 
-    /// Nodes tell their ports and not their host: each way has a host of its own.
+    /// Each route has its own host address, since the nodes announce only their ports.
     fn route(&self) -> Result<Route, Stop> {
         static NUMBER: AtomicU16 = AtomicU16::new(0);
         let [high, low] = NUMBER.fetch_add(1, Relaxed).to_be_bytes();
@@ -91,10 +90,10 @@ impl Deployment for Cluster {
             }
             ServerFault::Freeze => self.all(Signal::STOP),
             ServerFault::Thaw => self.all(Signal::CONT),
-            // Sooner than the others notice it.
+            // The master is back before the other nodes notice its absence.
             ServerFault::Restart | ServerFault::RestartEmpty => {
                 restart(self.set.master_of(self.slot()), fault == ServerFault::Restart)?;
-                // It says that the cluster is down until it has heard of a majority.
+                // The restarted node reports the cluster as down until it has heard from a majority.
                 self.set.settle();
                 Ok(())
             }

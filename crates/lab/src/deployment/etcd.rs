@@ -12,7 +12,7 @@ use fencepost_servers::{EtcdCluster, Place};
 use super::{Deployment, Hardware, Machine, ServerFault, needs, no_snapshot};
 use crate::scenario::Stop;
 
-/// Small, so that it is soon full.
+/// A small quota, so that the store fills up quickly.
 const QUOTA: &str = "--quota-backend-bytes=4194304";
 
 #[derive(Debug)]

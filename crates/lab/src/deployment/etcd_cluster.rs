@@ -18,10 +18,10 @@ const DELAY: Duration = Duration::from_millis(2500);
 #[derive(Debug)]
 pub(super) struct Members {
     cluster: EtcdCluster,
-    /// Who led before the partition.
+    /// The member that led before the partition.
     first_leader: OnceLock<usize>,
     slowed: Mutex<Option<SlowDisk>>,
-    /// What joins them, and where each is, where the kernel can cut it.
+    /// The members' network and the host of each member, if the laboratory uses network namespaces.
     lan: Option<(Lan, Vec<Place>)>,
 }
 
@@ -49,7 +49,7 @@ impl Members {
         }
     }
 
-    /// One that leads and is not this one, who may still think that it does.
+    /// Waits until a member other than `old` leads. `old` may still consider itself the leader.
     fn wait_for_other_than(&self, old: usize) -> Result<(), Stop> {
         let another_leads = || (0..self.cluster.size()).any(|member| member != old && self.cluster.leads(member));
         let elected = happens_within(Duration::from_secs(20), another_leads);

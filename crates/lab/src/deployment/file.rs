@@ -50,7 +50,7 @@ impl Deployment for Directory {
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {
         match fault {
             ServerFault::RestartEmpty => Ok(fs::remove_dir_all(self.locks())?),
-            // A backup of what was never used is a backup of nothing.
+            // The directory does not exist before its first use. Then the backup is empty.
             ServerFault::Snapshot => {
                 fs::create_dir_all(self.locks())?;
                 copy(&self.locks(), &self.home.path().join(COPY))

@@ -115,7 +115,7 @@ pub(super) fn jump(
     let before = time();
     clock.stand_apart(by).map_err(Stop::NotInstalled)?;
     match (before, time()) {
-        // The first time was read a moment ago, in seconds, and perhaps without the date.
+        // Allow up to 60 s more: `before` is a moment old, has whole seconds, and may lack the date.
         (Some(before), Some(after)) if !(by..by + 60).contains(&apart(before, after)) => {
             Err(Stop::NotInstalled(format!("the server's clock moved by {} s and not by {by} s", apart(before, after))))
         }

@@ -13,7 +13,7 @@ use fencepost_servers::PostgresServer;
 use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, no_snapshot};
 use crate::scenario::Stop;
 
-/// Room for a new cluster, and for what is written while it is small.
+/// Room for a new database cluster and a few writes.
 const SMALL: u64 = 96 << 20;
 
 pub(super) const DATABASE: &str = "postgres";

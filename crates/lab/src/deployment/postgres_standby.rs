@@ -11,12 +11,12 @@ use crate::scenario::Stop;
 pub(super) struct Pair {
     primary: PostgresServer,
     standby: PostgresServer,
-    /// What joins them, and where the primary is, where the kernel can cut it.
+    /// The servers' network and the primary's host, if the laboratory uses network namespaces.
     lan: Option<(Lan, Place)>,
 }
 
 impl Pair {
-    /// The standby takes what comes when it comes.
+    /// Commits do not wait for the standby.
     pub(super) fn asynchronous(lan: Option<&Lan>) -> Result<Arc<dyn Deployment>, Stop> {
         Ok(Arc::new(Self::start(lan)?))
     }
@@ -50,14 +50,14 @@ impl Pair {
         self.primary.sql(postgres::DATABASE, &format!("SELECT pg_cancel_backend(pid) {waiting}"));
     }
 
-    /// The standby gets all that the primary wrote before it is promoted.
+    /// Waits until the standby has all writes of the primary. Then kills the primary and promotes the standby.
     fn switch_over(&self) {
         let written = self.primary.value(postgres::DATABASE, "SELECT pg_current_wal_lsn()");
         self.standby.wait_for(&format!("SELECT pg_last_wal_replay_lsn() >= '{written}'"));
         self.crash();
     }
 
-    /// Clients still reach the primary, and it does not know.
+    /// Promotes the standby without the primary's knowledge. Clients still reach the primary.
     fn cut_off(&self) -> Result<(), Stop> {
         let promote = || {
             self.standby.promote();

@@ -1,4 +1,4 @@
-//! Faults and administrators' actions that the Redis stands share.
+//! Faults and administrators' actions that the Redis deployments share.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::no_snapshot;
 use crate::scenario::Stop;
 
-/// A copy of the data of each, in the order of the servers.
+/// A copy of each server's data, in the order of the servers.
 #[derive(Debug, Default)]
 pub(super) struct Copies(OnceLock<Vec<TempDir>>);
 
@@ -41,12 +41,12 @@ pub(super) fn restart(server: &RedisServer, with_data: bool) -> Result<(), Stop>
     Ok(())
 }
 
-/// A replica takes no writes: what its master sends lies in front of it.
+/// Pauses the writes of a replica. The commands from its master then wait unprocessed.
 pub(crate) fn takes_nothing(replica: &RedisServer) -> Result<(), Stop> {
     tell(replica, &["CLIENT", "PAUSE", "60000", "WRITE"])
 }
 
-/// It takes writes again once it has noticed that its master is gone, and with it what lay in front of it.
+/// Waits until the replica has noticed that its master is gone, which discards the waiting commands. Then ends its pause.
 pub(super) fn forgets_its_master(replica: &RedisServer) -> Result<(), Stop> {
     let has_noticed = || {
         let answer = replica.try_command(&["INFO", "replication"]);

@@ -1,4 +1,4 @@
-//! Five independent Redis servers. The middle one can be made to forget, or to jump.
+//! Five independent Redis servers. Scenarios can erase the data of the middle one, or move its clock.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -39,7 +39,7 @@ impl Servers {
                 thread::spawn(start)
             })
             .collect();
-        // Each is waited for, also where one did not start: else the others would outlive this.
+        // Join all threads, also if one server did not start. Otherwise the other servers would outlive this call.
         let started: Vec<_> = starting.into_iter().map(|server| server.join()).collect();
         let servers =
             started.into_iter().collect::<Result<_, _>>().map_err(|_| Stop::Failed("a server did not start".into()))?;
@@ -50,8 +50,8 @@ impl Servers {
         self.servers.iter().try_for_each(does)
     }
 
-    /// The limit for one node is wide, since the machine may be busy. The servers keep what they wrote, so that one that
-    /// restarted need not sit out a TTL.
+    /// `node_timeout` is long, since the machine may be busy.
+    /// The restart guard is off: the servers keep their data, so a restarted server need not wait for a TTL.
     fn url_of(addresses: &[SocketAddr]) -> String {
         let hosts: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
         format!("redlock://{}?node_timeout=2s{UNGUARDED}", hosts.join(","))
@@ -70,7 +70,7 @@ impl Deployment for Servers {
     }
 
     fn url_from(&self, side: Side) -> Result<String, Stop> {
-        // Nobody listens there any more when the client looks.
+        // These ports are closed again before the client connects, so they stand for unreachable servers.
         let nowhere = [TcpListener::bind(("127.0.0.1", 0))?, TcpListener::bind(("127.0.0.1", 0))?];
         let nowhere = [nowhere[0].local_addr()?, nowhere[1].local_addr()?];
         let reaches = |number: usize| match side {

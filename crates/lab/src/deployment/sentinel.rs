@@ -16,7 +16,7 @@ use crate::{fault::signal, scenario::Stop};
 pub(super) struct Set {
     set: SentinelSet,
     copies: Copies,
-    /// Leads to the first master past the network before it.
+    /// An extra sentinel and its URL. It leads clients to the first master directly, not through the master's relay.
     first_master: OnceLock<(RedisServer, String)>,
 }
 
@@ -35,17 +35,17 @@ impl Set {
         Ok(())
     }
 
-    /// The sentinels stand still as well, and depose nobody meanwhile.
+    /// Sends the signal to the sentinels too, so that they start no failover while the servers are frozen.
     fn all(&self, sent: Signal) -> Result<(), Stop> {
         self.set.sentinels().iter().chain(self.set.servers()).try_for_each(|server| signal(server.pid(), sent))
     }
 
-    /// The replicas take no writes: what their master sends them lies in front of them.
+    /// Pauses the writes of the replicas. The commands from their master then wait unprocessed.
     fn hold_replication(&self) -> Result<(), Stop> {
         self.set.replicas().try_for_each(takes_nothing)
     }
 
-    /// One replica takes no writes, and is the one to be promoted; the other goes on answering for both.
+    /// Pauses the writes of the replica that the sentinels will promote. The other replica still confirms writes.
     fn hold_the_heir(&self) -> Result<(), Stop> {
         let mut replicas = self.set.replicas();
         let (Some(heir), Some(other)) = (replicas.next(), replicas.next()) else {
@@ -56,7 +56,7 @@ impl Set {
         takes_nothing(heir)
     }
 
-    /// The master is gone before the replicas go on, and what lay in front of them is gone with it.
+    /// Kills the master before the replicas continue, so that they lose the commands that were waiting.
     fn crash_master(&self) -> Result<(), Stop> {
         let replicas: Vec<&RedisServer> = self.set.replicas().collect();
         self.replace_master(|master| {
@@ -122,7 +122,7 @@ impl Deployment for Set {
             }),
             ServerFault::Freeze => self.all(Signal::STOP),
             ServerFault::Thaw => self.all(Signal::CONT),
-            // Sooner than the sentinels notice it.
+            // The master is back before the sentinels notice its absence.
             ServerFault::Restart | ServerFault::RestartEmpty => {
                 restart(self.set.master(), fault == ServerFault::Restart)
             }
@@ -141,7 +141,7 @@ impl Deployment for Set {
     }
 }
 
-/// Whether something that a master sends, and that changes nothing, is taken by its replica.
+/// Whether the replica processes commands from its master. It tests that with a `PUBLISH`, which changes no data.
 fn takes(replica: &RedisServer, master: &RedisServer) -> Result<bool, Stop> {
     let taken = || {
         let Reply::Text(info) = replica.try_command(&["INFO", "replication"])? else { return Ok(None) };

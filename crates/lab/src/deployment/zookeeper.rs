@@ -31,7 +31,7 @@ impl Server {
         Ok(Arc::new(Self { server, machine, snapshot: OnceLock::new() }))
     }
 
-    /// Writes until the room is used up that the server has put by for its log.
+    /// Writes until the server has used up the space that it preallocated for its log.
     fn use_up_the_log(&self) -> Result<(), Stop> {
         let admin = self.server.admin();
         admin.create("/filling", b"").map_err(|refused| Stop::NotInstalled(format!("{refused:?}")))?;
@@ -63,7 +63,7 @@ impl Deployment for Server {
         vec![("zookeeper".to_owned(), self.server.log())]
     }
 
-    /// The server tells nobody the time.
+    /// ZooKeeper does not report its time.
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
         Ok(self.machine.shows(fault, self.server.pid(), || None))
     }

@@ -14,9 +14,9 @@ use crate::scenario::Stop;
 #[derive(Debug)]
 pub(super) struct Servers {
     ensemble: ZooKeeperEnsemble,
-    /// Who led before the partition.
+    /// The server that led before the partition.
     first_leader: OnceLock<usize>,
-    /// What joins them, and where each is, where the kernel can cut it.
+    /// The servers' network and the host of each server, if the laboratory uses network namespaces.
     lan: Option<(Lan, Vec<Place>)>,
 }
 
@@ -48,8 +48,8 @@ impl Servers {
         Handle::current().block_on(self.ensemble.leader())
     }
 
-    /// One that leads and is not this one, who may still think that it does. The others may elect him once more, several times
-    /// even, and wait five seconds for him each time.
+    /// Waits until a server other than `old` leads. `old` may still consider itself the leader.
+    /// The other servers may elect `old` again, even several times, and wait five seconds for it each time.
     fn wait_for_other_than(&self, old: usize) -> Result<(), Stop> {
         let others = || (0..).zip(self.ensemble.servers()).filter(|(number, _)| *number != old);
         let another_leads = || others().any(|(_, server)| server.mode().as_deref() == Some("leader"));

@@ -1,4 +1,4 @@
-//! What do the stores cost, beside each other on one machine: in time, and in time without a lock while a leader dies?
+//! Compares the stores on one machine: the time that a lock takes, and the time without locks after a leader dies.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ use crate::{
     subject::StoreKind,
 };
 
-/// How long each store is measured for its times.
+/// How long the benchmark runs on each store.
 const MEASURED_FOR: Duration = Duration::from_secs(6);
-/// How long the locks go back and forth before the leader dies.
+/// How long the client acquires and releases locks before the leader dies.
 const CALM: Duration = Duration::from_millis(500);
 /// The TTL of the lease that is held while the leader dies, and of the others.
 const HELD_FOR: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ const STORES: [StoreKind; 10] = [
     StoreKind::ZooKeeperEnsemble,
 ];
 
-/// Measures. `progress` hears what comes next and which share is over.
+/// Runs the measurement. It calls `progress` with the next step and the share that is done.
 ///
 /// # Errors
 /// [`Stop::Missing`] names the package that has to be installed.
@@ -98,7 +98,7 @@ fn row(store: StoreKind, alone: Latency, handed: Latency, outages: &[Outage]) ->
     [store.title().to_owned()].into_iter().chain(times).chain(outages).collect()
 }
 
-/// Of taking and giving back alone, and of a hand-over with eight waiting.
+/// The latency of an acquire and release without contention, and that of a hand-over with eight waiters.
 async fn times(store: StoreKind) -> Result<[Latency; 2], Stop> {
     let deployment = blocking(move || deployment::start(store, &Hardware::default())).await?;
     let plan = fencepost_bench::Plan {
@@ -115,15 +115,15 @@ async fn times(store: StoreKind) -> Result<[Latency; 2], Stop> {
     Ok([of(Work::Alone)?, of(Work::HandOver)?])
 }
 
-/// What became of locks while a leader died.
+/// The effect of a leader's death on locks.
 struct Outage {
-    /// The longest time from one lock that was had to the next.
+    /// The longest time between two successful acquires.
     without: Duration,
-    /// Whether a lease that was held outlived it.
+    /// Whether the lease that the client held survived the leader's death.
     kept: bool,
 }
 
-/// One client takes a new lock and gives it back, again and again, until it has one after the leader was killed.
+/// One client acquires and releases new locks, until it has got one after the leader's death.
 async fn outage(store: StoreKind) -> Result<Outage, Stop> {
     let deployment = blocking(move || deployment::start(store, &Hardware::default())).await?;
     let locks = Locks::open(&deployment.url()).await.map_err(failed)?.for_efficiency();
@@ -138,7 +138,7 @@ async fn outage(store: StoreKind) -> Result<Outage, Stop> {
     let (mut last, mut without) = (BootClock.now(), Duration::ZERO);
     for number in 0.. {
         let over = crash.is_finished();
-        // A lock that is not given back while nobody answers is given back in the background.
+        // If the store does not answer the release, the client repeats the release in the background.
         let _ = taken(&locks, &format!("next/{number}")).await?.release().await;
         let now = BootClock.now();
         without = without.max(now.since(last));

@@ -1,8 +1,7 @@
-//! How large is the window in which a Sentinel failover loses a lock that was answered, and how far does a counter go
-//! back?
+//! Measures the time window in which a Sentinel failover loses acknowledged locks, and how far it sets a counter back.
 //!
-//! Clients take one lock after another and note each that was answered, and the number that `INCR` answered last. The
-//! master is killed under them, and the one that is promoted is asked for every lock.
+//! Clients take one lock after another. They note each acknowledged lock, and the last number from `INCR`.
+//! The laboratory kills the master meanwhile, and then looks for every lock on the new master.
 
 use std::{
     net::SocketAddr,
@@ -30,11 +29,11 @@ use crate::{
 
 /// How long clients take locks before the master is killed, at least.
 const WARM: Duration = Duration::from_millis(300);
-/// The kill comes at any instant of this span after that.
+/// The kill comes at a random instant within this span after `WARM`.
 const JITTER: Duration = Duration::from_millis(100);
 /// One bulk value. Enough of them keep a replica's connection busy.
 const BULK: usize = 1 << 20;
-/// After a refusal.
+/// The pause after the server has refused a write.
 const RETRY: Duration = Duration::from_millis(1);
 
 const NOTES: [&str; 2] = [
@@ -46,7 +45,7 @@ const NOTES: [&str; 2] = [
      without replicas goes on granting, not what a crash loses.",
 ];
 
-/// What else goes on.
+/// The load on the master during a trial.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     said: &'static str,
@@ -64,11 +63,11 @@ const LOADS: [Load; 5] = [
     Load { said: "1 client, replicas 100 ms behind", clients: 1, bulk: false, lag: Duration::from_millis(100) },
 ];
 
-/// What shall keep locks from being lost.
+/// A setting that is meant to prevent the loss of locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Guard {
     None,
-    /// A lock counts when `WAIT 1` was answered by a replica.
+    /// A lock counts only if `WAIT 1` reports that a replica has it.
     Wait,
     /// `min-replicas-to-write 1` and `min-replicas-max-lag 1`.
     MinReplicas,
@@ -91,13 +90,13 @@ impl Guard {
 struct Trial {
     answered: usize,
     lost: usize,
-    /// From the first answer that was lost to the kill, in milliseconds.
+    /// The time from the acknowledgement of the first lost lock to the kill, in milliseconds.
     window: f64,
-    /// By how much the counter on the new master is behind the last number that was answered.
+    /// How far the counter on the new master is behind the last acknowledged number.
     back: u64,
 }
 
-/// Measures. `progress` hears what comes next and which share is over.
+/// Runs the measurement. It calls `progress` with the next step and the share that is done.
 ///
 /// # Errors
 /// [`Stop::Missing`] names the package that has to be installed.
@@ -155,7 +154,7 @@ fn told(load: Load, guard: Guard, done: &[Trial]) -> (Vec<String>, Span) {
     (row, Span { label, low: middle, high: longest })
 }
 
-/// A lock that was answered, and when.
+/// The key of an acknowledged lock, and the time of the reply.
 type Answered = (String, Moment);
 
 async fn trial(load: Load, guard: Guard) -> Result<Trial, Stop> {
@@ -208,9 +207,9 @@ async fn trial(load: Load, guard: Guard) -> Result<Trial, Stop> {
     })
 }
 
-/// Kills the master, whose replicas took nothing for `lag` before it. Answers when.
+/// Pauses the replicas for `lag`, and then kills the master. Returns the time of the kill.
 fn kill(set: &SentinelSet, lag: Duration) -> Result<Moment, Stop> {
-    // Before the time counts, since it asks a sentinel.
+    // Find the servers before the lag starts, since that needs a request to a sentinel.
     let (master, replicas) = (set.master(), set.replicas().collect::<Vec<_>>());
     if !lag.is_zero() {
         for replica in &replicas {
@@ -228,7 +227,7 @@ fn kill(set: &SentinelSet, lag: Duration) -> Result<Moment, Stop> {
     Ok(killed)
 }
 
-/// One lock after another, and a number for each, until the server is gone.
+/// Takes one lock after another and increments the counter for each, until the server is gone.
 async fn take_locks(server: SocketAddr, client: usize, guard: Guard, ended: Arc<AtomicBool>) -> (Vec<Answered>, u64) {
     let (mut answered, mut counted) = (Vec::new(), 0);
     let Ok(mut connection) = connect(server).await else { return (answered, counted) };
@@ -250,7 +249,7 @@ async fn take_locks(server: SocketAddr, client: usize, guard: Guard, ended: Arc<
     (answered, counted)
 }
 
-/// The answer, if it counts.
+/// Sends a command and returns its reply. With `Guard::Wait`, it returns `None` unless a replica confirms the write.
 async fn ask<T: FromRedisValue>(
     connection: &mut MultiplexedConnection,
     command: &Cmd,
@@ -264,7 +263,7 @@ async fn ask<T: FromRedisValue>(
     Ok((replicas >= 1).then_some(answer))
 }
 
-/// Fills the lines to the replicas until the server is gone.
+/// Keeps the connections to the replicas busy until the server is gone.
 async fn write_bulk(server: SocketAddr) {
     let Ok(mut connection) = connect(server).await else { return };
     let value = vec![b'x'; BULK];
@@ -273,7 +272,7 @@ async fn write_bulk(server: SocketAddr) {
     while set.exec_async(&mut connection).await.is_ok() {}
 }
 
-/// When those were answered that a server does not know, and where its counter stands.
+/// Returns the reply times of the acknowledged locks that the server lacks, and the value of its counter.
 async fn missing(server: SocketAddr, answered: &[Answered]) -> RedisResult<(Vec<Moment>, u64)> {
     let mut connection = connect(server).await?;
     let mut lost = Vec::new();
@@ -303,7 +302,7 @@ mod tests {
         let lost = trial(behind, Guard::None).await.expect("a failover");
         assert!(lost.lost > 0 && lost.back > 0, "{lost:?}");
         assert!(lost.window >= 50.0, "most of what was answered in the last 100 ms: {lost:?}");
-        // Between the two replicas that are held back one after the other, one may confirm what the other has not.
+        // `kill` pauses the replicas one after the other. Meanwhile, the second one may confirm a write that the first one lacks.
         let kept = trial(behind, Guard::Wait).await.expect("a failover");
         assert!(kept.answered > 10 && kept.lost <= 3, "{kept:?}");
     }

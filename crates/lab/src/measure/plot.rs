@@ -8,7 +8,7 @@ const RIGHT: f64 = 90.0;
 const ROW: f64 = 26.0;
 const TOP: f64 = 40.0;
 
-/// Light and dark, as the reader's system has it.
+/// Light and dark colours, chosen by the reader's system.
 const STYLE: &str = "text{font:13px sans-serif;fill:#1f2328}.axis{stroke:#d0d7de}.span{stroke:#0969da;stroke-width:4}\
                      circle{fill:#0969da}@media(prefers-color-scheme:dark){text{fill:#e6edf3}.axis{stroke:#3d444d}\
                      .span{stroke:#4493f8}circle{fill:#4493f8}}";
@@ -16,7 +16,7 @@ const STYLE: &str = "text{font:13px sans-serif;fill:#1f2328}.axis{stroke:#d0d7de
 #[derive(Clone, Debug)]
 pub(crate) struct Plot {
     pub(crate) title: &'static str,
-    /// The smallest value that is drawn, in milliseconds; what is below lies on it.
+    /// The lower end of the scale, in milliseconds. The plot draws smaller values there too.
     pub(crate) least: f64,
     pub(crate) spans: Vec<Span>,
 }

@@ -39,7 +39,7 @@ pub fn page(cells: &[Cell]) -> String {
     )
 }
 
-/// A page of one's own history.
+/// The page for a single history, such as a user's own.
 pub fn history(title: &str, history: &History, findings: &Findings, verdict: Verdict) -> String {
     let shown = excerpt(history, findings);
     let Measures { grants, operations, unknown, longest_idle, orphans, .. } = findings.measures;
@@ -88,7 +88,7 @@ const MAX_FOUND: usize = 500;
 /// The most events that a page draws.
 const MAX_DRAWN: usize = 400;
 
-/// The events around the first finding; all of them where they are few.
+/// The events around the first finding, or all events of a short history.
 fn excerpt<'a>(history: &'a History, findings: &Findings) -> &'a [Recorded] {
     let events = history.events();
     if events.len() <= MAX_DRAWN {
@@ -157,7 +157,7 @@ fn matrix(cells: &[Cell]) -> Markup {
 pub fn picture(events: &[Event]) -> String {
     let history = History::of(events.iter().cloned());
     let drawing = timeline::drawing(&history, history.events()).into_string();
-    // The page's own style serves it too: the same colours, in light and in dark.
+    // The file uses the style of the page, so that it has the same colours in light and dark mode.
     let styled = format!("><style>{STYLE}svg {{ background: var(--card); }}</style>");
     drawing.replacen('>', &styled, 1)
 }

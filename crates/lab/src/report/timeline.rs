@@ -16,18 +16,18 @@ pub(super) use self::legend::legend;
 const LEFT: f64 = 96.0;
 const RIGHT: f64 = 16.0;
 const LANE: f64 = 46.0;
-/// As wide as this at least, and by so much wider for each event: marks beside each other stay apart.
+/// The least width of a drawing. It grows with the number of events, so that neighbouring marks stay apart.
 const NARROWEST: f64 = 900.0;
 const FOR_EACH_EVENT: f64 = 9.0;
 const WIDEST: f64 = 6000.0;
-/// Room behind the last event, as a part of the whole. Leases that nobody gave back are not drawn to their end.
+/// The room after the last event is the whole span divided by this. The drawing cuts off leases that no client released.
 const AFTER: u64 = 15;
-/// The most clients in a drawing. Nobody can tell more apart.
+/// The most clients in a drawing. A reader could not tell more apart.
 const MAX_LANES: usize = 32;
 /// How many colours there are for them.
 const COLOURS: usize = 8;
 
-/// An inline SVG with a text for those who cannot see it.
+/// An inline SVG, with a description for screen readers.
 pub(super) fn drawing(history: &History, events: &[Recorded]) -> Markup {
     let timeline = Timeline::of(history);
     let scene = Scene::of(history, &timeline, events);
@@ -53,7 +53,7 @@ struct Scene<'a> {
     width: f64,
     /// The clients, by the order in which they come.
     lanes: BTreeMap<Name, usize>,
-    /// Whether there is more than one lock, so that each hold must say which it is of.
+    /// The number of locks. With more than one, each hold gets the name of its lock as a label.
     locks: usize,
 }
 
@@ -65,7 +65,7 @@ impl<'a> Scene<'a> {
             _ => None,
         });
         let locks: HashSet<Name> = requests.clone().map(|(_, lock)| lock).collect();
-        // A client that has held one of them since before the excerpt need not ask for anything in it.
+        // A client that got one of these locks before the excerpt needs a lane too, even without a request in the excerpt.
         let holders = timeline.holds.iter().filter(|hold| {
             locks.contains(&hold.lock) && (hold.granted..hold.believed_until.max(hold.sure_until)).contains(&begin)
         });
@@ -129,7 +129,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// A time in words: microseconds.
+/// Formats a time that is given in microseconds.
 fn micros(time: u64) -> String {
     match time {
         0 => "0".to_owned(),
@@ -139,7 +139,7 @@ fn micros(time: u64) -> String {
     }
 }
 
-/// The class that gives a client its colour; one without a lane has that of the text.
+/// The CSS class that gives a client its colour. A client without a lane has the colour of the text.
 fn who(lane: Option<usize>) -> String {
     lane.map_or_else(|| "who-none".to_owned(), |lane| format!("who-{}", lane % COLOURS))
 }

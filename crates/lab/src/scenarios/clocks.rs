@@ -62,7 +62,7 @@ pub(super) const SERVER_CLOCK_GOES_BACK: Script = Script {
         "B gets the lock when the lease ends, or 6 s later",
     ],
     source: "etcd 3.4, lease/lease_queue.go: leases are queued by the time of day; the Redis documentation of EXPIRE",
-    // Longer than a lease lasts where nobody sets the clock back.
+    // Longer than a lease lasts if the clock does not go back.
     setup: Setup { idle_limit: TTL.saturating_mul(3), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (Redis, Library) => expect(Verdict::Blocked, "the lease ends by the server's clock, 6 s later"),
@@ -152,7 +152,7 @@ pub(super) const CLIENT_CLOCK_JUMPS: Script = Script {
          lock",
     ],
     source: "Kleppmann, How to do distributed locking (2016): gettimeofday is subject to discontinuous jumps",
-    // The lock is wanted from the cut on, and free when the lease ends.
+    // B waits from the cut until the lease ends.
     setup: Setup { idle_limit: TTL.saturating_mul(3), ..Setup::USUAL },
     expects: |subject| match subject.client {
         Library if subject.everywhere() && subject.expires() => {

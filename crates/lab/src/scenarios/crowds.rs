@@ -14,7 +14,7 @@ pub(super) const CONTENTION: Script = Script {
         "each reads the resource, waits, writes, and releases the lock",
     ],
     source: "Dijkstra, Solution of a problem in concurrent programming control (1965)",
-    // What takes long is the machine, or a round of votes that is repeated.
+    // A slow machine, or a repeated round of votes, can leave the lock unused for a while.
     setup: Setup { idle_limit: TTL.saturating_mul(4), ..Setup::USUAL },
     expects: |subject| match subject.everywhere() {
         true => expect(Verdict::Ok, "there is never more than one holder"),

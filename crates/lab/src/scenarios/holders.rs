@@ -36,7 +36,7 @@ pub(super) const KILLED_BESIDE_OTHERS: Script = Script {
         "the last one gets the lock, reads, and releases it",
     ],
     source: "Gray and Cheriton, Leases (1989); the manual page pidfd_open(2)",
-    // Half of the TTL. Redlock can keep votes for two seconds for a waiter that was killed.
+    // Half of this scenario's TTL. Redlock can keep votes for a killed waiter for two seconds.
     setup: Setup { idle_limit: TTL.saturating_mul(2), ..Setup::USUAL },
     expects: |subject| match subject.client {
         _ if !subject.everywhere() => Err(NotPlayed::Apart),
@@ -163,7 +163,7 @@ pub(super) const MACHINE_SUSPENDED: Script = Script {
         "A's machine resumes; A checks its lease, and writes if the check succeeds",
     ],
     source: "the manual page clock_gettime(2): CLOCK_MONOTONIC does not count time that the system is suspended",
-    // The lock is wanted from the suspension on, and free when the lease ends.
+    // B waits from the suspension until the lease ends.
     setup: Setup { idle_limit: TTL.saturating_mul(3), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (_, Library) if subject.everywhere() && subject.expires() => {

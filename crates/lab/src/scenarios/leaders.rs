@@ -15,7 +15,7 @@ pub(super) const LEADER_DIES: Script = Script {
     ],
     source: "Ongaro and Ousterhout, In search of an understandable consensus algorithm (2014); Junqueira and others, \
              Zab (2011)",
-    // Clients repeat the requests that were on their way to the dead leader when their time is over.
+    // Clients repeat their requests to the dead leader only after a timeout.
     setup: Setup { idle_limit: TTL.saturating_mul(6), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (EtcdCluster | ZooKeeperEnsemble, Library) => expect(Verdict::Ok, "the next leader has each answered grant"),
@@ -43,7 +43,7 @@ pub(super) const LEADER_FROZEN: Script = Script {
         "A writes and releases; B gets the lock",
     ],
     source: "etcd issue 15247: what a leader that stood still did to leases; the Redis documentation of Sentinel",
-    // Clients repeat the requests that were on their way to the frozen leader when their time is over.
+    // Clients repeat their requests to the frozen leader only after a timeout.
     setup: Setup { idle_limit: TTL.saturating_mul(6), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (EtcdCluster, Library) => expect(

@@ -38,7 +38,7 @@ pub(super) const WRITE_IN_FLIGHT: Script = Script {
     },
 };
 
-/// By then, the write has left its process, and the network holds it back for much longer.
+/// After this time, the write has left its process. The network holds it back for much longer.
 const SENT_WITHIN: Duration = Duration::from_millis(300);
 
 pub(super) const LATE_REPLY: Script = Script {
@@ -85,7 +85,7 @@ pub(super) const LATE_REPLY: Script = Script {
 };
 
 const SHORT: Duration = Duration::from_millis(250);
-/// Longer than that, also where TTLs are whole seconds, and shorter than the clients' own limit for one answer.
+/// Longer than `SHORT`, also where TTLs are whole seconds, and shorter than the clients' own limit for one answer.
 const LATE: Duration = Duration::from_millis(1200);
 
 pub(super) const LOST_REPLY: Script = Script {
@@ -168,7 +168,7 @@ pub(super) const DUPLICATE_REQUEST: Script = Script {
     },
 };
 
-/// Long after A has released the lock.
+/// The delay of the copy. A has released the lock long before.
 const LATER: Duration = Duration::from_millis(500);
 
 pub(super) const LOST_RENEWAL_REPLIES: Script = Script {
@@ -233,7 +233,7 @@ pub(super) const CUT_OFF: Script = Script {
         "A checks its lease, and writes if the check succeeds",
     ],
     source: "redis-semaphore issues 9 and 24",
-    // The lock is wanted from the cut on, and free when the lease ends.
+    // B waits from the cut until the lease ends.
     setup: Setup { idle_limit: TTL.saturating_mul(3), cuts_the_network: true, ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (File, _) => subject.not_here("there is no network between a directory and its clients"),

@@ -16,24 +16,23 @@ use super::{Difference, Differs, Failure, Job, Outcome};
 const CONTENT: &str = "SELECT count(*), md5(coalesce(string_agg(row, '' ORDER BY row), ''))
                        FROM (SELECT md5((to_jsonb(t) - $1::text[])::text) AS row FROM {table} AS t) AS rows";
 
-/// What a user made: no catalogues. A partition stands beside the table that it is a part of, so that what differs there is told
-/// twice.
+/// The user's tables, without catalogues. The list has both a partition and its parent table, so a difference there appears twice.
 const TABLES: &str = "SELECT quote_ident(schemaname) || '.' || quote_ident(tablename) FROM pg_tables
                       WHERE schemaname NOT IN ('pg_catalog', 'information_schema')";
 
 const SEQUENCES: &str = "SELECT quote_ident(schemaname) || '.' || quote_ident(sequencename), coalesce(last_value, 0)
                          FROM pg_sequences";
 
-/// Runs the job on copies of a database, whose URL it finds as `DATABASE_URL` in its environment, and never on the
-/// database itself, to which nobody may be connected meanwhile. The copies are on the same server, and are removed, also when
-/// `stop` completes first; the answer is `None` then. Columns called as `ignored` says are not compared: a time of change differs
-/// from run to run.
+/// Runs the job on copies of a database, never on the database itself. The job finds the copy's URL in `DATABASE_URL`.
+/// No client may be connected to the original meanwhile. The function creates the copies on the same server, and removes them.
+/// If `stop` completes first, it also removes them, and returns `None`.
+/// It does not compare the columns in `ignored`, such as a time of change, which differs from run to run.
 ///
 /// # Errors
-/// In words, when the database cannot be copied or reached, or the command cannot be started; and when a copy cannot be removed.
+/// If it cannot reach or copy the database, start the command, or remove a copy.
 ///
 /// # Cancel safety
-/// Dropped, the copies stay; they are called `fencepost_twice_` and more.
+/// Dropping the future leaves the copies on the server. Their names begin with `fencepost_twice_`.
 pub async fn in_databases(
     job: &Job,
     url: &str,
@@ -58,7 +57,7 @@ pub async fn in_databases(
     }
 }
 
-/// One that stays keeps no other.
+/// Removes both copies. If it cannot remove one, it still tries the other.
 async fn removed(server: &Client, version: i32, copies: &[String; 2]) -> Result<(), String> {
     let mut left = Vec::new();
     for copy in copies {
@@ -70,7 +69,7 @@ async fn removed(server: &Client, version: i32, copies: &[String; 2]) -> Result<
 }
 
 fn removal(version: i32, copy: &str) -> String {
-    // Earlier ones cannot end the connections to it that the job left.
+    // Before version 13, PostgreSQL cannot end the job's remaining connections to the copy.
     let force = if version >= 130_000 { " WITH (FORCE)" } else { "" };
     format!("DROP DATABASE IF EXISTS {copy}{force}")
 }
@@ -122,8 +121,8 @@ impl<'a> Database<'a> {
         Ok(Outcome { once, twice, differences: compare(&one, &two), outside: Vec::new() })
     }
 
-    /// The job's URL: one that leads to the copy, as the original's does to the original. Never any other, for the job changes what
-    /// it is led to.
+    /// The URL for the job: the original URL with the copy as its database.
+    /// Fails if the new URL differs in anything else, since the job would then change the wrong database.
     fn url_of(&self, copy: &str) -> Result<String, String> {
         let url = with_database(self.url, copy)?;
         let (plain, _) = without_tls(&url)?;
@@ -161,7 +160,7 @@ impl<'a> Database<'a> {
     }
 }
 
-/// A table or a sequence: rows and a digest, or its last number twice.
+/// For each table, its number of rows and a digest. For each sequence, 0 and its last value.
 type Contents = BTreeMap<String, (i64, String)>;
 
 async fn contents(database: &Client, ignored: &[String]) -> Result<Contents, tokio_postgres::Error> {
@@ -216,7 +215,7 @@ mod tests {
             let refused = url_of_copy(&format!("postgres://u@h/x?{option}")).expect_err(option);
             assert!(refused.contains("in its path alone"), "{option}: {refused}");
         }
-        // Where the path begins is not for everybody where it is for us.
+        // With a slash in the password, URL parsers disagree on where the path begins.
         let refused = url_of_copy("postgres://u:1/secret@h/x").expect_err("another server");
         assert!(refused.contains("%2F") && !refused.contains("secret"), "{refused}");
     }

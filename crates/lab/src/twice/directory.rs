@@ -10,24 +10,24 @@ use std::{
 
 use super::{Difference, Differs, Failure, Job, Outcome};
 
-/// So much is copied, or compared, before anything else may happen.
+/// The most bytes that the task copies or compares before it yields.
 const PIECE: u64 = 16 << 20;
 
-/// Runs the job in copies of a directory, and never in it. Both copies have the same path while the job runs in them, so that what it
-/// notes of that does not differ. They are removed. `None` when `stop` completed first.
+/// Runs the job in copies of a directory, never in the original, and removes the copies. Returns `None` if `stop` completed first.
+/// Both copies have the same path while the job runs in them, so that a path that the job records does not differ.
 ///
 /// # Errors
 /// When the directory cannot be copied or the command cannot be started.
 ///
 /// # Cancel safety
-/// Dropped, it kills the job and removes the copies.
+/// Dropping the future kills the job and removes the copies.
 pub async fn in_directories(
     job: &Job,
     directory: &Path,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Outcome>, Failure> {
     let temporary = std::env::temp_dir();
-    // A directory above the original may be all that keeps other users from its files.
+    // Keep the copies private: the original may rely on a parent directory to keep other users from its files.
     let private = fs::Permissions::from_mode(0o700);
     let copies = Copies(tempfile::Builder::new().permissions(private).tempdir().map_err(at(&temporary))?);
     let original = directory.canonicalize().map_err(at(directory))?;
@@ -61,7 +61,7 @@ pub async fn in_directories(
 struct Copies(tempfile::TempDir);
 
 impl Drop for Copies {
-    /// Only root can remove what is in a read-only directory.
+    /// Makes all directories writable first, since only root can remove files from a read-only directory.
     fn drop(&mut self) {
         let mut directories = vec![self.0.path().to_owned()];
         while let Some(directory) = directories.pop() {
@@ -73,8 +73,8 @@ impl Drop for Copies {
     }
 }
 
-/// The job with a program that is found where it runs: a path is looked up in the copy, and else where the user stands. A program of the
-/// original becomes that of the copy, since scripts often work beside themselves.
+/// Resolves the path of the job's program: first in the copy, then in the user's working directory.
+/// It replaces a program inside the original with its copy, since scripts often work in their own directory.
 fn placed(job: &Job, original: &Path, here: &Path) -> Job {
     let mut job = job.clone();
     if let Some(program) = job.command.first_mut()
@@ -89,7 +89,7 @@ fn placed(job: &Job, original: &Path, here: &Path) -> Job {
     job
 }
 
-/// An error with the path that it is about, and what helps.
+/// Adds the path to an error, and advice if the disk is full.
 fn at(path: &Path) -> impl Fn(io::Error) -> Failure + '_ {
     move |error| {
         let full = error.kind() == io::ErrorKind::StorageFull;
@@ -98,8 +98,8 @@ fn at(path: &Path) -> impl Fn(io::Error) -> Failure + '_ {
     }
 }
 
-/// Copies the first of `originals`, which are names of one directory. A link with a whole path into it is made to lead to `seen_as`.
-/// Answers the links that lead out of it. Can be stopped between any two pieces.
+/// Copies a directory; `originals` are two names for it. An absolute link into the directory then points into `seen_as`.
+/// Returns the links that lead out of the directory. The caller can cancel it between any two pieces.
 async fn copy(originals: &[PathBuf; 2], to: &Path, seen_as: &Path) -> Result<Vec<String>, Failure> {
     let root = &originals[0];
     fs::create_dir(to).map_err(at(to))?;
@@ -130,7 +130,7 @@ async fn copy(originals: &[PathBuf; 2], to: &Path, seen_as: &Path) -> Result<Vec
             // Sockets and pipes belong to running processes, and have no content.
         }
     }
-    // Last: some may not be written to.
+    // Copy the directories' permissions last, since some directories may be read-only.
     for below in directories.iter().rev() {
         let (from, to) = (root.join(below), to.join(below));
         File::open(&to).and_then(|to| copy_metadata(&fs::metadata(&from)?, &to)).map_err(at(&from))?;
@@ -153,7 +153,7 @@ fn copy_metadata(from: &fs::Metadata, to: &File) -> io::Result<()> {
     to.set_permissions(from.permissions())
 }
 
-/// Whether a link at this place below the directory leads out of it, as far as its text says.
+/// Whether the link at `place` leads out of the directory. It looks only at the link's text.
 fn leads_out(place: &Path, leads: &Path) -> bool {
     let mut depth = place.components().count() as i64 - 1;
     leads.is_absolute()
@@ -237,7 +237,7 @@ mod tests {
 
     use super::*;
 
-    /// What comes of a script in a directory with these links.
+    /// Runs a script in a directory with these links, and returns the outcome.
     async fn played(script: &str, links: &[(&str, &str)]) -> Outcome {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join("count"), "0\n").expect("a file");
@@ -267,7 +267,7 @@ mod tests {
     async fn neither_the_environment_nor_the_path_of_the_job_leads_to_the_original() {
         let directory = tempfile::tempdir().expect("a directory");
         let script = directory.path().join("job");
-        // A shell mends its own `PWD`, so it looks at the one that it was given.
+        // A shell corrects its own `PWD`, so the script reads the original value from /proc.
         let given = r#"tr '\0' '\n' < /proc/$$/environ | grep -qx "PWD=$PWD""#;
         let text = format!("#!/bin/sh\n{given} && test $(stat -c %a ..) = 700 && echo > \"$(dirname \"$0\")/done\"");
         fs::write(&script, text)

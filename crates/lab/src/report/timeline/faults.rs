@@ -1,5 +1,5 @@
-//! What was done to whom: faults, and clocks that were moved. Each has a label; those of what hits more than one client stand in
-//! rows above the lanes, as many as it takes for none to cover another.
+//! Draws faults and moved clocks, each with a label. The label of a fault at one client is in that client's lane.
+//! The other labels are above the lanes, in enough rows that none covers another.
 
 use fencepost_history::{Name, Phase, Recorded, What};
 use maud::{Markup, html};
@@ -17,7 +17,7 @@ pub(super) struct Faults {
 
 struct Span {
     from: u64,
-    /// Absent for what has no end, or is a moment.
+    /// `None` for a fault without an end, and for a single moment.
     until: Option<u64>,
     label: String,
     lane: Option<usize>,
@@ -85,7 +85,7 @@ impl Faults {
         self.rows = rows.len();
     }
 
-    /// What the rows take.
+    /// The height of all rows.
     pub(super) fn height(&self) -> f64 {
         12.0 + ROW * self.rows as f64
     }
@@ -112,7 +112,7 @@ impl Faults {
 }
 
 impl Span {
-    /// From where to where its label goes: to the right of its beginning, as long as there is room.
+    /// The left and right end of the label. It is to the right of the span's beginning if there is room, otherwise to the left.
     fn extent(&self, scene: &Scene<'_>) -> (f64, f64) {
         let (x, wide) = (scene.x(self.from) + 4.0, text_width(&self.label));
         let begin = if x + wide > scene.width { (scene.x(self.from) - 4.0 - wide).max(0.0) } else { x };

@@ -1,4 +1,4 @@
-//! A client's lane: when it waits, believes, and is told; and below that, what the store surely holds for it.
+//! A client's lane: when it waits, believes that it holds a lock, and learns of a loss. Below that is the time that the store guarantees.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::{LANE, Scene, cross, round, text_width, who};
 
-/// A shorter wait than this part of the whole is not seen.
+/// The drawing omits waits that are shorter than the whole span divided by this.
 const SEEN: u64 = 300;
 
 impl Scene<'_> {
@@ -42,7 +42,7 @@ impl Scene<'_> {
                 title { (name) " believes that it holds " (self.text(hold.lock)) ", grant " (grant) }
             }
             @if let Some(since) = hold.reader_since.filter(|since| *since < until) {
-                // As a reader from here on: the lower half only.
+                // From here on the client is a reader, and only the lower half of the bar has its colour.
                 rect.beside x=(self.x(since)) y=(round(y + 11.0)) width=(self.length(since, until)) height="7" {
                     title { (name) " is a reader from here on" }
                 }
@@ -53,7 +53,7 @@ impl Scene<'_> {
         }
     }
 
-    /// The fences, and which lock, where there is room for the words.
+    /// Labels each hold with its lock and its fence, where there is room.
     fn labels(&self, holds: &[&Hold], y: f64) -> Markup {
         let mut room = 0.0;
         let mut placed = Vec::new();
@@ -70,7 +70,7 @@ impl Scene<'_> {
         html! { @for (x, label) in placed { text.faint x=(round(x)) y=(round(y + 8.0)) { (label) } } }
     }
 
-    /// When it was told that it lost, and when it died.
+    /// Marks when the client learned of a loss, and when it died.
     fn told(&self, by: Name, y: f64, timeline: &Timeline) -> Markup {
         let grants: HashSet<Name> = timeline.holds.iter().filter(|hold| hold.by == by).map(|hold| hold.grant).collect();
         let of_client = |recorded: &&Recorded| match recorded.event.what {
@@ -93,7 +93,7 @@ impl Scene<'_> {
     }
 }
 
-/// A name as long as the room beside the lanes.
+/// The most characters of a name that fit beside the lanes.
 const LONGEST: usize = 13;
 
 fn shortened(name: &str) -> String {

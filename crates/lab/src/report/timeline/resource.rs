@@ -7,7 +7,7 @@ use super::{LANE, LEFT, Scene, cross, round, who};
 
 /// Marks that are nearer to each other than this stand one below the other.
 const APART: f64 = 11.0;
-/// So many may.
+/// The most marks that stand one below the other.
 const LEVELS: usize = 3;
 
 impl Scene<'_> {

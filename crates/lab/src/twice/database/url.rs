@@ -1,9 +1,9 @@
-//! What a URL of libpq says, and how it names another database.
+//! Reads the options of a libpq URL, and replaces its database.
 
 use fencepost_postgres::Tls;
 use percent_encoding::percent_decode_str;
 
-/// An option that wins over the path: for libpq and others each can name the database. Escapes are undone as they undo them.
+/// Finds an option with which libpq or another client can override the database in the path. Like them, it decodes percent escapes.
 pub(super) fn option_past_the_path(url: &str) -> Option<&'static str> {
     let (_, options) = url.split_once('?')?;
     options.split('&').find_map(|option| {
@@ -23,8 +23,8 @@ pub(super) fn with_database(url: &str, database: &str) -> Result<String, String>
     Ok(format!("{scheme}://{authority}/{database}{options}"))
 }
 
-/// The URL without what libpq's options say of TLS, and that. A URL that asks for TLS needs a server whose certificate and name are
-/// checked, also where libpq would not.
+/// Splits a URL into the URL without libpq's TLS options, and the TLS settings.
+/// With TLS, the client always checks the server's certificate and name, also where libpq would not.
 pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
     let (before, options) = url.split_once('?').unwrap_or((url, ""));
     let is_of_tls =

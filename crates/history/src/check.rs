@@ -1,4 +1,4 @@
-//! The sweeps. Each looks for one kind of wrong, in O(n log n).
+//! The checks. Each looks for one kind of fault, in O(n log n).
 
 mod effects;
 mod excluding;
@@ -91,7 +91,7 @@ impl<'a> Pass<'a> {
         self.history.text(name)
     }
 
-    /// How a hold is called in words.
+    /// Describes a hold for a finding.
     fn called(&self, hold: &Hold) -> String {
         match hold.fence {
             Some(fence) => format!("{} (grant {}, fence {fence})", self.text(hold.by), self.text(hold.grant)),

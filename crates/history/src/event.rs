@@ -118,7 +118,7 @@ pub enum What<N = String> {
     Fault {
         /// Which.
         fault: N,
-        /// Whom it hit.
+        /// The client or server that the fault hit.
         target: N,
         /// Whether it begins or ends.
         phase: Phase,

@@ -47,8 +47,7 @@ impl History {
         self.events.push(Recorded { event, line });
     }
 
-    /// Processes write their lines when they get to it: only the times say what came first. Equal times keep the order
-    /// of their lines.
+    /// Sorts the events by time, since processes can write their lines late. Events with equal times keep the order of their lines.
     pub(crate) fn sort(&mut self) {
         self.events.sort_by_key(|recorded| recorded.event.at);
     }

@@ -57,12 +57,12 @@ pub struct Hold {
     pub(crate) counted_from: u64,
 }
 
-/// How something is held, as far as that decides who may be beside it.
+/// The manner of a hold, which decides which other holds it excludes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Manner<'a> {
     Alone,
     Shared,
-    /// With these permits, where that was told. Their number is looked at elsewhere.
+    /// With these slots, if the history has them. Another check looks at the number of permits.
     Permits(&'a [u32]),
 }
 
@@ -92,12 +92,12 @@ impl Hold {
         if self.reader_since.is_some_and(|since| since <= at) { Manner::Shared } else { self.manner() }
     }
 
-    /// How an operation is done. What a reader writes had been the writer's: it keeps readers out who came meanwhile.
+    /// The manner of an operation. A write after a downgrade still counts as a writer's, so it excludes the readers that came since.
     pub(crate) fn manner_of(&self, operation: &Operation) -> Manner<'_> {
         if operation.change.is_some() { self.manner() } else { self.manner_at(operation.at) }
     }
 
-    /// How long it is held in each manner, if it is held until `end`: a writer that becomes a reader is one until its end.
+    /// Each manner of the hold, with the time until which it lasts. A downgraded writer is a reader until `end`.
     pub(crate) fn stretches(&self, end: u64) -> impl Iterator<Item = (Manner<'_>, u64)> {
         let granted = (self.manner(), self.reader_since.map_or(end, |since| since.min(end)));
         std::iter::once(granted).chain(self.reader_since.map(|_| (Manner::Shared, end)))
@@ -141,11 +141,11 @@ pub struct Attempt {
     pub ended: u64,
     /// The line with the answer, or with the request if there is no answer.
     pub line: u32,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// What came of an attempt.
+/// The outcome of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Granted. This is the position of the hold.
@@ -154,7 +154,7 @@ pub enum Outcome {
     Busy,
     /// It failed and nothing was applied.
     Failed,
-    /// Nobody knows.
+    /// The client does not know whether the store applied the request.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! What happened to a lock, as a list of events, and what was wrong with it.
+//! Records what happened to a lock as a list of events, and checks the list for faults.
 //!
 //! A history has the requests and answers of clients, how long each client believed that it held a lock, what a
 //! resource accepted and rejected, and which faults were made. It separates *believes* from *holds*:

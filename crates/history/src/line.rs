@@ -1,5 +1,5 @@
-//! A line read in one go. What `serde` makes of [`Event`] itself has to keep all fields until it knows which event it is; this has
-//! room for each field of any, and needs to keep nothing. What it cannot read is read that way, which also says what is wrong.
+//! Parses a line in one pass. The derived parser of [`Event`] must buffer all fields until it knows the kind of the event; `Line` has a
+//! place for every field instead. If `Line` fails, the reader uses the derived parser, which also describes the mistake.
 
 use serde::Deserialize;
 

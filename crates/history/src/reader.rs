@@ -13,10 +13,10 @@ use crate::{event::Event, foreign::Foreign, history::History, line::Line};
 /// The version of the format that this crate writes. It also reads all earlier ones.
 pub const VERSION: u32 = 2;
 
-/// A line is not longer than this. What has no lines at all would have to be held as one.
+/// The most bytes of a line. Without a limit, the reader would load a file without line breaks as one line.
 const LONGEST: u64 = 1 << 20;
 
-/// So many lines that cannot be read, and none that can, are enough to see what a file is.
+/// After this many broken lines and no good one, the reader has seen enough of the file.
 const ENOUGH: usize = 1000;
 
 /// A line that could not be read.
@@ -32,12 +32,12 @@ pub struct BrokenLine {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct BrokenLines(pub Vec<BrokenLine>);
 
-/// What was read.
+/// The result of reading a history.
 #[derive(Clone, Debug)]
 pub struct Reading {
-    /// What could be read.
+    /// The events of the readable lines.
     pub history: History,
-    /// What could not.
+    /// The lines that could not be read.
     pub broken: Vec<BrokenLine>,
     /// The format of the file, if it is not empty and no line could be read.
     pub foreign: Option<Foreign>,
@@ -122,7 +122,7 @@ pub fn read(from: impl BufRead) -> Reading {
 struct Lines<R> {
     from: R,
     text: Vec<u8>,
-    /// Whether the line is longer than its text, and the rest of it is yet to be passed over.
+    /// Whether the line is longer than `text`. The reader must still skip the rest of the line.
     cut: bool,
 }
 

@@ -59,7 +59,7 @@ impl Timeline {
             let (at, by) = (event.at, event.by);
             match &event.what {
                 &What::Invoke { verb, lock, grant, holding } => {
-                    // One who asks anew without an answer has given the first question up.
+                    // A client that sends a new request without an answer to the previous one has given up the previous one.
                     if let Some(before) = open[by.index()].replace(Open { verb, lock, grant, holding, at, line }) {
                         timeline.unanswered(by, before, at);
                     }

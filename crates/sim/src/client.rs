@@ -44,7 +44,7 @@ pub(crate) struct Client {
 }
 
 enum State {
-    /// Nothing is wanted until then.
+    /// The client does not want the lock before this time.
     Idle {
         until: Moment,
     },
@@ -165,7 +165,7 @@ impl Client {
                 let action = round.on(now, quorum::Event::Voted { node: server, vote });
                 self.taken(now, action, random)
             }
-            // An answer belongs to its own question: one to an earlier renewal says nothing of what was asked since.
+            // A reply counts only for its own renewal. A reply to an earlier renewal says nothing about the present one.
             (Request::Renew { renewal, .. }, State::Holding { renewing: Some(renewing), .. })
                 if renewal == self.renewals_begun =>
             {
@@ -180,12 +180,12 @@ impl Client {
                 }
                 Vec::new()
             }
-            // Of a round that is over; what it may have left is owed already.
+            // A reply from a finished round. The client has already planned to remove that round's records.
             _ => Vec::new(),
         }
     }
 
-    /// A new claim every time but one of four: those go on with the claim that lost, as a waiter does.
+    /// Starts a round. One round in four has a new claim; the others repeat the previous claim, as a waiter does.
     fn begin(&mut self, now: Moment) -> Vec<Deed> {
         self.round_number += 1;
         if self.round_number % 4 == 1 {
@@ -265,7 +265,7 @@ impl Client {
         let answer = match verdict {
             Verdict::Won { ttl } => {
                 self.renewals += 1;
-                // A quorum has it: it is put back where it is missing, and counts there from the next renewal on.
+                // A quorum has renewed the record. The client restores it on the other servers, which count again from the next renewal on.
                 let request = Request::Set { owner: self.claim, round: self.round_number };
                 deeds.extend(gone.iter().map(|server| Deed::Send { server: *server, request }));
                 let ttl = self.quorum.drift.granted(ttl);

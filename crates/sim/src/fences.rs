@@ -98,7 +98,7 @@ pub enum Fault {
     Die,
 }
 
-/// What must not be.
+/// A violation that the search looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Breach {
     /// A write was accepted whose client had read what another client has changed since.
@@ -107,12 +107,12 @@ pub enum Breach {
     LaterIsLower,
 }
 
-/// What came of a search.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Searched {
     /// How many different states were looked at.
     pub states: usize,
-    /// The shortest way to what was looked for.
+    /// The shortest sequence of steps that leads to the breach.
     pub way: Option<Vec<String>>,
 }
 

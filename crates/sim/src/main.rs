@@ -1,4 +1,4 @@
-//! Searches for what breaks a lock by majority, shortens it, and tells it.
+//! Searches for a plan that breaks a lock by majority, shrinks the plan, and prints it.
 
 use std::process::ExitCode;
 

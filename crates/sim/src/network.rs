@@ -1,4 +1,4 @@
-//! What becomes of a message on its way.
+//! Delays, loses and duplicates messages.
 
 use fastrand::Rng;
 

@@ -25,9 +25,9 @@ pub struct Trouble {
 pub enum Kind {
     /// Nothing passes between the two.
     Cut { client: usize, server: usize },
-    /// What the client sends to the server, or is answered, takes so much longer.
+    /// Requests and replies between the client and the server take this much longer.
     Slow { client: usize, server: usize, by: Millis },
-    /// A server stands still, and does what it was sent when it goes on.
+    /// A server stands still. When it continues, it processes the requests that arrived meanwhile.
     Stop { server: usize },
     /// A server is killed and comes back with what it had.
     Restart { server: usize },
@@ -39,7 +39,7 @@ pub enum Kind {
     Pause { client: usize },
 }
 
-/// What may happen. Everything that the algorithm bears is always in it.
+/// The faults that a plan may have, in addition to those that the algorithm tolerates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Assumptions {
     /// Servers' clocks may jump.
@@ -57,9 +57,9 @@ pub struct Assumptions {
 /// A seed's world: how clocks run and what goes wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What it was drawn from.
+    /// The seed that gave this plan.
     pub seed: u64,
-    /// What the rest of the world is drawn from: delays, losses, when who wants the lock.
+    /// The seed for the rest of the world: delays, lost messages, and the times at which clients want the lock.
     pub noise: u64,
     /// Clients that want the lock.
     pub clients: usize,

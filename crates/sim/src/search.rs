@@ -5,7 +5,7 @@ use crate::{
     world::{self, Breach},
 };
 
-/// What was found, and after how many seeds.
+/// A plan with a breach, and the number of seeds that the search tried.
 #[derive(Clone, Debug)]
 pub struct Found {
     /// The plan as it was drawn.
@@ -39,7 +39,7 @@ pub fn shrink(found: &Found, wanted: &[Breach]) -> Plan {
         let noises = (0..NOISES).map(|noise| plan.noise.wrapping_add(noise));
         let breaking = noises.map(|noise| Plan { noise, ..shorter.clone() }).find(|plan| breaks(plan, wanted));
         match breaking {
-            // What was needed before may not be needed any more.
+            // Start again, since a trouble that the longer plan needed may now be unnecessary.
             Some(shorter) => (plan, number) = (shorter, 0),
             None => number += 1,
         }

@@ -15,12 +15,12 @@ pub(crate) enum Request {
         owner: Owner,
         round: u64,
     },
-    /// Gives back what rounds up to this one left.
+    /// Removes the record of this round or an earlier one.
     Retract {
         owner: Owner,
         round: u64,
     },
-    /// Extends a record, and makes it one of the round that was won, so that what gives earlier rounds back leaves it.
+    /// Extends a record, and gives it the number of the winning round. So a `Retract` of an earlier round does not remove it.
     Renew {
         owner: Owner,
         round: u64,

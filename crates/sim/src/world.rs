@@ -1,4 +1,4 @@
-//! The world of a plan in virtual time: every event in its order, and after each one a look at who believes.
+//! Runs the events of a plan in virtual time. After each event, it checks which clients believe that they hold the lock.
 
 use std::{cmp::Reverse, collections::BinaryHeap, fmt};
 
@@ -11,7 +11,7 @@ use crate::{
     server::{Micros, Reply, Request, Server},
 };
 
-/// What must not be.
+/// A violation that the simulator looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Breach {
     /// Two clients believe at once.
@@ -20,16 +20,16 @@ pub enum Breach {
     LateWrite,
 }
 
-/// What became of a plan.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// What must not be, if it was.
+    /// The breach, if one occurred.
     pub breach: Option<Breach>,
     /// Grants of all clients.
     pub grants: u64,
     /// Renewals of all clients.
     pub renewals: u64,
-    /// What happened, if it was to be told.
+    /// The events in words. Only [`tell`] fills this list.
     pub story: Vec<String>,
 }
 
@@ -160,7 +160,7 @@ impl<'a> World<'a> {
                     }
                 }
                 Deed::Look if self.clients[client].believes(now) => {
-                    // Between the look and the write lies the world, or nothing at all.
+                    // With `writers_pause`, other events can happen between the check and the write.
                     let gap = if self.plan.writers_pause { 1_000 } else { 0 };
                     self.schedule(now + gap, Event::Lands { client });
                 }

@@ -1,12 +1,12 @@
-//! What came of it at the resource, whatever the locks did.
+//! Checks the effects at the resource, independently of the locks.
 
 use std::collections::HashMap;
 
 use super::Pass;
 use crate::{finding::Kind, holds::Manner};
 
-/// No accepted fence below an accepted one, and each write built on the newest version. Readers are checked and advance nothing,
-/// and each slot of a semaphore has its own fence (F3).
+/// Checks that the accepted fences never fall, and that each write builds on the newest version.
+/// A reader's fence is checked but advances nothing, and each slot of a semaphore has its own fence (F3).
 pub(super) fn at_resources(pass: &mut Pass<'_>) {
     // Each with its line.
     let (mut fences, mut versions) = (HashMap::new(), HashMap::new());

@@ -1,4 +1,4 @@
-//! Which of many holds a hold may not be beside: answered for one that is foremost in some way, without a look at all of them.
+//! Finds the highest-ranked holds that exclude a given hold, without scanning all holds.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ pub(super) struct Foremost {
 }
 
 impl Foremost {
-    /// Those that may not be beside what is held like this.
+    /// The foremost holds that exclude a hold of this manner.
     pub(super) fn excluding<'a>(&'a self, manner: Manner<'a>) -> impl Iterator<Item = (u64, usize)> + 'a {
         let by_manner = MANNERS.iter().zip(self.of_manners).filter(move |(other, _)| manner.excludes(**other));
         let by_slot = slots(manner).iter().filter_map(|slot| self.of_slots.get(slot).copied());

@@ -1,4 +1,4 @@
-//! Who was passed over, and for how long a lock was wanted while nobody had it.
+//! Measures how often later clients overtook a waiter, and how long a wanted lock had no holder.
 
 use std::collections::HashMap;
 

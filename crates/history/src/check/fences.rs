@@ -1,5 +1,5 @@
-//! Fences rise with the grants and are never given twice (F1). A reader's is not below that of the writer before him, and below
-//! that of every later one; permits have one for each slot (F3).
+//! Fences rise with the grants and never repeat (F1). A reader's fence is at least that of the writer before it, and is below that of every
+//! later writer. Permits have a fence for each slot (F3).
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ fn reads(hold: &Hold) -> bool {
     hold.holding == Holding::Shared
 }
 
-/// A grant of several slots is told once.
+/// Keeps one pair for each later grant, so that a grant of several slots gives only one finding.
 fn once_each(mut pairs: Vec<(usize, usize)>) -> Vec<(usize, usize)> {
     pairs.sort_unstable_by_key(|(earlier, later)| (*later, *earlier));
     pairs.dedup_by_key(|(_, later)| *later);

@@ -1,4 +1,4 @@
-//! Answers that cannot have been so.
+//! Finds answers that cannot be true.
 
 use std::collections::HashMap;
 

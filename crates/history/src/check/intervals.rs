@@ -1,4 +1,4 @@
-//! Which interval that began early enough lasts longest: answered for any instant after one sort.
+//! Finds, for any instant, the interval that ends last among those that have begun. It needs only one sort.
 
 /// Intervals with an id each, which no other has.
 pub(super) struct Intervals {

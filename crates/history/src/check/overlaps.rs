@@ -149,13 +149,13 @@ pub(super) fn beyond_lease(pass: &mut Pass<'_>) {
     }
 }
 
-/// A look into the store showed another, or nobody, while a client believed. Told once for each grant.
+/// An observer saw another holder, or none, while a client believed that it held the lock. Each grant gives at most one finding.
 pub(super) fn against_sightings(pass: &mut Pass<'_>) {
     let timeline = pass.timeline;
     if timeline.sightings.is_empty() {
         return;
     }
-    // A look shows one holder, which says nothing against others that may be beside it.
+    // An observer sees only one holder. That does not contradict other readers or permit holders.
     let mut believed: HashMap<Name, Intervals> = HashMap::new();
     for part in pass.order.values() {
         let of = |place: &u32| {

@@ -1,12 +1,12 @@
-//! Operations at a resource by one to whom the lock no longer belonged.
+//! Finds operations at a resource by a client that no longer held the lock.
 
 use std::collections::HashMap;
 
 use super::{Pass, excluding::Foremost};
 use crate::{finding::Kind, history::Name, holds::Operation};
 
-/// Judges each operation by the newest grant of its lock that its own may not be beside, and by the newest such that had been at
-/// the resource.
+/// Compares the grant of each operation with two others that exclude it: the newest such grant of the lock, and the newest such grant that
+/// has used the resource.
 pub(super) fn operations(pass: &mut Pass<'_>) {
     let timeline = pass.timeline;
     // For each lock, how many of its holds are granted by now, and the newest of them; operations are in the order of their times.

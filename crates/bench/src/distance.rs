@@ -1,8 +1,8 @@
 //! A store at a distance: relays that delay everything by half a round trip in each direction.
 //!
-//! On the loopback interface, a round trip costs less than the work at its two ends, so times there say little about
-//! round trips. At a distance they say nothing else. The relays have threads of their own, since the timers of the
-//! runtime count whole milliseconds, and its thread is part of what is measured.
+//! On the loopback interface, a round trip costs less than the work at its two ends, so the times say little about round trips. At a
+//! distance, round trips dominate the times. The relays have their own threads, since the runtime's timers count whole milliseconds, and
+//! the benchmark measures the runtime's thread.
 //!
 //! # Design
 //!
@@ -74,7 +74,7 @@ fn relay_to(server: &str, delay: Duration) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
-        // A connection that cannot be passed on ends, as it would at a server that is not there.
+        // If the relay cannot reach the server, it closes the client's connection.
         listener.incoming().flatten().for_each(|client| drop(connect(client, server, delay)));
     });
     Ok(address)
@@ -90,7 +90,7 @@ fn connect(client: TcpStream, server: SocketAddr, delay: Duration) -> std::io::R
     Ok(())
 }
 
-/// Reads on while what came before is on its way: the line is long, not narrow.
+/// Keeps reading while earlier data is still delayed, so that the relay adds latency but does not limit throughput.
 fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
     let (on_its_way, arriving) = mpsc::channel::<(Moment, Vec<u8>)>();
     thread::spawn(move || {
@@ -103,7 +103,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
     });
     thread::spawn(move || {
         for (arrival, bytes) in arriving {
-            // A thread sleeps to some fifty microseconds, which is the same for ours and for the floor.
+            // A thread's sleep is exact to about 50 microseconds. That error is the same for Fencepost and for the floor.
             thread::sleep(arrival.since(BootClock.now()));
             if to.write_all(&bytes).is_err() {
                 break;

@@ -47,7 +47,7 @@ pub(crate) struct Floor {
     /// The least that a safe hand-over needs (T1).
     pub(crate) hand_over: Option<Measured>,
     count: Box<dyn Count>,
-    /// What [`Commands`] counts on this store: what is sent for hand-overs and renewals, and all there is.
+    /// The names of the two counts of [`Commands`] on this store: requests for hand-overs and renewals, and all commands.
     pub(crate) counted: [&'static str; 2],
     /// Why there is nothing to count, if [`commands`](Floor::commands) answers `None`.
     pub(crate) uncounted: &'static str,
@@ -75,7 +75,7 @@ impl Floor {
         }
     }
 
-    /// What the server has done so far, without this question.
+    /// The server's counts so far, without the request that reads them.
     pub(crate) async fn commands(&self) -> Result<Option<Commands>, Error> {
         self.count.count().await
     }
@@ -100,7 +100,7 @@ impl<F: AsyncFn() -> Result<Option<Commands>, Error>> Count for F {
 
 /// Something done again and again: an async function, behind a pointer.
 pub(crate) trait Cycle {
-    /// Does it under this name until the moment is there.
+    /// Repeats the cycle on the lock `name` until `until`.
     fn run<'a>(&'a self, name: &'a str, until: Moment, samples: &'a mut Samples) -> Measuring<'a, ()>;
 }
 
@@ -154,14 +154,14 @@ type BesideName = Box<dyn Fn(&str) -> Beside>;
 pub(crate) struct Beside {
     pub(crate) what: &'static str,
     pub(crate) command: Command,
-    /// For the time of our command, by this one's.
+    /// The goal for the time of `fencepost run`, divided by the time of this program.
     pub(crate) goal: Option<Goal>,
 }
 
 /// What a server has done.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Commands {
-    /// Calls of scripts, which is what hand-overs and renewals are sent as.
+    /// Calls of scripts. The client sends hand-overs and renewals as such calls.
     pub(crate) scripts: u64,
     /// All commands, those inside scripts included.
     pub(crate) all: u64,

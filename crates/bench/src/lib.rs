@@ -31,12 +31,12 @@ use fencepost::Error;
 
 use crate::target::Target;
 
-/// Carries out `plan`. Before each part `progress` hears what comes next and which share of the time is over.
+/// Carries out `plan`. Before each part, it calls `progress` with the part's name and the share of the time that is over.
 ///
-/// Locks are taken under names of its own that nobody else uses, and all of them are given back.
+/// It uses lock names that no other client uses, and releases all its locks.
 ///
 /// # Errors
-/// The store's own. One that comes in the middle ends the whole run: figures of a store that fails are no figures.
+/// The store's errors. Any error ends the whole run, since the figures of a failing store mean nothing.
 ///
 /// # Cancel safety
 /// Safe: leases are given back in the background. A server keeps the accounts of [`Work::Transfers`].

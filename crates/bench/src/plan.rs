@@ -1,4 +1,4 @@
-//! What is measured, how much of it and for how long.
+//! The plan of a run: the measurements, their sizes and their duration.
 
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
@@ -19,14 +19,13 @@ pub enum Work {
     Leases,
     /// The command `fencepost run` next to `flock`.
     Startup,
-    /// What is built from locks, each next to the plain lock. Only when it is asked for.
+    /// The primitives that build on locks, each next to the plain lock. It runs only on request.
     Primitives,
-    /// Many readers of one lock, and many who wait for a hundred permits. Only when it is asked for.
+    /// Many readers of one lock, and many waiters for a hundred permits. It runs only on request.
     Crowds,
-    /// How often those who wait are passed over by later ones. Only when it is asked for.
+    /// How often later clients overtake a waiter. It runs only on request.
     Fairness,
-    /// Amounts moved between accounts, with a lock and without, on this store and on those [beside](Plan::beside) it. Only when it is
-    /// asked for.
+    /// Transfers between accounts, with a lock and without, on this store and on those [beside](Plan::beside) it. It runs only on request.
     Transfers,
 }
 
@@ -99,9 +98,9 @@ pub struct Plan {
     pub distance: Option<Duration>,
     /// The prefix of all names. A directory gets a namespace of its own instead, which is removed in the end.
     pub namespace: Namespace,
-    /// How long all of it may take, but for what has to be finished.
+    /// The time for the whole run. The run can take longer, since it finishes each step that it has begun.
     pub total: Duration,
-    /// The works wanted; when it is empty, all but those that run only when they are asked for.
+    /// The works to run. If it is empty, the run has all works except those that run only on request.
     pub only: Vec<Work>,
     /// Numbers of tasks for [`Work::Tasks`].
     pub tasks: Vec<usize>,
@@ -129,7 +128,7 @@ impl fmt::Debug for Plan {
 }
 
 impl Plan {
-    /// All that runs without being asked for, in 50 seconds.
+    /// A plan of 50 seconds, without the works that run only on request.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),

@@ -1,4 +1,4 @@
-//! What was measured, for programs and for people.
+//! The results of a run, for programs and for people.
 
 mod table;
 
@@ -35,9 +35,9 @@ pub struct Outcome {
     pub per_second: Option<f64>,
     /// The floors of the same run.
     pub against: Vec<Against>,
-    /// What else there is to count.
+    /// Further figures, which have no floor.
     pub figures: Vec<Figure>,
-    /// What the reader has to know.
+    /// Notes for the reader.
     pub notes: Vec<String>,
     /// The ways of [`Work::Transfers`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -65,17 +65,17 @@ pub struct Latency {
 /// A floor, and how we stand to it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Against {
-    /// What was done.
+    /// The name of the floor.
     pub floor: String,
     /// The time that one took.
     pub latency: Latency,
     /// How many in a second, where that was measured.
     pub per_second: Option<f64>,
-    /// Ours by the floor's, the median over the rounds: of throughput for [`Work::Tasks`], else of time.
+    /// Our figure divided by the floor's, as the median over the rounds. It compares throughput for [`Work::Tasks`], otherwise time.
     pub ratio: f64,
     /// What we want the ratio to be.
     pub goal: Option<Goal>,
-    /// Whether it is so.
+    /// Whether the ratio meets the goal.
     pub met: Option<bool>,
 }
 
@@ -89,7 +89,7 @@ impl Measured {
 /// A figure that has no floor.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figure {
-    /// What it is.
+    /// Its name.
     pub name: String,
     /// Its value.
     pub value: f64,
@@ -97,7 +97,7 @@ pub struct Figure {
     pub unit: &'static str,
     /// What we want it to be.
     pub goal: Option<Goal>,
-    /// Whether it is so.
+    /// Whether the value meets the goal.
     pub met: Option<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! Contestants that take turns, so that what else the machine does falls on all of them.
+//! Contestants take turns, so that other load on the machine affects all of them alike.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ pub(crate) async fn contest_in_turns_of(
     names: &[String],
     contestants: &[&dyn Cycle],
 ) -> Result<Vec<Series>, Error> {
-    // Whatever is done once (a script sent, a file made) is done before it counts.
+    // A warm-up turn does the one-time work, such as sending a script or creating a file.
     for contestant in contestants {
         turn(*contestant, names, Duration::ZERO).await?;
     }
@@ -85,7 +85,7 @@ pub(crate) async fn contest_in_turns_of(
     let until = now().after(span);
     let mut series: Vec<_> = contestants.iter().map(|_| Series::default()).collect();
     for first in 0.. {
-        // Each leads in turn: who follows whom must not matter.
+        // Each round starts with another contestant, so that the order does not affect the result.
         for offset in 0..contestants.len() {
             let index = (first + offset) % contestants.len();
             let (samples, took, cpu) = turn(contestants[index], names, length).await?;
@@ -100,7 +100,7 @@ pub(crate) async fn contest_in_turns_of(
     Ok(series)
 }
 
-/// Answers also the time and the processor time, without that for the histograms.
+/// Runs one turn. Returns the samples, the time and the processor time. The times omit the work on the histograms.
 async fn turn(
     contestant: &dyn Cycle,
     names: &[String],

@@ -16,7 +16,7 @@ const USUAL_NS: u64 = 100_000_000;
 /// A bare waiter has nothing to wake it if its message is lost.
 const MESSAGE_WITHIN: Duration = Duration::from_secs(30);
 
-/// What one contestant needed, time after time.
+/// The durations of one contestant's cycles.
 #[derive(Clone, Debug)]
 pub(crate) struct Samples(Histogram<u64>);
 
@@ -31,7 +31,7 @@ impl Default for Samples {
 
 impl Samples {
     pub(crate) fn record(&mut self, took: Duration) {
-        // It grows by itself, and no time that fits an hour is beyond it.
+        // The histogram grows by itself, so it can record any duration of a run.
         let _ = self.0.record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1));
     }
 

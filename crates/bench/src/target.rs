@@ -50,7 +50,7 @@ impl Target {
         // Two runs at once must not meet on a name.
         let prefix = format!("bench/{:.8}", Owner::random()?.to_string());
         let mut target = Self { urls, shown, namespace, floor, in_use: false, prefix, names: AtomicU64::new(0) };
-        // Only the work that counts commands fails if the server refuses to tell of them.
+        // If the server refuses to report its counts, only the work that counts commands fails.
         let is_busy = async || matches!(target.is_quiet().await, Ok(false));
         let in_use = is_busy().await && is_busy().await;
         target.in_use = in_use;
@@ -103,7 +103,7 @@ impl Target {
         Ok(self.commands().await?.is_none_or(|after| after.since(before).scripts <= 5))
     }
 
-    /// Why it tells of nothing that was done.
+    /// Why there are no counts of commands.
     pub(crate) fn uncounted(&self) -> &'static str {
         match &self.floor {
             None => "no commands counted: there is no floor for this store",
@@ -118,7 +118,7 @@ impl Target {
         Some(beside(name))
     }
 
-    /// What the counts of [`commands`](Target::commands) are of.
+    /// The names of the counts of [`commands`](Target::commands).
     pub(crate) fn counted(&self) -> [&'static str; 2] {
         self.floor.as_ref().map_or(["", ""], |floor| floor.counted)
     }
@@ -136,7 +136,7 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         if let Some(directory) = self.floor.as_ref().and_then(|floor| floor.leftovers.as_ref()) {
-            // What cannot be removed is clutter of a few kilobytes, and nobody's lock.
+            // If this fails, a few kilobytes of files remain. They hold no lock.
             let _ = std::fs::remove_dir_all(directory);
         }
     }

@@ -49,7 +49,7 @@ pub(crate) fn measure<'a>(
     })
 }
 
-/// What was acquired. Nobody else uses our names.
+/// The lease of an attempt. The attempt is never busy, since no other client uses the names of this run.
 fn granted<T>(attempt: Attempt<T>) -> Result<T, Error> {
     attempt.acquired().ok_or_else(|| broken("a name of ours is held by another".into()))
 }

@@ -1,4 +1,4 @@
-//! The floor of Deno KV: a value such as a lock's is read and changed twice, on the same kind of connection.
+//! The floor of Deno KV: it twice reads and changes a value like that of a lock, on the same kind of connection.
 
 use fencepost::{Error, Namespace, url::StoreUrl};
 use fencepost_denokv::{Database, DenoKvConfig};
@@ -17,7 +17,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
             samples.fill(until, async || database.get(&["fencepost-floor", name]).await.map(drop)).await
         })
     };
-    // Not where locks lie, so that no listing takes it for one.
+    // Outside the locks' namespace, so that no listing shows the value as a lock.
     let namespace = format!("{namespace}-floor");
     let changes = Measured::new("two reads and two conditional writes", async move |name, until, samples| {
         let key = [&*namespace, name];

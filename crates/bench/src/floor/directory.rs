@@ -21,10 +21,10 @@ use crate::{
 /// In this time a thread that was asked to wait is asleep in flock.
 const FALLS_ASLEEP: Duration = Duration::from_micros(300);
 
-/// Files of a namespace that is removed in the end: a lock's file stays for its fence, and a bench makes thousands.
+/// Uses its own namespace, which the run removes at the end: a lock's file stays for its fence, and a run creates thousands.
 pub(super) fn open(base: &str) -> Result<(Floor, Namespace), Error> {
     let namespace = Namespace::new(format!("bench-{}", Owner::random()?))?;
-    // Letters, digits and a hyphen: the directory store calls the namespace's directory just so.
+    // The name has only letters, digits and a hyphen, so the directory store uses it unchanged for the directory.
     let directory = Path::new(base).join(namespace.as_str());
     let file = {
         let directory = directory.clone();
@@ -83,7 +83,7 @@ fn unlock(path: &Path, until: Moment, samples: &mut Samples) -> Result<(), Errno
     let ours = opened(path)?;
     loop {
         flock(&ours, FlockOperation::LockExclusive)?;
-        // A receiver that is gone shows as an answer that does not come.
+        // If the waiter is gone, the `recv` below fails.
         let _ = ask.send(());
         thread::sleep(FALLS_ASLEEP);
         let before = now();

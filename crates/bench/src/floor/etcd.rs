@@ -11,13 +11,13 @@ use crate::{
     samples::now,
 };
 
-/// As long as what a lock's key holds.
+/// As long as the value of a lock's key.
 const VALUE: &[u8] = &[b'x'; 120];
 
 pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, Error> {
     let config = EtcdConfig::from_url(url)?;
     let bare = BareEtcd::connect(&config).await?;
-    // Not where locks lie, so that no listing takes it for one.
+    // Outside the locks' prefix, so that no listing shows the key as a lock.
     let prefix = format!("{namespace}/floor/");
     let requests = {
         let (bare, prefix) = (bare.clone(), prefix.clone());
@@ -37,10 +37,10 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
         let key = format!("{prefix}{name}").into_bytes();
         samples.fill(until, async || bare.delete(&key).await).await
     });
-    // A member's metrics tell of its own requests; which one the clients are connected to is not known here.
+    // A member's metrics count only its own requests. With several members, this code does not know which one the clients use.
     let only = if let [only] = &config.members[..] { Some(only.clone()) } else { None };
     let count = async move || {
-        // A member serves its metrics on the port for clients, unless it was told otherwise.
+        // By default, a member serves its metrics on the client port.
         let text = only.as_ref().and_then(|member| answer_of(member, b"GET /metrics HTTP/1.0\r\n\r\n").ok());
         Ok(text.map(|text| read_commands(&text)))
     };

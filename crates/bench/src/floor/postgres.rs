@@ -22,7 +22,7 @@ const CLAIMANT: &str = r#"{"host":"localhost","pid":12345,"user":"somebody"}"#;
 pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, Error> {
     let by_scheme = url.scheme() == "postgres+session";
     let config = PostgresConfig::from_url(url)?;
-    // Not where locks lie, so that no listing takes it for one.
+    // Outside the locks' namespace, so that no listing shows the row as a lock.
     let namespace = Namespace::new(format!("{namespace}/floor"))?;
     let mut cycles = vec![rows(&config, namespace.to_string()).await?, guarded(&config, namespace.to_string()).await?];
     let hand_over = hand_over(&config, namespace.to_string()).await?;
@@ -176,7 +176,7 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Client, Error> {
     Ok(listening(config).await?.0)
 }
 
-/// A connection, and what tells of each message on it.
+/// A connection, and a `Notify` that fires for each message on it.
 fn listening(config: &PostgresConfig) -> BoxFuture<'_, Result<(Client, Arc<Notify>), Error>> {
     Box::pin(async move {
         if config.tls.is_some() {

@@ -130,7 +130,7 @@ async fn load_script(masters: &Masters) -> Result<String, Error> {
     Ok(hash)
 }
 
-/// Adds up lines such as `cmdstat_evalsha:calls=12,usec=…`. Asking is left out.
+/// Adds up lines such as `cmdstat_evalsha:calls=12,usec=…`. It omits `INFO`, which the benchmark uses to read them.
 fn read_commands(text: &str) -> Commands {
     let calls = text.lines().filter_map(|line| {
         let (name, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
@@ -164,7 +164,7 @@ fn client(config: &RedisConfig) -> Result<Client, RedisError> {
     Client::open(address.into_connection_info()?.set_redis_settings(login).set_tcp_settings(tcp))
 }
 
-/// Not where locks lie, so that no listing takes it for one.
+/// A key that differs from those of locks, so that no listing shows it as a lock.
 fn key(prefix: &str, name: &str) -> String {
     format!("{prefix}floor:{{{name}}}")
 }

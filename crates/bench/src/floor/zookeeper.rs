@@ -1,4 +1,4 @@
-//! The floor of ZooKeeper: the bare creation of a node, with a look at the queue behind it, and its deletion, over the same kind of connection.
+//! The floor of ZooKeeper: it creates a node, reads the queue and deletes the node, over the same kind of connection.
 
 mod kazoo;
 
@@ -13,13 +13,13 @@ use crate::{
     samples::now,
 };
 
-/// As long as what a lock's node holds.
+/// As long as the data of a lock's node.
 const DATA: &[u8] = &[b'x'; 80];
 
 pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, Error> {
     let config = ZooKeeperConfig::from_url(url)?;
     let bare = BareZooKeeper::connect(&config).await?;
-    // Not where locks lie, so that no listing takes it for one.
+    // Outside the locks' namespace, so that no listing shows the node as a lock.
     let containers = format!("{namespace}-floor");
     bare.make_container(&containers).await?;
     let hand_over = hand_over(bare.clone(), BareZooKeeper::connect(&config).await?, containers.clone());
@@ -45,7 +45,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Floor, 
     let message =
         Measured::new(what, async move |_, until, samples| samples.fill(until, async || bare.round_trip().await).await);
     let kazoo = Kazoo::installed(&config.servers, &config.chroot).map(Arc::new);
-    // A server tells of its own requests; which one the clients are connected to is not known here.
+    // A server counts only its own requests. With several servers, this code does not know which one the clients use.
     let only = if let [only] = &config.servers[..] { Some(only.clone()) } else { None };
     let count = async move || {
         let text = only.as_ref().and_then(|(host, port)| answer_of((host.as_str(), *port), b"srvr").ok());

@@ -1,4 +1,4 @@
-//! Many at one name: readers that all hold it, and those who wait for one of a hundred permits.
+//! Many clients of one name: readers that all hold the lock, and waiters for one of a hundred permits.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     Ok(outcome)
 }
 
-/// How long it takes each to come, all at once, and to leave again.
+/// The time for each reader to acquire the lock, when all come at once, and the time to release it.
 async fn readers(target: &Target, locks: &Locks<Efficiency>, count: usize) -> Result<(f64, f64), Error> {
     let shared = locks.read_write(target.name());
     let began = now();
@@ -80,7 +80,7 @@ async fn readers(target: &Target, locks: &Locks<Efficiency>, count: usize) -> Re
     Ok((came, each(began, count)))
 }
 
-/// How long it takes for each of those who wait to have a permit and give it back, a hundred at a time.
+/// The time for each waiter to get a permit and release it, a hundred at a time.
 async fn waiters(target: &Target, count: usize) -> Result<f64, Error> {
     let (holders, waiters) = (target.client().await?, target.client().await?);
     let name = target.name();

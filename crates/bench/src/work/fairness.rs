@@ -1,4 +1,4 @@
-//! Who is passed over: many who want one lock all the time, each counting those who came later and had it first.
+//! Fairness: many tasks want one lock all the time. For each waiter, it counts the later tasks that got the lock first.
 
 use std::{
     sync::{
@@ -49,16 +49,16 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     Ok(outcome)
 }
 
-/// How often those who waited for a lock were passed over. See [`passed_over`].
+/// How often later tasks overtook the waiters of a lock. See [`passed_over`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PassedOver {
     /// Grants altogether.
     pub grants: u64,
-    /// Those of them that had waited.
+    /// The grants that went to a waiter.
     pub waited: u64,
-    /// How often one that came later was granted first.
+    /// How often a later task got the lock before a waiter.
     pub times: u64,
-    /// The most for one that waited.
+    /// The most times that one waiter was overtaken.
     pub most: u64,
 }
 
@@ -99,7 +99,7 @@ pub async fn passed_over(
 #[derive(Clone, Copy)]
 struct Turn {
     asked: u64,
-    /// When it was told that it has a place in the queue.
+    /// When the store answered that the task has a place in the queue.
     queued: Option<u64>,
     granted: u64,
 }
@@ -120,7 +120,7 @@ async fn one(store: &dyn Store, name: &LockName, ticks: &AtomicU64) -> Result<Tu
         }
     }
     let granted = tick();
-    // Held for a moment also where nothing waits for an answer, so that the others come meanwhile.
+    // Hold the lock for a moment, so that other tasks can queue even on a store whose calls never yield.
     tokio::task::yield_now().await;
     store.release(&claim.holding).await?;
     Ok(Turn { asked, queued, granted })

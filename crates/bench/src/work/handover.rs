@@ -83,10 +83,10 @@ async fn settled(target: &Target) -> Result<(), Error> {
     Ok(())
 }
 
-/// When a waiter was answered, and what.
+/// The time and the result of a waiter's acquire.
 type Answered = (Moment, Result<Attempt<Lease<Efficiency>>, Error>);
 
-/// One holder and those who wait for it.
+/// One holder and its waiters.
 struct Batch {
     lease: Lease<Efficiency>,
     waiting: usize,
@@ -120,7 +120,7 @@ impl Batch {
         Ok(Self { lease, waiting: tasks.len(), tasks, grants })
     }
 
-    /// Half of them get it, so that the number of those who wait means something.
+    /// Hands the lock to at most half of the waiters, so that the queue stays near its stated length.
     async fn hand_over(&mut self) -> Result<Samples, Error> {
         let mut samples = Samples::default();
         for _ in 0..(self.waiting / 2).clamp(1, MOST) {

@@ -38,8 +38,8 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     let locks = Locks::with_store(store.clone(), BootClock::shared())?;
     // A renewal comes after a third of the TTL: every lease is renewed about once in the time that is left.
     let ttl = span.mul_f64(2.0).clamp(Duration::from_millis(500), TTL);
-    // What is there once for all leases must not count for each.
-    // Given back before it goes on: releases in the background would be counted as renewals.
+    // A warm-up, so that memory which all leases share does not count for each lease.
+    // It awaits the releases, since releases in the background would count as renewals.
     give_back(&mut take(target, &locks, TAKERS, ttl).await?).await?;
     let memory = process::resident_kib();
     let mut leases = take(target, &locks, outcome.size, ttl).await?;

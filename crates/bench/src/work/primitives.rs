@@ -1,4 +1,4 @@
-//! What is built from locks, taken and given back while it is free, next to the plain lock of the same store.
+//! Acquires and releases each primitive without contention, next to the plain lock of the same store.
 
 use std::time::Duration;
 

@@ -64,8 +64,8 @@ pub(super) fn measure(target: &Target, plan: &Plan, mut outcome: Outcome, span: 
     Ok(outcome)
 }
 
-/// What the command's processes have resident while the job runs. Two processes of one program share most of it,
-/// so that the sum counts each page's share (PSS).
+/// Measures the resident memory of the command's processes while the job runs.
+/// Two processes of one program share most pages, so the sum counts each process's share of a page (PSS).
 fn memory(outcome: &mut Outcome, mut command: Command) -> Result<(), Error> {
     command.args(["sh", "-c", "echo holding; read end"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;

@@ -71,13 +71,13 @@ pub struct Transfer {
     pub accounts: usize,
     /// How many in a second.
     pub per_second: f64,
-    /// The same by the lock's of this store, the median over the rounds.
+    /// Its throughput divided by that of the lock on this store, as the median over the rounds.
     pub by_lock: f64,
     /// The time that one took.
     pub latency: Latency,
-    /// How often another was faster, for each transfer.
+    /// The number of conflicts for each transfer.
     pub conflicts: f64,
-    /// By how much the accounts differ from what was moved. Of anything but [`Way::Bare`], a run with such a figure is an error.
+    /// How far the balances differ from the expected ones. Except for [`Way::Bare`], any difference makes the run fail.
     pub lost: u64,
 }
 
@@ -85,13 +85,13 @@ pub struct Transfer {
 trait Bank {
     /// Its name for people.
     fn name(&self) -> &'static str;
-    /// What is measured here; the lock is among it.
+    /// The ways to measure on this store. They include the lock.
     fn ways(&self) -> &'static [Way];
     /// Puts [`BALANCE`] into each of these accounts, and makes them.
     fn fill<'a>(&'a self, accounts: &'a [String]) -> Measuring<'a, ()>;
-    /// What is in each of them, in their order.
+    /// The balance of each account, in their order.
     fn balances<'a>(&'a self, accounts: &'a [String]) -> Measuring<'a, Vec<i64>>;
-    /// Somebody who moves amounts in this way, which is one of [`ways`](Self::ways), as the worker of this number.
+    /// A teller for the worker with this number. `way` must be one of [`ways`](Self::ways).
     fn teller(&self, way: Way, worker: usize) -> Measuring<'_, Box<dyn Teller>>;
     /// Removes these accounts.
     fn clear<'a>(&'a self, accounts: &'a [String]) -> Measuring<'a, ()>;
@@ -224,7 +224,7 @@ impl<'a> Contestant<'a> {
         Ok(Self { bank, way, accounts, tellers, expected, conflicts: Cell::new(0), moved: Cell::new(0) })
     }
 
-    /// By how much the accounts differ from what was moved.
+    /// How far the balances differ from the expected ones.
     async fn lost(&self) -> Result<u64, Error> {
         let balances = self.bank.balances(&self.accounts).await?;
         Ok(balances.iter().zip(&self.expected).map(|(has, expected)| has.abs_diff(expected.get())).sum())

@@ -1,4 +1,4 @@
-//! The bare hand-over to a waiter that can be cancelled (C1) and has a place in a queue (W3), which a thread in flock has not.
+//! The bare hand-over to a waiter that can be cancelled (C1) and has a place in a queue (W3). A thread in flock offers neither.
 
 use std::{
     mem::MaybeUninit,

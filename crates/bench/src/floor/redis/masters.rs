@@ -18,7 +18,7 @@ pub(super) struct Masters {
 }
 
 impl Masters {
-    /// Each of them has each key.
+    /// Connects to independent servers, each of which has every key.
     pub(super) async fn all(configs: &[RedisConfig]) -> Result<Self, Error> {
         let mut connections = Vec::new();
         for config in configs {
@@ -27,7 +27,7 @@ impl Masters {
         Ok(Self { connections, slots: Vec::new() })
     }
 
-    /// By the word of the first node.
+    /// Connects to the masters that the first node names.
     pub(super) async fn of_cluster(config: &ClusterConfig) -> Result<Self, Error> {
         let node = config.nodes.first().ok_or_else(|| failed("no node of the cluster is named"))?;
         let mut asking = connect(node).await.map_err(failed)?;
@@ -51,7 +51,7 @@ impl Masters {
         Ok(masters)
     }
 
-    /// Those that have this key.
+    /// The servers that have this key.
     pub(super) async fn of(&self, key: &str) -> Result<Servers, Error> {
         if self.slots.is_empty() {
             return Ok(Servers(self.connections.clone()));
@@ -99,7 +99,7 @@ fn read(range: Vec<Value>) -> Option<(RangeInclusive<u16>, Option<String>, u16)>
     Some((number(first)?..=number(last)?, host, number(port)?))
 }
 
-/// How to reach the master that the first sentinel who answers names.
+/// The configuration of the master, as the first sentinel that answers names it.
 pub(super) async fn named(config: &SentinelConfig) -> Result<RedisConfig, Error> {
     let mut failure = failed("no sentinel is named");
     for sentinel in &config.sentinels {

@@ -45,7 +45,7 @@ for line in sys.stdin:
 client.stop()
 "#;
 
-/// An ensemble as kazoo is told of it, and a Python that has kazoo.
+/// The ensemble's hosts in kazoo's format, and a Python that has kazoo.
 pub(super) struct Kazoo {
     hosts: String,
     python: &'static str,
@@ -58,7 +58,7 @@ struct Running {
     answers: BufReader<ChildStdout>,
 }
 
-/// It blocks the thread: nothing else is to be done while it is its turn.
+/// The measurement blocks the thread, since nothing else runs during its turn.
 pub(super) fn measured(kazoo: Arc<Kazoo>) -> Measured {
     let what = "kazoo's Lock, in a Python process with one session";
     let turns = Measured::new(what, async move |name, until, samples| {
@@ -116,7 +116,7 @@ impl Kazoo {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // One that has ended by itself needs no more.
+        // The kill fails if the process has already ended.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

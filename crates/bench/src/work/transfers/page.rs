@@ -1,4 +1,4 @@
-//! What was measured as a table and a picture for docs/choosing.md.
+//! The measured transfers as a table and a picture for docs/choosing.md.
 
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ pub struct Page {
     pub picture: String,
 }
 
-/// What of a report belongs here.
+/// The parts of a report that the page needs.
 #[derive(Debug, Deserialize)]
 struct Measured {
     cores: usize,
@@ -141,7 +141,7 @@ const LEFT: f64 = 330.0;
 const RIGHT: f64 = 130.0;
 const ROW: f64 = 22.0;
 
-/// Light and dark, as the reader's system has it.
+/// Light and dark colours, chosen by the reader's system.
 const STYLE: &str = "text{font:13px sans-serif;fill:#1f2328}.head{font-weight:600}.free{fill:#0969da}.lock{fill:#bc4c00}\
                      .bare{fill:#d0d7de}@media(prefers-color-scheme:dark){text{fill:#e6edf3}.free{fill:#4493f8}\
                      .lock{fill:#db6d28}.bare{fill:#3d444d}}";

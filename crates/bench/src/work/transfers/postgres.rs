@@ -144,7 +144,7 @@ impl Bank for Postgres<'_> {
     }
 }
 
-/// Two rows read and written in one transaction, which at the usual level keeps nobody from doing the same in between.
+/// Reads and writes two rows in one transaction. The default isolation level lets another transaction change them in between.
 struct Bare {
     client: Rc<Mutex<Client>>,
     read: Statement,
@@ -163,7 +163,7 @@ impl Bare {
     async fn transfer(&self, from: &str, to: &str, amount: i64) -> Result<u32, Error> {
         let mut client = self.client.lock().await;
         let transaction = client.transaction().await.map_err(failed)?;
-        // In the order of their names, so that two that meet do not wait for each other in a circle.
+        // In the order of their names, so that two transfers cannot deadlock.
         let mut both = [(from, -amount), (to, amount)];
         both.sort_unstable();
         for (account, change) in &mut both {
@@ -184,7 +184,7 @@ async fn by_version(
     to: &str,
     amount: i64,
 ) -> Result<u32, Error> {
-    // In the order of their names, so that two that meet do not wait for each other in a circle.
+    // In the order of their names, so that two transfers cannot deadlock.
     let (names, change) = if from < to { ([from, to], [-amount, amount]) } else { ([to, from], [amount, -amount]) };
     let mut both = BothRows { client, accounts, names };
     let moved = both.update(|old| {
@@ -237,7 +237,7 @@ impl CompareAndSet for BothRows<'_> {
     }
 }
 
-/// The rows are locked in the order of their names before either is changed: else two that meet would wait in a circle.
+/// The statement locks both rows in the order of their names before it changes one. Otherwise two transfers could deadlock.
 fn one_statement(table: &str) -> String {
     format!(
         "WITH both_rows AS MATERIALIZED (SELECT name FROM {table} WHERE name IN ($1, $2) ORDER BY name FOR UPDATE), \

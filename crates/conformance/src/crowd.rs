@@ -7,7 +7,7 @@ use fencepost_core::clock::{BootClock, Clock};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-/// Who comes, for what and for how long.
+/// The size and the duration of a crowd.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Crowd {
     /// Tasks that take and give back without a pause.
@@ -18,7 +18,7 @@ pub struct Crowd {
     pub millis: u64,
     /// A task stops earlier if it has had so many grants.
     pub turns: u64,
-    /// A directory that the crowds of all processes share: a holder creates a file there, which fails for a second.
+    /// A directory that the crowds of all processes share. Each holder creates a file there, so a second holder of the lock fails.
     pub arena: PathBuf,
 }
 
@@ -48,7 +48,7 @@ async fn one(locks: Locks<Efficiency>, crowd: Crowd, name: String) -> Result<(),
         tokio::task::yield_now().await;
         std::fs::remove_file(&mark).map_err(|error| error.to_string())?;
         match lease.release().await {
-            // Nobody answered in time: it goes on in the background, and whether it was done shows in what is left in the end.
+            // The store did not answer in time, and the release continues in the background. The test checks for leftovers at the end.
             Err(error) if error.kind() != ErrorKind::Unavailable => return Err(error.to_string()),
             _ => {}
         }

@@ -27,7 +27,7 @@ use tokio::{
 
 use crate::{crowd::Crowd, site::Site, steps::within};
 
-/// What the process is told to do.
+/// An order to the process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // the fields say it
@@ -52,7 +52,7 @@ pub enum Order {
     Crowd(Crowd),
 }
 
-/// What the process says. Each order gets a report when it is done.
+/// A report from the process. The process sends one for each order that it has done.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Report {
     /// For instance `holds x` or `lost x`.
@@ -88,7 +88,7 @@ pub(crate) fn store_to_hold_on() -> Option<(String, Namespace)> {
 
 /// Obeys, until the test that gives the orders ends.
 pub(crate) async fn obey(locks: LocksBuilder<'_>) {
-    // The end of the orders tells it as well, but not to a process that is paused.
+    // The process also ends when its input closes, but a paused process would not notice that.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).expect("a signal");
     let locks = locks.open().await.expect("the store must open");
@@ -103,7 +103,7 @@ impl Holder {
         Self::start_with(site, None).await
     }
 
-    /// The same for a process that others can see end.
+    /// Like `start`, but other clients can see when this process has ended.
     pub async fn start_on_this_host(site: &dyn Site) -> Self {
         Self::start_with(site, Some((ON_THIS_HOST, "yes"))).await
     }
@@ -167,15 +167,15 @@ impl Holder {
         self.hear(&format!("holds {name}")).await
     }
 
-    /// What the first look at a lease says after a pause: the reason when it is lost. The order
-    /// lies in the pipe before the process runs again, so that the look races with its watchdog.
+    /// Resumes the process, and checks its lease at once. Returns the reason if the lease is lost.
+    /// The order is in the pipe before the process runs again, so that the check races with the watchdog.
     pub async fn look_after_resuming(&mut self, name: &str) -> Option<String> {
         self.order(&Order::Check { name: name.to_owned() }).await;
         self.resume();
         self.hear(&format!("looked at {name}")).await
     }
 
-    /// What a look at a lease says: the reason when it is lost.
+    /// Checks a lease. Returns the reason if the lease is lost.
     pub async fn look(&mut self, name: &str) -> Option<String> {
         self.order(&Order::Check { name: name.to_owned() }).await;
         self.hear(&format!("looked at {name}")).await

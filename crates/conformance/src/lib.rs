@@ -72,7 +72,7 @@ pub fn prove<S: Site>(site: impl Future<Output = S>, rule: &dyn for<'a> Fn(&'a S
     if let Some((url, namespace)) = holder::store_to_hold_on() {
         let locks = Locks::builder(&url).scheme(site::scheme_of(&url, S::scheme())).namespace(namespace);
         runtime.block_on(holder::obey(locks));
-        std::process::exit(0); // there is no test whose outcome could be told
+        std::process::exit(0); // a holder process has no test result to report
     }
     let verdict = runtime.block_on(async {
         let site = site.await;

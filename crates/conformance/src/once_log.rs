@@ -1,4 +1,4 @@
-//! Work that is to be done once for each key, by processes of which some are killed, and a log of what was done.
+//! Processes do the work of each key once and log it, while a test kills some of them.
 
 use std::{collections::HashMap, fs::OpenOptions, io::Write, path::Path, time::Duration};
 
@@ -10,8 +10,8 @@ use fencepost::{
 /// Short, so that a key whose worker was killed comes free while the test still runs.
 const TTL: Duration = Duration::from_secs(2);
 
-/// Does the work of each key unless it was done, and writes to the log what it did and what it was told: `began`,
-/// `ended` and `told`, each with the key and the worker, the last with the result.
+/// Does the work of each key unless it is done already. It logs the lines `began`, `ended` and `told`, each with the key and the worker.
+/// `told` also has the result that the worker received.
 pub async fn work(locks: &Locks, keys: u64, log: &Path) -> Result<(), Error> {
     let locks = locks.clone().for_efficiency();
     let worker = std::process::id();
@@ -33,8 +33,8 @@ pub async fn work(locks: &Locks, keys: u64, log: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the log of all workers together: each key was done to its end at least once, never by two at the same time, again
-/// only where its worker was `killed`, and everybody was told the same result.
+/// Checks the log of all workers. Some worker finished each key, and no two workers did a key at the same time.
+/// A worker repeated a key only if the earlier one was `killed`. All workers received the same result.
 pub fn assert_once(log: &Path, keys: u64, killed: &[u32]) {
     let text = std::fs::read_to_string(log).expect("a log");
     let mut at_work: HashMap<u64, u32> = HashMap::new();

@@ -47,8 +47,8 @@ macro_rules! conformance_suite {
     )+)+};
 }
 
-/// Whether the test that runs on this thread is of a rule that may stop the server: sites that share one server, because
-/// starting one is dear, make one of its own for it.
+/// Whether the test on this thread runs a rule that may stop the server.
+/// Sites share a server because starting one is slow, but they start a separate server for such a rule.
 pub fn runs_one_that_stops_the_server() -> bool {
     runs_one_of(STOPPING_THE_SERVER)
 }

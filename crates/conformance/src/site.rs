@@ -71,8 +71,8 @@ pub trait Site: Opens + Send + Sync + 'static {
         Box::pin(async { Err(DoesNotApply("the site does not say how to tamper with its store")) })
     }
 
-    /// What is recorded as held or waiting, as an administrator would list it; empty when all was given back. By default,
-    /// it is what the store lists.
+    /// The records of holders and waiters, as an administrator would list them. It is empty after clients have released all locks.
+    /// By default, it is the store's own listing.
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async {
             let store = open(self.opens_by(), &self.url(), self.namespace()).await;
@@ -128,12 +128,12 @@ pub(crate) async fn open(scheme: Scheme, url: &str, namespace: Namespace) -> Arc
     (scheme.open)(Opening { url, namespace, clock: BootClock::shared() }).await.expect("the store must open")
 }
 
-/// What can be done to a store from outside.
+/// A change to a store from outside.
 #[derive(Clone, Copy, Debug)]
 pub enum Tampering<'a> {
     /// Remove the record of a lock's holder with the store's own tools.
     Delete(&'a LockName),
-    /// Put something of somebody else's where the record of a lock belongs.
+    /// Put a foreign value where the record of a lock belongs.
     PlantForeign(&'a LockName),
     /// Put something of another type there.
     PlantWrongType(&'a LockName),

@@ -29,7 +29,7 @@ pub(crate) const SOON: Duration = Duration::from_secs(3);
 
 pub(crate) type EfficientLease = Lease<Efficiency>;
 
-/// A process as it would be killed: what is opened or started in it ends without a last word when it does.
+/// Simulates a process that is killed: its clients and tasks end with it, and send nothing more.
 pub(crate) struct Doomed(Option<Runtime>);
 
 impl Doomed {
@@ -94,7 +94,7 @@ pub(crate) async fn store_at(url: &str, site: &dyn Site) -> Arc<dyn Store> {
     site::open(site.opens_by(), url, site.namespace()).await
 }
 
-/// Takes what must be free.
+/// Acquires a lock that must be free.
 pub(crate) async fn take(locks: &Locks<Efficiency>, lock: &str, ttl: Duration) -> EfficientLease {
     acquired(locks.lock(lock).ttl(ttl).wait(Duration::ZERO).acquire().await)
 }

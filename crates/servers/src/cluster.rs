@@ -61,8 +61,7 @@ impl ClusterSet {
         format!("redis+cluster://{}", places.join(","))
     }
 
-    /// From now on the nodes tell each other's ports only, and clients go on with the host that they have reached: as behind
-    /// an address translation.
+    /// Makes the nodes announce only their ports. Clients then keep the host that they have reached, as behind an address translation.
     pub fn tell_ports_only(&self) {
         let words = ["CONFIG", "SET", "cluster-preferred-endpoint-type", "unknown-endpoint"];
         self.nodes.iter().for_each(|node| ok(node, &words));
@@ -115,7 +114,7 @@ impl ClusterSet {
         let (old, new) = (self.master_of(slot), self.replica_of(slot));
         let mut looks = 0;
         wait_until("the replica takes over", || {
-            // The replica gives up after five seconds, which a busy machine may need: it is told again then.
+            // The replica gives up after five seconds, which a busy machine may need. So repeat the command.
             if looks % 300 == 0 && !has_slot(new, slot) {
                 new.command(&["CLUSTER", "FAILOVER"]);
             }
@@ -204,7 +203,7 @@ fn bus_port(node: &RedisServer) -> u16 {
 }
 
 fn has_slot(node: &RedisServer, slot: u16) -> bool {
-    // The ranges stand behind eight other fields; what is being moved stands in brackets.
+    // The ranges follow eight other fields. Slots that are moving are in brackets.
     myself(node).split(' ').skip(8).any(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))

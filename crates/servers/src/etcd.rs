@@ -34,7 +34,7 @@ pub struct EtcdCluster {
     settings: Vec<String>,
     tls: bool,
     directory: TempDir,
-    /// What lies between the members, where it can be disturbed.
+    /// The relays between the members, if tests can cut the members off from each other.
     relays: Option<Relays>,
 }
 
@@ -327,7 +327,7 @@ impl EtcdCluster {
         self.etcdctl(&["alarm", "disarm"]);
     }
 
-    /// What all members said, or the end of that.
+    /// The end of the members' log.
     pub fn log(&self) -> String {
         log::read(self.directory.path())
     }

@@ -6,8 +6,8 @@
 //!
 //! # Design
 //!
-//! **The hosts know each other's hardware addresses from the start.** An address question without an answer is reported
-//! to the sender, and in a cut nobody may learn anything.
+//! **The hosts know each other's hardware addresses from the start.** The kernel reports an unanswered ARP request to the sender, but in a
+//! cut the sender must get no error.
 
 use std::{
     collections::BTreeSet,
@@ -47,7 +47,7 @@ struct Switches {
     hosts: AtomicU8,
 }
 
-/// A host on a network. What still runs on it when it is dropped runs on, and reaches nobody.
+/// A host on a network. After its drop, its processes keep running but reach no other host.
 #[derive(Debug)]
 pub struct Host {
     address: Ipv4Addr,
@@ -76,7 +76,7 @@ impl Lan {
         let (near, far) = (lan.switch(Side::Near), lan.switch(Side::Far));
         let (cable, end) = (lan.cable(), lan.far_end());
         for switch in [&near, &far] {
-            // It remembers nothing of who is where, and passes everything on to everybody: a host that moves is found at once.
+            // The switch remembers no addresses and sends every packet to all ports. So packets reach a host at once after it has moved.
             ip(&["link", "add", switch, "up", "type", "bridge", "ageing_time", "0"], None)?;
         }
         ip(&["link", "add", &cable, "type", "veth", "peer", "name", &end], None)?;
@@ -107,7 +107,7 @@ impl Lan {
             "link set line up".into(),
             format!("route add {HERE}/32 dev line src {address}"),
         ];
-        // Nobody asks who has an address: an unanswered question would be reported to the sender, and a packet is to vanish.
+        // Permanent entries avoid ARP. The kernel would report an unanswered request to the sender, but packets must vanish silently.
         let others = (1..=HOSTS).filter(|other| *other != number);
         let known = |other| {
             format!(
@@ -162,12 +162,12 @@ impl Drop for Switches {
 }
 
 impl Host {
-    /// Where the others reach it, and the process that made the network.
+    /// The address at which the other hosts, and the process that made the network, reach this host.
     pub fn address(&self) -> Ipv4Addr {
         self.address
     }
 
-    /// Does something on it: sockets that are made and processes that are started by it are this host's.
+    /// Runs `work` on this host. The sockets and processes that `work` creates belong to this host.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         self.network.inside(work)
     }
@@ -189,7 +189,7 @@ impl Host {
         forwards(&self.port).and_then(|()| self.network.sends(&["eth0"]))
     }
 
-    /// Whether what listens there is reached from this host. A refusal counts as an answer: something came back.
+    /// Whether this host reaches the address. A refused connection counts too, since an answer came back.
     pub fn reaches(&self, listener: SocketAddr) -> io::Result<bool> {
         self.inside(|| match TcpStream::connect_timeout(&listener, ARRIVES) {
             Ok(_) => true,
@@ -199,14 +199,14 @@ impl Host {
 }
 
 impl Drop for Host {
-    /// In the background, since the kernel takes its time over that.
+    /// Deletes the interfaces in the background, since the kernel is slow at that.
     fn drop(&mut self) {
         let (port, line, lan) = (std::mem::take(&mut self.port), std::mem::take(&mut self.line), self.lan.clone());
         let delete = move || {
             for interface in [port, line] {
                 let _ = ip(&["link", "delete", &interface], None); // it may be gone with its network
             }
-            drop(lan); // whose number is another's from now on
+            drop(lan); // another network can now get its number
         };
         let _ = thread::Builder::new().spawn(delete);
     }
@@ -262,7 +262,7 @@ fn hardware(lan: u8, host: u8) -> String {
     format!("02:00:0a:4d:{lan:02x}:{host:02x}")
 }
 
-/// Those that no network has.
+/// The network numbers that are free.
 fn numbers() -> MutexGuard<'static, BTreeSet<u8>> {
     static FREE: LazyLock<Mutex<BTreeSet<u8>>> = LazyLock::new(|| Mutex::new((1..=250).collect()));
     FREE.lock().unwrap_or_else(PoisonError::into_inner)

@@ -62,7 +62,7 @@ impl Namespaces {
             }
             let (user, group) = (geteuid().as_raw(), getegid().as_raw());
             unshare(shares | CloneFlags::CLONE_NEWUSER).map_err(refused)?;
-            // Everybody keeps his number: a server that refuses to run as root finds that it does not.
+            // The user keeps its own id, so that a server that refuses to run as root still starts.
             let map = |file: &str, text: String| {
                 fs::write(format!("/proc/self/{file}"), text).map_err(|error| format!("/proc/self/{file}: {error}"))
             };
@@ -70,7 +70,7 @@ impl Namespaces {
             map("uid_map", format!("{user} {user} 1"))?;
             map("gid_map", format!("{group} {group} 1"))?;
         }
-        // What is mounted from now on is seen by nobody else.
+        // No process outside the namespace sees the mounts from now on.
         let privately = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
         mount_change("/", privately).map_err(|error| format!("mounts of our own: {error}"))?;
         let entered = Self(());
@@ -103,7 +103,7 @@ impl OtherNetwork {
         made.map(Self).map_err(|error| format!("the kernel refuses another network: {error}"))
     }
 
-    /// Does something there: sockets that are made and processes that are started by it are in that network.
+    /// Runs `work` in this network. The sockets and processes that `work` creates belong to this network.
     pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         thread::scope(|scope| {
             let inside = scope.spawn(|| {
@@ -135,8 +135,7 @@ impl OtherNetwork {
     }
 }
 
-/// Waits until an interface sends what it is given: the kernel looks at a cable a moment after it was plugged in, and throws
-/// away what comes before.
+/// Waits until an interface sends packets. The kernel notices a new cable only after a moment, and drops the packets before that.
 pub(crate) fn sends(interface: &str) -> Result<(), String> {
     comes_to(interface, " state UP ")
 }
@@ -172,8 +171,8 @@ fn said_by_ip(arguments: &[&str], other: Option<&OtherNetwork>) -> Result<String
     }
 }
 
-/// Other users than root have rights in a user namespace, and their children inherit none by default. Only `ip` gets
-/// them so, and no server and no client.
+/// A user other than root has capabilities in the user namespace, but its children inherit none by default.
+/// This function passes them to `ip` only, not to servers or clients.
 fn as_able_as_we_are<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     if geteuid().is_root() {
         return work();

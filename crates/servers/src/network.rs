@@ -42,7 +42,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Whether what goes in this direction never arrives.
+    /// Whether this condition drops the data in this direction.
     fn loses(self, direction: Direction) -> bool {
         match self {
             Condition::Silence => true,
@@ -132,7 +132,7 @@ pub struct Witness {
     now: Condition,
 }
 
-/// How long a byte may take that nobody holds up.
+/// The time limit for a byte that the relay does not delay.
 const SOON: Duration = Duration::from_millis(300);
 
 impl Witness {
@@ -227,8 +227,7 @@ pub(crate) async fn relay(
     }
 }
 
-/// A server that has elected itself leader just now may not listen yet, and a peer that comes to it through a relay was let in
-/// already: so the relay tries for a moment.
+/// Tries to connect for a moment. A newly elected leader may not listen yet, and the relay has already accepted its peer's connection.
 async fn reached(server: SocketAddr) -> Option<TcpStream> {
     for _ in 0..50 {
         if let Ok(connection) = TcpStream::connect(server).await {
@@ -246,7 +245,7 @@ enum Direction {
     Reply,
 }
 
-/// Reads on while what came before is still on its way, as a long line does: delays do not add up.
+/// Keeps reading while earlier data is still delayed, so that delays do not add up.
 async fn pass(
     mut from: OwnedReadHalf,
     to: OwnedWriteHalf,
@@ -268,11 +267,11 @@ async fn pass(
                 }
                 // The relay may read these bytes before it hears of the cut.
                 (Condition::Cut, _) => return,
-                // What is lost on a connection stays lost: bytes after a gap would be another protocol.
+                // After a loss, the connection passes nothing more, since bytes after a gap would corrupt the protocol.
                 (now, direction) if now.loses(direction) => return std::future::pending().await,
                 _ => Duration::ZERO,
             };
-            // Not a sleep of no time, which lasts a millisecond.
+            // Skip a sleep of zero, which would last a millisecond.
             let arrival = (!delay.is_zero()).then(|| tokio::time::sleep(delay));
             let _ = on_its_way.send((arrival, buffer[..length].to_vec())); // nobody reads what cannot be written
         }

@@ -47,7 +47,7 @@ impl PgBouncer {
         Self { address, _process: process, directory }
     }
 
-    /// What it said, or the end of that.
+    /// The end of its log.
     pub fn log(&self) -> String {
         log::read(self.directory.path())
     }

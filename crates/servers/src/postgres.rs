@@ -38,7 +38,7 @@ pub struct PostgresServer {
     data: PathBuf,
     _templates: Arc<Templates>,
     directory: TempDir,
-    /// What the data are on, where that is no ordinary disk.
+    /// The small disk with the data, if the server uses one.
     _disk: Option<Arc<SmallDisk>>,
 }
 
@@ -98,7 +98,7 @@ impl PostgresServer {
     /// Starts one whose data are on this disk.
     pub fn start_on_disk(disk: &Arc<SmallDisk>) -> Self {
         give_away(disk.path());
-        // What it keeps ready for later is room that others need.
+        // Keep few spare WAL files, since the disk is small.
         let settings = ["min_wal_size=2MB", "max_wal_size=4MB"];
         Self::on_new_data(&settings, None, &Place::default(), Some(disk), copied)
     }
@@ -198,7 +198,7 @@ impl PostgresServer {
         assert!(self.try_launch(), "postgres does not answer: {}", self.log());
     }
 
-    /// Who can go to another thread and send statements from there.
+    /// A superuser that can send statements from another thread.
     pub fn administrator(&self) -> Administrator {
         Administrator(self.address)
     }

@@ -58,7 +58,7 @@ macro_rules! controls {
             self.process.signal_server(rustix::process::Signal::CONT);
         }
 
-        /// What it wrote to its log, or the end of that.
+        /// The end of its log.
         pub fn log(&self) -> String {
             $crate::log::read(self.directory.path())
         }
@@ -89,7 +89,8 @@ impl Process {
         Self::new(&Place::default(), Some(clock))
     }
 
-    /// For a server of several processes. It ends by `SIGQUIT`, at which the first one ends the others. After `SIGKILL`, they and their memory stay.
+    /// For a server of several processes. `SIGQUIT` ends it, and the first process then ends the others.
+    /// After `SIGKILL`, the other processes and their memory would stay.
     pub(crate) fn with_children(mut self) -> Self {
         self.has_children = true;
         self
@@ -162,7 +163,7 @@ impl Process {
     }
 }
 
-/// The parent first: stopped, it starts no others. Any of them may have ended.
+/// Signals the parent first, so that a stopped parent starts no new children. Any of the processes may have ended.
 fn signal_family(parent: Pid, signal: Signal) {
     let _ = kill_process(parent, signal);
     let threads = fs::read_dir(format!("/proc/{}/task", parent.as_raw_pid())).into_iter().flatten().flatten();

@@ -18,7 +18,7 @@ pub const SERVICE: &str = "locks";
 pub struct SentinelSet {
     servers: Vec<RedisServer>,
     sentinels: Vec<RedisServer>,
-    /// What lies before each server, where they were started apart.
+    /// The relay in front of each server, if the set was started apart.
     relays: Vec<Network>,
 }
 
@@ -119,7 +119,7 @@ impl SentinelSet {
         &self.sentinels
     }
 
-    /// The server that the first sentinel who answers names as the master.
+    /// The master, as the first sentinel that answers names it.
     pub fn master(&self) -> &RedisServer {
         let named = self.sentinels.iter().find_map(named_by).expect("a sentinel answers");
         self.servers.iter().find(|server| self.known_at(server) == named).expect("a server of this set")
@@ -131,8 +131,8 @@ impl SentinelSet {
         self.servers.iter().filter(move |server| server.address() != master)
     }
 
-    /// Makes another server the master, as an administrator would, and waits until every sentinel knows it. The old
-    /// master lives on, and goes on as a master until it is told some ten seconds later.
+    /// Makes another server the master, as an administrator would, and waits until every sentinel knows it.
+    /// The old master keeps acting as a master until the sentinels reconfigure it, about ten seconds later.
     pub fn fail_over(&self) {
         let old = self.known_at(self.master());
         wait_until("a sentinel begins the failover", || {
@@ -177,7 +177,7 @@ struct Place {
     id: String,
 }
 
-/// The same of a service of another name, so that sentinels that watch this server as well do not take it for one of theirs.
+/// Like [`sentinel_naming`], but with another service name, so that the server's other sentinels do not count this one.
 pub fn sentinel_beside(master: SocketAddr) -> (RedisServer, String) {
     naming("beside", master, "")
 }

@@ -1,6 +1,6 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// Something that takes long to make, which all who want it at the same time share. It ends with the last of them.
+/// A value that is slow to make, so its concurrent users share it. It ends when the last user drops it.
 #[derive(Debug)]
 pub struct Shared<T>(Mutex<Weak<T>>);
 

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::{namespaces::Namespaces, patience::happens_within};
 
-/// What lies there to leave no room.
+/// The file that fills the disk.
 const FILLING: &str = "filling";
 
 /// A directory on a disk of its own. Both are gone when it is dropped.

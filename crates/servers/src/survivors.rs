@@ -13,9 +13,9 @@ use std::{
     sync::{Mutex, OnceLock, PoisonError},
 };
 
-/// Reads one line for each server, and at the end of its input, which is the end of the process that writes them, sends
-/// each its signal. A process that began at another instant is another one with the same number. A process that has the mark and no
-/// line was started in the last moment, and ends as well. Then it removes the folders that have the mark in their names.
+/// The script reads a line for each server. Its input ends when the writing process ends; then it sends each server its signal. It skips a
+/// process with another start time, which only reuses the number. It also ends processes that have the mark but no line, since they started
+/// at the last moment. Then it removes the folders that have the mark in their names.
 const WATCH: &str = r#"
 while read -r signal pid born; do servers="$servers $signal/$pid/$born"; done
 for server in $servers; do
@@ -43,12 +43,12 @@ pub fn mark(command: &mut Command) -> &mut Command {
     command.env(MARK, us())
 }
 
-/// Has a process of ours, such as a server, ended with this signal (`KILL` for instance) when this process is killed.
+/// Makes the watcher send `signal` (`KILL` for instance) to a child process, such as a server, when this process is killed.
 pub fn end_with_us(server: u32, signal: &str) {
     static WATCHER: OnceLock<Option<Mutex<ChildStdin>>> = OnceLock::new();
     let (Some(watcher), Some(born)) = (WATCHER.get_or_init(watch), began(server)) else { return };
     let line = format!("{signal} {server} {born}\n");
-    // One that is gone watches nothing: then it is as it would be without.
+    // The write fails if the watcher is gone. Then only the drop of the server ends it.
     let _ = watcher.lock().unwrap_or_else(PoisonError::into_inner).write_all(line.as_bytes());
 }
 
@@ -64,7 +64,7 @@ fn watch() -> Option<Mutex<ChildStdin>> {
     shell.spawn().ok()?.stdin.map(Mutex::new)
 }
 
-/// This process and no later one of its number.
+/// Identifies this process by its number and its start time, since a later process can get the same number.
 pub(crate) fn us() -> String {
     let pid = std::process::id();
     format!("{pid}-{}", began(pid).unwrap_or_default())

@@ -26,8 +26,8 @@ use crate::shared::Shared;
 const WALL: u64 = 0;
 const SLEPT: u64 = 8;
 
-/// A wall clock that processes can be started on. It runs as the machine's does, and apart from it by what it jumped. Their
-/// monotonic clock can be made to have stood still, as it does while a machine is suspended.
+/// A wall clock for child processes. It runs at the speed of the machine's clock, with an offset that tests can change.
+/// Tests can also set back the monotonic clock of these processes, as if the machine had been suspended.
 #[derive(Debug)]
 pub struct WallClock {
     offset: NamedTempFile,
@@ -61,7 +61,7 @@ impl WallClock {
         self.put(WALL, seconds.checked_mul(1_000_000_000).ok_or("no clock can be that wrong")?)
     }
 
-    /// Has the monotonic clock stood still for so long in all, and no other: `CLOCK_BOOTTIME` counts what a machine sleeps.
+    /// Makes the monotonic clock lag by `span` in total. Other clocks stay, since `CLOCK_BOOTTIME` counts the time of a suspension.
     pub fn have_slept(&self, span: Duration) -> Result<(), String> {
         self.put(SLEPT, i64::try_from(span.as_nanos()).map_err(|_| "no machine sleeps that long")?)
     }

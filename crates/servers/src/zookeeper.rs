@@ -63,7 +63,7 @@ pub struct ZooKeeperServer {
     address: SocketAddr,
     process: Process,
     directory: TempDir,
-    /// What its data are on, where that is no ordinary disk.
+    /// The small disk with the data, if the server uses one.
     disk: Option<Arc<SmallDisk>>,
 }
 
@@ -104,7 +104,7 @@ impl ZooKeeperServer {
         })
     }
 
-    /// One that stands alone and that everybody in this process who asks meanwhile shares: a Java virtual machine is dear.
+    /// A standalone server that all concurrent callers in this process share, since a Java virtual machine is slow to start.
     pub fn shared() -> Arc<Self> {
         static SHARED: Shared<ZooKeeperServer> = Shared::new();
         SHARED.get(Self::start)
@@ -201,7 +201,7 @@ impl ZooKeeperServer {
         }
         let mut java = Command::new("java");
         java
-            // Short lived: little heap, little compiling, what is shared between virtual machines is.
+            // The server runs only briefly: use a small heap, compile little, and share class data between virtual machines.
             .args(["-Xmx192m", "-Xss512k", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"])
             .args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-XX:-UsePerfData"])
             .arg("-XX:CompileThresholdScaling=10")

@@ -17,7 +17,7 @@ use crate::{
     resource::{self, Ledger},
 };
 
-/// A lease for each name, and what releases it when it is dropped.
+/// The lease of each name, and a sender whose drop releases the lease.
 type Leases = Arc<Mutex<HashMap<String, (LeaseWatcher, oneshot::Sender<()>)>>>;
 
 /// Obeys the orders from standard input, to their end.
@@ -114,7 +114,7 @@ fn say(what: &str, answer: impl Serialize) {
     let report = Report { what: what.to_owned(), answer: json!(answer) };
     // The test harness may have begun a line.
     let line = format!("\n{}\n", serde_json::to_string(&report).expect("a report as JSON"));
-    // Nobody to report to means that the test is over.
+    // If the write fails, the test has ended.
     if std::io::stdout().lock().write_all(line.as_bytes()).is_err() {
         std::process::exit(0);
     }

@@ -81,7 +81,7 @@ pub async fn c1_who_leaves_a_barrier_is_not_counted(site: &dyn Site) -> Verdict 
     Ok(())
 }
 
-/// No run at the edges that another began: the period counts on the store's clock. Source: ShedLock.
+/// No two runs start within one period, which counts on the store's clock. Source: ShedLock.
 pub async fn t2_work_is_due_once_in_a_period(site: &dyn Site) -> Verdict {
     let mut clients = Vec::new();
     for _ in 0..6 {
@@ -105,10 +105,10 @@ pub async fn t2_work_is_due_once_in_a_period(site: &dyn Site) -> Verdict {
     }
     let mut runs: Vec<_> = within(LONG, "the periods pass", crowd.join_all()).await.into_iter().flatten().collect();
     runs.sort();
-    // A store that ends things late lets less of them happen. That there are not more is what the time between them shows.
+    // A store with late expiry allows fewer runs. The times between the runs show that there are not too many.
     assert!(runs.len() >= 2, "once in each period: {runs:?}");
     for pair in runs.windows(2) {
-        // From before the first was asked for to after the second was answered.
+        // From the request for the first run to the answer for the second.
         let apart = pair[1].1.since(pair[0].0);
         assert!(apart >= PERIOD - Duration::from_millis(50), "two runs within {apart:?}");
     }

@@ -1,4 +1,4 @@
-//! C1: what a future leaves behind that was dropped.
+//! C1: a dropped future leaves nothing behind.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub async fn c1_dropped_acquires_leave_nothing(site: &dyn Site) -> Verdict {
     let mut random = fastrand::Rng::with_seed(seed);
     for round in 0..1000_u32 {
         let acquire = locks.lock(format!("{}", round % 10)).ttl(SHORT).wait(LONG).acquire();
-        // Dropped at whatever await point it stands at by then; what was granted is dropped as a guard.
+        // The timeout drops the acquire at a random await point. If the acquire has succeeded, this line drops its guard.
         let _ = tokio::time::timeout(Duration::from_micros(random.u64(..1500)), acquire).await;
     }
     nothing_left(site, SHORT * 2 + SOON).await;
@@ -70,7 +70,7 @@ pub async fn c1_a_dropped_claim_poisons_nothing(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// Nor an error, nor a client that does not get the lock later. Source: symfony 45505; CURATOR-202.
+/// The limit also causes no error, and the client does not get the lock later. Source: symfony 45505; CURATOR-202.
 pub async fn c1_a_waiting_limit_leaves_no_waiter(site: &dyn Site) -> Verdict {
     let (a, b) = (locks(site).await, locks(site).await);
     let held = take(&a, "x", LONG).await;

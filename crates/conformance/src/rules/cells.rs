@@ -84,8 +84,8 @@ pub async fn a_repeated_change_answers_as_the_first(site: &dyn Site) -> Verdict 
     Ok(())
 }
 
-/// Sent once more after its connection broke, it would be told of a conflict, and a caller that decides anew would change the
-/// cell twice.
+/// If the client repeated the change after its connection broke, the store would report a conflict.
+/// A caller that then decides again would change the cell twice.
 pub async fn c2_a_change_that_was_made_and_overwritten_is_no_conflict(site: &dyn Site) -> Verdict {
     let (network, looks_on) = (site.network()?, store(site).await);
     cells(&looks_on)?;
@@ -133,7 +133,7 @@ pub async fn t2_a_cell_expires_by_the_stores_clock(site: &dyn Site) -> Verdict {
     assert!(cell.expires_in.is_some_and(|left| left <= BRIEF), "{cell:?}");
     within(BRIEF + SOON, "its end is told", cells.changed(&name("cell"), Some(cell.version))).await.expect("an answer");
     while read(cells).await.is_some() {
-        tokio::time::sleep(ms(20)).await; // told early is allowed
+        tokio::time::sleep(ms(20)).await; // a store may wake the watcher early
     }
     let lasting = done(cells, &change(None, *b"lasting")).await;
     assert_eq!(lasting.expires_in, None);

@@ -105,7 +105,7 @@ pub async fn l1_a_paused_leader_finds_out_at_its_first_look(site: &dyn Site) -> 
     Ok(())
 }
 
-/// What a leader said ends with it, on the store's clock.
+/// A leader's word expires with the leader, on the store's clock.
 pub async fn the_word_of_a_dead_leader_ends(site: &dyn Site) -> Verdict {
     let ((_b, there), doomed) = (election(site).await?, Doomed::new());
     let dead = doomed.run(async { Ok(lead(&election(site).await?.1, "dead", SHORT).await) }).await?;
@@ -119,7 +119,7 @@ pub async fn the_word_of_a_dead_leader_ends(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// Its TTL would keep the word for long.
+/// Otherwise the word would stay until its long TTL ends.
 pub async fn who_closes_its_locks_takes_its_word_back(site: &dyn Site) -> Verdict {
     let ((a, here), (_b, there)) = (election(site).await?, election(site).await?);
     let _closed = lead(&here, "soon closed", LONG).await;

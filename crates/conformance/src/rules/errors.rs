@@ -1,4 +1,4 @@
-//! C2 to C4: what is an error, what a name is, and what lies in the way.
+//! C2 to C4: errors, names, and foreign values.
 
 use std::fmt::Debug;
 

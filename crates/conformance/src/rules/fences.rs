@@ -107,8 +107,8 @@ pub async fn f1_a_store_without_fences_refuses_correctness(site: &dyn Site) -> V
     Ok(())
 }
 
-/// Eight holders add to one number while an administrator breaks their lock at random: what was written by a holder
-/// that had lost it is refused by the resource, and the sum is exact. Source: Jepsen on etcd 3.4.3.
+/// Eight holders add to one number while an administrator breaks their lock at random.
+/// The resource rejects the writes of a holder that has lost the lock, and the sum is exact. Source: Jepsen on etcd 3.4.3.
 pub async fn f1_no_update_is_lost_when_the_resource_checks(site: &dyn Site) -> Verdict {
     issues_fences(site)?;
     let file = tempfile::NamedTempFile::new().expect("a file");
@@ -270,7 +270,7 @@ pub async fn f1_fences_rise_over_a_restart_of_the_server(site: &dyn Site) -> Ver
     Ok(())
 }
 
-/// To go on could repeat a number: refuse, and say how to repair it.
+/// A new count could repeat a fence. So the store must refuse, and say how to repair it.
 pub async fn f4_an_unreadable_fence_is_not_started_again(site: &dyn Site) -> Verdict {
     issues_fences(site)?;
     let locks = fenced(site).await;

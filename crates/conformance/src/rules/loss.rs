@@ -1,4 +1,4 @@
-//! L1 to L4: how a holder hears that it holds no more.
+//! L1 to L4: how a holder learns of a loss.
 
 use std::time::Duration;
 
@@ -110,7 +110,7 @@ pub async fn l1_closing_gives_back_and_tells(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// The waiter may be anywhere in its asking, or still be making its connection for messages.
+/// The waiter may be at any step of its request, or may still be opening its connection for messages.
 pub async fn l1_closing_reaches_a_waiter_in_whatever_moment(site: &dyn Site) -> Verdict {
     let holder = store(site).await;
     granted(&holder, &claim("x", LONG)).await;
@@ -165,7 +165,7 @@ pub async fn l2_an_outage_is_not_yet_loss(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// What is lost stays lost, though the store would still renew it; and its record goes.
+/// A lost lease stays lost, although the store would still renew it. The client removes its record.
 pub async fn l3_a_lost_grant_is_not_renewed_and_its_record_goes(site: &dyn Site) -> Verdict {
     expires(site)?;
     let clock = JumpingClock::default();
@@ -193,7 +193,7 @@ pub async fn l3_the_name_can_be_taken_again_by_the_same_client(site: &dyn Site) 
     Ok(())
 }
 
-/// An answer to a renewal alone does not prove that it still holds: with a TTL this long, none is due.
+/// The holder must learn of the deletion without a renewal: with a TTL this long, none is due.
 pub async fn l4_a_deletion_is_heard_without_asking(site: &dyn Site) -> Verdict {
     let locks = locks(site).await;
     let lease = take(&locks, "x", Duration::from_secs(3600)).await;
@@ -213,7 +213,7 @@ pub async fn l4_a_record_made_permanent_is_found(site: &dyn Site) -> Verdict {
     let ttl = ms(3000);
     let lease = take(&locks, "x", ttl).await;
     site.tamper(Tampering::MakePermanent(&name("x"))).await?;
-    // Found at the next renewal: either mended there or reported. Endless it must not be.
+    // The next renewal finds the permanent record, and repairs it or reports a loss. The record must not stay for ever.
     sleep(&BootClock, ttl / 2).await;
     drop(lease);
     nothing_left(site, ttl).await;

@@ -1,4 +1,4 @@
-//! Members that share work: who is there, and which shards are whose.
+//! Members that share work: the list of members, and the owner of each shard.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -62,7 +62,7 @@ pub async fn a_paused_member_is_gone_until_it_wakes(site: &dyn Site) -> Verdict 
     Ok(())
 }
 
-/// Its TTL would keep it in the group for long.
+/// Otherwise the member would stay in the group until its long TTL ends.
 pub async fn who_closes_its_locks_leaves_the_group(site: &dyn Site) -> Verdict {
     let (here, there) = (locks_with_cells(site).await?, locks_with_cells(site).await?);
     let _a = within(SOON, "it joins", here.members("g").expect("a group").join("a", LONG)).await.expect("a member");
@@ -126,7 +126,7 @@ pub async fn each_shard_has_one_owner(site: &dyn Site) -> Verdict {
 /// Who works on which shard.
 type Owners = Arc<Mutex<BTreeMap<u32, String>>>;
 
-/// A lease and the entry that says who works under it, which goes before the lease does.
+/// A lease and its entry in `Owners`. The drop removes the entry before it releases the lease.
 struct AtWork {
     owners: Owners,
     shard: u32,

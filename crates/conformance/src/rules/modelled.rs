@@ -83,7 +83,7 @@ enum Actor {
     Waits(Arc<Claim>),
 }
 
-/// What a claim came to, as far as both must agree.
+/// The outcome of a claim, as far as the store and the model must agree.
 #[derive(Debug, PartialEq, Eq)]
 enum Came {
     Granted(Arc<[u32]>),
@@ -210,7 +210,7 @@ impl Game {
                 models => others.push((actor, claim, models)),
             }
         }
-        // All at once, as they would come: on some stores the first one's going is what lets the next one in.
+        // Await all turns at once: on some stores, a waiter gets its turn only after the one before it has left the queue.
         let turns = join_all(served.iter().map(|(actor, claim, _)| self.client(*actor).turn(claim)));
         let grants = within(SOON, &format!("the turns of {served:?}, {told}"), turns).await;
         for ((actor, claim, slots), grant) in served.into_iter().zip(grants) {
@@ -247,7 +247,7 @@ fn came(answer: Result<Claimed, fencepost_core::error::Error>) -> Came {
     }
 }
 
-/// What was done, for the story that a failure tells.
+/// A step of the game, for the message of a failure.
 enum Step {
     Asks(usize, Mode, Patience),
     Downgrades(usize),

@@ -99,7 +99,7 @@ pub async fn a_failure_and_a_dropped_run_leave_the_key_free(site: &dyn Site) -> 
     Ok(())
 }
 
-/// The work was done: that its result is too long must not have it done again.
+/// A result that is too long to keep must not make a later call repeat the work.
 pub async fn a_result_that_is_too_long_is_noted_and_its_work_not_repeated(site: &dyn Site) -> Verdict {
     let locks = locks_with_cells(site).await?;
     let long = "x".repeat(MAX_CELL_BYTES);
@@ -139,7 +139,7 @@ pub async fn each_key_is_done_once_by_processes_of_which_some_are_killed(site: &
     }
     let mut killed = Vec::new();
     for (number, holder) in (1..).zip(doomed) {
-        // Far from all of the work: the fast ones shall not be done with it.
+        // Kill early, before the fast workers have finished all keys.
         eventually(SOON * 3, "work goes on", async || lines() >= 8 * number).await;
         killed.push(holder.pid());
         holder.kill();

@@ -1,4 +1,4 @@
-//! O1 to O4: whose a grant is, and what somebody else can do to it.
+//! O1 to O4: the owner of a grant, and what other clients can do to the grant.
 
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ pub async fn o2_an_owner_value_counts_only_for_its_own_lock(site: &dyn Site) -> 
     Ok(())
 }
 
-/// That is how an answer of unknown outcome is cleared up.
+/// A client resolves an unknown outcome by repeating the claim.
 pub async fn o2_a_repeated_claim_answers_as_the_first(site: &dyn Site) -> Verdict {
     let store = store(site).await;
     let (holder, waiter) = (claim("x", LONG), claim("x", LONG));
@@ -204,7 +204,7 @@ pub async fn o3_a_release_without_an_answer_is_unknown(site: &dyn Site) -> Verdi
     Ok(())
 }
 
-/// Sent once more after its connection broke, the release finds the next holder, as if the first one had lost the lock.
+/// If the client repeats the release after its connection broke, it finds the next holder. That must not count as a loss.
 pub async fn o3_a_release_whose_reply_is_lost_reports_no_loss(site: &dyn Site) -> Verdict {
     let (network, other) = (site.network()?, locks(site).await);
     let ours = locks_at(site, &site.disturbed_url()?).await;

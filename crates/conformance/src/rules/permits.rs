@@ -33,7 +33,7 @@ fn permits(count: u32, of: u32) -> Arc<Claim> {
     claim_as("s", LONG, Mode::Permits { count, of })
 }
 
-/// More were let in than there are permits. Source: redisson 2045.
+/// No more clients hold permits than the limit allows. Source: redisson 2045.
 pub async fn the_count_never_exceeds_the_limit(site: &dyn Site) -> Verdict {
     counts(site)?;
     let (inside, most) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
@@ -173,7 +173,7 @@ pub async fn the_limit_is_changed_on_purpose_only(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// One who wants more than there are is told, and more permits let the next one in.
+/// A waiter that wants more permits than the new limit gets an error. A higher limit lets the next waiter in.
 pub async fn a_change_of_the_limit_reaches_those_who_wait(site: &dyn Site) -> Verdict {
     counts(site)?;
     let (a, b) = (store(site).await, store(site).await);
@@ -187,7 +187,7 @@ pub async fn a_change_of_the_limit_reaches_those_who_wait(site: &dyn Site) -> Ve
     assert_eq!(a.resize(&name("s"), 3).await.expect("an answer"), Some(1));
     let grant = within(SOON, "one is free", next).await.expect("no panic").expect("a grant");
     assert_eq!(*grant.slots, [2]);
-    // The change outlives those who were there when it was made.
+    // The new limit outlives the clients that were present at the change.
     a.release(&holder.holding).await.expect("a release");
     granted(&a, &permits(2, 3)).await;
     Ok(())

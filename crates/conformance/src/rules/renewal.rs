@@ -1,4 +1,4 @@
-//! R1 and R2: who is renewed and who is not.
+//! R1 and R2: which leases the client renews.
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
@@ -76,7 +76,7 @@ async fn poll(future: &mut (impl Future + Unpin), mut times: u32) {
     let _ = tokio::time::timeout(ms(200), polling).await;
 }
 
-/// For two TTLs. Where each is an open file instead, as many as a process may have by default.
+/// The client keeps them for two TTLs. If each lease is an open file, the rule takes only as many as a process may open by default.
 /// Source: redisson 6303, 6962, 6483.
 pub async fn r1_ten_thousand_leases_are_kept(site: &dyn Site) -> Verdict {
     let locks = locks(site).await;

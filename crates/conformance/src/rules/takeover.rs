@@ -74,7 +74,7 @@ pub async fn o5_the_next_client_holds_after_any_kill(site: &dyn Site) -> Verdict
     Ok(())
 }
 
-/// The waiters before it are bare claims, which watch no process: so are waiters that came when somebody else held the lock.
+/// The earlier waiters are bare claims and watch no process, like waiters that came while another client held the lock.
 pub async fn o5_the_last_of_a_long_queue_releases_a_dead_holder(site: &dyn Site) -> Verdict {
     ends_can_be_seen(site)?;
     let (locks, others) = (locks(site).await, locks(site).await);
@@ -104,7 +104,7 @@ pub async fn o5_a_process_out_of_sight_keeps_its_lock(site: &dyn Site) -> Verdic
     Ok(())
 }
 
-/// Others would release it, while those that it was left to believe in it.
+/// Other clients would release the lock when this process ends, while the processes that inherited it still rely on it.
 pub async fn o5_a_lock_that_ends_with_its_process_cannot_be_left_to_others(site: &dyn Site) -> Verdict {
     ends_can_be_seen(site)?;
     let locks = locks(site).await;

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// With replies that are slow, what counts shows: the deadline lies one TTL after the sending, not after the answer.
+/// Slow replies show that the deadline is one TTL after the request, not after the reply.
 pub async fn t1_a_deadline_counts_from_before_the_request(site: &dyn Site) -> Verdict {
     expires(site)?;
     let network = site.network()?;
@@ -48,7 +48,7 @@ pub async fn t1_a_renewal_by_hand_moves_the_deadline(site: &dyn Site) -> Verdict
     Ok(())
 }
 
-/// Whatever the store shows to remain is more than what the holder believes: after a grant, a renewal, a hand-over.
+/// The store's remaining time is never shorter than the holder's: after a grant, a renewal and a hand-over.
 pub async fn t1_belief_lies_within_the_stores_lease(site: &dyn Site) -> Verdict {
     expires(site)?;
     let (a, b) = (locks(site).await, locks(site).await);
@@ -109,8 +109,8 @@ pub async fn t1_an_unknown_answer_never_moves_the_deadline(site: &dyn Site) -> V
     Ok(())
 }
 
-/// The grant of a waiter counts from its confirmation, and lasts its whole TTL from then on. Where a session carries all
-/// grants alike, it counts from the last that is proven of the session.
+/// The grant of a waiter counts from its confirmation, and lasts its whole TTL from then on.
+/// If one session carries all grants, the grant counts from the last proof that the session is alive.
 pub async fn t1_a_handed_over_grant_counts_from_its_confirmation(site: &dyn Site) -> Verdict {
     expires(site)?;
     let (a, b) = (store(site).await, store(site).await);

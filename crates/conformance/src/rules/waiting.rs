@@ -83,7 +83,7 @@ pub async fn w1_a_dead_waiter_is_passed_over(site: &dyn Site) -> Verdict {
     let mut dead = Holder::start(site).await;
     let (a, b) = (locks(site).await, locks(site).await);
     let held = take(&a, "x", LONG).await;
-    // Where places hang on a session, that of a dead one lasts as long.
+    // If a waiter's place depends on its session, a dead waiter keeps its place until the session expires.
     let ttl = if site.capabilities().freed_on_death == FreedOnDeath::AfterSession { SHORT } else { LONG };
     dead.start_acquiring("x", ttl).await;
     eventually(SOON, "it waits", async || waiters(a.store(), "x").await == 1).await;
@@ -109,7 +109,7 @@ pub async fn w1_a_dead_waiter_is_passed_over_for_one_of_the_releasing_client(sit
     Ok(())
 }
 
-/// The holder dies, and the first one who waits with it. The next one has the lock when their leases are over.
+/// The holder and the first waiter die. The next waiter gets the lock when their leases are over.
 pub async fn w1_a_free_lock_goes_to_its_waiter_whoever_died(site: &dyn Site) -> Verdict {
     for (held, wanted) in [(ALONE, ALONE), (ALONE, Mode::Shared), (Mode::Shared, ALONE), (PERMIT, PERMIT)] {
         if !has(site, held) || !has(site, wanted) {
@@ -337,8 +337,8 @@ pub async fn w3_in_a_crowd_nobody_is_passed(site: &dyn Site) -> Verdict {
     Ok(())
 }
 
-/// Takes and gives back the lock once. If it had to wait, answers how many had the lock first although they asked for it after
-/// the store had answered this one that it waits. `served` has the times at which the lock was asked for, one for each grant.
+/// Acquires and releases the lock once. If it had to wait, it returns how many clients overtook it: they asked after it had its place in
+/// the queue, and got the lock first. `served` has the time of the request for each grant.
 async fn times_passed(store: &dyn Store, served: &Mutex<Vec<Moment>>) -> Option<usize> {
     let (claim, asked) = (claim("x", LONG), now());
     let mut waits = None;
@@ -352,7 +352,7 @@ async fn times_passed(store: &dyn Store, served: &Mutex<Vec<Moment>>) -> Option<
     }
     let passed = waits.map(|(since, before)| served.lock()[before..].iter().filter(|asked| **asked > since).count());
     served.lock().push(asked);
-    // Held for a moment also where nothing waits for an answer, so that the others come meanwhile.
+    // Hold the lock for a moment, so that other tasks can queue even on a store whose calls never yield.
     tokio::task::yield_now().await;
     store.release(&claim.holding).await.expect("a release");
     passed

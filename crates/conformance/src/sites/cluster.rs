@@ -13,12 +13,12 @@ use fencepost_servers::{ClusterSet, Network, RedisServer, Shared};
 use super::redis::{clients_of, keys_of, tamper_with};
 use crate::site::{Server, Site, Tampering, Verdict};
 
-/// A namespace of its own in a cluster of six nodes, which the sites of one test process share: a cluster takes two
-/// seconds to come together. It ends with the last of them. Before it lies a network of the site's own.
+/// A namespace in a cluster of six nodes, behind the site's own network. The sites of one test process share the cluster, since it takes
+/// two seconds to form. The cluster ends with the last site.
 #[derive(Debug)]
 pub struct ClusterSite {
     shared: Arc<ClusterSet>,
-    /// For what nodes are killed in.
+    /// A separate cluster, for rules that kill nodes.
     own: OnceLock<ClusterSet>,
     namespace: Namespace,
     network: Network,
@@ -35,7 +35,7 @@ pub async fn cluster() -> ClusterSite {
     within(shared).await
 }
 
-/// A cluster of the site's own, for what masters are replaced in.
+/// A separate cluster, for tests that replace masters.
 pub async fn cluster_of_its_own() -> ClusterSite {
     within(Arc::new(ClusterSet::start())).await
 }
@@ -43,7 +43,7 @@ pub async fn cluster_of_its_own() -> ClusterSite {
 async fn within(shared: Arc<ClusterSet>) -> ClusterSite {
     static NUMBER: AtomicU16 = AtomicU16::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-    // Nodes tell their ports and not their host, so that who comes by this one goes on by it.
+    // The nodes announce only their ports, so a client that connects through this host keeps using it.
     let [high, low] = number.to_be_bytes();
     let host = IpAddr::from(Ipv4Addr::new(127, 77, high, low));
     let addresses: Vec<_> = shared.nodes().iter().map(RedisServer::address).collect();
@@ -102,8 +102,7 @@ impl Site for ClusterSite {
         Ok(format!("redis+cluster://{}", places.join(",")))
     }
 
-    /// A rule asks for it in order to kill it: from then on the site is in a cluster of its own. Rules ask before they open
-    /// anything.
+    /// A rule asks for the server in order to kill it, so the site moves to a separate cluster. Rules ask before they open a client.
     fn server(&self) -> Verdict<&dyn Server> {
         self.own.get_or_init(ClusterSet::start);
         Ok(self)
@@ -114,7 +113,7 @@ impl Site for ClusterSite {
     }
 }
 
-/// All six nodes: one master alone would be replaced, which the tests of the store see to.
+/// Kills all six nodes. A replica would replace a single master, and the store's own tests cover that.
 impl Server for ClusterSite {
     fn kill(&self) {
         self.set().nodes().iter().for_each(RedisServer::kill);

@@ -20,8 +20,8 @@ use crate::{
     site::{DoesNotApply, Server, Site, Tampering, Verdict},
 };
 
-/// A namespace of its own, and two networks in front of the server: one whose connections can be cut, and one for those who ask for
-/// a disturbed one. Rules that stop the server have one of their own; the others share one.
+/// A namespace, and two networks in front of the server: one whose connections the site can cut, and one that rules can disturb.
+/// A rule that stops the server gets a separate server; the other rules share one.
 #[derive(Debug)]
 pub struct DenoKvSite {
     running: Option<Running>,

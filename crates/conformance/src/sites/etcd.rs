@@ -7,7 +7,7 @@ use fencepost_servers::{EtcdCluster, Network, Shared};
 use super::Tenancy;
 use crate::site::{DoesNotApply, Server, Site, Tampering, Verdict};
 
-/// An etcd, and a network in front of its first member for those who ask for one.
+/// An etcd cluster, with a network in front of its first member that rules can disturb.
 #[derive(Debug)]
 pub struct EtcdSite {
     /// The cluster.

@@ -60,7 +60,7 @@ impl Site for FileSite {
         Ok("file:/sys/fencepost".to_owned())
     }
 
-    /// Locks held by the kernel's own account, the tickets of waiters, and the seats of those who hold beside each other.
+    /// The locks that the kernel lists as held, the tickets of waiters, and the seats of readers and permit holders.
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let kernel = fs::read_to_string("/proc/locks").expect("the kernel's list of locks");

@@ -19,8 +19,8 @@ use crate::{
     site::{DoesNotApply, Server, Site, Tampering, Verdict},
 };
 
-/// A namespace of its own, and a network in front of the server for those who ask for one. Rules that stop the server have one
-/// of their own; the others share one.
+/// A namespace, with a network in front of the server that rules can disturb.
+/// A rule that stops the server gets a separate server; the other rules share one.
 #[derive(Debug)]
 pub struct MysqlSite {
     server: Arc<MysqlServer>,

@@ -21,7 +21,7 @@ use crate::{
     site::{DoesNotApply, Server, Site, Tampering, Verdict},
 };
 
-/// A database, and a network in front of it for those who ask for one.
+/// A database, with a network in front of it that rules can disturb.
 #[derive(Debug)]
 pub struct PostgresSite {
     database: Tenancy<Database>,
@@ -66,7 +66,7 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        // Space; a server that was stopped has none left to give back.
+        // Frees the space. The statement fails if a rule has stopped the server.
         let _ = self.server.try_sql("postgres", &format!("DROP DATABASE {} WITH (FORCE)", self.name));
     }
 }

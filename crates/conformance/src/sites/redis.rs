@@ -4,7 +4,7 @@ use fencepost_servers::{Network, RedisServer, Reply};
 use super::fenced::key_of;
 use crate::site::{Server, Site, Tampering, Verdict};
 
-/// A Redis server of its own, and a network in front of it for those who ask for one.
+/// A separate Redis server, with a network in front of it that rules can disturb.
 #[derive(Debug)]
 pub struct RedisSite {
     server: RedisServer,

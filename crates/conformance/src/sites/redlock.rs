@@ -9,8 +9,8 @@ use super::{
 };
 use crate::site::{Server, Site, Tampering, Verdict};
 
-/// Five Redis servers, and one network in front of them for those who ask for it. What is done to "the
-/// server" is done to all five.
+/// Five Redis servers, with one network in front of them that rules can disturb.
+/// A rule that kills or starts "the server" does so to all five.
 #[derive(Debug)]
 pub struct RedlockSite {
     /// The servers.
@@ -19,8 +19,8 @@ pub struct RedlockSite {
     options: &'static str,
 }
 
-/// On a machine that is busy with other tests, 50 ms are no limit for anybody. These servers keep what they wrote when
-/// they are killed, so that one that restarted need not sit out a TTL.
+/// The default `node_timeout` of 50 ms is too short on a machine that is busy with other tests.
+/// These servers keep their data when they are killed, so a restarted one need not wait for a TTL.
 const OPTIONS: &str = "node_timeout=2s&restart_guard=0";
 
 /// A fresh namespace.

@@ -70,7 +70,7 @@ impl Site for SentinelSite {
     }
 }
 
-/// All three servers: one alone would be replaced, which the tests of the store see to.
+/// Kills all three servers. A replica would replace a single master, and the store's own tests cover that.
 impl Server for SentinelSite {
     fn kill(&self) {
         self.set.servers().iter().for_each(RedisServer::kill);

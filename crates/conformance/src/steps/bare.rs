@@ -43,7 +43,7 @@ pub(crate) fn claim_all(locks: &[&str], ttl: Duration, mode: Mode) -> Arc<Claim>
     Arc::new(Claim { holding, ttl: Ttl::new(ttl).expect("a valid TTL"), claimant: Arc::new(Claimant::here()) })
 }
 
-/// Claims what must be free.
+/// Claims a lock that must be free.
 pub(crate) async fn granted(store: &Arc<impl Store + ?Sized>, claim: &Claim) -> Grant {
     match store.claim(claim, Patience::Once).await.expect("the claim must be answered") {
         Claimed::Granted(grant) => grant,
@@ -51,7 +51,7 @@ pub(crate) async fn granted(store: &Arc<impl Store + ?Sized>, claim: &Claim) -> 
     }
 }
 
-/// Claims what must be held, and queues.
+/// Joins the queue of a lock that must be held.
 pub(crate) async fn queued(store: &Arc<impl Store + ?Sized>, claim: &Claim) {
     match store.claim(claim, Patience::Queue).await.expect("the claim must be answered") {
         Claimed::Queued(_) => {}
@@ -59,7 +59,7 @@ pub(crate) async fn queued(store: &Arc<impl Store + ?Sized>, claim: &Claim) {
     }
 }
 
-/// Takes what must be free.
+/// Takes a lock that must be free.
 pub(crate) async fn take(store: &Arc<impl Store + ?Sized>, lock: &str, ttl: Duration) -> Arc<Claim> {
     let claim = claim(lock, ttl);
     granted(store, &claim).await;
@@ -96,7 +96,7 @@ pub(crate) async fn granted_again(store: &Arc<impl Store + ?Sized>, claim: &Clai
     within(limit, what, eventually(limit, what, is_granted)).await;
 }
 
-/// Takes what must be free, and releases it. Answers the fence.
+/// Takes a lock that must be free, and releases it. Returns the fence.
 pub(crate) async fn passed(store: &Arc<impl Store + ?Sized>, claim: &Claim) -> Option<Fence> {
     let fence = granted(store, claim).await.fence;
     assert_eq!(release(store, claim).await, Release::Released);

@@ -1,8 +1,8 @@
 //! The network between the members of a cluster. It can fail between each pair of them.
 //!
-//! A member has one address for all others, so the relay in front of it does not know which one connects. The kernel
-//! lists the process of each connection. It reads all its connections for that, and members that cannot reach each
-//! other connect again and again. So one look answers all that connect meanwhile.
+//! A member has one address for all others, so the relay in front of it does not know which member connects. The relay asks the kernel for
+//! the process of each connection. That reads all connections, and members that are cut off connect again and again. So the relay gathers
+//! new connections, and asks once for all of them.
 
 use std::{
     collections::HashMap,
@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::network::{Condition, relay};
 
-/// How long those who come are gathered before the kernel is asked who they are.
+/// How long the relay gathers new connections before it asks the kernel for their processes.
 const GATHERED_FOR: Duration = Duration::from_millis(25);
 
 /// Relays before all members. They end when dropped.
@@ -37,7 +37,7 @@ pub(super) struct Relays {
 
 #[derive(Debug)]
 struct Between {
-    /// By who connects, then by whom to.
+    /// Indexed by the member that connects, then by the member that it connects to.
     links: Vec<Vec<Link>>,
     /// Each member's process; 0 while it does not run.
     processes: Vec<AtomicU32>,

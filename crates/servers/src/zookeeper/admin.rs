@@ -55,7 +55,7 @@ impl Admin {
         self.create_as(path, data, 1, ("world", "anyone"))
     }
 
-    /// Makes a node that only those may touch who logged in as this client did.
+    /// Makes a node that only clients with this client's login may use.
     pub fn create_private(&self, path: &str) -> Result<(), Refused> {
         self.create_as(path, b"", 0, ("auth", ""))
     }

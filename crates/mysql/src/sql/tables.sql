@@ -11,13 +11,13 @@ CREATE TABLE IF NOT EXISTS fencepost_locks (
     version    BIGINT NOT NULL, -- rises with each change
     served     BIGINT NOT NULL, -- rises with each waiter that leaves the queue
     fence      BIGINT NOT NULL, -- the last one that was issued
-    -- Who holds it alone; `owner` is null while nobody does.
+    -- The exclusive holder. `owner` is null while there is none.
     owner      VARBINARY(20),
     ttl        BIGINT,
     since      BIGINT,
     expires_at BIGINT,
     claimant   MEDIUMBLOB,      -- JSON, for people
-    others     MEDIUMBLOB,      -- who waits, and who holds it together with others: JSON; null for nobody
+    others     MEDIUMBLOB,      -- waiters, readers and permit holders as JSON, or null if there are none
     PRIMARY KEY (namespace, name)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 
@@ -27,7 +27,7 @@ CREATE TABLE IF NOT EXISTS fencepost_cells (
     name       VARBINARY(528) NOT NULL,
     version    BIGINT NOT NULL,
     value      MEDIUMBLOB,             -- null once it was removed
-    writer     VARBINARY(20) NOT NULL, -- the change that it is from
+    writer     VARBINARY(20) NOT NULL, -- identifies the change that wrote it
     expires_at BIGINT,
     PRIMARY KEY (namespace, name)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;

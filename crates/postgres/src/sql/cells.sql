@@ -3,14 +3,14 @@
 -- A cell that was removed, or has expired, keeps its row, so that no version comes twice. `tidy` deletes rows, and then the
 -- version goes into the floor, as a lock's fence does.
 
--- Changes a cell, and tells those who wait for it.
+-- Changes a cell, and notifies the clients that wait for it.
 --
--- a_by        this change's own value, by which a repeat is known
+-- a_by        identifies this change, so that the function recognizes a repeat
 -- a_expected  the version that must be there, or null for no cell
--- a_value     what shall be there, or null to remove it
+-- a_value     the new value, or null to remove the cell
 -- a_ttl       milliseconds until it expires, or null
--- a_mark      tells the cell in messages
--- done        whether it is as wanted now, with the version of it; else the rest is what is there instead, if anything
+-- a_mark      identifies the cell in messages
+-- done        true: the change is made, and `version` is set; false: the other columns show the present cell, if any
 CREATE OR REPLACE FUNCTION fencepost.change_cell(
     a_namespace text, a_key text, a_by bytea, a_expected bigint, a_value bytea, a_ttl bigint, a_mark text,
     OUT done boolean, OUT version bigint, OUT value bytea, OUT writer bytea, OUT left_ms bigint
@@ -66,7 +66,7 @@ CREATE OR REPLACE FUNCTION fencepost.is_there(c fencepost.cells) RETURNS boolean
     SELECT c.value IS NOT NULL AND coalesce(c.expires_at > clock_timestamp(), true)
 $$;
 
--- For how many milliseconds a cell lasts yet, and never less; null for one that does not expire.
+-- The milliseconds until a cell expires, rounded up; null if it does not expire.
 CREATE OR REPLACE FUNCTION fencepost.left_of(c fencepost.cells) RETURNS bigint LANGUAGE sql AS $$
     SELECT CASE WHEN isfinite(c.expires_at) THEN
         ceil(greatest(extract(epoch FROM c.expires_at - clock_timestamp()) * 1000, 0))::bigint

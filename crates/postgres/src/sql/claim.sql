@@ -7,14 +7,13 @@
 --
 -- Answers what `claim` answers, as JSON.
 --
--- A claim can be repeated: it answers as the first one did. A busy 'once' writes nothing. Only clock_timestamp() is asked:
--- now() is the transaction's beginning, which may lie before a wait for the row.
+-- A repeated claim gets the same answer as the first one. A busy 'once' writes nothing. The functions use clock_timestamp(),
+-- since now() is the start of the transaction, which may be before a wait for the row.
 --
--- What is wanted most of all, a lock that is free or was handed to this owner, is one update. It lies apart from the rest,
--- without a variable or a column of an answer that it does not need, and without a setting: each of them costs some hundredths
--- of it. So it is written in full, like `release`: no function or operator in it is looked for in the search_path (see
--- `pinned.sql`), its types are keywords, and there is no `IN`, `IS DISTINCT FROM` or `CASE value WHEN`, which look for an operator
--- by themselves.
+-- The most common case, a lock that is free or was handed to this owner, takes one update. This function has only that case. It has no
+-- unnecessary variable, result column or setting, since each would add a few percent to its time. Without a setting for the search_path
+-- (see `pinned.sql`), it must qualify every function and operator, as `release` does. Its types are keywords.
+-- It avoids `IN`, `IS DISTINCT FROM` and `CASE value WHEN`, which look up an operator in the search_path.
 CREATE OR REPLACE FUNCTION fencepost.take(
     a_namespace text, a_name text, a_owner bytea, a_ttl bigint, a_claimant text, a_client integer, a_patience text,
     a_hears boolean, a_in_session boolean
@@ -54,10 +53,10 @@ END $$;
 
 -- The same for every mode, and for a lock in any state.
 --
--- a_shared   to be held together with others who want it so
+-- a_shared   the claim is that of a reader
 -- a_permits  so many of the a_of permits of a semaphore
 -- outcome    'granted', with the fence and the slots of permits
---            'busy', 'queued', with what is known of the holder
+--            'busy', 'queued', with a description of the holder
 --            'refused': the name is in use as a semaphore of so many permits, or as a lock where "limit" is null
 CREATE OR REPLACE FUNCTION fencepost.claim(
     a_namespace text, a_name text, a_owner bytea, a_ttl bigint, a_claimant text, a_client integer, a_patience text,

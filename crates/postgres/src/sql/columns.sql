@@ -1,4 +1,4 @@
--- What tables of this version may lack. The last step, since clients wait while it has the table.
+-- Adds the columns that tables of this version may lack. It is the last step, since clients wait while it has locked the table.
 
 DO $$
 DECLARE

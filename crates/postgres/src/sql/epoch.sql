@@ -3,12 +3,12 @@
 -- No fence is lower than the epoch. An asynchronous standby that is promoted may lack the last grants of its former primary, but
 -- it has a higher timeline, and each timeline begins 2^40 fences above the one before.
 --
--- A dump has neither the grants that followed it nor their fences. A restored one shows, since the tables are others: in another
--- cluster, or with another number in this one. Then the epoch is the time in microseconds. That is above all fences that the former
--- tables issued, since no lock is granted a million times a second, and another time for each restore.
+-- A dump lacks the later grants and their fences. The function recognizes a restored dump by the cluster's identifier or the table's oid.
+-- It then sets the epoch to the time in microseconds, which differs for each restore. That is above all fences of the former tables, since
+-- no lock is granted a million times a second.
 --
--- A restored copy of the data directory looks like any restart. So once the epoch is as high as the time, it is found anew at each
--- start: small fences stay small, and the others lose nothing. `follow_clock` begins with that.
+-- A restored copy of the data directory looks like a restart. So once the epoch follows the clock, the function raises it at each start.
+-- Small fences stay small, and large ones lose nothing. `follow_clock` makes the epoch follow the clock.
 
 CREATE OR REPLACE FUNCTION fencepost.find_epoch() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -57,7 +57,7 @@ BEGIN
     END IF;
 END $$;
 
--- Each deleted row leaves its fence behind, and its holder is told (L4). Its waiters claim again.
+-- When a row is deleted, this trigger raises the floor to its fence and notifies its holders (L4). Its waiters claim again.
 CREATE OR REPLACE FUNCTION fencepost.leave_fence() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     c fencepost.claims;
@@ -87,7 +87,7 @@ BEGIN
     END IF;
 END $$;
 
--- Removes those who hold a lock together with others, and tells them.
+-- Removes the readers and permit holders of a lock, and notifies them.
 CREATE OR REPLACE FUNCTION fencepost.evict(a_namespace text, a_name text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     c fencepost.claims;

@@ -1,4 +1,4 @@
--- What the tables of version 1 lack. The functions are replaced after it.
+-- Upgrades the tables of version 1. The upgrade replaces the functions afterwards.
 
 ALTER TABLE fencepost.locks ADD COLUMN looked_at timestamptz, ADD COLUMN readers_until timestamptz;
 

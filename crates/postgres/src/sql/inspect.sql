@@ -1,4 +1,4 @@
--- Who holds and who waits: holders first, then waiters, first come first. Nobody who died.
+-- Lists the holders, and then the waiters in their order. It omits dead clients.
 --
 -- a_name  one name, or null for all
 --

@@ -1,26 +1,25 @@
 -- A lock's queue. The caller of each function has locked the lock's row.
 --
--- What looks into a table is PL/pgSQL, whose plans are kept: a function in SQL that does is planned anew in each transaction.
--- One in SQL without a look becomes part of the expression that calls it.
+-- Functions that read a table are in PL/pgSQL, which keeps its plans. The server would plan an SQL function again in each transaction.
+-- The server inlines an SQL function that reads no table into the calling expression.
 --
 -- A change of one claim names its ticket and its owner. Without statistics the planner may take the index of either, and with
 -- the wrong one it would read the whole queue.
 
--- A number for a session, by which its grants are known. Never one that an earlier session had, whose grants would come to
--- life again; and none that a client without a session draws, which has one below 2^30.
+-- Returns a number that identifies the grants of a session. It never repeats, since that would revive the grants of an old session.
+-- It is at least 2^30, and clients without a session draw numbers below that.
 CREATE OR REPLACE FUNCTION fencepost.session_number() RETURNS integer LANGUAGE sql AS $$
     UPDATE fencepost.state SET sessions = sessions + 1 RETURNING (1073741824 + sessions % 1073741824)::integer
 $$;
 
--- Whether a client's connection for messages lives: it has an advisory lock for as long as it does, of the two keys that are
--- the number of this table, which nobody else's is, and the client's own. That connection itself would get the lock once
--- more, and says by a setting who it is.
+-- Whether a client's connection for messages is alive. That connection holds an advisory lock with two keys: the oid of the table of locks,
+-- which no other program uses, and the client's number. The connection itself would get its own lock again, so a setting identifies it.
 CREATE OR REPLACE FUNCTION fencepost.is_alive(client integer) RETURNS boolean LANGUAGE sql AS $$
     SELECT coalesce(current_setting('fencepost_session.client', true) = client::text, false)
         OR NOT pg_try_advisory_xact_lock_shared('fencepost.locks'::regclass::integer, client)
 $$;
 
--- Whether one that holds together with others still does.
+-- Whether a reader or a holder of permits still holds the lock.
 CREATE OR REPLACE FUNCTION fencepost.is_live(c fencepost.claims) RETURNS boolean LANGUAGE sql AS $$
     SELECT c.holds AND c.expires_at > clock_timestamp() AND (NOT c.in_session OR fencepost.is_alive(c.client))
 $$;
@@ -30,7 +29,7 @@ CREATE OR REPLACE FUNCTION fencepost.is_held_alone(l fencepost.locks) RETURNS bo
     SELECT coalesce(l.expires_at > clock_timestamp(), false) AND (l.session IS NULL OR fencepost.is_alive(l.session))
 $$;
 
--- Whether a look at the row is enough to say that a lock is another's. Such a try writes nothing.
+-- Whether the row alone shows that another client holds the lock. Such a try writes nothing.
 CREATE OR REPLACE FUNCTION fencepost.is_plainly_busy(l fencepost.locks, a_owner bytea) RETURNS boolean LANGUAGE sql AS $$
     SELECT l.owner <> a_owner AND fencepost.is_held_alone(l)
         AND (l.session IS NOT NULL OR l.expires_at <= clock_timestamp() + l.ttl * interval '1 millisecond')
@@ -68,7 +67,7 @@ BEGIN
     END;
 END $$;
 
--- What is known of who is in the way: the first holder, and how many wait before a ticket, or at all, as far as a thousand.
+-- Describes the first holder, and counts up to 1,000 waiters: those before `a_ticket`, or all if it is null.
 --
 -- `holder` is the claimant, a JSON object. For a reader or a holder of permits, it begins with a member "grant", which older
 -- clients ignore. One more column would change the types of the functions that they have prepared.
@@ -108,8 +107,8 @@ CREATE OR REPLACE FUNCTION fencepost.in_reach(c fencepost.claims) RETURNS boolea
     SELECT CASE WHEN c.client IS NULL THEN c.seen_until > clock_timestamp() ELSE fencepost.is_alive(c.client) END
 $$;
 
--- The first waiter in reach; `asks` is in reach by asking. Who is out of reach is passed over, and after ten seconds of
--- it removed.
+-- The first waiter that is in reach. The caller, `asks`, counts as in reach.
+-- The function skips a waiter that is out of reach, and removes it after ten seconds out of reach.
 CREATE OR REPLACE FUNCTION fencepost.first_in_reach(l fencepost.locks, asks bytea) RETURNS fencepost.claims LANGUAGE plpgsql AS $$
 DECLARE
     c    fencepost.claims;
@@ -140,7 +139,7 @@ BEGIN
     RETURN c;
 END $$;
 
--- Whether a claim that nobody comes before can be granted. An owner who is still named holds.
+-- Whether the present holders leave room for a claim. An owner that the row still names counts as a holder.
 CREATE OR REPLACE FUNCTION fencepost.fits(l fencepost.locks, c fencepost.claims) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF l.owner IS NOT NULL THEN
@@ -158,8 +157,8 @@ BEGIN
     );
 END $$;
 
--- Grants a lock to a claim, which leaves the queue if it stood there with a ticket. Answers the lock as it is now; the grant
--- of one that holds together with others is a row of `claims`.
+-- Grants a lock to a claim, and removes the claim from the queue if it has a ticket. Returns the new row of the lock.
+-- The grant of a reader or of permits is a row of `claims`.
 CREATE OR REPLACE FUNCTION fencepost.grant_to(l fencepost.locks, c fencepost.claims, until timestamptz) RETURNS fencepost.locks
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -202,7 +201,7 @@ BEGIN
     RETURN l;
 END $$;
 
--- Before when none of those who hold together will have ended once there is one more. A session tells nobody of its end.
+-- The new `readers_until` after one more holder joins: no lease ends before it. A session can end at any time without notice.
 CREATE OR REPLACE FUNCTION fencepost.bound(l fencepost.locks, in_session boolean, until timestamptz) RETURNS timestamptz
 LANGUAGE sql AS $$
     SELECT CASE
@@ -212,7 +211,7 @@ LANGUAGE sql AS $$
     END
 $$;
 
--- The lowest slots of a semaphore that nobody has. Among as many as are taken and wanted there are enough.
+-- The lowest free slots of a semaphore. The first `taken + wanted` slots always include enough free ones.
 CREATE OR REPLACE FUNCTION fencepost.free_slots(l fencepost.locks, wanted integer) RETURNS integer[] LANGUAGE plpgsql AS $$
 DECLARE
     taken integer[] := '{}';
@@ -227,7 +226,7 @@ BEGIN
     );
 END $$;
 
--- Hands a lock to a waiter for a second, in which he has to confirm (T1), and tells him. Answers the lock as it is now.
+-- Hands a lock to a waiter and notifies it. The waiter must confirm within a second (T1). Returns the new row of the lock.
 CREATE OR REPLACE FUNCTION fencepost.hand_to(l fencepost.locks, c fencepost.claims) RETURNS fencepost.locks LANGUAGE plpgsql AS $$
 BEGIN
     l := fencepost.grant_to(l, c, clock_timestamp() + least(c.ttl, 1000) * interval '1 millisecond');
@@ -237,8 +236,8 @@ BEGIN
     RETURN l;
 END $$;
 
--- Hands a lock to the waiters in reach that can have it now, first come first: one that wants it alone, all readers before
--- the next of those, or as many as there are permits for (W2).
+-- Hands a lock to the first waiters in reach that can have it now: one writer, all readers before the next writer, or as many waiters as
+-- there are permits for (W2).
 CREATE OR REPLACE FUNCTION fencepost.serve(l fencepost.locks) RETURNS fencepost.locks LANGUAGE plpgsql AS $$
 DECLARE
     c      fencepost.claims;
@@ -272,7 +271,7 @@ BEGIN
     RETURN l;
 END $$;
 
--- Locks a lock's row for a change, checks it, and removes those whose shared grant has ended. Null when there is none.
+-- Locks a lock's row for a change, checks it, and removes the expired readers and permits. Null if there is no row.
 CREATE OR REPLACE FUNCTION fencepost.locked_row(a_namespace text, a_name text) RETURNS fencepost.locks LANGUAGE plpgsql AS $$
 DECLARE
     l fencepost.locks;
@@ -297,7 +296,7 @@ BEGIN
     RETURN l;
 END $$;
 
--- Removes those of a lock whose shared grant has ended, and finds out before when none of the others will have.
+-- Removes the expired readers and permits of a lock, and sets `readers_until` to the first end of the remaining leases.
 CREATE OR REPLACE FUNCTION fencepost.without_the_dead(l fencepost.locks) RETURNS fencepost.locks LANGUAGE plpgsql AS $$
 DECLARE
     living integer;

@@ -2,10 +2,10 @@
 --
 -- a_names  sorted, each once. Their rows are locked in this order, so that no two transactions wait for each other in a circle.
 
--- Takes them. Answers what `claim` answers, as JSON, and of 'busy' and 'refused' in "nth" which one it is. One fence is that of all:
--- it is above the last one of each. Nothing queues: they have no queue in common.
+-- Takes the locks, and answers as `claim` does, in JSON. For 'busy' and 'refused', "nth" names the lock.
+-- All locks get one fence, which is above the last fence of each. The claim never waits, since the locks have no common queue.
 --
--- As with `take`, what is wanted most of all lies apart: all of them are free.
+-- As in `take`, this function has only the most common case: all locks are free.
 CREATE OR REPLACE FUNCTION fencepost.take_several(
     a_namespace text, a_names text[], a_owner bytea, a_ttl bigint, a_claimant text, a_client integer, a_in_session boolean
 ) RETURNS text LANGUAGE plpgsql AS $$

@@ -30,21 +30,21 @@ CREATE TABLE fencepost.locks (
     readers    integer     NOT NULL DEFAULT 0,                -- rows of `claims` that hold, shared or permits
     permits    integer     CHECK (permits > 0),               -- the limit, while the name is in use as a semaphore
     since      timestamptz,                                   -- when it was granted last
-    -- Who holds it exclusively; all of it null while nobody does.
+    -- The exclusive holder. All these columns are null while there is none.
     owner      bytea       CHECK (octet_length(owner) = 20),
     ttl        bigint      CHECK (ttl > 0),                   -- milliseconds
     expires_at timestamptz,
     client     integer,                                       -- hears of losses on the channel fencepost_<client>
     session    integer,                                       -- it is held for as long as this client's connection lives
     claimant   text,                                          -- JSON, for people
-    -- Between these two moments no lease of `readers` ends: when they were looked at or joined last, and the first end.
+    -- No lease of `readers` ends between these two moments: the last check or new holder, and the first end of a lease.
     looked_at     timestamptz,
     readers_until timestamptz,
     PRIMARY KEY (namespace, name),
     CHECK ((owner IS NULL) = (expires_at IS NULL) AND (owner IS NULL) = (ttl IS NULL))
 ) WITH (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 1000);
 
--- Who waits; and who holds together with others.
+-- Waiters, readers and holders of permits.
 CREATE TABLE fencepost.claims (
     namespace  text COLLATE "C" NOT NULL,
     name       text COLLATE "C" NOT NULL,
@@ -73,7 +73,7 @@ CREATE TABLE fencepost.cells (
     key        text COLLATE "C" NOT NULL,
     value      bytea,                                         -- null once it was removed
     version    bigint      NOT NULL,
-    writer     bytea       NOT NULL CHECK (octet_length(writer) = 20), -- the change that it is from
+    writer     bytea       NOT NULL CHECK (octet_length(writer) = 20), -- identifies the change that wrote it
     expires_at timestamptz,                                   -- or when it was removed
     PRIMARY KEY (namespace, key)
 ) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 1000);

@@ -4,7 +4,7 @@
 --
 -- Answers 'taken', 'busy', 'ours' (this session has it already: it would count twice), 'standby' (it would exclude nobody).
 --
--- In full, since the search_path is the user's: nobody else's function may come in.
+-- All names are qualified, since the user's search_path could find the function of another role.
 SELECT CASE
     WHEN pg_catalog.pg_is_in_recovery() THEN 'standby'
     WHEN EXISTS (

@@ -1,10 +1,10 @@
--- Extends grants, each on condition of its owner and of not having expired: a renewal never creates, and one that would
--- have to wait for a row is left out, so that a row which somebody else has locked does not stop the others (R1).
+-- Extends each grant that still has its owner and has not expired. A renewal never creates a grant.
+-- It skips a row that another transaction has locked, so that this row does not delay the other renewals (R1).
 --
--- A session's grants are looked at only: whose session has ended, or is another one by now, has lost them. It is asked on
--- the session's own connection, so that the answer also shows that this lives. A client with leases does not change such a
--- grant either, since its holder would not learn of the new end. Where commits wait for a standby, a session's renewal writes
--- to the log, so that it waits too. Otherwise a primary that is cut off would go on renewing after its standby was promoted.
+-- The function only checks the grants of a session: they are lost if the session has ended or was replaced. The client asks on the
+-- session's own connection, so the answer also shows that the session is alive. A client with leases does not change such a grant either,
+-- since its holder would not learn of the new end. If commits wait for a standby, a session's renewal writes to the log, so that it waits
+-- too. Otherwise a primary that is cut off would keep renewing after the promotion of its standby.
 --
 -- Answers for each: 'renewed', 'expired', 'ended' (the session that it lived by), 'taken' (another holds), 'deleted' (nobody
 -- does), 'locked' (ask again).
@@ -129,7 +129,7 @@ BEGIN
     RETURN (fencepost.renew(a_namespace, ARRAY[a_name], ARRAY[a_owner], ARRAY[a_ttl], a_client, a_in_session))[1];
 END $$;
 
--- Sets the limit of a semaphore that is in use. Who waits for more than that is told to ask again.
+-- Sets the limit of a semaphore that is in use. It removes waiters that want more than the new limit, and wakes them to claim again.
 --
 -- outcome   'resized', with the former limit; 'free' (nobody uses it, nothing was changed), 'lock' (it is in use as one)
 CREATE OR REPLACE FUNCTION fencepost.resize(a_namespace text, a_name text, a_of integer, OUT outcome text, OUT former integer)
@@ -163,7 +163,7 @@ BEGIN
     PERFORM fencepost.serve(l);
 END $$;
 
--- Gives back what is recorded under an owner, the lock or the place in its queue, and hands the lock on.
+-- Releases an owner's lock or its place in the queue, and hands the lock to the next waiters.
 --
 -- Answers 'released', 'expired' (nothing of it was there), 'other' (another holds).
 --
@@ -217,8 +217,8 @@ BEGIN
     RETURN CASE WHEN fencepost.is_held(l) THEN 'other' ELSE 'expired' END;
 END $$;
 
--- Hands a lock on whose leases have run out, or one of them. Answers for how many milliseconds it is held yet; null when
--- nobody holds it.
+-- Hands a lock to the next waiters if one or all of its leases have ended.
+-- Returns the milliseconds for which the lock is still held, or null if it has no holder.
 CREATE OR REPLACE FUNCTION fencepost.settle(a_namespace text, a_name text) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     l fencepost.locks;
@@ -241,7 +241,7 @@ BEGIN
     RETURN fencepost.left_of(l);
 END $$;
 
--- Takes a lock from all who hold it and tells them. Waiters keep their places, and the first ones get it.
+-- Takes a lock from all its holders and notifies them. Waiters keep their places, and the first ones get the lock.
 --
 -- outcome   'broken', with the first holder; 'free' (nobody held it), 'fence' (held with another fence than the one named)
 CREATE OR REPLACE FUNCTION fencepost.force(
@@ -271,7 +271,7 @@ BEGIN
     PERFORM fencepost.pass_on(l);
 END $$;
 
--- Says that waiters are alive, and where they hear of their turn. In the order in which others lock these rows.
+-- Records that waiters are alive, and which client to notify of their turn. It locks the rows in the same order as other functions.
 CREATE OR REPLACE FUNCTION fencepost.announce(a_namespace text, a_names text[], a_owners bytea[], a_client integer) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -289,9 +289,9 @@ BEGIN
     END LOOP;
 END $$;
 
--- What became of claims, without a write: 'held', 'queued' (behind somebody who holds), 'free' (queued, and `settle` has work:
--- nobody holds, one of several holds no more, or the first waiter fits beside them), 'taken' (another holds), 'gone' (nobody does); and
--- for how long their locks are held yet.
+-- The state of each claim, and how long its lock is still held. It writes nothing. The states are 'held', 'queued' (behind a holder),
+-- 'free' (queued, and `settle` has work: the lock has no holder, one of several holders has expired, or the first waiter fits beside them),
+-- 'taken' (another client holds the lock) and 'gone' (no client does).
 CREATE OR REPLACE FUNCTION fencepost.look(
     a_namespace text, a_names text[], a_owners bytea[], OUT place bigint, OUT became text, OUT left_ms bigint
 ) RETURNS SETOF record LANGUAGE plpgsql AS $$

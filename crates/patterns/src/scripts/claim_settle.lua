@@ -1,14 +1,14 @@
--- Acknowledges tickets, gives them back or extends their time, each only for the worker who has it.
+-- Acknowledges tickets, gives them back or extends their time. It changes only the tickets that this worker has.
 --
 -- KEYS[1]  the free ones, a list
 -- KEYS[2]  those handed out, by the end of their time in milliseconds on the server's clock
--- KEYS[3]  who has them, a hash
+-- KEYS[3]  the worker of each, a hash
 -- KEYS[4]  how often each was handed out, a hash
 -- ARGV[1]  the worker
 -- ARGV[2]  'done', 'back', or for how long from now in milliseconds
 -- ARGV[3…] the tickets
 --
--- Replies those that were the worker's. Atomic.
+-- Replies the tickets that the worker had. Atomic.
 
 -- A server that has reached `maxmemory` refuses a script's first write if that may need memory, and no later one. This one needs none
 -- and changes nothing, so that workers keep their tickets on a full server. The field is not UTF-8, so no ticket has that name.

@@ -1,14 +1,14 @@
--- Hands out tickets, those first whose worker let his time pass.
+-- Hands out tickets. Tickets whose time has run out come first.
 --
 -- KEYS[1]  the free ones, a list
 -- KEYS[2]  those handed out, by the end of their time in milliseconds on the server's clock
--- KEYS[3]  who has them, a hash
+-- KEYS[3]  the worker of each, a hash
 -- KEYS[4]  how often each was handed out, a hash
 -- ARGV[1]  the worker
 -- ARGV[2]  for how long, in milliseconds
 -- ARGV[3]  how many at most
 --
--- Replies tickets and how often each was handed out, this time included, in turn. Atomic.
+-- Replies a flat list: each ticket, then how often it was handed out, this time included. Atomic.
 
 redis.call('HDEL', KEYS[3], '\255') -- changes nothing; claim_settle.lua says why a full server needs it
 

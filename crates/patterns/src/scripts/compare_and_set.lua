@@ -1,4 +1,4 @@
--- Writes values if all keys hold what is expected.
+-- Writes values if all keys have the expected values.
 --
 -- KEYS     the keys, in one slot
 -- ARGV     for each key in turn: '+' and the value it must hold or '-' for none, then the same for what it shall hold

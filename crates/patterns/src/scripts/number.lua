@@ -1,4 +1,4 @@
--- Numbers of 64 bits, of which Lua's own arithmetic has 53: the server counts. Stands before the scripts that take.
+-- Arithmetic on 64-bit numbers. The server does it, since Lua's numbers have only 53 bits. This text precedes the scripts that use it.
 
 -- Adds to a number, or takes from it. Answers nil when the key holds no whole number, or the sum would be none. Every other
 -- refusal is the server's own (it is full or a replica, a right is missing) and ends the script.
@@ -16,7 +16,7 @@ local function whole(key)
     return count('INCRBY', key, '0') ~= nil
 end
 
--- Takes an amount from a whole number. Where it has less, nothing is taken, and what it has is answered.
+-- Subtracts an amount from a whole number. If the number is too small, it changes nothing and returns the number.
 local function short_of(key, amount)
     local has = redis.call('GET', key)
     local left = count('DECRBY', key, amount)

@@ -4,7 +4,7 @@
 -- KEYS[2]  the order, in the same slot: a hash of amount, state and the name of the stock
 -- ARGV[1]  the amount, from 1 to 2^63 - 1
 --
--- Replies {'done', what is left}, {'insufficient', what is there}, {'missing'}, {'not a number'}, or
+-- Replies {'done', remaining stock}, {'insufficient', present stock}, {'missing'}, {'not a number'}, or
 -- {'other order', amount, state} for an order that is there with another amount or stock, or is not reserved or confirmed.
 -- Atomic: both. A repeat for an order that is there answers as the first did.
 

@@ -1,10 +1,10 @@
--- Puts a key that was built beside in the place of another.
+-- Replaces a key with a shadow key that the caller has built beside it.
 --
--- KEYS[1]  the key built beside
+-- KEYS[1]  the shadow key
 -- KEYS[2]  the key, in the same slot
 --
--- Replies 1, or 0 when there is nothing beside: it was never written, has expired, or is in its place already.
--- Atomic: whoever reads sees the old content or the new one.
+-- Replies 1, or 0 if there is no shadow key: the caller never wrote it, it has expired, or it has replaced the key already.
+-- Atomic: a reader sees the old content or the new one.
 
 if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end
 redis.call('PERSIST', KEYS[1])

@@ -1,9 +1,9 @@
--- Takes an amount from a number, if it has as much.
+-- Subtracts an amount from a number, if the number is at least that amount.
 --
 -- KEYS[1]  the number
 -- ARGV[1]  the amount, from 1 to 2^63 - 1
 --
--- Replies {'done', what is left}, {'insufficient', what is there}, {'missing'} or {'not a number'}.
+-- Replies {'done', new number}, {'insufficient', present number}, {'missing'} or {'not a number'}.
 -- Atomic: comparison and change.
 
 if redis.call('EXISTS', KEYS[1]) == 0 then return {'missing'} end

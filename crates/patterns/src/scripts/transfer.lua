@@ -1,11 +1,11 @@
 -- Moves an amount from one number to another: all of it or nothing.
 --
--- KEYS[1]  whence
--- KEYS[2]  whither, in the same slot
+-- KEYS[1]  the source
+-- KEYS[2]  the target, in the same slot
 -- ARGV[1]  the amount, from 1 to 2^63 - 1
 --
--- Replies {'done', what is left, what is there now}, {'insufficient', what is there}, {'missing', 1 or 2},
--- {'not a number', 1 or 2} or {'overflow', what is there}.
+-- Replies {'done', new source, new target}, {'insufficient', present source}, {'missing', 1 or 2},
+-- {'not a number', 1 or 2} or {'overflow', present target}.
 -- Atomic: both changes. Every refusal leaves both as they were.
 
 for place, key in ipairs(KEYS) do

@@ -3,7 +3,7 @@
 --
 -- KEYS     lock, queue, waiters; with fences, also the last fence
 -- ARGV     1 owner value, 2 TTL in ms, 3 'once' or 'queue', 4 mode, 5 channel of the client, 6 JSON,
---          7 what is wanted: 'x', 'r', or permits as in '2/5'; 8 with fences: the tag, see fence.lua
+--          7 the kind of claim: 'x', 'r', or permits as in '2/5'; 8 with fences: the tag, see fence.lua
 -- Replies  {'granted', slots}                       held for the TTL from now; with fences, also the fence
 --          {'busy', value, ms left, waiters}        nothing of this call is left behind
 --          {'queued', value, ms left, waiters ahead}

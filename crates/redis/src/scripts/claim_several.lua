@@ -1,7 +1,7 @@
 -- Takes several locks in one step, or none. For one server alone, since they have different slots.
 --
 -- KEYS     for each lock: lock, queue, waiters
--- ARGV     1 owner value, 2 TTL in ms, 3 JSON, and from 4 on what is wanted of each: 'x' or 'r'
+-- ARGV     1 owner value, 2 TTL in ms, 3 JSON, and from 4 on the kind of claim for each lock: 'x' or 'r'
 -- Replies  {'granted', ''}                          all are held for the TTL from now
 --          {'busy', value, ms left, waiters, n}     the nth is held by another, or waited for; nothing was taken
 --          {'unlike', limit, n}                     the nth is in use as a semaphore of that limit
@@ -15,7 +15,7 @@ end
 
 local count, locks = #KEYS / 3, {}
 
--- A repeated call finds some of the locks its own, if somebody has broken another.
+-- Releases the caller's locks before a refusal. A repeated call can hold some of the locks, if an administrator has broken another one.
 local function refused(reply)
   for n = 1, count do
     at(n)

@@ -2,8 +2,8 @@
 --
 -- KEYS     lock, queue, waiters
 -- ARGV     1 channel of the client
--- Replies  {waiters of the client in the queue, who holds, ms until the next lease ends}
---          who holds: the owner value of an exclusive holder, '-' for others, '' for nobody
+-- Replies  {waiters of the client in the queue, holder, ms until the next lease ends}
+--          holder: the owner value of an exclusive holder, '-' for readers or permits, '' for none
 
 local channel = ARGV[1]
 
@@ -24,7 +24,7 @@ if not (lock and lock.held) or lock.shared then
   lock = pass_on(lock, channel)  -- the reply tells this client, also if no message reaches it
   mine = waiters_of_client()
 else
-  -- Keeps a queued lock as long as the queue, and marks one that came past the queue after a deletion by hand.
+  -- Keeps the lock's key as long as the queue. It also marks a lock as queued if a client passed the queue after a deletion by hand.
   write_lock(lock.owner, lock.left, lock.ttl, lock.since, lock.json)
 end
 if lock and lock.held then

@@ -1,4 +1,4 @@
--- The holders of a lock, and who is next. In a script that changes either, this text stands behind queue.lua.
+-- The holders of a lock, and the next waiters. In a script that changes either, this text stands behind queue.lua.
 --
 -- An exclusive holder is a string, described in record.lua, so that a plain SET NX takes a free lock. Readers, or holders of
 -- permits, are a hash under the same key, so that the SET NX fails for them too:
@@ -122,7 +122,7 @@ local function read_lock()
   return lock
 end
 
--- The record of one holder, and what is left of its lease. Of a hash, it is the holder whose lease ends first.
+-- The record of one holder, and the remaining time of its lease. For a hash, it is the holder whose lease ends first.
 local function shown(lock)
   if not lock.shared then return lock.value, lock.left end
   local record = redis.call('HGET', LOCK, lock.sample)
@@ -184,7 +184,7 @@ local function extend(lock, owner, record, ttl)
   keep_lock(ttl)
 end
 
--- Whether the present holders leave room for what is wanted.
+-- Whether the present holders leave room for `want`.
 local function fits(want, lock)
   if not (lock and lock.held) then return true end
   if lock.shared ~= want.kind then return false end
@@ -200,7 +200,7 @@ local function in_use_as(lock)
   return waiter.want.kind == 'p' and waiter.want.of or 0
 end
 
--- What `in_use_as` returns if `want` does not fit that use; otherwise nil.
+-- The result of `in_use_as` if `want` does not fit that use; otherwise nil.
 local function unlike(lock, want)
   local used = in_use_as(lock)
   if used and used ~= (want.kind == 'p' and want.of or 0) then return used end

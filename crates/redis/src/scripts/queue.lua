@@ -3,7 +3,7 @@
 -- KEYS[1]  the lock, as described in record.lua and holders.lua
 -- KEYS[2]  the queue: a sorted set, owner value -> ticket
 -- KEYS[3]  the waiters: a hash
---            owner value  mode, TTL (11), since (14), channel, a space and what is wanted unless it is the whole lock,
+--            owner value  mode, TTL (11), since (14), channel, a space and the kind of claim unless it is 'x',
 --                         newline, JSON
 --            @channel     until when the last heartbeat of its client counts, in ms since 1970
 --            #channel     how many waiters its client has here
@@ -12,7 +12,7 @@
 -- Modes: 's' gets messages, 'p' polls; 'S' and 'P' the same for a waiter that needs votes of several servers, see
 -- quorum_claim.lua; in a cluster 'h' gets messages on a channel in the lock's slot, and 'b' messages that go to all nodes,
 -- each of which counts only its own receivers.
--- What is wanted: 'x' the lock alone, 'r' as a reader, '2/5' two of five permits.
+-- Kinds of claim: 'x' exclusive, 'r' as a reader, '2/5' two of five permits.
 -- A message is one letter and an owner value: 'g' the lock was handed to it, 'l' its lock was broken.
 
 local LOCK, QUEUE, WAITERS = KEYS[1], KEYS[2], KEYS[3]

@@ -55,6 +55,13 @@ async fn t1_a_client_with_leases_does_not_end_the_grant_of_a_session() {
         let rival = claim_as(lock, TTL, if mode == Mode::Shared { Mode::Exclusive } else { mode });
         assert!(matches!(other.claim(&rival, Patience::Once).await, Ok(Claimed::Busy(_))), "{mode:?}");
     }
+    let writer = claim("w", ms(50));
+    granted(&holder, &writer).await;
+    assert!(matches!(other.downgrade(&writer).await, Ok(Renewal::Renewed { .. })));
+    tokio::time::sleep(ms(100)).await;
+    assert!(matches!(renewed(&holder, &writer).await, Ok(Renewal::Renewed { .. })), "it still lives by its session");
+    holder.close().await;
+    super::granted_again(&other, &claim("w", TTL), SOON).await;
 }
 
 /// A waiter holds no snapshot that vacuum or a concurrent index build would wait for.

@@ -11,7 +11,7 @@ use fencepost_core::{
     url::StoreUrl,
 };
 use fencepost_redis::{RedisStore, SentinelConfig};
-use fencepost_servers::{RedisServer, SERVICE, SentinelSet, sentinel_naming};
+use fencepost_servers::{Condition, Network, RedisServer, SERVICE, SentinelSet, sentinel_naming};
 use futures_util::future::join_all;
 
 use super::{SOON, answered, claim, eventually, ms, open as open_single, queue, release, renewed, take, within};
@@ -357,6 +357,28 @@ async fn a_master_that_an_administrator_names_is_followed() {
     sentinel.cli(&["SENTINEL", "REMOVE", SERVICE]);
     sentinel.cli(&["SENTINEL", "MONITOR", SERVICE, "127.0.0.1", &new.address().port().to_string(), "3"]);
     eventually(SOON, "it asks for the role", || new.calls("role") > 0).await;
+    take(&store, "after", TTL).await;
+    assert_eq!(new.cli(&["EXISTS", "fencepost:{after}"]), "1");
+}
+
+/// The sentinel has named the old master, and names the new one before the client has its connection to the old.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_is_replaced_while_the_client_connects_is_left() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let network = Network::before(old.address()).await.unwrap();
+    let (sentinel, url) = sentinel_naming(network.address);
+    let store = open(&url).await.unwrap();
+    eventually(SOON, "it listens", || sentinel.cli(&["CLIENT", "LIST"]).contains(" sub=2")).await;
+    let asked = old.calls("role");
+    network.set(Condition::SlowReplies(ms(600)));
+    network.break_connections();
+    let replace = async {
+        eventually(SOON, "it connects again", || old.calls("role") > asked).await;
+        sentinel.cli(&["SENTINEL", "REMOVE", SERVICE]);
+        sentinel.cli(&["SENTINEL", "MONITOR", SERVICE, "127.0.0.1", &new.address().port().to_string(), "3"]);
+    };
+    tokio::join!(answered(SOON * 2, "it lists", async || store.inspect(None).await), replace);
+    eventually(SOON, "it connects to the new master", || new.calls("role") > 0).await;
     take(&store, "after", TTL).await;
     assert_eq!(new.cli(&["EXISTS", "fencepost:{after}"]), "1");
 }

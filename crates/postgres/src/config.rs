@@ -177,8 +177,8 @@ fn checked_schema(schema: String) -> Result<String, Error> {
 /// could grant locks. So `require` and `verify-ca` mean `verify-full`. `allow` and `prefer` leave the choice to the
 /// server, and count as no option.
 fn tls_options(settings: &mut Settings<'_>) -> Result<Option<Tls>, Error> {
-    let decides = |mode: &String| mode != "allow" && mode != "prefer";
-    let mode = settings.url.take("sslmode").filter(decides).or_else(|| settings.outside_url("sslmode").filter(decides));
+    let in_url = settings.url.take("sslmode").into_iter();
+    let mode = in_url.chain(settings.all_outside_url("sslmode")).find(|mode| mode != "allow" && mode != "prefer");
     let wanted = match mode.as_deref() {
         None => None,
         Some("disable") => Some(false),

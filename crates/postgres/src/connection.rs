@@ -130,7 +130,7 @@ impl Connection {
         let Ok(rows) = self.in_time(session.query(Statement::Standing, &[])).await else { return false };
         let is_true = |column| rows.first().is_some_and(|row| matches!(row.try_get(column), Ok(true)));
         let (read_only, restored) = (is_true(0), is_true(1));
-        restored || read_only && self.another_takes_writes().await
+        restored || read_only && self.primary.took_writes() && self.another_takes_writes().await
     }
 
     /// Fails if the server has become read-only and another one takes writes. The next call goes there.
@@ -145,7 +145,7 @@ impl Connection {
     }
 
     async fn another_takes_writes(&self) -> bool {
-        self.primary.took_writes() && self.unversioned().await.is_ok_and(|other| !other.read_only)
+        self.unversioned().await.is_ok_and(|other| !other.read_only)
     }
 
     /// Makes fences follow the server's clock, now and on each later connection, which can lead to a restored database.

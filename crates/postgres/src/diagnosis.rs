@@ -8,7 +8,6 @@ use fencepost_core::{
     error::{Error, Operation},
 };
 use serde::Deserialize;
-
 use tokio_postgres::types::Type;
 
 use crate::{

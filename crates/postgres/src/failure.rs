@@ -200,7 +200,9 @@ fn explained(answer: &DbError) -> Failure {
         }
         "42704" => Failure::misconfigured(format!("PostgreSQL: {}", said())).advise("use PostgreSQL 12 or later"),
         "23514" | "23502" | "22023" => unexpected_answer(),
-        "55P03" => Failure::unavailable("another transaction has locked the lock's row").because(Cause::Locked),
+        "55P03" => Failure::unavailable("another transaction has locked the lock's row").because(Cause::Locked).advise(
+            "look in `pg_stat_activity` for an idle transaction, or for a commit that waits for a standby (`SyncRep`)",
+        ),
         "57014" => {
             Failure::unavailable("PostgreSQL cancelled the statement, because of a time limit or an administrator")
                 .advise(

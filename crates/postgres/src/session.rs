@@ -47,8 +47,8 @@ pub(crate) type Parameter<'a> = &'a (dyn ToSql + Sync);
 /// A message that the server sent by itself.
 pub(crate) type Message = String;
 
-/// Makes a commit wait for the disk, and makes the server warn if its standby did not confirm it. Behind a pooler, the role's
-/// settings could prevent both. No statement of ours has a condition of its own. As a subquery, it runs before the function.
+/// Follows each statement behind a pooler, so none of those may have a `WHERE`. It turns `synchronous_commit = off` into `on`, and lets
+/// the warning of an unconfirmed commit through. As a subquery it runs before the function, which turns the wait off again for a waiter.
 const DURABLE: &str = " WHERE (SELECT pg_catalog.concat(pg_catalog.set_config('client_min_messages', 'warning', true), \
     pg_catalog.set_config('synchronous_commit', \
     pg_catalog.replace(pg_catalog.current_setting('synchronous_commit'), 'off', 'on'), true))) IS NOT NULL";
@@ -146,7 +146,7 @@ impl Session {
         // Behind a pooler the role's `search_path` counts: written in full, it has nothing to decide.
         const WHO: &str = "SELECT pg_catalog.version(), pg_catalog.current_setting('server_version_num'), \
             pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only'), \
-            pg_catalog.current_setting('fencepost.connection', true), pg_catalog.current_setting('synchronous_commit')";
+            pg_catalog.current_setting('fencepost.connection', true)";
         let failed = |error: tokio_postgres::Error| failure::connecting(&error, address);
         let row = self.client.query_typed_one(WHO, &[]).await.map_err(failed)?;
         let column = |place: usize| row.try_get::<_, Option<String>>(place).map_err(|_| failure::unexpected_answer());
@@ -160,8 +160,8 @@ impl Session {
         self.read_only = column(3)?.as_deref() == Some("on");
         self.pooled = column(4)?.as_deref() != Some(mark);
         if !self.pooled {
-            // Settings that older servers do not know. The last one: a crash must not take a grant back, also after the server has
-            // reloaded its settings. Only `local` goes on following them, since an administrator is more likely to raise it.
+            // Sets the time limits that this server knows. Also pins `synchronous_commit`, with `on` for `off`, so that a reload cannot
+            // turn it off. `local` is not pinned, so that a raise still counts.
             const OURS: &str = "SELECT pg_catalog.set_config(s.name, s.value, false) FROM (VALUES \
                 ('idle_session_timeout', '0'), ('transaction_timeout', '0'), ('tcp_user_timeout', '35s')) \
                 AS s (name, value) WHERE pg_catalog.current_setting(s.name, true) IS NOT NULL \
@@ -177,11 +177,6 @@ impl Session {
                 Err(error) if error.code() != Some(&SqlState::INVALID_PARAMETER_VALUE) => return Err(failed(error)),
                 _ => {}
             }
-        } else if column(5)?.as_deref() == Some("off") {
-            let said = "commits through this connection pooler do not wait for the disk (`synchronous_commit = off`), \
-                        so a crash could lose a lock";
-            return Err(Failure::misconfigured(said)
-                .advise("run ALTER ROLE … SET synchronous_commit = on, or connect directly to PostgreSQL"));
         }
         Ok(())
     }

@@ -72,7 +72,7 @@ impl<'a> Settings<'a> {
         self.url.take(name).or_else(|| self.outside_url(name))
     }
 
-    /// Whether a setting that is `disable`, `prefer` or `require` is the last of these.
+    /// Whether the setting is `require`. An error unless it is that, `prefer` or `disable`.
     pub(super) fn requires(&mut self, name: &str) -> Result<bool, Error> {
         match self.take(name).as_deref() {
             None | Some("disable" | "prefer") => Ok(false),
@@ -83,9 +83,15 @@ impl<'a> Settings<'a> {
 
     /// The value from the service or the environment.
     pub(super) fn outside_url(&self, name: &str) -> Option<String> {
-        let variable = || VARIABLES.iter().find(|(setting, _)| *setting == name).map(|(_, variable)| *variable);
-        let value = self.service.get(name).cloned().or_else(|| (self.environment)(variable()?))?;
-        Some(value.trim_end_matches(['\r', '\n']).to_owned()) // as in a file that was saved on Windows
+        self.all_outside_url(name).next()
+    }
+
+    /// The value from the service, and then the one from the environment.
+    pub(super) fn all_outside_url(&self, name: &str) -> impl Iterator<Item = String> {
+        let variable = VARIABLES.iter().find(|(setting, _)| *setting == name);
+        let values = [self.service.get(name).cloned(), variable.and_then(|(_, variable)| (self.environment)(variable))];
+        // As in a file that was saved on Windows.
+        values.into_iter().flatten().map(|value| value.trim_end_matches(['\r', '\n']).to_owned())
     }
 
     /// An option of the URL with two names, ours and libpq's.

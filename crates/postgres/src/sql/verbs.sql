@@ -49,7 +49,9 @@ BEGIN
         END IF;
         answers := answers || coalesce(answer, 'deleted');
     END LOOP;
-    IF a_in_session AND current_setting('synchronous_standby_names') <> '' THEN
+    IF a_in_session AND current_setting('synchronous_standby_names') <> ''
+        AND NOT current_setting('transaction_read_only')::boolean
+    THEN
         PERFORM FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = ANY (a_names)
         LIMIT 1 FOR KEY SHARE SKIP LOCKED;
         IF NOT FOUND THEN -- only then, since subscribers to the log can see it

@@ -260,11 +260,12 @@ async fn a_missing_standby_does_not_make_a_client_use_up_the_connections() {
     assert!((1..=9).contains(&waiting.parse().unwrap()), "{waiting}");
 }
 
-/// A session's renewals only read, so the former primary refuses none of them.
+/// A read-only primary refuses no renewal of a session.
 #[tokio::test(flavor = "multi_thread")]
 async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_writes() {
     let old = migrated(&[]).await;
     let new = old.standby("s1");
+    old.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 's1'");
     new.try_sql("postgres", "SELECT fencepost.look('fencepost', '{}', '{}')").expect_err("a standby reports no loss");
     let store = open(&format!("{}?mode=session", both(&old, &new))).await.unwrap();
     let (holder, mut lost) = (claim("x", TTL), super::losses(&store));
@@ -272,6 +273,7 @@ async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_wr
     old.sql("postgres", "ALTER SYSTEM SET default_transaction_read_only = on");
     old.sql("postgres", "SELECT pg_reload_conf()");
     assert!(tokio::time::timeout(ms(2_500), lost.recv()).await.is_err(), "nobody else can get the lock so far");
+    assert!(matches!(renewed(&store, &holder).await, Ok(Renewal::Renewed { .. })));
 
     new.promote();
     let told = within(SOON * 2, "the holder is told", lost.recv()).await;
@@ -320,6 +322,7 @@ async fn f1_a_reload_of_the_settings_does_not_turn_off_the_wait_for_the_disk() {
     server.wait_for("SELECT current_setting('synchronous_commit') = 'off'");
     granted(&direct, &claim("x", TTL)).await;
     granted(&pooled, &claim("y", TTL)).await;
+    granted(&open(&pooler.url("postgres")).await.unwrap(), &claim("z", TTL)).await;
     assert_eq!(server.value("postgres", "SELECT string_agg(DISTINCT setting, ' ') FROM public.seen"), "on");
 }
 
@@ -335,6 +338,9 @@ async fn a_former_primary_confirms_no_holder() {
     old.sql("postgres", "SELECT pg_reload_conf()");
     old.wait_for("SELECT current_setting('default_transaction_read_only') = 'on'");
     assert!(store.holder(lost.name(), lost.owner()).await.unwrap().is_some(), "nobody else can get the lock so far");
+    let later = open(&both(&old, &new)).await.unwrap();
     new.promote();
-    assert_eq!(store.holder(lost.name(), lost.owner()).await.unwrap(), None);
+    for store in [store, &*later] {
+        assert_eq!(store.holder(lost.name(), lost.owner()).await.unwrap(), None);
+    }
 }

@@ -76,18 +76,15 @@ impl StoreUrl {
             ));
         }
         let (login, hosts, logins) = hosts(authority)?;
+        // A single login can contain commas.
+        let list = if logins.is_empty() { authority.rsplit('@').next().unwrap_or_default() } else { authority };
+        let empty_hosts = list.split(',').filter(|host| host.is_empty()).count();
         Ok(Self {
             scheme: scheme.to_ascii_lowercase(),
             login,
             hosts,
             logins,
-            empty_hosts: authority
-                .rsplit('@')
-                .next()
-                .unwrap_or_default()
-                .split(',')
-                .filter(|host| host.is_empty())
-                .count(),
+            empty_hosts,
             path: decoded("URL's path", path)?,
             options: options(query)?,
         })

@@ -3,7 +3,10 @@
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
     error::Error,
-    url::{StoreUrl, settings::invalid},
+    url::{
+        StoreUrl,
+        settings::{host_and_port, invalid},
+    },
 };
 
 /// The steps in which clients use both stores.
@@ -43,17 +46,12 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
         return Ok(None);
     };
     let other = StoreUrl::parse(&other)?;
-    let shares_host = url.hosts().iter().any(|host| other.hosts().contains(host)) || url.hosts() == other.hosts();
-    let same_path = url.path().trim_end_matches('/') == other.path().trim_end_matches('/');
-    let same_options = PLACE.iter().all(|(option, default)| {
-        let of = |url: &StoreUrl| url.clone().take(option).or(default.map(str::to_owned));
-        of(url).zip(of(&other)).is_none_or(|(one, two)| one == two)
-    });
-    let schemes = [url.scheme(), other.scheme()];
-    let is_redlock = schemes.iter().any(|scheme| scheme.starts_with("redlock"));
-    // Redlock has the same keys on each of its servers as a single Redis.
-    let same_keys = schemes[0] == schemes[1] || is_redlock && schemes.iter().all(|scheme| scheme.starts_with("red"));
-    if same_keys && same_path && shares_host && same_options {
+    let is_redlock = [url.scheme(), other.scheme()].iter().any(|scheme| scheme.starts_with("redlock"));
+    let is_same = match (redis_databases(url), redis_databases(&other)) {
+        (Some(ours), Some(theirs)) => ours.iter().any(|database| theirs.contains(database)),
+        _ => is_same_place(url, &other),
+    };
+    if is_same {
         return Err(if is_redlock {
             invalid("a server of the Redlock is also in the other store, so they cannot be two stores").advise(
                 "give the Redlock another database, as in redlock://A,B,C/1, or replace one of its servers at a time",
@@ -64,6 +62,24 @@ pub(crate) fn take_other(url: &mut StoreUrl) -> Result<Option<(Step, StoreUrl)>,
         });
     }
     Ok(Some((step, other)))
+}
+
+fn is_same_place(url: &StoreUrl, other: &StoreUrl) -> bool {
+    let shares_host = url.hosts().iter().any(|host| other.hosts().contains(host)) || url.hosts() == other.hosts();
+    let same_path = url.path().trim_end_matches('/') == other.path().trim_end_matches('/');
+    let same_options = PLACE.iter().all(|(option, default)| {
+        let of = |url: &StoreUrl| url.clone().take(option).or(default.map(str::to_owned));
+        of(url).zip(of(other)).is_none_or(|(one, two)| one == two)
+    });
+    url.scheme() == other.scheme() && shares_host && same_path && same_options
+}
+
+/// The servers of a single Redis or a Redlock, each with the number of its database. Both have the same keys there.
+fn redis_databases(url: &StoreUrl) -> Option<Vec<((String, u16), u32)>> {
+    let number = url.clone().take("db").unwrap_or_else(|| url.path().trim_matches('/').to_owned());
+    let databases = url.hosts().iter().map(|host| Some((host_and_port(host, 6379).ok()?, number.parse().unwrap_or(0))));
+    let is_redis = ["redis", "rediss", "redlock", "redlocks"].contains(&url.scheme()) && !url.hosts().is_empty();
+    is_redis.then(|| databases.collect())?
 }
 
 /// What both stores can do.

@@ -181,6 +181,8 @@ async fn what_two_stores_cannot_do_together_is_refused() {
         "file:/one?moving_to=file:/one/",
         "redlock://a,b,c?moving_to=redlock://a,b,c,d,e",
         "redis://a?moving_to=redlock://a,b,c",
+        "redis://a:6379/0?moving_to=redlock://a,b,c",
+        "redis://a?db=1&moving_to=redlock://a,b,c/1",
     ] {
         let error = Locks::open(same).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");

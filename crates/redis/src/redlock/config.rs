@@ -200,6 +200,8 @@ mod tests {
     #[test]
     fn variables_that_are_not_set_do_not_shrink_the_quorum() {
         assert_eq!(read("redlock://a,b,c,").unwrap().nodes.len(), 3);
-        assert!(read("redlock://:x@a,,").unwrap_err().to_string().contains("empty places"));
+        for url in ["redlock://:x@a,,", "redlock://:x@a,,,:y@d,:z@e"] {
+            assert!(read(url).unwrap_err().to_string().contains("empty places"), "{url}");
+        }
     }
 }

@@ -59,7 +59,7 @@ const AHEAD: u64 = 1 << 10;
 /// How far a new ceiling lies above what is needed now.
 const SPARE: u64 = RANGE * (AHEAD - 1);
 /// The same for fences that are far ahead of the clock. In microseconds, it is about the time that a raising takes.
-const LEAST_SPARE: u64 = 4_096;
+const MIN_SPARE: u64 = 4_096;
 
 const FILE: &str = ".floor";
 const MAGIC: [u8; 8] = *b"FENCEFLR";
@@ -209,7 +209,7 @@ impl LockedFloor<'_> {
         let next = self.counters()?.next;
         let fence = now_us.max(next.range.max(above) + 1);
         // Clients with different boot ids each begin at the other's ceiling. With the full spare, they would run away from the clock.
-        self.give_out(next, fence, 1, SPARE.saturating_sub(fence - now_us).max(LEAST_SPARE))
+        self.give_out(next, fence, 1, SPARE.saturating_sub(fence - now_us).max(MIN_SPARE))
     }
 
     /// Whether the next range begins above `number`.

@@ -35,6 +35,9 @@ pub(crate) fn inspect(directory: &Path, only: Option<&LockName>) -> Result<Vec<L
     if let Some(name) = only {
         let paths = LockPaths::of(directory, name);
         found.lock_file(&paths.file, seats::all)?;
+        if found.0.is_empty() {
+            found.emptied_file(&paths)?;
+        }
         found.queue(&paths.queue())?;
     } else {
         for entry in files::entries(directory)? {
@@ -127,6 +130,17 @@ impl Found {
         holders.sort_by_key(|holder| (holder.since_unix_ms, holder.slots.first().copied(), holder.owner));
         if !holders.is_empty() {
             self.lock(paths.name).holders = holders;
+        }
+        Ok(())
+    }
+
+    /// A file that somebody has emptied does not show its name, or that it has seats.
+    fn emptied_file(&mut self, paths: &LockPaths) -> Result<(), Failure> {
+        let Some(lock) = LockFile::open_to_read(&paths.file)? else { return Ok(()) };
+        if record::is_new(&lock.page(&paths.file)?) {
+            for (_, record) in seats::all(paths, lock.identity(&paths.file)?, queue::is_alive)? {
+                self.lock(paths.name.clone()).holders.push(record.holder(Seats::None));
+            }
         }
         Ok(())
     }

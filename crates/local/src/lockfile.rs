@@ -124,7 +124,7 @@ impl LockFile {
     fn grant(&self, directory: &Directory, paths: &LockPaths, taker: Taker<'_>) -> Result<TakeOutcome, Failure> {
         let path = &paths.file;
         let content = self.content(paths)?;
-        if let Some(holder) = self.anyone_seated(paths, self.seats_in(&content, paths)?)? {
+        if let Some(holder) = self.anyone_seated(paths, self.seats_despite_emptying(&content, paths)?)? {
             return Ok(if self.is_at(path)? { TakeOutcome::Shared(Box::new(holder)) } else { TakeOutcome::Stale });
         }
         let (fence, status) = match content {
@@ -198,11 +198,11 @@ impl LockFile {
 
     /// Which seats the record says that there may be. A read that overlaps a holder's write can look damaged, so this reads again.
     pub(crate) fn seats(&self, paths: &LockPaths) -> Result<Seats, Failure> {
-        self.seats_in(&self.content(paths).or_else(|_| self.content(paths))?, paths)
+        self.seats_despite_emptying(&self.content(paths).or_else(|_| self.content(paths))?, paths)
     }
 
     /// A file that somebody has emptied looks new, and its readers or holders of permits still hold.
-    fn seats_in(&self, content: &Content, paths: &LockPaths) -> Result<Seats, Failure> {
+    fn seats_despite_emptying(&self, content: &Content, paths: &LockPaths) -> Result<Seats, Failure> {
         let Content::Used { last, .. } = content else {
             let seated = seats::anyone(paths, self.identity(&paths.file)?)?;
             return Ok(seated.map_or(Seats::None, |record| Seats::of_mode(record.mode())));

@@ -311,6 +311,7 @@ async fn a_file_that_was_emptied_keeps_its_readers_and_permits() {
     }
     let other = scene.store();
     assert!(is_busy(&other, &claim("x")).await);
+    assert_eq!(other.inspect(Some(reading.name())).await.unwrap()[0].holders[0].owner, Some(*reading.owner()));
     assert_eq!(&*granted(&other, &permits(1, 2)).await.slots, [1]);
     store.release(&reading.holding).await.unwrap();
     granted(&other, &claim("x")).await;

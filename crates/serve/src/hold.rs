@@ -268,13 +268,14 @@ pub(crate) async fn keep<H: Hold>(
             end = app.stopping.begun() => end,
             never = warn => never,
         };
-        let warn = async {
+        let warn_of_stop = async {
             loop {
                 let left = end.min(hold_until).since(clock.now());
                 // A lease that is nearly over may not be renewed again.
-                let shorter = lease.remaining().filter(|lasts| *lasts <= recovered_at && *lasts < left);
-                losing("the service is stopping", shorter.unwrap_or(left)).await;
-                match shorter {
+                let ends_sooner = lease.remaining().filter(|lasts| *lasts <= recovered_at && *lasts < left);
+                losing("the service is stopping", ends_sooner.unwrap_or(left)).await;
+                // The end moves after a renewal, or when the lease nears its end before the grace does.
+                match ends_sooner {
                     Some(lasts) => renewed(app, lease, lasts, look_every).await,
                     None if lease.remaining().is_none_or(|lasts| lasts >= left) => std::future::pending().await,
                     None => lasts_at_most(app, lease, warn_at).await,
@@ -283,7 +284,7 @@ pub(crate) async fn keep<H: Hold>(
         };
         tokio::select! {
             biased;
-            never = warn => never,
+            never = warn_of_stop => never,
             () = app.stopping.over(clock) => {}
         }
     };

@@ -120,6 +120,9 @@ pub(crate) async fn who(State(app): State<Arc<App>>, Name(name): Name) -> Result
     ))]
 pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
+    if app.watcher.looked_at.borrow().is_none() {
+        app.locks.store().inspect(None).await?; // the client learns why the service cannot list the locks
+    }
     Ok(events::stream_kept_alive(move |client| async move {
         tokio::select! {
             () = app.watcher.is_up_to_date(app.locks.clock().now()) => {}
@@ -150,7 +153,7 @@ pub(crate) struct Watcher {
     seen: Mutex<Seen>,
     changes: broadcast::Sender<Arc<Event>>,
     somebody: tokio::sync::Notify,
-    /// When the last look that succeeded began.
+    /// When the last look began; `None` if it failed.
     looked_at: tokio::sync::watch::Sender<Option<Moment>>,
 }
 
@@ -194,6 +197,7 @@ impl Watcher {
             let took_now = clock.now().since(began);
             if let Err(error) = listed {
                 tracing::debug!(%error, "the service cannot list the locks");
+                self.looked_at.send_replace(None);
                 clock::sleep(clock, LOOK_EVERY.max(took_now)).await;
                 continue;
             }

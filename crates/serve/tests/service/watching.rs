@@ -128,3 +128,15 @@ fn the_first_snapshot_is_not_older_than_a_second() {
     thread::sleep(Duration::from_millis(1_100));
     assert_eq!(world.listen("GET", "/v1/events").expect("snapshot")["locks"][0]["name"], "a");
 }
+
+#[test]
+fn c4_a_client_learns_that_the_service_may_not_list_the_locks() {
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    let mut watcher = world.listen("GET", "/v1/events");
+    watcher.expect("snapshot");
+    server.cli(&["ACL", "SETUSER", "default", "-scan"]);
+    eventually(|| server.cli(&["ACL", "LOG"]).contains("scan"));
+    thread::sleep(Duration::from_millis(200)); // the refusal is on its way
+    assert!(world.get("/v1/events").problem()["detail"].as_str().unwrap().contains("scan"));
+}

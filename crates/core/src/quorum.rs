@@ -153,7 +153,8 @@ impl Uptime {
     }
 }
 
-#[doc(hidden)]
+/// The former way to tell when a restarted store counts again.
+#[allow(missing_docs)] // see `Uptime`
 #[deprecated(note = "use `Uptime`: with this, no store seems older than the client's machine")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probation {
@@ -161,6 +162,7 @@ pub struct Probation {
 }
 
 #[expect(deprecated)]
+#[allow(missing_docs)]
 impl Probation {
     pub fn from_uptime(answered: Moment, uptime_seconds: u64) -> Self {
         let at_least = Uptime::reported(answered, uptime_seconds).at_least;

@@ -121,7 +121,7 @@ impl Keys {
     pub(crate) fn claim(&self, name: String) -> Option<ClaimNode> {
         let (owner, mode, number) = match fencepost_claim(&name) {
             Some((owner, mode, number)) => (Some(owner), mode, number),
-            None if self.recipe == Recipe::Curator || name.starts_with(CURATOR) => {
+            None if self.recipe == Recipe::Curator || curator_owner(&name).is_some() => {
                 (curator_owner(&name), Some(Mode::Exclusive), trailing(&name)?)
             }
             None => return None,

@@ -134,6 +134,16 @@ pub fn clocks(there: u64, here: RangeInclusive<u64>) -> Finding {
         .change("let NTP keep the clocks of both hosts")
 }
 
+/// As [`voters`], for a URL that names `named` servers. If the one that answered runs alone, the others are not of its cluster.
+pub fn voters_of(named: usize, count: usize) -> Finding {
+    if named <= 1 || count > 1 {
+        return voters(count);
+    }
+    Finding::ok("servers", format!("the URL names {named} servers, but the one that answered has no other voter"))
+        .matters(Severity::Efficiency, "clients that reach different servers hold the same lock at the same time")
+        .change("let the servers form one cluster, or name only one of them")
+}
+
 /// For a store that decides by majority: so many of its servers vote.
 pub fn voters(count: usize) -> Finding {
     let found = Finding::ok("servers", format!("{count} servers that vote"));

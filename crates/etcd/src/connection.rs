@@ -44,7 +44,7 @@ use crate::{
 const PING_EVERY: Duration = Duration::from_secs(6);
 
 pub(crate) struct Connection {
-    members: Vec<String>,
+    pub(crate) members: Vec<String>,
     /// One for each member.
     endpoints: Files<Vec<Endpoint>>,
     login: Option<(String, String)>,

@@ -60,6 +60,7 @@ async fn servers(client: &Client) -> Finding {
                 )
                 .change("name the members in the URL")
         }
+        Ok(members) if members.len() == 1 => diagnosis::voters_of(client.connection.members.len(), 1),
         Ok(members) => diagnosis::voters(members.iter().filter(|member| !member.is_learner).count()),
         Err(failure) => Finding::unseen("servers", failure.message()),
     }

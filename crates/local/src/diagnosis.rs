@@ -42,7 +42,7 @@ pub(crate) fn of(site: &Site) -> Vec<Finding> {
     let (above, own) = (sharing(&site.base), sharing(&site.path));
     findings.extend(above.clone().filter(Finding::is_problem).or(own).or(above));
     #[cfg(target_os = "linux")]
-    findings.push(cleaners::of(&whole(&site.path, &there)));
+    findings.push(cleaners::of(&whole(&site.path, &there), site.by_clock));
     findings
 }
 

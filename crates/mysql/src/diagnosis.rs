@@ -55,8 +55,21 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
         server.packets(),
         rights(client).await?,
     ];
+    findings.extend(keyless(client).await?);
     findings.extend(several_primaries(client).await);
     Ok(findings)
+}
+
+/// As after `CREATE TABLE … AS SELECT`.
+async fn keyless(client: &Client) -> Result<Option<Finding>, Failure> {
+    const KEYLESS: &str = "SELECT COUNT(DISTINCT table_name) FROM information_schema.columns \
+        WHERE table_schema = DATABASE() AND table_name IN ('fencepost_locks', 'fencepost_cells') \
+        AND column_name = 'name' AND column_key <> 'PRI'";
+    Ok((value(client, KEYLESS).await? > 0).then(|| {
+        Finding::ok("tables", "a table of Fencepost has no primary key")
+            .matters(Severity::Unusable, "every claim inserts a row of its own, and several clients get one lock")
+            .change("stop all clients, remove repeated rows, and `ALTER TABLE … ADD PRIMARY KEY (namespace, name)`")
+    }))
 }
 
 /// A client goes to the next server of its URL as soon as the first one is slow.

@@ -1,6 +1,7 @@
 //! The connection to the server that takes writes: finds the server, and connects again after a failure.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -20,7 +21,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
     abandoned::AbandonedSessions,
-    config::PostgresConfig,
+    config::{Host, PostgresConfig},
     failure::{self, Cause, Failure},
     record::one_value,
     session::{Message, PATH, Parameter, Session},
@@ -266,13 +267,36 @@ impl Connection {
         path: Option<&str>,
         messages: Option<mpsc::UnboundedSender<Message>>,
     ) -> Result<Session, Failure> {
-        let (hosts, tls) = (&self.config.hosts, self.tls.as_deref().map(Files::newest));
-        let (tls, messages) = (tls.as_deref(), &messages);
-        let connect = |host: usize, limit| async move {
-            let dialled = Session::connect(&self.config, &hosts[host], tls, path, messages.clone(), limit);
-            timeout(limit, dialled).await.unwrap_or_else(|_| Err(failure::no_answer(&hosts[host].to_string())))
-        };
-        self.primary.dial(hosts.len(), self.config.connect_timeout, connect).await
+        let connect = |host: usize, limit| self.dial_host(&self.config.hosts[host], path, messages.clone(), limit);
+        self.primary.dial(self.config.hosts.len(), self.config.connect_timeout, connect).await
+    }
+
+    async fn dial_host(
+        &self,
+        host: &Host,
+        path: Option<&str>,
+        messages: Option<mpsc::UnboundedSender<Message>>,
+        limit: Duration,
+    ) -> Result<Session, Failure> {
+        let tls = self.tls.as_deref().map(Files::newest);
+        let dialled = Session::connect(&self.config, host, tls.as_deref(), path, messages, limit);
+        timeout(limit, dialled).await.unwrap_or_else(|_| Err(failure::no_answer(&host.to_string())))
+    }
+
+    /// One host of the URL for each server that takes writes. Two hosts can lead to one server.
+    pub(crate) async fn primaries(&self) -> Vec<String> {
+        const STARTED: &str = "SELECT EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())::pg_catalog.text";
+        let mut by_start = BTreeMap::<String, String>::new();
+        for host in &self.config.hosts {
+            if let Ok(session) = self.dial_host(host, None, None, self.config.connect_timeout).await
+                && !session.read_only
+                && let Ok(rows) = self.in_time(session.query_text(STARTED, &[])).await
+                && let Ok(started) = one_value(&rows)
+            {
+                by_start.insert(started, host.to_string());
+            }
+        }
+        by_start.into_values().collect()
     }
 }
 

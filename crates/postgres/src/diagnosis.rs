@@ -24,6 +24,7 @@ use crate::{
 struct Server {
     settings: HashMap<String, String>,
     standbys: u32,
+    absent: u32,
     certain: u32,
     hidden: u32,
     awaited: u32,
@@ -56,7 +57,17 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     let has_our_functions = connection.in_time(has_our_functions(&session, &session.schema)).await.map_err(failed)?;
     findings.push(if server.keyless { keyless() } else { tables(has_our_functions) });
     findings.push(if session.read_only { read_only() } else { server.rights() });
+    findings.extend(several_primaries(connection.primaries().await));
     Ok(findings)
+}
+
+/// A client goes to the next host of its URL as soon as the first one is slow.
+fn several_primaries(hosts: Vec<String>) -> Option<Finding> {
+    (hosts.len() > 1).then(|| {
+        Finding::ok("primaries", format!("several servers take writes: {}", hosts.join(", ")))
+            .matters(Severity::Efficiency, "clients that reach different ones hold the same lock at the same time")
+            .change("stop all of them but the primary")
+    })
 }
 
 fn tables(has_our_functions: bool) -> Finding {
@@ -107,7 +118,7 @@ impl Server {
         const CHECK: &str = "standbys";
         let (names, commit) = (self.setting("synchronous_standby_names"), self.setting("synchronous_commit"));
         let needed = needed(names);
-        let waits = commit != "local" && commit != "off";
+        let waits = commit != "local"; // the client turns `off` into `on`
         let hidden = match self.hidden {
             0 => "",
             _ => "; this role may not see their state (GRANT pg_read_all_stats)",
@@ -122,7 +133,11 @@ impl Server {
         // A subscriber or a backup can confirm a commit in the place of a standby.
         let others = self.awaited.saturating_sub(self.certain);
         let behind = self.standbys.saturating_sub(needed.saturating_sub(others));
-        if needed == 0 && self.standbys == 0 {
+        if needed == 0 && self.standbys == 0 && self.absent > 0 {
+            found
+                .matters(Severity::Risk, format!("{} replication slots are not in use; {lost}", self.absent))
+                .change("name the standbys in `synchronous_standby_names`, or drop the slots")
+        } else if needed == 0 && self.standbys == 0 {
             Finding::ok(CHECK, "none")
         } else if needed == 0 {
             found

@@ -32,6 +32,8 @@ const SWEEP_WITHIN: Duration = Duration::from_millis(300);
 pub(crate) struct Client {
     pub(crate) keys: Keys,
     pub(crate) access: Access,
+    /// How many servers the URL names.
+    pub(crate) named_servers: usize,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) claims: Arc<Claims>,
     pub(crate) listener: Arc<Listener>,
@@ -57,6 +59,7 @@ impl Client {
         Ok(Self {
             keys,
             access: config.access,
+            named_servers: config.servers.len(),
             sessions: Arc::new(sessions),
             claims,
             listener,

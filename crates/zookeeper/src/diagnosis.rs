@@ -17,7 +17,7 @@ const ENSEMBLE: &str = "/zookeeper/config";
 
 pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
     let session = client.sessions.get(Ttl::DEFAULT).await?;
-    let ensemble = servers(session.ask::<Node>(Request::get(ENSEMBLE, false)).await);
+    let ensemble = servers(client.named_servers, session.ask::<Node>(Request::get(ENSEMBLE, false)).await);
     Ok(vec![ensemble, timeout_finding(Ttl::DEFAULT.get(), session.timeout), rights(client, &session).await?])
 }
 
@@ -56,14 +56,14 @@ fn local_sessions() -> Finding {
         .change("set `localSessionsUpgradingEnabled=true` on the servers")
 }
 
-fn servers(config: Result<Node, Failure>) -> Finding {
+fn servers(named: usize, config: Result<Node, Failure>) -> Finding {
     let config = match config {
         Ok(node) => String::from_utf8_lossy(&node.data).into_owned(),
         Err(failure) => return Finding::unseen("servers", failure.message()),
     };
     let servers = config.lines().filter(|line| line.starts_with("server."));
     let (observers, voters): (Vec<_>, Vec<_>) = servers.partition(|line| line.contains(":observer"));
-    let found = diagnosis::voters(voters.len());
+    let found = diagnosis::voters_of(named.saturating_sub(observers.len()), voters.len());
     match observers.len() {
         0 => found,
         observers => Finding { found: format!("{}, and {observers} observers", found.found), ..found },

@@ -106,3 +106,10 @@ async fn a_slow_disk_is_told() {
     drop(slow);
     says(&findings(&cluster.url()).await, "disk", Severity::Risk, "a leader that waits for its disk");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_of_different_clusters_are_not_safe() {
+    let (one, other) = (EtcdCluster::start(1), EtcdCluster::start(1));
+    let found = findings(&format!("{},{}", one.url(), other.address(0))).await;
+    says(&found, "servers", Severity::Efficiency, "form one cluster");
+}

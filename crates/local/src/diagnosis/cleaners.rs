@@ -13,7 +13,7 @@ const PLACES: [&str; 4] = ["/etc/tmpfiles.d", "/run/tmpfiles.d", "/usr/local/lib
 const CHECK: &str = "cleaners";
 
 /// Whether old files at this path are removed.
-pub(super) fn of(path: &Path) -> Finding {
+pub(super) fn of(path: &Path, by_clock: bool) -> Finding {
     if !Path::new("/run/systemd/system").exists() {
         return Finding::ok(CHECK, "this host does not run systemd, whose systemd-tmpfiles removes old files");
     }
@@ -25,12 +25,26 @@ pub(super) fn of(path: &Path) -> Finding {
     }
     let text: String =
         files.values().filter_map(|file| fs::read_to_string(file).ok()).map(|text| text + "\n").collect();
+    if let Some(above) = emptied_at_boot(&text, path).filter(|_| !by_clock) {
+        return Finding::ok(CHECK, format!("systemd-tmpfiles empties {above} at each start of the host"))
+            .matters(Severity::Efficiency, "after a restart of the host, fences repeat")
+            .change("add `?fence=clock`, or use another directory, for instance below /var/lib");
+    }
     match age(&text, path) {
         None => Finding::ok(CHECK, "systemd-tmpfiles does not remove files here"),
         Some(age) => Finding::ok(CHECK, format!("systemd-tmpfiles removes files here that are older than {age}"))
             .matters(Severity::Risk, "a lock that is held for longer loses its file, and its holder loses the lock")
             .change(format!("write `x {}` into a file of /etc/tmpfiles.d, or use another directory", path.display())),
     }
+}
+
+/// The directory above `path` whose content is removed at boot, whatever its age.
+fn emptied_at_boot<'a>(lines: &'a str, path: &Path) -> Option<&'a str> {
+    lines.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        let (sort, of) = (fields.next()?, fields.next()?.trim_matches('"'));
+        (sort.starts_with(['D', 'R']) && is_above(of, path)).then_some(of)
+    })
 }
 
 /// The age at which files at `path` are removed. The line for the nearest directory above decides.
@@ -95,5 +109,7 @@ mod tests {
         ] {
             assert_eq!(age(lines, Path::new(path)), found, "{path}");
         }
+        assert_eq!(emptied_at_boot(lines, Path::new("/tmp/locks")), None);
+        assert_eq!(emptied_at_boot("D /tmp 1777 root root -\nx /tmp/locks", Path::new("/tmp/locks")), Some("/tmp"));
     }
 }

@@ -455,3 +455,13 @@ async fn c4_a_login_that_the_client_lacks_is_refused_with_advice() {
         assert!(error.to_string().contains("caching_sha2_password"), "{plugin}: {error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_its_primary_key_is_reported() {
+    let server = MysqlServer::start();
+    let store = client(&server).await;
+    take(&store, "creates the tables", TTL).await;
+    assert!(store.diagnose().await.unwrap().iter().all(|finding| finding.check != "tables"));
+    server.sql("ALTER TABLE test.fencepost_locks DROP PRIMARY KEY");
+    super::says(&store.diagnose().await.unwrap(), "tables", Severity::Unusable, "no primary key");
+}

@@ -4,6 +4,7 @@
 -- standbys  servers that stream from this one and could be promoted: no subscribers, no backups
 -- certain   those of them that a commit can wait for; if their state is hidden, as far as their names tell
 -- hidden    those whose state this role may not see (pg_read_all_stats)
+-- absent    the slots of standbys that are not connected
 -- awaited   all that stream and that a commit can wait for, subscribers and backups too
 -- missing   the rights that a role needs for locks and does not have
 -- executes  whether it may call the functions that $1 names; only an administrator needs `tidy`
@@ -32,7 +33,9 @@ WITH streams AS (
         SELECT s.active_pid FROM pg_catalog.pg_replication_slots AS s
         WHERE s.active_pid IS NOT NULL AND s.slot_type OPERATOR(pg_catalog.=) 'logical'
     )) AND NOT COALESCE(
-        r.application_name OPERATOR(pg_catalog.=) ANY (ARRAY['pg_basebackup', 'pg_receivewal']::pg_catalog.text[]), false
+        r.application_name OPERATOR(pg_catalog.=) ANY (
+            ARRAY['pg_basebackup', 'pg_receivewal', 'barman_streaming_backup', 'barman_receive_wal']::pg_catalog.text[]
+        ), false
     )
 )
 SELECT pg_catalog.json_build_object(
@@ -42,6 +45,10 @@ SELECT pg_catalog.json_build_object(
             'default_transaction_isolation', 'statement_timeout', 'transaction_timeout']::pg_catalog.text[])
     ),
     'standbys', (SELECT pg_catalog.count(*) FROM standbys),
+    'absent', (
+        SELECT pg_catalog.count(*) FROM pg_catalog.pg_replication_slots AS s
+        WHERE NOT s.active AND s.slot_type OPERATOR(pg_catalog.=) 'physical'
+    ),
     'certain', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.awaited),
     'awaited', (SELECT pg_catalog.count(*) FROM streams AS r WHERE r.awaited),
     'hidden', (SELECT pg_catalog.count(*) FROM standbys AS r WHERE r.state IS NULL),

@@ -163,3 +163,18 @@ async fn functions_of_the_first_release_are_told_and_raise_no_fences() {
     let error = open(&url).await.unwrap().raise_fences(Fence::new(1 << 41).unwrap()).await.unwrap_err();
     assert!(error.advice().unwrap().contains("fencepost migrate"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_that_is_away_and_one_that_was_promoted_are_reported() {
+    let server = migrated(&[]).await;
+    let standby = server.standby("barman_receive_wal");
+    let url = format!("postgres://postgres@{0},{0},{1}/postgres", server.address(), standby.address());
+    let found = findings(&url).await;
+    says(&found, "standbys", Severity::Ok, "none");
+    assert!(found.iter().all(|finding| finding.check != "primaries"), "{found:?}");
+    standby.promote();
+    server.sql("postgres", "SELECT pg_create_physical_replication_slot('away')");
+    let found = findings(&url).await;
+    says(&found, "standbys", Severity::Risk, "slots are not in use");
+    says(&found, "primaries", Severity::Efficiency, "several servers take writes");
+}

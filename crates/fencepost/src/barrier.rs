@@ -118,12 +118,20 @@ impl Latch {
     /// How many parties are missing.
     ///
     /// # Errors
-    /// As for [`Cell::read`](crate::cell::Cell::read).
+    /// As for [`wait`](Self::wait).
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn missing(&self) -> Result<u32, Error> {
-        Ok(self.cell.read().await?.map_or(self.parties, |arrivals| arrivals.missing()))
+        self.missing_in(self.cell.read().await?.as_ref())
+    }
+
+    fn missing_in(&self, arrivals: Option<&Arrivals>) -> Result<u32, Error> {
+        match arrivals {
+            Some(arrivals) if arrivals.parties != self.parties => Err(other_number(arrivals.parties)),
+            Some(arrivals) => Ok(arrivals.missing()),
+            None => Ok(self.parties),
+        }
     }
 
     /// Waits until the latch is open. `false` if the waiting time ended first.
@@ -135,11 +143,7 @@ impl Latch {
     /// # Cancel safety
     /// Safe.
     pub async fn wait(&self, wait: Wait) -> Result<bool, Error> {
-        let is_open = |arrivals: Option<&Arrivals>| match arrivals {
-            Some(arrivals) if arrivals.parties != self.parties => Err(other_number(arrivals.parties)),
-            Some(arrivals) => Ok(arrivals.missing() == 0),
-            None => Ok(false),
-        };
+        let is_open = |arrivals: Option<&Arrivals>| Ok(self.missing_in(arrivals)? == 0);
         let Wait::AtMost(span) = wait else { return until(&self.cell, wait, is_open).await };
         // The waiting time does not end the first read, since only an answer shows that parties are missing (C2).
         let started = self.cell.clock().now();
@@ -148,7 +152,9 @@ impl Latch {
         }
         match wait.left_after(self.cell.clock().now().since(started)) {
             Wait::Once => Ok(false),
-            left => until(&self.cell, left, is_open).await,
+            left if until(&self.cell, left, is_open).await? => Ok(true),
+            // The latch may have opened while this client was cut off.
+            _ => is_open(self.cell.patient_for(Duration::ZERO).read().await?.as_ref()),
         }
     }
 
@@ -168,7 +174,8 @@ impl Latch {
 /// [`Locks::barrier`](crate::Locks::barrier).
 ///
 /// A party that stops waiting no longer counts, whether its waiting time ended or its future was dropped. A process
-/// that dies while it waits counts until the barrier is [removed](Barrier::remove) or expires.
+/// that dies while it waits counts until the barrier is [removed](Barrier::remove) or expires. So does a party that stops while
+/// it cannot write to the store for ten minutes.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     cell: Cell<Round>,
@@ -259,11 +266,13 @@ impl Barrier {
         let left = wait.left_after(self.cell.clock().now().since(started));
         let open = tokio::select! {
             biased;
-            open = until(&self.cell, left, |round| Ok(!round.is_some_and(waits))) => open?,
-            Err(error) = self.keep_round() => return Err(error),
+            open = until(&self.cell, left, |round| Ok(!round.is_some_and(waits))) => open,
+            Err(error) = self.keep_round() => Err(error),
         };
+        // The party counts, so the barrier can open with it whatever has failed.
+        let open = open.map_err(Error::outcome_unknown)?;
         // The barrier can open before this party has left.
-        let timed_out = !open && self.leave(&place.party, Stage::Waiting).await?;
+        let timed_out = !open && self.leave(&place.party, Stage::Waiting).await.map_err(Error::outcome_unknown)?;
         place.stage = Stage::Left;
         Ok(if timed_out { Passage::TimedOut } else { Passage::Open { last: false } })
     }

@@ -134,7 +134,8 @@ impl<P: Purpose> Members<P> {
     }
 
     /// Joins the group as `id`, until you drop the [`Member`]. If this process dies, another member sees that after
-    /// `ttl`, a third of its own TTL, and 2 ms for each member, at the latest. The time in which that member cannot read the group does not count.
+    /// `ttl`, a third of its own TTL, and 2 ms for each member, at the latest. The time in which that member cannot read the group does not count,
+    /// beyond half of its own TTL. After an outage of twice the TTL the group is empty, and the first member back owns all shards for a moment.
     ///
     /// If there is a member with this id, the call waits until that member shows a sign of life, or its TTL has passed.
     ///

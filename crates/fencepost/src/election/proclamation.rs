@@ -83,7 +83,10 @@ impl Proclamation {
         // A write that the client gave up can come between the read and the removal.
         loop {
             let found = cell.fetch().await?;
-            let is_ours = found.value.is_some_and(|leader| leader.term == self.leader.term);
+            // Without fences, a failover can give two leaders one term.
+            let is_ours = found
+                .value
+                .is_some_and(|other| other.term == self.leader.term && other.claimant == self.leader.claimant);
             match found.seen.version().filter(|_| is_ours) {
                 Some(version) if !cell.remove(version).await? => {}
                 _ => break,

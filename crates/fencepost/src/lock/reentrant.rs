@@ -8,7 +8,7 @@ use std::{
 use fencepost_core::{
     claim::{Contention, Holder, LockState, Release},
     clock,
-    error::Error,
+    error::{Error, ErrorKind, Operation},
     limits::Wait,
     mutex::Mutex,
     name::LockName,
@@ -100,7 +100,7 @@ impl<P: Decided> Reentrant<P> {
             let states = self.locks.store().inspect(Some(&name)).await;
             return Ok(match slot.enter_again()? {
                 Some(entry) => Attempt::Acquired(entry),
-                None => Attempt::Busy(contention(states?)),
+                None => Attempt::Busy(contention(&name, states?)?),
             });
         };
         // Another entry may have got the lock meanwhile.
@@ -119,10 +119,14 @@ impl<P: Decided> Reentrant<P> {
     }
 }
 
-fn contention(states: Vec<LockState>) -> Contention {
+fn contention(name: &LockName, states: Vec<LockState>) -> Result<Contention, Error> {
+    if !states.iter().any(LockState::is_in_use) {
+        let said = "the lock is free, but the store has not answered an earlier entry of this owner";
+        return Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied().on_lock(name));
+    }
     let holder = states.into_iter().flat_map(|state| state.holders).next();
     let holder = holder.map(|holder| Holder { claimant: holder.claimant.without_process(), ..holder });
-    Contention { holder, ..Contention::default() }
+    Ok(Contention { holder, ..Contention::default() })
 }
 
 impl<P: Purpose> Entry<P> {

@@ -93,6 +93,8 @@ impl Heartbeat {
                     beat_at = self.client.clock.now().after(self.pause());
                     beats += 1;
                     match self.beat(beats).await {
+                        // The store can have refused or lost the group's entry.
+                        Beat::Shown if beats % 16 == 0 => self.list_group(),
                         Beat::Shown => {}
                         // The others may have left meanwhile, and the last of them has taken the group off the list.
                         Beat::Back => self.list_group(),

@@ -160,3 +160,30 @@ async fn t3_a_latch_does_not_read_again_if_the_first_read_took_all_its_time() {
     assert!(waiting.is_finished());
     assert!(!waiting.await.unwrap().unwrap());
 }
+
+#[tokio::test]
+async fn c2_an_outage_during_a_wait_is_no_answer() {
+    let away = Arc::new(AtomicBool::new(false));
+    let is_away = away.clone();
+    let faulty = Faulty::new("barrier-cut-off", BootClock::shared(), move |_| match is_away.load(Relaxed) {
+        true => Fate::Refused(ErrorKind::PermissionDenied),
+        false => Fate::Answered,
+    });
+    let locks = faulty.await.locks(BootClock::shared());
+    let (latch, barrier) = (locks.latch("l", 1).unwrap(), locks.barrier("b", 2).unwrap());
+    let wait = Wait::from(Duration::from_millis(500));
+    let cut_off = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        away.store(true, Relaxed);
+    };
+    let (latch, barrier, ()) = tokio::join!(latch.wait(wait), barrier.wait(wait), cut_off);
+    latch.expect_err("it may have opened");
+    assert_eq!(barrier.unwrap_err().applied(), fencepost::error::Applied::Unknown, "the party still counts");
+}
+
+#[tokio::test]
+async fn a_latch_with_another_number_of_parties_says_nothing_of_missing_ones() {
+    let locks = open("latch-numbers").await;
+    locks.latch("l", 1).unwrap().arrive("a").await.unwrap();
+    assert_eq!(locks.latch("l", 3).unwrap().missing().await.unwrap_err().kind(), ErrorKind::Mismatch);
+}

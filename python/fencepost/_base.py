@@ -42,6 +42,7 @@ class BaseLease:
     def __init__(self, native: _native.Lease) -> None:
         self._native = native
         self._released = False
+        self._has_block = False
 
     @property
     def names(self) -> list[str]:
@@ -104,6 +105,9 @@ class BaseLease:
     def _entered(self) -> None:
         if self._released:
             raise Lost("the lease was released; acquire the lock again", lock=self.name)
+        if self._has_block and self._loss() is None:
+            raise Invalid("the lease is in a `with` block already, and this one would release it too early")
+        self._has_block = True
 
     def _left(self, loss: Lost | None, released: bool, error: BaseException | None) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
@@ -316,6 +320,20 @@ def encode(value: object) -> str:
     return text
 
 
+def encode_for_cell(value: object) -> str:
+    """Return the same, but refuse keys that JSON turns into strings: the next update would not find them."""
+    text, parts = encode(value), [value]
+    while parts:
+        part = parts.pop()
+        if isinstance(part, dict):
+            if not all(isinstance(key, str) for key in part):
+                raise Invalid("a key in the value is not a string, and would come back as one; convert it with `str`")
+            parts.extend(part.values())
+        elif isinstance(part, (list, tuple)):
+            parts.extend(part)
+    return text
+
+
 def _whole_number(digits: str) -> int:
     number = int(digits)
     if not -(2**63) <= number < 2**64:
@@ -340,11 +358,11 @@ def lock_name(name: str | None, function: Callable[..., object]) -> str:
         )
     if isinstance(function, (classmethod, staticmethod)):
         raise Invalid(f"write `@{type(function).__name__}` above this decorator")
-    if not name and not hasattr(function, "__qualname__"):
+    if name is None and not hasattr(function, "__qualname__"):
         raise Invalid(f"{type(function).__name__} objects have no name of their own; give the lock a name")
-    if not name and getattr(function, "__name__", None) == "<lambda>":
+    if name is None and getattr(function, "__name__", None) == "<lambda>":
         raise Invalid("all lambdas would share one lock; give the lock a name")
-    return name or name_of(function)
+    return name_of(function) if name is None else name
 
 
 def note_lock(client: _native.Client, title: str, wrapper: Wrapper) -> Wrapper:

@@ -21,6 +21,7 @@ from fencepost._base import (
     Entries,
     Span,
     encode,
+    encode_for_cell,
     lock_name,
     logger,
     logging_errors,
@@ -64,6 +65,9 @@ class Lease(BaseLease):
 
         When the call ends, the work has stopped, also if the task that called was cancelled.
         """
+        if inspect.iscoroutine(work) and self._loss() is not None:
+            work.close()  # an eager task would begin at once
+            self.check()
         working, lost = asyncio.ensure_future(work), asyncio.ensure_future(self.lost.wait())
         try:
             self.check()  # the work has not begun yet
@@ -141,7 +145,7 @@ class Lock:
         return Lease(await run(self._begin()))
 
     async def __aenter__(self) -> Lease:
-        lease = await self.acquire()
+        lease = await (await self.acquire()).__aenter__()
         self._entries.push(asyncio.current_task(), lease)
         return lease
 
@@ -202,7 +206,7 @@ class Cell:
         while True:
             value, seen = await run(_native.read_cell(self._client, self._name))
             new = change(value and json.loads(value))
-            text = None if new is None else encode(new)
+            text = None if new is None else encode_for_cell(new)
             if await run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
                 return new
             pause = min(0.02, pause + 0.0002)
@@ -254,6 +258,8 @@ class Locks(BaseLocks[Lock]):
             # A plain function has done its work by now, so it must not count as failed.
             pending = work()
             result = await pending if inspect.isawaitable(pending) else cast("Result", pending)
+            if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise Invalid("the work returned a coroutine or generator, which has not run; await it in the work")
         except BaseException:
             await run(begun.leave())
             raise
@@ -321,7 +327,7 @@ class Locks(BaseLocks[Lock]):
 
             @functools.wraps(function)
             async def run_alone(*args: Given.args, **given: Given.kwargs) -> Result:
-                async with lock:
+                async with await lock.acquire():  # `async with lock` would keep the lease of an abandoned task
                     return await function(*args, **given)
 
             return note_lock(self._client, title, run_alone)

@@ -21,6 +21,7 @@ from fencepost._base import (
     Entries,
     Span,
     encode,
+    encode_for_cell,
     finished,
     lock_name,
     logger,
@@ -129,7 +130,7 @@ class Lock:
         return Lease(run(self._begin()))
 
     def __enter__(self) -> Lease:
-        lease = self.acquire()
+        lease = self.acquire().__enter__()
         self._entries.push(threading.get_ident(), lease)
         return lease
 
@@ -180,7 +181,7 @@ class Cell:
         while True:
             value, seen = run(_native.read_cell(self._client, self._name))
             new = change(value and json.loads(value))
-            text = None if new is None else encode(new)
+            text = None if new is None else encode_for_cell(new)
             if run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
                 return new
             pause = min(0.02, pause + 0.0002)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
-from collections.abc import Iterator
+import gc
+import sys
+import time
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -108,3 +112,76 @@ def test_a_lease_that_keeps_its_name_after_the_block_is_in_nobodys_way(redis_loc
         lease.lost.wait(10)
     with prices.write(wait=10):
         assert lease.lost.is_set()
+
+
+def test_an_inner_block_does_not_release_the_lease_of_an_outer_one(redis_locks: fencepost.Locks) -> None:
+    with redis_locks.lock("a") as lease:
+        with pytest.raises(fencepost.Invalid, match="already"), lease:
+            pass
+        lease.check()
+
+
+def test_an_empty_name_is_not_the_name_of_the_function(redis_locks: fencepost.Locks) -> None:
+    with pytest.raises(fencepost.Invalid):
+        redis_locks.exclusive("")(time.time)()
+
+
+def test_a_cell_refuses_keys_that_come_back_as_strings(redis_locks: fencepost.Locks) -> None:
+    with pytest.raises(fencepost.Invalid, match="not a string"):
+        redis_locks.cell("counts").write({"by id": [{42: 1}]})
+
+
+def test_asynchronous_work_that_has_not_run_is_not_done(redis_locks: fencepost.Locks) -> None:
+    async def steps() -> AsyncIterator[int]:
+        yield 1
+
+    async def main() -> None:
+        with pytest.raises(fencepost.Invalid, match="has not run"):
+            await redis_locks.aio.once("pay", steps)  # type: ignore[arg-type]
+        assert await redis_locks.aio.once("pay", lambda: asyncio.sleep(0, "paid")) == "paid"
+
+    asyncio.run(main())
+
+
+def test_no_work_begins_under_a_lease_that_ended_while_the_loop_was_busy(redis_locks: fencepost.Locks) -> None:
+    begun: list[str] = []
+
+    async def block() -> None:
+        async with redis_locks.aio.lock("a", max_hold=0.1):
+            begun.append("block")
+
+    async def work() -> None:
+        begun.append("work")
+
+    async def main() -> None:
+        holder, waiter = redis_locks.lock("a").acquire(), asyncio.create_task(block())
+        while not (await redis_locks.aio.state("a")).waiters:
+            pass
+        holder.release()
+        time.sleep(1)  # noqa: ASYNC251
+        with pytest.raises(fencepost.Lost):
+            await waiter
+        lease = await redis_locks.aio.lock("b", max_hold=0.1).acquire()
+        await lease.lost.wait()
+        if sys.version_info >= (3, 12):
+            asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+        with pytest.raises(fencepost.Lost):
+            await lease.run(work())
+
+    asyncio.run(main())
+    assert not begun
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_a_task_that_was_abandoned_frees_the_lock_of_its_decorator(redis_locks: fencepost.Locks) -> None:
+    @redis_locks.aio.exclusive("a")
+    async def job() -> None:
+        asyncio.get_running_loop().stop()
+        await asyncio.sleep(3600)
+
+    loop = asyncio.new_event_loop()
+    asyncio.ensure_future(job(), loop=loop)  # noqa: RUF006
+    loop.run_forever()
+    loop.close()
+    gc.collect()
+    redis_locks.lock("a", wait=5).acquire().release()

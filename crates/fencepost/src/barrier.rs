@@ -150,12 +150,13 @@ impl Latch {
         if is_open(self.cell.patient_for(span).read().await?.as_ref())? {
             return Ok(true);
         }
-        match wait.left_after(self.cell.clock().now().since(started)) {
-            Wait::Once => Ok(false),
-            left if until(&self.cell, left, is_open).await? => Ok(true),
-            // The latch may have opened while this client was cut off.
-            _ => is_open(self.cell.patient_for(Duration::ZERO).read().await?.as_ref()),
+        let left = wait.left_after(self.cell.clock().now().since(started));
+        if left == Wait::Once {
+            return Ok(false);
         }
+        let has_opened = until(&self.cell, left, is_open).await?;
+        // It reads once more, since the latch may have opened while this client was cut off.
+        Ok(has_opened || is_open(self.cell.patient_for(Duration::ZERO).read().await?.as_ref())?)
     }
 
     /// Removes the latch: all parties are missing again.
@@ -174,8 +175,8 @@ impl Latch {
 /// [`Locks::barrier`](crate::Locks::barrier).
 ///
 /// A party that stops waiting no longer counts, whether its waiting time ended or its future was dropped. A process
-/// that dies while it waits counts until the barrier is [removed](Barrier::remove) or expires. So does a party that stops while
-/// it cannot write to the store for ten minutes.
+/// that dies while it waits counts until the barrier is [removed](Barrier::remove) or expires. So does a party that gives up and
+/// cannot tell the store, because the store refuses the change or stays away for ten minutes.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     cell: Cell<Round>,

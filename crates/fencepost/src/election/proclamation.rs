@@ -60,7 +60,7 @@ impl Proclamation {
         }
         let mut found = self.cell.fetch().await?;
         loop {
-            let later = found.value.as_ref().is_some_and(|other| other.term > leader.term);
+            let later = found.value.as_ref().is_some_and(|other| self.is_replaced_by(other));
             if self.ended || later {
                 self.ended |= self.is_fenced;
                 let reason = LossReason::TakenOver;
@@ -77,13 +77,18 @@ impl Proclamation {
         Ok(())
     }
 
+    /// Without fences, a failover can give two leaders one term. Then the one that wrote last is the later one.
+    fn is_replaced_by(&self, other: &Leader) -> bool {
+        let is_twin = other.term == self.leader.term && other.claimant != self.leader.claimant;
+        other.term > self.leader.term || is_twin && self.was_published
+    }
+
     /// Removes the word, unless a later leader has replaced it.
     pub(super) async fn withdraw(&mut self) -> Result<(), Error> {
         let cell = self.cell.while_closing();
         // A write that the client gave up can come between the read and the removal.
         loop {
             let found = cell.fetch().await?;
-            // Without fences, a failover can give two leaders one term.
             let is_ours = found
                 .value
                 .is_some_and(|other| other.term == self.leader.term && other.claimant == self.leader.claimant);

@@ -77,7 +77,8 @@ impl<P: Decided> Reentrant<P> {
     /// asks the store once more, which can take the store's `timeout`.
     ///
     /// # Errors
-    /// [`Lost`](crate::ErrorKind::Lost) if this owner has entries of a lost lease; leave those first. The others as for
+    /// [`Lost`](crate::ErrorKind::Lost) if this owner has entries of a lost lease; leave those first.
+    /// [`Unavailable`](crate::ErrorKind::Unavailable) if the lock is free and the other entry still has no answer. The others as for
     /// [`LockRequest::acquire`](crate::lock::LockRequest::acquire).
     ///
     /// # Cancel safety
@@ -100,7 +101,7 @@ impl<P: Decided> Reentrant<P> {
             let states = self.locks.store().inspect(Some(&name)).await;
             return Ok(match slot.enter_again()? {
                 Some(entry) => Attempt::Acquired(entry),
-                None => Attempt::Busy(contention(&name, states?)?),
+                None => Attempt::Busy(contention(states?).ok_or_else(|| self.unanswered(&name))?),
             });
         };
         // Another entry may have got the lock meanwhile.
@@ -117,16 +118,20 @@ impl<P: Decided> Reentrant<P> {
             Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
         }
     }
+
+    fn unanswered(&self, name: &LockName) -> Error {
+        let said = "the lock is free, but the store has not answered an earlier entry of this owner";
+        let error = Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied();
+        error.on_lock(name).in_store(self.locks.capabilities().store)
+    }
 }
 
-fn contention(name: &LockName, states: Vec<LockState>) -> Result<Contention, Error> {
-    if !states.iter().any(LockState::is_in_use) {
-        let said = "the lock is free, but the store has not answered an earlier entry of this owner";
-        return Err(Error::new(ErrorKind::Unavailable, Operation::Claim, said).not_applied().on_lock(name));
-    }
+/// `None` if the lock is free.
+fn contention(states: Vec<LockState>) -> Option<Contention> {
+    let is_in_use = states.iter().any(LockState::is_in_use);
     let holder = states.into_iter().flat_map(|state| state.holders).next();
     let holder = holder.map(|holder| Holder { claimant: holder.claimant.without_process(), ..holder });
-    Ok(Contention { holder, ..Contention::default() })
+    is_in_use.then(|| Contention { holder, ..Contention::default() })
 }
 
 impl<P: Purpose> Entry<P> {

@@ -87,7 +87,7 @@ impl GroupList {
         if begun.is_empty() { Ok(()) } else { self.add(begun).await }
     }
 
-    async fn add(&self, groups: BTreeSet<String>) -> Result<(), Error> {
+    pub(super) async fn add(&self, groups: BTreeSet<String>) -> Result<(), Error> {
         let update = self.cell.update(|names| {
             let names = names.unwrap_or_default();
             if groups.is_subset(&names) || names.len() >= MAX_GROUPS {

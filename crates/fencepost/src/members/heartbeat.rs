@@ -30,6 +30,8 @@ use crate::{
 const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
 /// So many members cost no pause. A small group then also works on a clock that stands still, as in a test.
 const SMALL_GROUP: usize = 10;
+/// After so many heartbeats, a member checks that its group is listed. The store may have refused or lost the name.
+const LIST_AGAIN_EVERY: u64 = 16;
 
 /// The heartbeat of one member. It also removes dead members, until this member leaves.
 pub(super) struct Heartbeat {
@@ -93,8 +95,7 @@ impl Heartbeat {
                     beat_at = self.client.clock.now().after(self.pause());
                     beats += 1;
                     match self.beat(beats).await {
-                        // The store can have refused or lost the group's entry.
-                        Beat::Shown if beats % 16 == 0 => self.list_group(),
+                        Beat::Shown if beats % LIST_AGAIN_EVERY == 0 => self.list_group_again(),
                         Beat::Shown => {}
                         // The others may have left meanwhile, and the last of them has taken the group off the list.
                         Beat::Back => self.list_group(),
@@ -140,6 +141,12 @@ impl Heartbeat {
                 tracing::debug!(%error, "a group could not be added to the list of groups");
             }
         });
+    }
+
+    /// The same without making room in a full list, which would read every group.
+    fn list_group_again(&self) {
+        let (group_list, group) = (self.group_list.clone(), self.group.clone());
+        self.client.cleaner.run(async move { drop(group_list.add([group].into()).await) }); // the next try comes soon
     }
 
     /// Removes this member from its own view.

@@ -164,17 +164,18 @@ async fn t3_a_latch_does_not_read_again_if_the_first_read_took_all_its_time() {
 #[tokio::test]
 async fn c2_an_outage_during_a_wait_is_no_answer() {
     let away = Arc::new(AtomicBool::new(false));
-    let is_away = away.clone();
-    let faulty = Faulty::new("barrier-cut-off", BootClock::shared(), move |_| match is_away.load(Relaxed) {
+    let (is_away, clock) = (away.clone(), ManualClock::new());
+    let faulty = Faulty::new("barrier-cut-off", Arc::new(clock.clone()), move |_| match is_away.load(Relaxed) {
         true => Fate::Refused(ErrorKind::PermissionDenied),
         false => Fate::Answered,
     });
-    let locks = faulty.await.locks(BootClock::shared());
+    let locks = faulty.await.locks(Arc::new(clock.clone()));
     let (latch, barrier) = (locks.latch("l", 1).unwrap(), locks.barrier("b", 2).unwrap());
     let wait = Wait::from(Duration::from_millis(500));
     let cut_off = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        settle().await;
         away.store(true, Relaxed);
+        pass(&clock, Duration::from_secs(1)).await;
     };
     let (latch, barrier, ()) = tokio::join!(latch.wait(wait), barrier.wait(wait), cut_off);
     latch.expect_err("it may have opened");

@@ -69,6 +69,24 @@ async fn a_leader_without_a_fence_speaks_again_when_a_word_of_a_higher_term_has_
     leadership.proclaim("still me").await.unwrap();
 }
 
+/// The failover has lost the lock and the count of terms.
+#[tokio::test]
+async fn a_former_leader_leaves_the_word_of_a_successor_with_the_same_term() {
+    let server = RedisServer::start();
+    let election = Locks::open(&server.url()).await.unwrap().for_efficiency().election("boss").unwrap();
+    let lead = async |host| {
+        let campaign = election.campaign(host).label("host", host).ttl(Duration::from_secs(600));
+        campaign.acquire().await.unwrap().acquired().unwrap()
+    };
+    let former = lead("former").await;
+    server.cli(&["FLUSHALL"]);
+    let successor = lead("successor").await;
+    assert_eq!(former.term(), successor.term());
+    former.proclaim("still me").await.unwrap_err();
+    former.resign().await.unwrap();
+    assert_eq!(election.observe().next().await.unwrap().unwrap().word, "successor");
+}
+
 #[tokio::test]
 async fn a_slow_removal_of_the_word_delays_the_release_by_a_second_and_is_awaited() {
     let clock = ManualClock::new();

@@ -39,12 +39,17 @@ async fn o4_two_entries_at_once_make_one_claim() {
 
 #[tokio::test]
 async fn c2_an_entry_behind_another_hears_of_an_outage() {
-    let store = Faulty::new("reentrant-away", BootClock::shared(), |_| Fate::Refused(ErrorKind::Unavailable));
-    let owner = store.await.locks(BootClock::shared()).reentrant();
-    tokio::select! {
-        biased;
-        first = owner.enter("a", TTL, Wait::Forever) => panic!("it goes on trying: {first:?}"),
-        second = owner.enter("a", TTL, Wait::Once) => assert_eq!(second.unwrap_err().kind(), ErrorKind::Unavailable),
+    for can_list in [false, true] {
+        let store = Faulty::new("reentrant-away", BootClock::shared(), move |call| match call {
+            Call::Inspect if can_list => Fate::Answered,
+            _ => Fate::Refused(ErrorKind::Unavailable),
+        });
+        let owner = store.await.locks(BootClock::shared()).reentrant();
+        tokio::select! {
+            biased;
+            first = owner.enter("a", TTL, Wait::Forever) => panic!("it goes on trying: {first:?}"),
+            second = owner.enter("a", TTL, Wait::Once) => assert_eq!(second.unwrap_err().kind(), ErrorKind::Unavailable),
+        }
     }
 }
 

@@ -257,9 +257,12 @@ class Locks(BaseLocks[Lock]):
         try:
             # A plain function has done its work by now, so it must not count as failed.
             pending = work()
+            if inspect.isgenerator(pending) or inspect.isasyncgen(pending):
+                raise Invalid("the work is a generator, which has not run; return a list instead")
             result = await pending if inspect.isawaitable(pending) else cast("Result", pending)
-            if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                raise Invalid("the work returned a coroutine or generator, which has not run; await it in the work")
+            if inspect.iscoroutine(result):
+                result.close()
+                raise Invalid("the work returned a coroutine, which has not run; await it in the work")
         except BaseException:
             await run(begun.leave())
             raise

@@ -31,7 +31,7 @@ pub(super) fn of(path: &Path, by_clock: bool) -> Finding {
             .change("add `?fence=clock`, or use another directory, for instance below /var/lib");
     }
     match age(&text, path) {
-        None => Finding::ok(CHECK, "systemd-tmpfiles does not remove files here"),
+        None => Finding::ok(CHECK, "systemd-tmpfiles does not remove old files here"),
         Some(age) => Finding::ok(CHECK, format!("systemd-tmpfiles removes files here that are older than {age}"))
             .matters(Severity::Risk, "a lock that is held for longer loses its file, and its holder loses the lock")
             .change(format!("write `x {}` into a file of /etc/tmpfiles.d, or use another directory", path.display())),

@@ -63,7 +63,7 @@ async fn the_rights_of_a_directory_are_told_and_nothing_is_made() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn file_systems_and_cleaners_are_told() {
-    const SYSTEMD: &str = "mount -t tmpfs none /run; mkdir -p /run/systemd/system /run/tmpfiles.d; \
+    const SYSTEMD: &str = "mount -t tmpfs none /run; mkdir -p /run/systemd/system /run/tmpfiles.d; : >/run/tmpfiles.d/tmp.conf; \
                            echo \"d $1 1777 root root 10d\" >/run/tmpfiles.d/doctor-test.conf";
     const OVERLAY: &str = "mount -t tmpfs none /mnt; mkdir /mnt/a /mnt/b /mnt/c; \
                            mount -t overlay -o lowerdir=/mnt/a,upperdir=/mnt/b,workdir=/mnt/c none \"$1\"";
@@ -92,6 +92,8 @@ async fn file_systems_and_cleaners_are_told() {
             let exclusion = format!("x {}\n", directory.join("fencepost").display());
             fs::write("/run/tmpfiles.d/doctor-other.conf", exclusion).unwrap();
             says(&findings(&directory).await, "cleaners", Severity::Ok, "does not remove");
+            fs::write("/run/tmpfiles.d/tmp.conf", format!("D {} 1777 root root -", directory.display())).unwrap();
+            says(&findings(&directory).await, "cleaners", Severity::Efficiency, "at each start of the host");
         }
     }
 }

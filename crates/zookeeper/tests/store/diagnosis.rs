@@ -14,9 +14,8 @@ async fn a_single_server_and_missing_rights_are_told_and_nothing_is_made() {
     let found = findings(&place.url()).await;
     says(&found, "servers", Severity::Risk, "run three servers");
     says(&found, "session-timeout", Severity::Ok, "30s");
-    let with_another =
-        findings(&format!("zookeeper://{0},localhost:{1}", place.server.address(), place.server.address().port()))
-            .await;
+    let other = ZooKeeperServer::start();
+    let with_another = findings(&format!("zookeeper://{},{}", place.server.address(), other.address())).await;
     says(&with_another, "servers", Severity::Efficiency, "form one cluster");
     says(&found, "rights", Severity::Ok, "may create");
     assert!(place.admin.children(&place.chroot).is_empty());

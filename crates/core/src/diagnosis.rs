@@ -134,6 +134,15 @@ pub fn clocks(there: u64, here: RangeInclusive<u64>) -> Finding {
         .change("let NTP keep the clocks of both hosts")
 }
 
+/// For a store with one primary, if several of the URL's `servers` take writes. A client goes to the next one as soon as the first is slow.
+pub fn several_primaries(servers: &[String], advice: &str) -> Option<Finding> {
+    (servers.len() > 1).then(|| {
+        Finding::ok("primaries", format!("several servers take writes: {}", servers.join(", ")))
+            .matters(Severity::Efficiency, "clients that reach different ones hold the same lock at the same time")
+            .change(advice)
+    })
+}
+
 /// As [`voters`], for a URL that names `named` servers. If the one that answered runs alone, the others are not of its cluster.
 pub fn voters_of(named: usize, count: usize) -> Finding {
     if named <= 1 || count > 1 {

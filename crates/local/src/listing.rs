@@ -34,17 +34,14 @@ pub(crate) fn inspect(directory: &Path, only: Option<&LockName>) -> Result<Vec<L
     let mut found = Found::default();
     if let Some(name) = only {
         let paths = LockPaths::of(directory, name);
-        found.lock_file(&paths.file, seats::all)?;
-        if found.0.is_empty() {
-            found.emptied_file(&paths)?;
-        }
+        found.lock_file(&paths.file, Some(name), seats::all)?;
         found.queue(&paths.queue())?;
     } else {
         for entry in files::entries(directory)? {
             let path = entry?.path();
             let file_name = path.file_name().unwrap_or_default().as_encoded_bytes();
             if file_name.ends_with(LOCK_SUFFIX.as_bytes()) {
-                found.lock_file(&path, seats::readable)?;
+                found.lock_file(&path, None, seats::readable)?;
             } else if file_name.ends_with(QUEUE_SUFFIX.as_bytes()) {
                 found.queue(&path)?;
             }
@@ -110,16 +107,19 @@ pub(crate) async fn raise_fences(directory: &Arc<Directory>, above: Fence) -> Re
 struct Found(BTreeMap<LockName, LockState>);
 
 impl Found {
-    fn lock_file(&mut self, path: &Path, seated: seats::Search) -> Result<(), Failure> {
+    /// `asked` is the lock's name, if the caller knows it. A file that somebody has emptied shows neither that nor its seats.
+    fn lock_file(&mut self, path: &Path, asked: Option<&LockName>, seated: seats::Search) -> Result<(), Failure> {
         let Some(lock) = LockFile::open_to_read(path)? else { return Ok(()) };
         let held = lock.is_held(path)?;
         let page = lock.page(path)?;
-        let seats = record::seats_in(&page);
-        if record::is_new(&page) || !(held || seats != Seats::None) {
-            return Ok(()); // free, or its first taker is at work
-        }
-        let Ok(name) = LockName::kept(record::name_in(path, &page)?) else { return Ok(()) };
-        if seats == Seats::None {
+        let (is_new, seats) = (record::is_new(&page), record::seats_in(&page));
+        let name = match (is_new, held || seats != Seats::None) {
+            (true, _) => asked.cloned(), // emptied, or its first taker is at work
+            (false, true) => LockName::kept(record::name_in(path, &page)?).ok(),
+            (false, false) => None, // free
+        };
+        let Some(name) = name else { return Ok(()) };
+        if !is_new && seats == Seats::None {
             self.lock(name).holders.extend(record::holder(&page));
             return Ok(());
         }
@@ -130,17 +130,6 @@ impl Found {
         holders.sort_by_key(|holder| (holder.since_unix_ms, holder.slots.first().copied(), holder.owner));
         if !holders.is_empty() {
             self.lock(paths.name).holders = holders;
-        }
-        Ok(())
-    }
-
-    /// A file that somebody has emptied does not show its name, or that it has seats.
-    fn emptied_file(&mut self, paths: &LockPaths) -> Result<(), Failure> {
-        let Some(lock) = LockFile::open_to_read(&paths.file)? else { return Ok(()) };
-        if record::is_new(&lock.page(&paths.file)?) {
-            for (_, record) in seats::all(paths, lock.identity(&paths.file)?, queue::is_alive)? {
-                self.lock(paths.name.clone()).holders.push(record.holder(Seats::None));
-            }
         }
         Ok(())
     }

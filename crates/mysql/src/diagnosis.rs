@@ -72,7 +72,6 @@ async fn keyless(client: &Client) -> Result<Option<Finding>, Failure> {
     }))
 }
 
-/// A client goes to the next server of its URL as soon as the first one is slow.
 async fn several_primaries(client: &Client) -> Option<Finding> {
     // Two addresses may lead to one server.
     const WHO: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir)";
@@ -83,12 +82,8 @@ async fn several_primaries(client: &Client) -> Option<Finding> {
         // The primaries of a cluster count as one.
         primaries.insert(who.filter(|_| !session.has_peers), address);
     }
-    (primaries.len() > 1).then(|| {
-        let addresses: Vec<_> = primaries.into_values().collect();
-        Finding::ok("primaries", format!("several servers take writes: {}", addresses.join(", ")))
-            .matters(Severity::Efficiency, "clients that reach different ones hold the same lock at the same time")
-            .change("set `read_only = ON` on all servers but one")
-    })
+    let addresses: Vec<_> = primaries.into_values().collect();
+    diagnosis::several_primaries(&addresses, "set `read_only = ON` on all servers but one")
 }
 
 async fn value(client: &Client, text: &str) -> Result<u64, Failure> {

@@ -57,17 +57,8 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     let has_our_functions = connection.in_time(has_our_functions(&session, &session.schema)).await.map_err(failed)?;
     findings.push(if server.keyless { keyless() } else { tables(has_our_functions) });
     findings.push(if session.read_only { read_only() } else { server.rights() });
-    findings.extend(several_primaries(connection.primaries().await));
+    findings.extend(diagnosis::several_primaries(&connection.primaries().await, "stop all of them but the primary"));
     Ok(findings)
-}
-
-/// A client goes to the next host of its URL as soon as the first one is slow.
-fn several_primaries(hosts: Vec<String>) -> Option<Finding> {
-    (hosts.len() > 1).then(|| {
-        Finding::ok("primaries", format!("several servers take writes: {}", hosts.join(", ")))
-            .matters(Severity::Efficiency, "clients that reach different ones hold the same lock at the same time")
-            .change("stop all of them but the primary")
-    })
 }
 
 fn tables(has_our_functions: bool) -> Finding {

@@ -40,27 +40,29 @@ pub(super) fn of(path: &Path, by_clock: bool) -> Finding {
 
 /// The directory above `path` whose content is removed at boot, whatever its age.
 fn emptied_at_boot<'a>(lines: &'a str, path: &Path) -> Option<&'a str> {
-    lines.lines().find_map(|line| {
+    lines_above(lines, path).find(|(sort, ..)| sort.starts_with(['D', 'R'])).map(|(_, of, _)| of)
+}
+
+/// The type, the path and the age of each line about `path` or a directory above it.
+fn lines_above<'a>(lines: &'a str, path: &Path) -> impl Iterator<Item = (&'a str, &'a str, Option<&'a str>)> {
+    lines.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
         let (sort, of) = (fields.next()?, fields.next()?.trim_matches('"'));
-        (sort.starts_with(['D', 'R']) && is_above(of, path)).then_some(of)
+        // `%` stands for what differs between hosts.
+        (!sort.starts_with('#') && !of.contains('%') && is_above(of, path)).then(|| (sort, of, fields.nth(3)))
     })
 }
 
 /// The age at which files at `path` are removed. The line for the nearest directory above decides.
 fn age<'a>(lines: &'a str, path: &Path) -> Option<&'a str> {
     let mut nearest: Option<(usize, bool, Option<&str>)> = None;
-    for line in lines.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
-        let mut fields = line.split_whitespace();
-        let (Some(sort), Some(of)) = (fields.next(), fields.next()) else { continue };
+    for (sort, of, age) in lines_above(lines, path) {
         let excludes = sort.starts_with('x');
         let cleans = sort.starts_with(['d', 'D', 'e', 'v', 'q', 'Q', 'C']);
-        let of = of.trim_matches('"');
-        // Other lines do not age; `%` stands for what differs between hosts.
-        if !(excludes || cleans) || of.contains('%') || !is_above(of, path) {
-            continue;
+        if !(excludes || cleans) {
+            continue; // other lines do not age
         }
-        let age = fields.nth(3).filter(|age| cleans && *age != "-");
+        let age = age.filter(|age| cleans && *age != "-");
         let found = (Path::new(of).components().count(), excludes, age);
         if nearest.is_none_or(|known| (found.0, found.1, found.2.is_some()) > (known.0, known.1, known.2.is_some())) {
             nearest = Some(found);

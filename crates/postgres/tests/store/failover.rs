@@ -24,6 +24,13 @@ fn cut_off(standby: &PostgresServer) {
     standby.wait_for("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
 }
 
+/// From now on, commits wait for the standby `s1`.
+fn make_synchronous(primary: &PostgresServer) {
+    primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 's1'");
+    primary.sql("postgres", "SELECT pg_reload_conf()");
+    primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
+}
+
 fn catch_up(primary: &PostgresServer, standby: &PostgresServer) {
     let position = primary.value("postgres", "SELECT pg_current_wal_lsn()");
     standby.wait_for(&format!("SELECT pg_last_wal_replay_lsn() >= '{position}'"));
@@ -106,9 +113,7 @@ async fn w1_a_waiter_outlives_an_asynchronous_failover_that_lost_its_place() {
 async fn holders_and_waiters_outlive_a_synchronous_failover() {
     let primary = migrated(&[]).await;
     let standby = primary.standby("s1");
-    primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 's1'");
-    primary.sql("postgres", "SELECT pg_reload_conf()");
-    primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
+    make_synchronous(&primary);
     let url = both(&primary, &standby);
     let (a, b, c) = (open(&url).await.unwrap(), open(&url).await.unwrap(), open(&url).await.unwrap());
     let (holder, first, second) = (claim("x", TTL), claim("x", TTL), claim("x", TTL));
@@ -144,9 +149,7 @@ async fn t1_a_commit_that_its_standby_did_not_confirm_is_no_grant() {
         granted(store, &warm_up).await;
         store.release(&warm_up.holding).await.unwrap();
     }
-    primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 's1'");
-    primary.sql("postgres", "SELECT pg_reload_conf()");
-    primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
+    make_synchronous(&primary);
     standby.kill();
     let claims = ["direct", "pooled"].map(|lock| claim(lock, TTL));
     for (store, unsure) in stores.iter().zip(&claims) {
@@ -286,9 +289,7 @@ async fn l1_a_session_ends_when_its_server_is_read_only_and_another_one_takes_wr
 async fn l1_a_primary_without_its_synchronous_standby_renews_no_session() {
     let primary = migrated(&[]).await;
     let standby = primary.standby("s1");
-    primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = 's1'");
-    primary.sql("postgres", "SELECT pg_reload_conf()");
-    primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
+    make_synchronous(&primary);
     let mut holders = Vec::new();
     for (lock, mode) in [("x", Mode::Exclusive), ("r", Mode::Shared), ("row", Mode::Exclusive)] {
         let store = open(&format!("{}?mode=session&timeout=1s", primary.url("postgres"))).await.unwrap();

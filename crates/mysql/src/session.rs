@@ -257,6 +257,12 @@ impl Queue {
         self.first.close();
         self.others.close();
     }
+
+    /// Drops the statements of a closed queue. Dropping the queue would miss one that a caller adds at that moment.
+    async fn drain(mut self) {
+        while self.first.recv().await.is_some() {}
+        while self.others.recv().await.is_some() {}
+    }
 }
 
 async fn drive(
@@ -292,7 +298,8 @@ async fn drive(
         }
         let _ = answer.send(outcome); // the caller may have gone
         if is_broken {
-            return;
+            drop(connection);
+            return queue.drain().await;
         }
         answers.fetch_add(1, Relaxed);
         used = clock.now();

@@ -3,6 +3,7 @@
 //! The connection manager of the `redis` crate needs many seconds for each command to a dead server. Here, a command
 //! drops a broken connection, and the next command connects again.
 
+pub(crate) mod answer;
 mod probe;
 mod replicas;
 pub(crate) mod request;
@@ -27,6 +28,7 @@ use redis::{
 use tokio::sync::watch;
 
 use self::{
+    answer::answer_within,
     replicas::Replication,
     request::{Delivery, Reply, Request, SendError, after_unclear},
     route::Route,
@@ -47,6 +49,7 @@ const PIPELINED: usize = 1024;
 pub(crate) struct Connection {
     route: Box<dyn Route>,
     settings: AsyncConnectionConfig,
+    timeout: Duration,
     connect_timeout: Duration,
     current: Mutex<Current>,
     /// Timeouts in a row on the current connection.
@@ -83,11 +86,12 @@ impl Connection {
         let settings = AsyncConnectionConfig::new()
             .set_pipeline_buffer_size(PIPELINED)
             .set_connection_timeout(Some(config.connect_timeout))
-            .set_response_timeout(Some(config.timeout));
+            .set_response_timeout(None); // see `answer_within`
         Self {
             route: Box::new(route),
             replication: config.replicas.map(|replicas| Replication::new(replicas, &settings, config.timeout)),
             settings,
+            timeout: config.timeout,
             connect_timeout: config.connect_timeout,
             current: Mutex::default(),
             timeouts: AtomicU32::new(0),
@@ -179,7 +183,8 @@ impl Connection {
             all.add_command(command);
         }
         all.ignore_errors();
-        let answer = all.query_async::<Vec<Value>>(&mut connection).await;
+        let answer =
+            answer_within(self.timeout, connection.clone(), all.query_async::<Vec<Value>>(&mut connection)).await;
         Ok((self.judge(answer, generation).map_err(SendError::Failed)?, None))
     }
 
@@ -198,7 +203,8 @@ impl Connection {
         let reads = &*reads.ignore_errors();
         let attempt = || async move {
             let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
-            let answer = reads.query_async::<Vec<Value>>(&mut connection).await;
+            let answer =
+                answer_within(self.timeout, connection.clone(), reads.query_async::<Vec<Value>>(&mut connection)).await;
             self.judge(answer, generation).map(|all| Value::Array(all).into()).map_err(SendError::Failed)
         };
         let reply = self.repeatedly(attempt).await.map_err(Failure::not_applied)?;
@@ -289,7 +295,8 @@ impl Connection {
 
     async fn query(&self, command: &Cmd) -> Result<Value, SendError> {
         let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
-        let answer = command.query_async::<Value>(&mut connection).await;
+        let answer =
+            answer_within(self.timeout, connection.clone(), command.query_async::<Value>(&mut connection)).await;
         self.judge(answer, generation).map_err(SendError::Failed)
     }
 

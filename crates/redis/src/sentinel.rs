@@ -38,7 +38,7 @@ use self::{
 };
 use crate::{
     config::RedisConfig,
-    connection::{Connection, route::Route, server::Server},
+    connection::{Connection, answer::answer_within, route::Route, server::Server},
     failure::{self, Failure, is_deposed},
     info,
 };
@@ -115,7 +115,8 @@ impl Sentinels {
         let mut connection = server.connect(settings).await?;
         let mut questions = pipe();
         questions.cmd("ROLE").cmd("INFO").arg("replication").ignore_errors();
-        let answers: Vec<Value> = match questions.query_async(&mut connection).await {
+        let answers = answer_within(at.timeout, connection.clone(), questions.query_async(&mut connection)).await;
+        let answers: Vec<Value> = match answers {
             Ok(answers) => answers,
             Err(error) => return Err(server.why_failed(&error).await),
         };

@@ -21,6 +21,7 @@ use redis::{AsyncConnectionConfig, Cmd, RedisError, Value, aio::MultiplexedConne
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
+    answer::answer_within,
     request::{Delivery, SendError},
     server::Server,
 };
@@ -37,6 +38,8 @@ const AT_ONCE: usize = 16;
 pub(crate) struct Replication {
     wanted: Replicas,
     settings: AsyncConnectionConfig,
+    /// For a request with its wait for the replicas.
+    timeout: Duration,
     for_grants: Semaphore,
     for_renewals: Semaphore,
     idle: Mutex<Vec<(Arc<Server>, MultiplexedConnection)>>,
@@ -44,10 +47,10 @@ pub(crate) struct Replication {
 
 impl Replication {
     pub(crate) fn new(wanted: Replicas, settings: &AsyncConnectionConfig, timeout: Duration) -> Self {
-        let settings = settings.clone().set_response_timeout(Some(timeout.saturating_add(wanted.within)));
         Self {
             wanted,
-            settings,
+            settings: settings.clone(),
+            timeout: timeout.saturating_add(wanted.within),
             for_grants: Semaphore::new(AT_ONCE),
             for_renewals: Semaphore::new(AT_ONCE),
             idle: Mutex::default(),
@@ -83,9 +86,10 @@ impl Replication {
             all.add_command(command);
         }
         all.cmd("WAIT").arg(self.wanted.count).arg(self.wanted.within.as_millis() as u64).ignore_errors();
+        let answers =
+            answer_within(self.timeout, connection.clone(), all.query_async::<Vec<Value>>(&mut connection)).await;
         // What has ended this connection has probably ended the idle ones too, and the caller repeats a request only once.
-        let answers = all.query_async::<Vec<Value>>(&mut connection).await.inspect_err(|_| self.close());
-        let mut answers = answers.map_err(SendError::Failed)?;
+        let mut answers = answers.inspect_err(|_| self.close()).map_err(SendError::Failed)?;
         let acknowledged = answers.pop().unwrap_or(Value::Nil);
         let refusal = |answer: &Value| match answer {
             Value::ServerError(error) => Some(RedisError::from(error.clone())).filter(is_deposed),

@@ -287,3 +287,14 @@ async fn a_closed_store_says_so() {
     let busy = other.claim(&claim("x", TTL), Patience::Once).await.unwrap();
     assert!(matches!(busy, Claimed::Busy(_)), "{busy:?}");
 }
+
+/// In a few of a thousand rounds, the claim leaves at the very moment at which the client notices the end.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_that_meets_the_end_of_its_connection_is_sent_again() {
+    let server = RedisServer::start();
+    let store = client(&server).await;
+    for _ in 0..3000 {
+        server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+        assert_eq!(release(&store, &*take(&store, "x", TTL).await).await, Release::Released);
+    }
+}

@@ -1,0 +1,31 @@
+//! The wait for an answer on a connection that can end at any moment.
+
+use std::{io, pin::pin, time::Duration};
+
+use futures_util::FutureExt;
+use redis::{RedisResult, aio::MultiplexedConnection, cmd};
+use tokio::time::timeout;
+
+/// After so long without an answer, the client looks whether the connection has ended.
+const LOOK_AFTER: Duration = Duration::from_millis(100);
+
+/// Waits for the answer to a request on a clone of `connection`, until `limit` is over or the connection ends.
+///
+/// The `redis` crate passes a request to the task of its connection through a channel. If that task ends at the same moment, the
+/// request stays in the channel. The crate's own limit would report a silent server, and the client would not send it again.
+pub(crate) async fn answer_within<T>(
+    limit: Duration,
+    mut connection: MultiplexedConnection,
+    answer: impl Future<Output = RedisResult<T>>,
+) -> RedisResult<T> {
+    let mut answer = pin!(answer);
+    if let Ok(answer) = timeout(limit.min(LOOK_AFTER), &mut answer).await {
+        return answer;
+    }
+    // A closed channel refuses a command at once. On an open one, the crate skips a command whose caller has gone.
+    if let Some(Err(ended)) = connection.send_packed_command(&cmd("PING")).now_or_never() {
+        return Err(ended);
+    }
+    let silent = |_| Err(io::Error::from(io::ErrorKind::TimedOut).into());
+    timeout(limit.saturating_sub(LOOK_AFTER), answer).await.unwrap_or_else(silent)
+}

@@ -3,7 +3,8 @@
 //! # Design
 //!
 //! **A future that is woken and not polled counts as gone.** Its node lives as long as the session, and would keep all other clients
-//! out (W1). Rejected: a regular sign of life from each waiter, which costs 10,000 waiters as many timers.
+//! out (W1). If it is polled again after that, it fails without another step, since it could create a node that nobody knows of.
+//! Rejected: a regular sign of life from each waiter, which costs 10,000 waiters as many timers.
 
 use std::{
     future::poll_fn,
@@ -17,6 +18,8 @@ use fencepost_core::{
     mutex::Mutex,
 };
 
+use crate::failure::{self, Failure};
+
 /// The task that waits for a claim.
 #[derive(Debug)]
 pub(crate) struct Caller {
@@ -29,32 +32,41 @@ struct State {
     task: Waker,
     /// When the task was woken first after its last poll.
     woken: Option<Moment>,
+    /// Whether the client has removed the claim.
+    dismissed: bool,
 }
 
 impl Caller {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { clock, state: Mutex::new(State { task: Waker::noop().clone(), woken: None }) })
+        let state = State { task: Waker::noop().clone(), woken: None, dismissed: false };
+        Arc::new(Self { clock, state: Mutex::new(state) })
     }
 
     /// Awaits `work`, and notes each wake-up and each poll.
-    pub(crate) async fn awaits<F: Future>(self: &Arc<Self>, mut work: Pin<&mut F>) -> F::Output {
+    pub(crate) async fn awaits<T>(
+        self: &Arc<Self>,
+        mut work: Pin<&mut impl Future<Output = Result<T, Failure>>>,
+    ) -> Result<T, Failure> {
         let waker = Waker::from(self.clone());
         poll_fn(|context| {
-            self.note_poll(context.waker());
+            self.note_poll(context.waker())?;
             work.as_mut().poll(&mut Context::from_waker(&waker))
         })
         .await
     }
 
-    /// Since when the task has had a reason to poll, and has not done so.
-    pub(crate) fn absent_since(&self) -> Option<Moment> {
-        self.state.lock().woken
+    /// Dismisses the task if it has had a reason to poll since a moment that `is_too_long`, and has not done so.
+    pub(crate) fn dismiss_if_absent(&self, is_too_long: impl FnOnce(Moment) -> bool) -> bool {
+        let mut state = self.state.lock();
+        state.dismissed |= state.woken.is_some_and(is_too_long);
+        state.dismissed
     }
 
-    fn note_poll(&self, task: &Waker) {
+    fn note_poll(&self, task: &Waker) -> Result<(), Failure> {
         let mut state = self.state.lock();
         state.task.clone_from(task);
         state.woken = None;
+        if state.dismissed { Err(failure::place_lost()) } else { Ok(()) }
     }
 }
 

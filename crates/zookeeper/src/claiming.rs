@@ -35,6 +35,7 @@ const REFUSED_CLAIMS_LEAVE: [Duration; 3] =
 /// Takes a lock or a place in its queue.
 pub(crate) async fn claim(client: &Client, claim: &Claim, patience: Patience) -> Result<Claimed, Failure> {
     client.check_support(&claim.holding)?;
+    client.warn_of_another_path(claim.name());
     if let Some(refusal) = Refusal::of(claim.holding.wants()[0].mode) {
         return Err(Failure::refused(refusal));
     }

@@ -1,13 +1,17 @@
 //! What all operations of one client share.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use fencepost_core::{
     claim::{Holding, Mode},
     clock::Clock,
     error::Error,
     limits::Ttl,
-    name::Namespace,
+    name::{LockName, Namespace},
     owner::Owner,
 };
 use tokio::sync::Mutex;
@@ -39,6 +43,7 @@ pub(crate) struct Client {
     pub(crate) listener: Arc<Listener>,
     /// Locked while the client removes expired cells.
     pub(crate) sweeping: Arc<Mutex<()>>,
+    warned_of_path: Once,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -64,6 +69,7 @@ impl Client {
             claims,
             listener,
             sweeping: Arc::default(),
+            warned_of_path: Once::new(),
             clock,
         })
     }
@@ -79,7 +85,7 @@ impl Client {
     /// Forgets a claim whose node is gone, because somebody has deleted it or the session has ended.
     pub(crate) fn place_lost(&self, owner: &Owner) -> Failure {
         self.claims.remove(owner);
-        Failure::unavailable("this client has lost its place in the queue")
+        failure::place_lost()
     }
 
     /// Fails if the store cannot grant locks in this way.
@@ -92,11 +98,29 @@ impl Client {
         }
     }
 
+    /// Warns once if Curator would not find the lock under its name.
+    pub(crate) fn warn_of_another_path(&self, name: &LockName) {
+        if self.keys.recipe == Recipe::Curator && self.keys.is_encoded(name) {
+            self.warned_of_path.call_once(|| {
+                tracing::warn!(
+                    "the lock's node is {}, and Curator is excluded only at this path; if its path has more parts, put \
+                     all but the last two into the URL",
+                    self.keys.lock(name)
+                );
+            });
+        }
+    }
+
     /// A session for reads, after its server has caught up with the leader.
     pub(crate) async fn synchronized_session(&self) -> Result<Arc<Session>, Failure> {
         let session = self.any_session().await?;
         session.ask::<()>(Request::sync(self.keys.chroot())).await?;
         Ok(session)
+    }
+
+    /// Fails unless the server has a majority behind it. A deposed leader answers `sync` and reads until it notices.
+    pub(crate) async fn expect_majority(&self) -> Result<(), Failure> {
+        self.any_session().await?.ask(Request::empty_transaction()).await
     }
 
     /// Creates a container and that of the namespace.

@@ -40,6 +40,10 @@ pub(crate) fn broken() -> Failure {
     Failure::unanswered(said).because(Cause::BROKEN)
 }
 
+pub(crate) fn place_lost() -> Failure {
+    Failure::unavailable("this client has lost its place in the queue")
+}
+
 /// The session has ended. The next claim opens another.
 pub(crate) fn session_over() -> Failure {
     let said = "the client's session in ZooKeeper has ended";

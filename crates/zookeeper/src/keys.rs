@@ -82,6 +82,11 @@ impl Keys {
         path
     }
 
+    /// Whether the path of a lock differs from its namespace and name, so that other programs use another one.
+    pub(crate) fn is_encoded(&self, name: &LockName) -> bool {
+        self.lock(name)[self.chroot.len()..].contains('%')
+    }
+
     /// The parent of all cells.
     pub(crate) fn cells(&self) -> String {
         format!("{}/{CELLS}", self.namespace)

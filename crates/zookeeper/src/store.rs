@@ -113,6 +113,10 @@ impl Store for ZooKeeperStore {
         answer_to(Operation::Inspect, only, on_another_connection(move || listing::inspect(&self.client, only)))
     }
 
+    fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
+        answer_to(Operation::Inspect, None, self.client.expect_majority())
+    }
+
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
         answer_to(Operation::Force, Some(name), listing::force(&self.client, name, if_fence))
     }

@@ -68,7 +68,7 @@ fn round(client: &Arc<Client>) -> Moment {
     };
     client.claims.retain(|owner, claim| {
         let remove = match &claim.stage {
-            Stage::Awaited(caller) => caller.absent_since().is_some_and(|since| is_due(since.after(UNATTENDED))),
+            Stage::Awaited(caller) => caller.dismiss_if_absent(|since| is_due(since.after(UNATTENDED))),
             Stage::Unattended(since) => is_due(since.after(UNATTENDED)),
             Stage::Held { counted_from, .. } => is_due(counted_from.moment().after(claim.session.timeout)),
         };

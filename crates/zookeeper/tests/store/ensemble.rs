@@ -71,6 +71,21 @@ async fn t1_a_follower_that_lost_its_leader_keeps_no_belief_alive() {
     .await;
 }
 
+/// The others can elect a new leader and pass the lock on, before this one notices.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_without_a_majority_confirms_no_holder() {
+    let ensemble = ZooKeeperEnsemble::start(3).await;
+    let leader = ensemble.leader().await;
+    let url = ensemble.servers()[leader].url();
+    let (store, mine) = (open(&url).await.unwrap(), claim("x", LONG));
+    granted(&store, &mine).await;
+    let checking: Arc<dyn Store> = open(&url).await.unwrap();
+    assert!(checking.holder(mine.name(), mine.owner()).await.unwrap().is_some());
+    ensemble.cut_off(leader);
+    let checked = checking.holder(mine.name(), mine.owner()).await;
+    assert!(checked.is_err(), "{checked:?}");
+}
+
 /// Until when the holder may believe in its grant after a renewal. `None` if there was none.
 async fn renewed_until(store: &ZooKeeperStore, holder: &Arc<Claim>) -> Option<Moment> {
     match store.renew(std::slice::from_ref(holder)).await[0] {

@@ -4,6 +4,7 @@ use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Mode, Release, Renewal, Want},
 };
+use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
 use super::{
@@ -179,4 +180,17 @@ async fn c2_a_change_whose_read_breaks_meets_a_plain_conflict() {
     tap.cut_at(GET, "counter");
     let changed = store.cells().unwrap().change(&change()).await;
     assert!(tap.is_done() && matches!(changed, Ok(Changed::Conflict(Some(_)))), "{changed:?}");
+}
+
+/// The claim stands still when it has learnt that the lock has no container yet, and the client removes it meanwhile.
+#[tokio::test]
+async fn c1_a_claim_that_goes_on_after_its_removal_leaves_no_node() {
+    let place = Place::new();
+    let store = place.store().await;
+    let stalled = wanting(Mode::Exclusive);
+    let mut claiming = store.claim(&stalled, Patience::Once);
+    assert!((&mut claiming).now_or_never().is_none());
+    tokio::time::sleep(ms(4000)).await;
+    assert!(claiming.await.is_err());
+    granted(&store, &wanting(Mode::Exclusive)).await;
 }

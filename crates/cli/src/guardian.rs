@@ -160,7 +160,8 @@ fn guard_once(
     guardian.report(&Report::Started(command.as_raw_pid()));
     signals.into_iter().for_each(|signal| guardian.pass_on(signal));
     guardian.watch()?;
-    if !guardian.unkillable.is_empty() {
+    // The processes that are left can be out of sight, so the kernel must tell.
+    if !matches!(tree::next_change(), Change::NoneLeft) {
         *unreleased = None;
     }
     Ok(guardian.line)

@@ -269,7 +269,11 @@ impl Keeper<'_> {
 
     async fn take(&self, locks: &Locks<Efficiency>, line: Line<Readable>, caller: Option<OwnedFd>, signals: &Signals) {
         let Self { global, verb, waiting_time } = self;
+        let caller = caller.and_then(|caller| Readable::new(caller).ok());
         let attempt = tokio::select! {
+            () = ended(caller.as_ref()) => {
+                Some(Err(Ending::internal("the process that the lock is for has ended, so fencepost did not take it")))
+            }
             attempt = attempt(global, verb, locks, *waiting_time) => Some(attempt),
             () = gone(&line) => None,
             _ = signals.next_end() => None,
@@ -279,7 +283,7 @@ impl Keeper<'_> {
                 let told = Kept::Granted(held.told());
                 if line.send(&told, &[]).is_ok() && line.next::<Taken>().await.is_some() {
                     drop(line);
-                    self.watch_over(&*held, caller, signals).await;
+                    self.watch_over(&*held, caller.as_ref(), signals).await;
                     // If the release fails, the lease ends with its TTL. No process is left to receive the error.
                     let _ = held.release().await;
                 } else if let Err(error) = held.release().await {
@@ -297,19 +301,11 @@ impl Keeper<'_> {
     }
 
     /// Waits until the lease is released by its owner value or lost, the caller is gone, or a signal ends the keeper.
-    async fn watch_over(&self, held: &dyn AnyLease, caller: Option<OwnedFd>, signals: &Signals) {
+    async fn watch_over(&self, held: &dyn AnyLease, caller: Option<&Readable>, signals: &Signals) {
         leave_stdio();
-        let caller = caller.and_then(|caller| Readable::new(caller).ok());
-        let caller_gone = async {
-            match &caller {
-                // A process descriptor has something to read once the process has ended.
-                Some(caller) => drop(caller.read(|_| Ok(())).await),
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             _ = held.lost() => {}
-            () = caller_gone => {}
+            () = ended(caller) => {}
             _ = signals.next_end() => {}
         }
     }
@@ -324,6 +320,15 @@ fn leave_stdio() {
     let _ = rustix::stdio::dup2_stdout(&null);
     let _ = rustix::stdio::dup2_stderr(&null);
     fork::replace_inherited_descriptors(&null);
+}
+
+/// Completes when the process has ended, and never without one.
+async fn ended(process: Option<&Readable>) {
+    match process {
+        // A process descriptor has something to read once the process has ended.
+        Some(process) => drop(process.read(|_| Ok(())).await),
+        None => std::future::pending().await,
+    }
 }
 
 /// Completes when the parent process is gone. The parent sends no message before the grant.

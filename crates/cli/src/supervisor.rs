@@ -295,11 +295,13 @@ impl Supervisor<'_> {
                 }
                 () = self.next_look(told), if lost.is_none() && told.is_some() => {
                     let deadline = held.deadline();
-                    if let Some(deadline) = deadline.filter(|_| deadline > told) {
-                        self.tell(&Order::Deadline(deadline.as_nanos()));
+                    let order = deadline.filter(|_| deadline > told).map(|later| Order::Deadline(later.as_nanos()));
+                    // The line fills up while the guardian is stopped.
+                    let is_full = order.is_some_and(|order| self.line.send(&order, &[]).is_err());
+                    if !is_full {
+                        told = deadline;
                     }
-                    told = deadline;
-                    if told.is_some_and(|told| told.since(BootClock.now()) <= self.grace(held)) {
+                    if is_full || told.is_some_and(|told| told.since(BootClock.now()) <= self.grace(held)) {
                         self.wake_guardian();
                     }
                 }

@@ -20,7 +20,7 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
     Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
 }
 
-/// Whether /proc has the numbers of another pid namespace, as after `unshare --pid` alone. No descendant is found there.
+/// Whether /proc has the numbers of another pid namespace, as after `unshare --pid` alone. Here they mean other processes.
 pub(crate) fn is_out_of_sight() -> bool {
     fs::read_link("/proc/self").is_ok_and(|own| own != Path::new(&std::process::id().to_string()))
 }
@@ -73,7 +73,7 @@ pub(crate) fn siblings() -> impl Iterator<Item = Pid> {
 pub(crate) fn alive() -> Vec<i32> {
     let mut alive = Vec::new();
     walk(|_, child| {
-        if stat(child).is_none_or(|stat| !matches!(stat.state, 'Z' | 'X')) {
+        if stat(child).is_none_or(|stat| !stat.has_ended) {
             alive.push(child.as_raw_pid());
         }
     });
@@ -82,6 +82,9 @@ pub(crate) fn alive() -> Vec<i32> {
 
 /// Visits every descendant once, along with the process above it.
 fn walk(mut visit: impl FnMut(Pid, Pid)) {
+    if is_out_of_sight() {
+        return;
+    }
     let mut visited = HashSet::new();
     // One child that ends can hide another from the kernel's list for a moment (proc(5)).
     for _ in 0..2 {
@@ -153,7 +156,7 @@ fn listed_children_of(pid: Pid) -> Vec<Pid> {
 }
 
 struct Stat {
-    state: char,
+    has_ended: bool,
     parent: Option<Pid>,
 }
 
@@ -163,7 +166,9 @@ fn stat(pid: Pid) -> Option<Stat> {
     let stat = String::from_utf8_lossy(&stat);
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
-    Some(Stat { state: fields.next()?.chars().next()?, parent: fields.next().and_then(pid_from) })
+    let (state, parent, threads) = (fields.next()?, fields.next()?, fields.nth(15)?);
+    // The state is that of the first thread. Another one can still run, or hang in the kernel.
+    Some(Stat { has_ended: matches!(state, "Z" | "X") && matches!(threads, "0" | "1"), parent: pid_from(parent) })
 }
 
 fn pid_from(text: &str) -> Option<Pid> {
@@ -195,5 +200,21 @@ mod tests {
             assert!(children.contains(&Pid::from_raw(pid).unwrap()), "{children:?}");
         }
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn a_process_is_alive_until_its_last_thread_has_ended() {
+        let script = "import ctypes, threading, time
+threading.Thread(target=time.sleep, args=[30]).start()
+ctypes.CDLL(None).pthread_exit(0)";
+        let mut child = Command::new("python3").args(["-c", script]).spawn().unwrap();
+        let pid = child.id().try_into().unwrap();
+        while !fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") Z ") {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        let is_alive = alive().contains(&pid);
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!(is_alive);
     }
 }

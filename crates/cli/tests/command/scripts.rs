@@ -121,6 +121,15 @@ fn a_kept_lock_can_be_renewed_during_a_move_from_a_directory() {
 }
 
 #[test]
+fn a_keeper_waits_no_longer_than_its_process_lives() {
+    let world = World::new();
+    let mut holder = world.run(&[], "a", "echo held; sleep 30");
+    holder.line();
+    let finished = world.shell("sleep 1 & $FENCEPOST acquire a --wait 20s --for-pid $!");
+    assert!(finished.code == 70 && finished.stderr.contains("has ended"), "{}: {}", finished.code, finished.stderr);
+}
+
+#[test]
 fn the_keeper_holds_no_pipe_of_its_caller() {
     let world = World::new();
     let finished =

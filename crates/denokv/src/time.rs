@@ -6,7 +6,8 @@
 //! and before the answer came. It leaves out the fraction of the second, and some servers send a date again for a second. The
 //! client keeps the bounds on its own clock, and each answer makes them narrower. It judges by the lower bound whether a lease has
 //! ended, and counts a new lease from the upper one ([`Now`]). So an error makes leases last longer, by up to three seconds, and
-//! never shorter (T1). Answers that contradict the bounds show that a clock was set; then only the last answer counts.
+//! never shorter (T1). Answers that contradict the bounds show that a clock was set or stood still; then only the last answer counts.
+//! A jump of less than two seconds can take several answers to show. Until then, new leases are too short by up to as much (T2).
 //!
 //! Rejected: a waiter that watches the record unchanged for a whole TTL on its own clock. It needs no clock of a server, but a
 //! newcomer waits for up to twice as long, and nobody can list who holds a lock. Also rejected: `expireIn`, after which the

@@ -154,14 +154,13 @@ fn guard_once(
     let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
     let line = Some(line);
     let group = start.job.and_then(Pid::from_raw);
-    let (unkillable, left_behind) = (Vec::new(), 0);
+    let (unkillable, left_behind) = (None, 0);
     let mut guardian =
         Guardian { line, locks, command, job: group, end: None, plan, timer, children, unkillable, left_behind };
     guardian.report(&Report::Started(command.as_raw_pid()));
     signals.into_iter().for_each(|signal| guardian.pass_on(signal));
     guardian.watch()?;
-    // The processes that are left can be out of sight, so the kernel must tell.
-    if !matches!(tree::next_change(), Change::NoneLeft) {
+    if guardian.unkillable.is_some() {
         *unreleased = None;
     }
     Ok(guardian.line)
@@ -276,7 +275,8 @@ struct Guardian<'a> {
     plan: Plan,
     timer: OwnedFd,
     children: &'a SignalFd,
-    unkillable: Vec<i32>,
+    /// Set if the guardian has given up. The list lacks the processes that /proc does not show.
+    unkillable: Option<Vec<i32>>,
     left_behind: usize,
 }
 
@@ -292,7 +292,7 @@ impl Guardian<'_> {
             let now = BootClock.now();
             match self.plan.due(now) {
                 Some(Step::GiveUp) => {
-                    self.unkillable = tree::alive();
+                    self.unkillable = Some(tree::alive());
                     return self.finish();
                 }
                 Some(step) => self.take(step),
@@ -350,10 +350,18 @@ impl Guardian<'_> {
         } else if self.end.is_none() {
             // A command such as `timeout` leaves the group that it has joined.
             let present = rustix::process::getpgid(Some(self.command)).ok();
-            tree::signal_all(signal, |group| group == self.job || group == present);
+            self.signal_all(signal, |group| group == self.job || group == present);
         } else {
-            tree::signal_all(signal, tree::any_group);
+            self.signal_all(signal, tree::any_group);
         }
+    }
+
+    /// As [`tree::signal_all`]. Where that finds nothing, a command without a group of its own still gets the signal.
+    fn signal_all(&self, signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
+        if self.job.is_some() && self.end.is_none() && tree::is_out_of_sight() {
+            let _ = rustix::process::kill_process(self.command, signal);
+        }
+        tree::signal_all(signal, meant)
     }
 
     /// The command's own process group, while the command runs. After its end, an unrelated process can get the same number.
@@ -374,12 +382,12 @@ impl Guardian<'_> {
         if let Some(group) = own {
             let _ = rustix::process::kill_process_group(group, Signal::TERM);
         }
-        let reach = tree::signal_all(Signal::TERM, |group| own.is_none() || group != own);
+        let reach = self.signal_all(Signal::TERM, |group| own.is_none() || group != own);
         if self.end.is_some() {
             self.left_behind = reach;
         }
         // Also send CONT: a stopped process would not see the TERM before the KILL.
-        tree::signal_all(Signal::CONT, tree::any_group);
+        self.signal_all(Signal::CONT, tree::any_group);
     }
 
     fn kill(&mut self) {
@@ -387,7 +395,7 @@ impl Guardian<'_> {
             // Kill the whole group first, in one call, so that no process escapes the walk by forking.
             let _ = rustix::process::kill_process_group(group, Signal::KILL);
         }
-        tree::signal_all(Signal::KILL, tree::any_group);
+        self.signal_all(Signal::KILL, tree::any_group);
     }
 
     fn sleep(&self) -> io::Result<()> {
@@ -413,7 +421,8 @@ impl Guardian<'_> {
             for_the_lease: self.plan.is_for_the_lease(),
             in_time: self.plan.is_in_time(BootClock.now()),
             left_behind: self.left_behind,
-            unkillable: self.unkillable.clone(),
+            runs_on: self.unkillable.is_some(),
+            unkillable: self.unkillable.clone().unwrap_or_default(),
         }));
         Ok(())
     }

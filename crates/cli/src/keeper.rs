@@ -272,6 +272,7 @@ impl Keeper<'_> {
         let caller = caller.and_then(|caller| Readable::new(caller).ok());
         let attempt = tokio::select! {
             () = ended(caller.as_ref()) => {
+                waiting_time.part(locks.close()).await;
                 Some(Err(Ending::internal("the process that the lock is for has ended, so fencepost did not take it")))
             }
             attempt = attempt(global, verb, locks, *waiting_time) => Some(attempt),

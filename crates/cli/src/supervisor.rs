@@ -295,13 +295,14 @@ impl Supervisor<'_> {
                 }
                 () = self.next_look(told), if lost.is_none() && told.is_some() => {
                     let deadline = held.deadline();
-                    let order = deadline.filter(|_| deadline > told).map(|later| Order::Deadline(later.as_nanos()));
-                    // The line fills up while the guardian is stopped.
-                    let is_full = order.is_some_and(|order| self.line.send(&order, &[]).is_err());
-                    if !is_full {
-                        told = deadline;
+                    if let Some(deadline) = deadline.filter(|_| deadline > told) {
+                        self.tell(&Order::Deadline(deadline.as_nanos()));
+                        if has_started {
+                            self.wake_guardian(); // while it is stopped, the line fills up and drops the newest orders
+                        }
                     }
-                    if is_full || told.is_some_and(|told| told.since(BootClock.now()) <= self.grace(held)) {
+                    told = deadline;
+                    if told.is_some_and(|told| told.since(BootClock.now()) <= self.grace(held)) {
                         self.wake_guardian();
                     }
                 }
@@ -369,7 +370,7 @@ impl Supervisor<'_> {
         }
         said.extend(running_on(&ended.unkillable));
         let outcome = end.told(if said.is_empty() { ending } else { ending.saying(said.join("; ")) });
-        Outcome { runs_on: !ended.unkillable.is_empty(), ..outcome }
+        Outcome { runs_on: ended.runs_on, ..outcome }
     }
 
     /// This process has inherited the command from the dead guardian. It must kill the command before it releases the lock.

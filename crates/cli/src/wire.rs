@@ -82,7 +82,7 @@ pub(crate) enum Report {
     Stopped(i32),
     /// It has ended, and processes that it has started still run.
     Lingering,
-    /// All processes of the command have ended, except those in `unkillable`.
+    /// All processes of the command have ended, except those that could not be ended.
     Ended(Ended),
 }
 
@@ -99,7 +99,9 @@ pub(crate) struct Ended {
     pub(crate) in_time: bool,
     /// How many processes the command had left behind that had to be ended.
     pub(crate) left_behind: usize,
-    /// Processes that could not be ended.
+    /// Whether there are processes that could not be ended.
+    pub(crate) runs_on: bool,
+    /// Those of them that /proc shows.
     pub(crate) unkillable: Vec<i32>,
 }
 

@@ -69,6 +69,18 @@ fn a_lease_that_ended_meanwhile_starts_nothing() {
     }
 }
 
+/// Otherwise the orders for it would pile up, until the line drops the newest deadlines.
+#[test]
+fn a_stopped_guardian_is_continued_at_the_next_renewal() {
+    let (_server, world) = World::on_redis(&[]);
+    let mut running = world.run(&["--ttl", "6s", "--grace", "100ms"], "a", "echo $$; sleep 1");
+    let child = running.line_pid();
+    std::thread::sleep(Duration::from_millis(300)); // until the guardian has reported the start
+    rustix::process::kill_process(running.guardian(), Signal::STOP).unwrap();
+    eventually(|| rustix::process::test_kill_process(child).is_err());
+    running.ended().with_code(0);
+}
+
 #[test]
 fn a_lease_is_renewed_for_as_long_as_the_command_runs() {
     let (_server, world) = World::on_redis(&[]);

@@ -125,7 +125,10 @@ fn a_keeper_waits_no_longer_than_its_process_lives() {
     let world = World::new();
     let mut holder = world.run(&[], "a", "echo held; sleep 30");
     holder.line();
-    let finished = world.shell("sleep 1 & $FENCEPOST acquire a --wait 20s --for-pid $!");
+    let finished = world.shell(
+        "until $FENCEPOST --json who a | grep -q 'waiters\":\\[{'; do sleep 0.1; done &
+         $FENCEPOST acquire a --wait 20s --for-pid $!",
+    );
     assert!(finished.code == 70 && finished.stderr.contains("has ended"), "{}: {}", finished.code, finished.stderr);
 }
 

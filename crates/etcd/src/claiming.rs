@@ -146,13 +146,13 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
     let mut pauses = pauses();
     let mut outage = None;
     loop {
-        client.claims.set_unattended(claim.owner(), None);
         let mut called = false;
         if let (Some((place, session)), None) = (&waiting, outage) {
+            client.claims.set_unattended(claim.owner(), None);
             called = until_called(client, claim, place, session).await;
-            // The waiter attends to its turn, but a frozen member can delay its look.
-            client.claims.set_unattended(claim.owner(), Some(client.clock.now().after(client.connection.retry_span())));
         }
+        // The waiter attends to its turn, but a frozen member can delay its look.
+        client.claims.set_unattended(claim.owner(), Some(client.clock.now().after(client.connection.retry_span())));
         let place = waiting.as_ref().map(|(place, _)| place);
         // Boxed, since a waiter would keep the room for these requests as long as it waits.
         match Box::pin(look_again(client, claim, place)).await {

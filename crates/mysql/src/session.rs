@@ -260,8 +260,8 @@ impl Queue {
 
     /// Drops the statements of a closed queue. Dropping the queue would miss one that a caller adds at that moment.
     async fn drain(mut self) {
-        while self.first.recv().await.is_some() {}
-        while self.others.recv().await.is_some() {}
+        let drain = async |queue: &mut mpsc::Receiver<Request>| while queue.recv().await.is_some() {};
+        tokio::join!(drain(&mut self.first), drain(&mut self.others));
     }
 }
 

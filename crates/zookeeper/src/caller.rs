@@ -66,7 +66,8 @@ impl Caller {
         let mut state = self.state.lock();
         state.task.clone_from(task);
         state.woken = None;
-        if state.dismissed { Err(failure::place_lost()) } else { Ok(()) }
+        // The task may have been stopped in the middle of a poll, and sent a request after its removal.
+        if state.dismissed { Err(failure::place_lost().outcome_unknown()) } else { Ok(()) }
     }
 }
 

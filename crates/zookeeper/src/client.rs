@@ -103,8 +103,8 @@ impl Client {
         if self.keys.recipe == Recipe::Curator && self.keys.is_encoded(name) {
             self.warned_of_path.call_once(|| {
                 tracing::warn!(
-                    "the lock's node is {}, and Curator is excluded only at this path; if its path has more parts, put \
-                     all but the last two into the URL",
+                    "the lock's path is {}, so Curator is excluded only if it uses this path too; use a name and a \
+                     namespace without `/`, spaces or other characters that Fencepost encodes",
                     self.keys.lock(name)
                 );
             });

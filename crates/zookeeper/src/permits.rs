@@ -25,7 +25,6 @@ use crate::{
     keys::slots,
     queue::Queue,
     record::Record,
-    release::delete_node,
     session::Session,
     wire::{Change, Children, Code, Done, Lifetime, Node, Request, Stat, Step},
 };
@@ -188,9 +187,8 @@ async fn wait_as_first(attempt: Attempt<'_>, node: &OwnNode) -> Result<Granted, 
         };
         // A claim for more permits than there are would block the queue for ever. The next claim gets the reason.
         let Some(of) = limit.filter(|limit| count <= *limit) else {
-            let lost = client.place_lost(claim.owner());
-            delete_node(session, &attempt.path(&node.name)).await?;
-            return Err(lost);
+            attempt.leave(&node.name).await?;
+            return Err(failure::place_lost());
         };
         loop {
             let (watcher, returned) = oneshot::channel();

@@ -22,7 +22,7 @@ pub(crate) async fn answer_within<T>(
     if let Ok(answer) = timeout(limit.min(LOOK_AFTER), &mut answer).await {
         return answer;
     }
-    // A closed channel refuses a command at once. On an open one, the crate skips a command whose caller has gone.
+    // A closed channel refuses a command at once. On an open one, the crate usually skips a command whose caller has gone.
     if let Some(Err(ended)) = connection.send_packed_command(&cmd("PING")).now_or_never() {
         return Err(ended);
     }

@@ -190,6 +190,7 @@ async fn c1_a_claim_that_goes_on_after_its_removal_leaves_no_node() {
     let stalled = wanting(Mode::Exclusive);
     let mut claiming = store.claim(&stalled, Patience::Once);
     assert!((&mut claiming).now_or_never().is_none());
+    store.inspect(None).await.unwrap(); // its answer comes behind that of the claim
     tokio::time::sleep(ms(4000)).await;
     assert!(claiming.await.is_err());
     granted(&store, &wanting(Mode::Exclusive)).await;

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | [`FencedFile`], [`FencedDirectory`] | a record beside the files, locked for the step; content replaced by a rename | `kill -9` and power failure at any point |
 //! | `FencedKeys` (feature `redis`) | one script compares and writes | what the Redis server survives |
-//! | `http::FencingLayer` (feature `http`) | a record for each resource, locked while the request is handled | as for files |
+//! | `http::FencingLayer` (feature `http`) | a record for each resource, locked while the request is handled | as for files, unless a handler has a request to another server under way |
 //! | [`FencedObject`] | a conditional write to the store of objects, which keeps the fence with the object | what the store survives |
 //! | PostgreSQL rows | a trigger: `fencepost fence-table`, `fencepost_postgres::fenced` | what the database survives |
 //!

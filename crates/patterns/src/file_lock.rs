@@ -1,9 +1,9 @@
 //! Files that several processes use: their names, and a lock that lets one process at a time do a step.
 
 use std::{
-    fs::{File, OpenOptions},
+    fs::{File, Metadata, OpenOptions},
     io,
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::Path,
     thread,
     time::Duration,
@@ -51,6 +51,7 @@ pub(crate) fn opened(path: &Path) -> io::Result<File> {
     // It appears with its rights: others would be shut out until they are set.
     let beside = path.with_file_name(format!(".new-{}", Owner::random().map_err(io::Error::other)?));
     let file = options.clone().create_new(true).open(&beside)?;
+    hand_over(&file, path);
     let linked = share(&file, path).and_then(|()| std::fs::hard_link(&beside, path));
     std::fs::remove_file(&beside)?;
     match linked {
@@ -65,10 +66,23 @@ pub(crate) fn opened(path: &Path) -> io::Result<File> {
 /// In a directory with this bit, such as `/tmp`, users must not change the files of others.
 const STICKY: u32 = 0o1000;
 
+/// Gives a new file to the owner and the group of its directory, as far as this user may. Only root may change the owner.
+fn hand_over(file: &File, path: &Path) {
+    if let Ok(directory) = directory_of(path)
+        && directory.mode() & STICKY == 0
+    {
+        let _ = fchown(file, None, Some(directory.gid()));
+        let _ = fchown(file, Some(directory.uid()), None);
+    }
+}
+
+fn directory_of(path: &Path) -> io::Result<Metadata> {
+    std::fs::metadata(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+}
+
 /// Adds the rights that those need who may write the directory.
 fn share(file: &File, path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mode = std::fs::metadata(directory)?.permissions().mode();
+    let mode = directory_of(path)?.mode();
     let writers = if mode & STICKY == 0 { mode & 0o022 } else { 0 };
     let (mut rights, before) = (file.metadata()?.permissions(), file.metadata()?.permissions().mode());
     rights.set_mode(before | writers | writers << 1);
@@ -109,6 +123,16 @@ mod tests {
     use std::fs::{self, Permissions};
 
     use super::*;
+
+    #[test]
+    fn a_file_that_root_creates_belongs_to_the_owner_of_its_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        if std::os::unix::fs::chown(&directory, Some(4711), Some(4712)).is_err() {
+            return eprintln!("skipped: only root can give a directory away");
+        }
+        let file = opened(&directory.path().join("record")).unwrap().metadata().unwrap();
+        assert_eq!((file.uid(), file.gid()), (4711, 4712));
+    }
 
     #[test]
     fn a_file_can_have_the_longest_name_and_stays_its_users_in_a_sticky_directory() {

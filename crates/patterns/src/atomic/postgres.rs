@@ -1,7 +1,8 @@
 //! Atomic changes of PostgreSQL rows.
 //!
 //! All statements run on your client or in your transaction, so they commit together with your own: take from the stock
-//! and insert the order in one transaction, and the database has both or neither.
+//! and insert the order in one transaction, and the database has both or neither. They are
+//! prepared statements, so a pooler must support those: PgBouncer does from 1.21 on, with `max_prepared_statements`.
 //!
 //! ```no_run
 //! # async fn example(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -41,6 +42,9 @@ use tokio_postgres::{
 
 use super::{Outcome, Refusal};
 use crate::update::{CompareAndSet, Edit, Found, MAX_CONFLICTS, Set, Shown, Update};
+
+const HALF_A_TRANSFER: &str = "DO $$ BEGIN RAISE 'a trigger or a policy kept one of the two rows of a transfer as it was, \
+    so the transaction is aborted'; END $$";
 
 /// The result of a statement.
 pub type PgResult<T> = Result<T, tokio_postgres::Error>;
@@ -132,6 +136,10 @@ impl<S: ToStatement + Send + Sync> Amounts<S> {
     /// Moves `amount` from one row to another, and returns what both have then. It locks the rows in the order of their
     /// keys, so transfers cannot deadlock.
     ///
+    /// # Errors
+    /// Also if the sum does not fit a column of `integer` or `smallint`, or a trigger skips one of the two rows. The transaction
+    /// cannot commit then.
+    ///
     /// # Cancel safety
     /// If you drop the future, the transaction has the whole transfer or nothing of it.
     pub async fn transfer<K: Key>(
@@ -160,8 +168,9 @@ impl<S: ToStatement + Send + Sync> Amounts<S> {
             }
             match from_and_to(transaction.query(&self.change, &[from, to, &amount]).await?)? {
                 (None, None) => {}
-                // A trigger may have kept one row as it was. Another try would change the other one twice.
-                (left, sum) => return Ok(Ok((left.unwrap_or(has), sum.unwrap_or(gets)))),
+                (Some(left), Some(sum)) => return Ok(Ok((left, sum))),
+                // Only an error keeps the transaction from committing this half.
+                _ => transaction.batch_execute(HALF_A_TRANSFER).await?,
             }
         }
         Ok(Err(Refusal::Contended { conflicts: MAX_CONFLICTS }))

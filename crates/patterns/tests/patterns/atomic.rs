@@ -468,3 +468,19 @@ async fn c1_a_transfer_that_is_cancelled_is_whole_or_not_at_all() {
     transaction.commit().await.unwrap();
     assert_eq!(database.value("SELECT sum(balance) FROM accounts"), "10");
 }
+
+#[tokio::test]
+async fn half_a_transfer_cannot_be_committed() {
+    let database = database();
+    database.sql(
+        "INSERT INTO accounts VALUES ('frozen', 10), ('b', 0);
+         CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+         CREATE TRIGGER skip BEFORE UPDATE ON accounts FOR EACH ROW WHEN (OLD.name = 'frozen') EXECUTE FUNCTION skip()",
+    );
+    let mut client = client(&database.url()).await;
+    let transaction = client.transaction().await.unwrap();
+    let error = accounts().transfer(&transaction, &"frozen", &"b", 3).await.unwrap_err();
+    assert!(error.as_db_error().unwrap().message().contains("one of the two rows"), "{error:?}");
+    transaction.commit().await.unwrap();
+    assert_eq!(database.value("SELECT sum(balance) FROM accounts"), "10");
+}

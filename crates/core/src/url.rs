@@ -304,9 +304,10 @@ impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.scheme)?;
         match self.path.rsplit_once('@') {
+            // The rest may be a login whose password has a slash, or that lacks the two slashes before it.
+            Some((_, behind)) if self.scheme != "file" => write!(f, "//…@{behind}"),
             _ if self.hosts.is_empty() => f.write_str(&self.path),
-            Some((_, behind)) => write!(f, "//…@{behind}"), // the rest may be a login whose password has a slash
-            None => write!(f, "//{}{}", self.hosts.join(","), self.path),
+            _ => write!(f, "//{}{}", self.hosts.join(","), self.path),
         }
     }
 }
@@ -401,6 +402,8 @@ mod tests {
         for unclear in ["mysql://bob:/hunter2@h/db", "mysql://bob:12/hunter2@h/db", "mysql://bob:a@b/hunter2@h/db"] {
             assert_eq!(StoreUrl::parse(unclear).unwrap().to_string(), "mysql://…@h/db");
         }
+        assert_eq!(StoreUrl::parse("mysql:/bob:hunter2@h/db").unwrap().to_string(), "mysql://…@h/db");
+        assert_eq!(StoreUrl::parse("file:/run/app@1").unwrap().to_string(), "file:/run/app@1");
         for slip in [
             "file:/locks&moving_to=redis://:hunter2@h",
             "postgres://h/db;sslPassword=hunter2",

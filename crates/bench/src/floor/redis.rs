@@ -145,6 +145,7 @@ fn read_commands(text: &str) -> Commands {
 pub(crate) fn connect(config: &RedisConfig) -> BoxFuture<'_, Result<MultiplexedConnection, RedisError>> {
     Box::pin(async move {
         let settings = AsyncConnectionConfig::new()
+            .set_pipeline_buffer_size(1024) // as the store does
             .set_connection_timeout(Some(config.connect_timeout))
             .set_response_timeout(Some(config.timeout));
         client(config)?.get_multiplexed_async_connection_with_config(&settings).await

@@ -21,6 +21,8 @@ use crate::{
 
 /// Takers at once.
 const TAKERS: usize = 64;
+/// Some stores open a connection for messages only once a lease has lasted for a while.
+const WARM_UP: Duration = Duration::from_millis(400);
 /// The usual TTL, and the longest used here.
 const TTL: Duration = Duration::from_secs(30);
 
@@ -40,7 +42,9 @@ pub(super) async fn measure(target: &Target, mut outcome: Outcome, span: Duratio
     let ttl = span.mul_f64(2.0).clamp(Duration::from_millis(500), TTL);
     // A warm-up, so that memory which all leases share does not count for each lease.
     // It awaits the releases, since releases in the background would count as renewals.
-    give_back(&mut take(target, &locks, TAKERS, ttl).await?).await?;
+    let mut first = take(target, &locks, TAKERS, ttl).await?;
+    clock::sleep(&BootClock, WARM_UP).await;
+    give_back(&mut first).await?;
     let memory = process::resident_kib();
     let mut leases = take(target, &locks, outcome.size, ttl).await?;
     if let Some((before, after)) = memory.zip(process::resident_kib()) {

@@ -9,6 +9,7 @@ mod report;
 mod twice;
 
 use clap::Subcommand;
+use fencepost_lab::AgentCommand;
 use tokio::runtime::Runtime;
 
 use crate::{arguments::Global, exit::Ending, signals::interrupted};
@@ -67,11 +68,12 @@ pub(crate) enum Lab {
     /// writes a page next to the file.
     #[command(after_help = "Example: fencepost lab report history.jsonl --out history.html")]
     Report(report::Report),
-    /// Measure what a failover loses, or what locks cost on each store
+    /// Measure what a failover loses, what locks cost on each store, or the wait after a crash
     ///
     /// `lab` starts the servers itself. failover: how many acknowledged writes a Redis Sentinel failover loses, by load and
     /// replication lag, with and without WAIT and min-replicas. cost: the times of each store, and how long no client can take
-    /// a lock after a leader dies.
+    /// a lock after a leader dies. crash: how soon the next client has the lock of a killed holder, on the stores that --store
+    /// names; the exit code is 41 if two holders ran at the same time.
     #[command(after_help = "Example: fencepost lab measure failover --trials 10 --out measurements")]
     Measure(measure::Measure),
     /// Run a job alone, and twice at once, and show whether the results differ
@@ -103,6 +105,12 @@ pub(crate) fn lab(global: &Global, verb: Lab) -> Ending {
         Lab::Agent { role } => agent(&role),
     };
     outcome.unwrap_or_else(|ending| ending)
+}
+
+/// The command that starts this program as a client process.
+fn agent_command() -> Result<AgentCommand, Ending> {
+    let program = std::env::current_exe().map_err(|error| Ending::internal(error.to_string()))?;
+    Ok(AgentCommand { program, arguments: vec!["lab".into(), "agent".into()] })
 }
 
 fn agent(role: &str) -> Result<Ending, Ending> {

@@ -1,12 +1,15 @@
-//! Measurements: the locks that a failover loses, and the cost of each store.
+//! Measurements: the locks that a failover loses, the cost of each store, and the wait after a crash.
 
 pub mod cost;
+pub mod crash;
 pub mod failover;
 mod plot;
 
 use std::{fs, path::Path};
 
 use serde::Serialize;
+
+use crate::scenario::Stop;
 
 /// The result of a measurement.
 #[derive(Clone, Debug, Serialize)]
@@ -60,6 +63,10 @@ impl Measured {
         }
         Ok(())
     }
+}
+
+fn failed(error: impl std::fmt::Display) -> Stop {
+    Stop::Failed(error.to_string())
 }
 
 fn cores() -> usize {

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use fencepost_lab::{Stop, Verdict, measure as figures, report};
+use fencepost_lab::{Stop, StoreKind, Verdict, agent::Client, measure as figures, report};
 
-use super::until_interrupted;
+use super::{agent_command, choice, until_interrupted};
 use crate::{arguments::Global, exit::Ending, listing};
 
 #[derive(Debug, Args)]
@@ -27,12 +27,15 @@ enum Measurement {
     Failover,
     /// What locks cost on each store, and how long no client can take a lock after a leader dies
     Cost,
+    /// How soon the next client has the lock of a killed holder, and whether two holders ever run at the same time
+    Crash,
 }
 
 pub(super) fn measure(global: &Global, verb: &Measure) -> Result<Ending, Ending> {
     if let Some(out) = &verb.out {
         report::prepare(out).map_err(Ending::internal)?; // before the minutes of measuring
     }
+    let mut overlaps = 0;
     let bar = crate::bench::bar(global.quiet, 100);
     let measured = until_interrupted(global, async {
         let mut progress = |next: &str, over: f64| {
@@ -42,6 +45,11 @@ pub(super) fn measure(global: &Global, verb: &Measure) -> Result<Ending, Ending>
         let measured = match verb.what {
             Measurement::Failover => figures::failover::measure(verb.trials, &mut progress).await,
             Measurement::Cost => figures::cost::measure(verb.trials, &mut progress).await,
+            Measurement::Crash => {
+                let (stores, agent) = (stores(global)?, agent_command()?);
+                let measured = figures::crash::measure(&stores, &agent, verb.trials, &mut progress).await;
+                measured.inspect(|(_, found)| overlaps = *found).map(|(measured, _)| measured)
+            }
         };
         measured.map_err(|stop| match stop {
             Stop::Missing(_) => Ending::coded("not_run", Verdict::NotRun.exit_code()).saying(stop.to_string()),
@@ -54,5 +62,20 @@ pub(super) fn measure(global: &Global, verb: &Measure) -> Result<Ending, Ending>
         measured.save(out).map_err(Ending::internal)?;
     }
     listing::show(global, &measured, |measured| measured.table()).or_fail()?;
+    if overlaps > 0 {
+        let said =
+            format!("two holders ran at the same time after {overlaps} of the crashes; the last column says where");
+        return Ok(Ending::coded("found", Verdict::Overlap.exit_code()).saying(said));
+    }
     Ok(Ending::done())
+}
+
+/// The stores that `--store` names; without it, all of this build.
+fn stores(global: &Global) -> Result<Vec<StoreKind>, Ending> {
+    let ours = choice::subjects(global)?.into_iter().filter(|on| on.client == Client::Library);
+    let stores: Vec<_> = ours.map(|on| on.store).collect();
+    if stores.is_empty() {
+        return Err(Ending::usage("`crash` measures only this library: name a store without a client, such as redis"));
+    }
+    Ok(stores)
 }

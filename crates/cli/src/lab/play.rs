@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use fencepost_lab::{
-    AgentCommand, CutBy, Scenario, Subject, Verdict, Wish, report,
+    CutBy, Scenario, Subject, Verdict, Wish, report,
     run::{self, Cell, Faults, Plan},
     versions,
 };
 
-use super::{choice, until_interrupted};
+use super::{agent_command, choice, until_interrupted};
 use crate::{
     arguments::Global,
     exit::{Ending, say},
@@ -81,8 +81,7 @@ fn plan(global: &Global, verb: &Run) -> Result<Plan, Ending> {
     if cells.is_empty() {
         return Err(Ending::usage("none of these scenarios applies to that store: see `fencepost lab list`"));
     }
-    let program = std::env::current_exe().map_err(|error| Ending::internal(error.to_string()))?;
-    let agent = AgentCommand { program, arguments: vec!["lab".into(), "agent".into()] };
+    let agent = agent_command()?;
     for remark in versions::remarks(cells.iter().map(|(_, on)| on.store)) {
         say(&remark);
     }

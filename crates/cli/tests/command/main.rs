@@ -5,6 +5,7 @@
 
 mod advice;
 mod containers;
+mod crashes;
 mod doctor;
 mod election;
 mod environment;

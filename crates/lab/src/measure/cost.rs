@@ -7,7 +7,7 @@ use fencepost_bench::{Latency, Work};
 use fencepost_core::clock::{BootClock, Clock};
 
 use super::{
-    Measured, cores, median, millis,
+    Measured, cores, failed, median, millis,
     plot::{Plot, Span},
 };
 use crate::{
@@ -164,10 +164,6 @@ async fn taken(locks: &Locks<Efficiency>, name: &str) -> Result<Lease<Efficiency
             Err(_) => pause(Duration::from_millis(5)).await,
         }
     }
-}
-
-fn failed(error: impl std::fmt::Display) -> Stop {
-    Stop::Failed(error.to_string())
 }
 
 #[cfg(test)]

@@ -33,6 +33,8 @@ use crate::{
 const TTL: Duration = Duration::from_secs(3);
 /// The time for a waiter to fall asleep after it has joined the queue.
 const SETTLE: Duration = Duration::from_millis(50);
+/// The kill comes at a random instant within this span after `SETTLE`. It is the longest period of a waiter that polls.
+const JITTER: Duration = Duration::from_millis(200);
 
 /// The orders of kills that leave `fencepost` or its guardian alive, by their row in the table.
 const ONE_SURVIVES: [(&str, &[&[Victim]]); 3] = [
@@ -180,8 +182,7 @@ async fn await_waiter(store: &dyn Store, lock: &str) -> Result<(), Stop> {
         while store.inspect(Some(&lock)).await.map_err(failed)?.iter().all(|state| state.waiters.is_empty()) {
             pause(Duration::from_millis(5)).await;
         }
-        // The random part keeps the kill out of step with a waiter that polls.
-        pause(SETTLE.mul_f64(1.0 + fastrand::f64())).await;
+        pause(SETTLE + JITTER.mul_f64(fastrand::f64())).await;
         Ok(())
     };
     in_time("a waiter in the queue", listed).await

@@ -1,11 +1,11 @@
 //! Doubles a load, halves it again, and reads after each step what client and server have used.
 
-use std::{env, fs, process::Command};
+use std::{env, fs, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use fencepost::clock::{BootClock, Clock};
 
-use crate::{rounded, server::Server, table, worker::Worker};
+use crate::{RUNS, distance, median, rounded, server::Server, spread, table, worker::Worker};
 
 /// The name of each load, its heading and its full size.
 const LOADS: [(&str, &str, usize); 4] = [
@@ -14,7 +14,11 @@ const LOADS: [(&str, &str, usize); 4] = [
     ("locks", "Locks with one waiter each", 10_000),
     ("clients", "Clients that wait for one lock", 1_000),
 ];
-const DOUBLINGS: usize = 4;
+/// Each step doubles the load, and the last one reaches its full size.
+const STEPS: usize = 5;
+/// The added round trips on the page, and the steps for each. At a distance, the last two steps would take most of the time.
+const PLANS: [(Duration, usize); 3] =
+    [(Duration::ZERO, STEPS), (Duration::from_micros(500), STEPS - 2), (Duration::from_millis(2), STEPS - 2)];
 /// A load is not doubled if the next step is likely to take longer.
 const STEP_SECONDS: f64 = 200.0;
 const COLUMNS: [&str; 9] = [
@@ -29,22 +33,29 @@ const COLUMNS: [&str; 9] = [
     "open files",
 ];
 
-pub fn tables(stores: &[&str], only: Option<&str>) -> Result<String> {
+/// The tables of all loads or of one. Without a `distance`, they have the rows of the page.
+pub fn tables(stores: &[&str], only: Option<&str>, distance: Option<Duration>) -> Result<String> {
+    let has_server = |store: &str| !store.eq_ignore_ascii_case("directory");
+    let is_near = distance.is_none_or(|distance| distance.is_zero());
+    ensure!(is_near || stores.iter().all(|store| has_server(store)), "a directory has no server to put at a distance");
+    let plans = distance.map_or(PLANS.to_vec(), |distance| vec![(distance, STEPS)]);
     let mut text = String::new();
     for (load, heading, full) in LOADS.into_iter().filter(|(load, ..)| only.is_none_or(|only| only == *load)) {
-        let sizes: Vec<_> = (0..=DOUBLINGS).rev().map(|halvings| full >> halvings).collect();
+        let sizes: Vec<_> = (0..STEPS).rev().map(|halvings| full >> halvings).collect();
         text += &format!("\n### {heading}\n\nThe steps end at {sizes:?}.\n{}", table(&COLUMNS)).replace(['[', ']'], "");
         let mut limits = String::new();
-        for store in stores {
-            let mut curve = Curve { sizes: sizes.clone(), ..Curve::default() };
-            // A load that has failed cannot be halved, so the smaller steps are measured anew.
-            while !curve.sizes.is_empty() {
-                eprintln!("{store}: {load} {:?}", curve.sizes);
-                let Err(why) = curve.measure(&Server::start(store)?, load) else { break };
-                curve.stop_before(curve.up.len().min(curve.sizes.len() - 1), &why.to_string());
+        for &(distance, steps) in &plans {
+            for store in stores.iter().filter(|store| distance.is_zero() || has_server(store)) {
+                let row = match distance {
+                    Duration::ZERO => store.to_string(),
+                    _ => format!("{store} at {} ms", distance.as_micros() as f64 / 1e3),
+                };
+                let began = BootClock.now();
+                let curve = Curve::measure(store, load, distance, &sizes[..steps])?;
+                eprintln!("{row}: {load} took {} s", BootClock.now().since(began).as_secs());
+                text += &format!("| {row} | {} |\n", curve.cells().join(" | "));
+                limits.extend(curve.limit.map(|limit| format!("\nFirst limit, {row}, {limit}.\n")));
             }
-            text += &format!("| {store} | {} |\n", curve.cells().join(" | "));
-            limits.extend(curve.limit.map(|limit| format!("\nFirst limit, {store}, {limit}.\n")));
         }
         text += &limits;
     }
@@ -52,13 +63,18 @@ pub fn tables(stores: &[&str], only: Option<&str>) -> Result<String> {
     Ok(text)
 }
 
-#[derive(Default)]
 struct Curve {
+    /// The sizes that all runs have reached.
     sizes: Vec<usize>,
-    /// The steps to each size, and the steps back from it.
+    runs: Vec<Run>,
+    limit: Option<String>,
+}
+
+/// The steps to each size, and the steps back from it.
+#[derive(Default)]
+struct Run {
     up: Vec<Step>,
     down: Vec<Step>,
-    limit: Option<String>,
 }
 
 struct Step {
@@ -68,9 +84,24 @@ struct Step {
 }
 
 impl Curve {
-    fn measure(&mut self, server: &Server, load: &str) -> Result<()> {
-        (self.up, self.down) = Default::default();
-        let mut worker = Worker::start(Command::new(env::current_exe()?).args(["load", load, &server.url()]))?;
+    fn measure(store: &str, load: &str, distance: Duration, sizes: &[usize]) -> Result<Self> {
+        let mut curve = Self { sizes: sizes.to_vec(), runs: Vec::new(), limit: None };
+        while curve.runs.len() < RUNS && !curve.sizes.is_empty() {
+            let server = Server::start(store)?;
+            // The relays are threads of this process, so they count neither for the client nor for the server.
+            let url = if distance.is_zero() { server.url() } else { distance::put(&server.url(), distance)? };
+            let mut run = Run::default();
+            match curve.climb(&mut run, &server, &url, load) {
+                Ok(()) => curve.runs.push(run),
+                // A load that has failed cannot be halved, so the smaller steps are measured anew.
+                Err(why) => curve.stop_before(run.up.len().min(curve.sizes.len() - 1), &why.to_string()),
+            }
+        }
+        Ok(curve)
+    }
+
+    fn climb(&mut self, run: &mut Run, server: &Server, url: &str, load: &str) -> Result<()> {
+        let mut worker = Worker::start(Command::new(env::current_exe()?).args(["load", load, url]))?;
         worker.ask("0")?;
         let mut last = usage(&worker, server)?;
         let mut resize = |size: usize| {
@@ -81,16 +112,16 @@ impl Curve {
             let before = std::mem::replace(&mut last, usage(&worker, server)?);
             Ok(Step { seconds, used: std::array::from_fn(|figure| last[figure] - before[figure]) })
         };
-        while let Some(&size) = self.sizes.get(self.up.len()) {
-            match &self.up[..] {
+        while let Some(&size) = self.sizes.get(run.up.len()) {
+            match &run.up[..] {
                 [.., before, last] if last.seconds * (last.seconds / before.seconds).clamp(2.0, 4.0) > STEP_SECONDS => {
-                    self.stop_before(self.up.len(), &format!("the step would take more than {STEP_SECONDS} s"));
+                    self.stop_before(run.up.len(), &format!("the step would take more than {STEP_SECONDS} s"));
                 }
-                _ => self.up.push(resize(size)?),
+                _ => run.up.push(resize(size)?),
             }
         }
         for step in (0..self.sizes.len()).rev() {
-            self.down.insert(0, resize(self.size_before(step))?);
+            run.down.insert(0, resize(self.size_before(step))?);
         }
         Ok(())
     }
@@ -106,22 +137,34 @@ impl Curve {
 
     fn cells(&self) -> Vec<String> {
         let Some(reached) = self.sizes.last() else { return vec!["–".into(); COLUMNS.len() - 1] };
+        let times = [self.times(|run| &run.up), self.times(|run| &run.down)];
+        [reached.to_string()].into_iter().chain(times).chain((0..5).map(|figure| self.total(figure))).collect()
+    }
+
+    /// The median time for one unit of load in each step, and the range of the last step.
+    fn times(&self, steps: fn(&Run) -> &[Step]) -> String {
+        let cell = |step: usize| {
+            let units = (self.sizes[step] - self.size_before(step)) as f64;
+            let times = self.runs.iter().map(|run| steps(run)[step].seconds * 1e6 / units);
+            if step + 1 < self.sizes.len() { rounded(median(times)) } else { spread(times) }
+        };
+        (0..self.sizes.len()).map(cell).collect::<Vec<_>>().join(" / ")
+    }
+
+    /// A figure of [`usage`] for the load that was reached, and the factor of the last doubling.
+    fn total(&self, figure: usize) -> String {
+        let sum = |steps: &[Step]| steps.iter().map(|step| step.used[figure]).sum::<f64>();
+        // Work adds up on both ways. Memory and files come back on the way down.
+        let total = |run: &Run, count| sum(&run.up[..count]) + if figure < 3 { sum(&run.down[..count]) } else { 0.0 };
+        let totals = |count| self.runs.iter().map(move |run| total(run, count));
         let count = self.sizes.len();
-        let times = [&self.up, &self.down].map(|steps| {
-            let each = |step: usize| steps[step].seconds * 1e6 / (self.sizes[step] - self.size_before(step)) as f64;
-            (0..count).map(each).map(rounded).collect::<Vec<_>>().join(" / ")
-        });
-        let figures = (0..5).map(|figure| {
-            let sum = |steps: &[Step]| steps.iter().map(|step| step.used[figure]).sum::<f64>();
-            // Work adds up on both ways. Memory and files come back on the way down.
-            let total = |count| sum(&self.up[..count]) + if figure < 3 { sum(&self.down[..count]) } else { 0.0 };
-            match (total(count), total(count - 1)) {
-                (full, _) if full.is_nan() => "–".into(),
-                (full, half) if half > 0.0 => format!("{} (×{:.1})", rounded(full), full / half),
-                (full, _) => rounded(full),
-            }
-        });
-        [reached.to_string()].into_iter().chain(times).chain(figures).collect()
+        let (full, half) = (median(totals(count)), median(totals(count - 1)));
+        if full.is_nan() {
+            return "–".into();
+        }
+        // Requests and open files are counts. They vary little, and their ranges would only widen the table.
+        let cell = if let 2 | 4 = figure { rounded(full) } else { spread(totals(count)) };
+        if half > 0.0 { format!("{cell} ×{:.1}", full / half) } else { cell }
     }
 }
 

@@ -2,19 +2,23 @@
 //! method and the results.
 
 mod contender;
+// The relays of `fencepost bench --distance`, which its crate does not export.
+#[path = "../../crates/bench/src/distance.rs"]
+mod distance;
 mod growth;
 mod load;
 mod peers;
 mod server;
 mod worker;
 
-use std::{env, fs};
+use std::{env, fs, time::Duration};
 
 use anyhow::{Context, Result, bail};
 
 use crate::server::STORES;
 
 const PAGE: &str = "docs/comparison.md";
+const RUNS: usize = 3;
 
 fn main() -> Result<()> {
     let words: Vec<_> = env::args().skip(1).collect();
@@ -22,20 +26,28 @@ fn main() -> Result<()> {
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => {
             publish("peers", &peers::tables(&STORES)?)?;
-            publish("growth", &growth::tables(&STORES, None)?)?;
+            publish("growth", &growth::tables(&STORES, None, None)?)?;
         }
         ["peers"] => publish("peers", &peers::tables(&STORES)?)?,
-        ["growth"] => publish("growth", &growth::tables(&STORES, None)?)?,
+        ["growth"] => publish("growth", &growth::tables(&STORES, None, None)?)?,
         ["peers", store] => print!("{}", peers::tables(&[store])?),
-        ["growth", store] => print!("{}", growth::tables(&[store], None)?),
-        ["growth", store, load] => print!("{}", growth::tables(&[store], Some(load))?),
+        ["growth", store] => print!("{}", growth::tables(&[store], None, None)?),
+        ["growth", store, load] => print!("{}", growth::tables(&[store], Some(load), None)?),
+        ["growth", store, load, distance] => {
+            print!("{}", growth::tables(&[store], Some(load), Some(round_trip(distance)?))?);
+        }
         // The program starts itself with these.
         ["contend", lock, url] => runtime()?.block_on(contender::serve(lock, url))?,
         ["hold", millis] => println!("{}", runtime()?.block_on(contender::hold(millis.parse()?))),
         ["load", load, url] => runtime()?.block_on(load::serve(load, url))?,
-        _ => bail!("usage: scripts/compare [peers [STORE] | growth [STORE [LOAD]]]"),
+        _ => bail!("usage: scripts/compare [peers [STORE] | growth [STORE [LOAD [DISTANCE]]]]"),
     }
     Ok(())
+}
+
+fn round_trip(text: &str) -> Result<Duration> {
+    let parse = || Duration::try_from_secs_f64(text.strip_suffix("ms")?.parse::<f64>().ok()? / 1e3).ok();
+    parse().with_context(|| format!("{text} is no distance; give a round trip in milliseconds, such as 0.5ms"))
 }
 
 /// Prints tables, and puts them between their markers on the page.
@@ -51,6 +63,24 @@ fn publish(part: &str, tables: &str) -> Result<()> {
 /// The head of a Markdown table.
 fn table(columns: &[&str]) -> String {
     format!("\n| {} |\n|{}\n", columns.join(" | "), "---|".repeat(columns.len()))
+}
+
+/// The median of the runs, and their range.
+fn spread(figures: impl Iterator<Item = f64>) -> String {
+    let figures = sorted(figures);
+    let [least, .., most] = figures[..] else { return "–".into() };
+    format!("{} ({}–{})", rounded(figures[figures.len() / 2]), rounded(least), rounded(most))
+}
+
+fn median(figures: impl Iterator<Item = f64>) -> f64 {
+    let figures = sorted(figures);
+    figures.get(figures.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
+fn sorted(figures: impl Iterator<Item = f64>) -> Vec<f64> {
+    let mut figures: Vec<_> = figures.collect();
+    figures.sort_by(f64::total_cmp);
+    figures
 }
 
 /// A number with no more decimals than a measurement supports.

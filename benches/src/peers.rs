@@ -8,12 +8,11 @@ use std::{env, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{rounded, server::Server, table, worker::Worker};
+use crate::{RUNS, server::Server, spread, table, worker::Worker};
 
 /// One holder and 16 waiters have a client each. More contenders share these, if their lock allows it.
 pub const CLIENTS: usize = 17;
 const WAITERS: [usize; 4] = [0, 2, 16, 1000];
-const RUNS: usize = 3;
 const SPAN_MS: u64 = 300;
 
 pub fn tables(stores: &[&str]) -> Result<String> {
@@ -22,10 +21,10 @@ pub fn tables(stores: &[&str]) -> Result<String> {
     let mut skipped = String::new();
     for store in stores {
         for Contestant { lock, worker, runs } in contest(store, &mut Server::start(store)?)? {
-            let gaps = runs.each_ref().map(|runs| spread(runs, |run| run.gap / 1e3));
+            let gaps = runs.each_ref().map(|runs| spread(runs.iter().map(|run| run.gap / 1e3)));
             times += &format!("| {store} | {lock} | {} |\n", gaps.join(" | "));
-            let longest = spread(&runs[2], |run| run.longest_wait / 1e6);
-            let ratio = spread(&runs[2], |run| run.longest_wait / run.median_wait);
+            let longest = spread(runs[2].iter().map(|run| run.longest_wait / 1e6));
+            let ratio = spread(runs[2].iter().map(|run| run.longest_wait / run.median_wait));
             fairness += &format!("| {store} | {lock} | {longest} | {ratio} |\n");
             if let Err(why) = worker {
                 skipped += &format!("\nSkipped: {lock} ({store}), {why:#}.\n");
@@ -123,12 +122,4 @@ impl Run {
         let gap = gaps.iter().sum::<u64>() as f64 / gaps.len() as f64;
         Ok(Self { gap, median_wait: waits[waits.len() / 2], longest_wait: waits[waits.len() - 1] })
     }
-}
-
-/// The median of the runs, and their range.
-fn spread(runs: &[Run], figure: fn(&Run) -> f64) -> String {
-    let mut figures: Vec<_> = runs.iter().map(figure).collect();
-    figures.sort_by(f64::total_cmp);
-    let [least, .., most] = figures[..] else { return "–".into() };
-    format!("{} ({}–{})", rounded(figures[figures.len() / 2]), rounded(least), rounded(most))
 }

@@ -356,7 +356,7 @@ impl Guardian<'_> {
         }
     }
 
-    /// As [`tree::signal_all`]. Where that finds nothing, a command without a group of its own still gets the signal.
+    /// As [`tree::signal_all`]. With a foreign /proc, it signals the command directly if that has joined the job's group.
     fn signal_all(&self, signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
         if self.job.is_some() && self.end.is_none() && tree::is_out_of_sight() {
             let _ = rustix::process::kill_process(self.command, signal);
@@ -421,8 +421,7 @@ impl Guardian<'_> {
             for_the_lease: self.plan.is_for_the_lease(),
             in_time: self.plan.is_in_time(BootClock.now()),
             left_behind: self.left_behind,
-            runs_on: self.unkillable.is_some(),
-            unkillable: self.unkillable.clone().unwrap_or_default(),
+            unkillable: self.unkillable.clone(),
         }));
         Ok(())
     }

@@ -368,9 +368,9 @@ impl Supervisor<'_> {
             1 => said.push("ended 1 process that the command left behind".into()),
             many => said.push(format!("ended {many} processes that the command left behind")),
         }
-        said.extend(running_on(&ended.unkillable));
+        said.extend(ended.unkillable.as_deref().map(running_on));
         let outcome = end.told(if said.is_empty() { ending } else { ending.saying(said.join("; ")) });
-        Outcome { runs_on: ended.runs_on, ..outcome }
+        Outcome { runs_on: ended.unkillable.is_some(), ..outcome }
     }
 
     /// This process has inherited the command from the dead guardian. It must kill the command before it releases the lock.
@@ -379,16 +379,16 @@ impl Supervisor<'_> {
         let left = loop {
             while let tree::Change::Of(..) = tree::next_change() {}
             if let tree::Change::NoneLeft = tree::next_change() {
-                break Vec::new();
+                break None;
             }
             if BootClock.now() >= give_up {
-                break tree::alive();
+                break Some(tree::alive());
             }
             tree::signal_all(Signal::KILL, tree::any_group);
             clock::sleep(&BootClock, Duration::from_millis(2)).await;
         };
         self.take_terminal_back(place);
-        let command = running_on(&left);
+        let command = left.as_deref().map(running_on);
         let command = command.unwrap_or_else(|| "fencepost killed the command before it released the lock".into());
         End::Broken.told(Ending::internal(format!("somebody killed the guardian process; {command}")))
     }
@@ -475,9 +475,9 @@ fn asked_to_end(came: &[Caught], died_of: Option<i32>) -> bool {
 }
 
 /// The message about processes that did not die, if there are any.
-fn running_on(processes: &[i32]) -> Option<String> {
-    let which = || format!("fencepost could not end these processes, which continue without the lock: {processes:?}");
-    (!processes.is_empty()).then(which)
+fn running_on(processes: &[i32]) -> String {
+    let which = if processes.is_empty() { "/proc does not show them".into() } else { format!("{processes:?}") };
+    format!("fencepost could not end these processes, which continue without the lock: {which}")
 }
 
 fn broken(error: io::Error) -> Ending {

@@ -99,10 +99,8 @@ pub(crate) struct Ended {
     pub(crate) in_time: bool,
     /// How many processes the command had left behind that had to be ended.
     pub(crate) left_behind: usize,
-    /// Whether there are processes that could not be ended.
-    pub(crate) runs_on: bool,
-    /// Those of them that /proc shows.
-    pub(crate) unkillable: Vec<i32>,
+    /// Set if there are processes that could not be ended. The list has those that /proc shows.
+    pub(crate) unkillable: Option<Vec<i32>>,
 }
 
 /// A message from the keeper to the process that started it.

@@ -55,7 +55,7 @@ impl Caller {
         .await
     }
 
-    /// Dismisses the task if it has had a reason to poll since a moment that `is_too_long`, and has not done so.
+    /// Dismisses the task if it was woken too long ago and has not polled since. Answers whether it is dismissed.
     pub(crate) fn dismiss_if_absent(&self, is_too_long: impl FnOnce(Moment) -> bool) -> bool {
         let mut state = self.state.lock();
         state.dismissed |= state.woken.is_some_and(is_too_long);

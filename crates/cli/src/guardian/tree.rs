@@ -20,7 +20,7 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
     Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
 }
 
-/// Whether /proc has the numbers of another pid namespace, as after `unshare --pid` alone. Those name other processes in this one.
+/// Whether /proc has the numbers of another pid namespace, as after `unshare --pid` alone. Its pids mean other processes here.
 pub(crate) fn is_out_of_sight() -> bool {
     fs::read_link("/proc/self").is_ok_and(|own| own != Path::new(&std::process::id().to_string()))
 }

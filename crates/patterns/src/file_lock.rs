@@ -71,7 +71,10 @@ fn hand_over(file: &File, path: &Path) {
     if let Ok(directory) = directory_of(path)
         && directory.mode() & STICKY == 0
     {
-        let _ = fchown(file, None, Some(directory.gid()));
+        // Otherwise the umask 002 would let a group write the file that may only read the directory.
+        if directory.mode() & 0o020 != 0 {
+            let _ = fchown(file, None, Some(directory.gid()));
+        }
         let _ = fchown(file, Some(directory.uid()), None);
     }
 }
@@ -127,6 +130,7 @@ mod tests {
     #[test]
     fn a_file_that_root_creates_belongs_to_the_owner_of_its_directory() {
         let directory = tempfile::tempdir().unwrap();
+        fs::set_permissions(&directory, Permissions::from_mode(0o770)).unwrap();
         if std::os::unix::fs::chown(&directory, Some(4711), Some(4712)).is_err() {
             return eprintln!("skipped: only root can give a directory away");
         }

@@ -137,8 +137,8 @@ impl<S: ToStatement + Send + Sync> Amounts<S> {
     /// keys, so transfers cannot deadlock.
     ///
     /// # Errors
-    /// Also if the sum does not fit a column of `integer` or `smallint`, or a trigger skips one of the two rows. The transaction
-    /// cannot commit then.
+    /// Fails if the database does, if the sum does not fit an `integer` or `smallint` column, or if a trigger skips one of the two
+    /// rows. The transaction cannot commit then.
     ///
     /// # Cancel safety
     /// If you drop the future, the transaction has the whole transfer or nothing of it.

@@ -152,7 +152,9 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
             called = until_called(client, claim, place, session).await;
         }
         // The waiter attends to its turn, but a frozen member can delay its look.
-        client.claims.set_unattended(claim.owner(), Some(client.clock.now().after(client.connection.retry_span())));
+        let reconnecting = outage.map_or(Duration::ZERO, |_| client.connection.connect_span());
+        let answered_by = client.clock.now().after(client.connection.retry_span()).after(reconnecting);
+        client.claims.set_unattended(claim.owner(), Some(answered_by));
         let place = waiting.as_ref().map(|(place, _)| place);
         // Boxed, since a waiter would keep the room for these requests as long as it waits.
         match Box::pin(look_again(client, claim, place)).await {

@@ -133,6 +133,11 @@ impl Connection {
         self.timeout * 2
     }
 
+    /// How long one try to connect to each member can take.
+    pub(crate) fn connect_span(&self) -> Duration {
+        self.connect_timeout.saturating_mul(self.members.len() as u32)
+    }
+
     /// Sends a request, and sends it again to other members if one does not answer. Every request of this crate can be
     /// repeated, because it has an owner value or a revision as its condition.
     pub(crate) async fn ask<T, F, R>(&self, send: F) -> Result<Answer<T>, Failure>

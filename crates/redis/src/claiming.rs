@@ -255,15 +255,16 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
     let waiter = client.claims.add_waiter(*claim.owner(), claim.name());
     // A renewal returns neither a fence nor the slots of permits, so the waiter claims again.
     let claims_again = client.is_fenced() || matches!(claim.holding.wants()[0].mode, Mode::Permits { .. });
+    // The requests are boxed, since a waiter would keep the room for them as long as it waits.
     loop {
         if waiter.notice().await == Notice::HandedOver
             && !claims_again
-            && let Some(grant) = confirm(client, claim).await?
+            && let Some(grant) = Box::pin(confirm(client, claim)).await?
         {
             waiting::leave(client, claim.owner());
             return Ok(grant);
         }
-        match self::claim(client, claim, Patience::Queue).await? {
+        match Box::pin(self::claim(client, claim, Patience::Queue)).await? {
             Claimed::Granted(grant) => {
                 waiting::leave(client, claim.owner());
                 return Ok(grant);

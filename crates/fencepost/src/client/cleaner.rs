@@ -6,7 +6,7 @@ use fencepost_core::{
     backoff::Backoff,
     claim::{Claim, Release},
     clock::{self, Clock, Moment},
-    error::{Applied, Error, Retry},
+    error::{Applied, Error, ErrorKind, Retry},
     name::LockName,
     per_lock::PerLock,
     store::Store,
@@ -121,8 +121,11 @@ impl Inner {
                 }
             };
             if let Err(error) = release_with_retries(release, &*self.clock, until).await {
-                let lock = claim.name();
-                tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires or its session ends");
+                // `close` has warned once for all of them.
+                if error.kind() != ErrorKind::Closed {
+                    let lock = claim.name();
+                    tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires or its session ends");
+                }
                 return;
             }
             if last_request == LastRequest::Answered {

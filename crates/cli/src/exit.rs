@@ -40,7 +40,8 @@ pub(crate) const CODES: [(&str, &str); 13] = [
     ("69", "the store cannot be reached, is full, or did not answer in time"),
     (
         "70",
-        "internal error: a corrupt record or a foreign value in the store, a killed guardian, no room for the output",
+        "internal error: a corrupt record or a foreign value in the store, a killed guardian, no room for the output; \
+         acquire: its process ended during the wait",
     ),
     ("75", "another client holds the lock, or --once-per is not due; run, once and elect: see --busy-code"),
     ("76", "the lease is lost; run, once and elect have ended the command, or did not start it"),

@@ -349,7 +349,7 @@ impl Guardian<'_> {
             let _ = rustix::process::kill_process_group(group, signal);
         } else if self.end.is_none() {
             // A command such as `timeout` leaves the group that it has joined.
-            let present = rustix::process::getpgid(Some(self.command)).ok();
+            let present = tree::group_of(self.command);
             self.signal_all(signal, |group| group == self.job || group == present);
         } else {
             self.signal_all(signal, tree::any_group);

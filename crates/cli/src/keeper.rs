@@ -67,7 +67,11 @@ fn caller(verb: &Acquire) -> Result<Option<OwnedFd>, Ending> {
     };
     let opened = pid.ok_or(rustix::io::Errno::SRCH).and_then(|pid| {
         // Open it before the claim, so that the keeper also notices a caller that ends during the wait.
-        rustix::process::pidfd_open(pid, PidfdFlags::empty())
+        let process = rustix::process::pidfd_open(pid, PidfdFlags::empty())?;
+        // A process can be opened after its end, until its parent has asked for its exit code.
+        let has_ended =
+            rustix::event::poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&Timespec::default()))? > 0;
+        if has_ended { Err(rustix::io::Errno::SRCH) } else { Ok(process) }
     });
     opened.map(Some).map_err(|error| {
         let whom = pid.map_or_else(|| "the caller".into(), |pid| format!("process {}", pid.as_raw_pid()));

@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 
 use rustix::{
     fs::{Mode, OFlags},
-    process::Pid,
+    process::{Pid, getpid},
 };
 
 use crate::guardian::tree;
@@ -29,15 +29,14 @@ impl Terminal {
     /// The process group of this job, if it has other processes, such as those of a pipeline or a script. The command must join that group.
     /// The terminal belongs to one group, and stops the processes of other groups when they read it or set its modes.
     pub(crate) fn shared_by(&self) -> Option<Pid> {
-        let (this, group) = (rustix::process::getpid(), rustix::process::getpgrp());
-        let alone =
-            this == group && !tree::siblings().any(|sibling| rustix::process::getpgid(Some(sibling)) == Ok(group));
+        let group = own_group()?;
+        let alone = getpid() == group && !tree::siblings().any(|sibling| tree::group_of(sibling) == Some(group));
         (!alone).then_some(group)
     }
 
     /// Whether this process's job has the terminal.
     pub(crate) fn is_ours(&self) -> bool {
-        rustix::termios::tcgetpgrp(&self.0).is_ok_and(|group| group == rustix::process::getpgrp())
+        rustix::termios::tcgetpgrp(&self.0).is_ok_and(|group| Some(group) == own_group())
     }
 
     /// Gives the terminal to `group`. Every caller has blocked SIGTTOU, which would stop a background job for this call.
@@ -49,8 +48,13 @@ impl Terminal {
     /// Takes the terminal back from `group`. Returns whether `group` had the terminal.
     pub(crate) fn take_back(&self, group: Pid) -> bool {
         rustix::termios::tcgetpgrp(&self.0).is_ok_and(|holder| holder == group)
-            && rustix::termios::tcsetpgrp(&self.0, rustix::process::getpgrp()).is_ok()
+            && own_group().is_some_and(|own| rustix::termios::tcsetpgrp(&self.0, own).is_ok())
     }
+}
+
+/// `None` if the job began in another pid namespace. The command can then neither join the job nor borrow the terminal.
+fn own_group() -> Option<Pid> {
+    tree::group_of(getpid())
 }
 
 /// Whether this job leads its session, as under `ssh -t host ./job.sh`. Nobody could continue it after a stop.

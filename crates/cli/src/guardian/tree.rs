@@ -50,12 +50,19 @@ pub(crate) fn next_change() -> Change {
 pub(crate) fn signal_all(signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
     let mut reached = 0;
     walk(|parent, child| {
-        if meant(rustix::process::getpgid(Some(child)).ok()) {
+        if meant(group_of(child)) {
             // A process that is gone or elsewhere does not count. One that we may not signal counts.
             reached += usize::from(matches!(signal_one(parent, child, signal), Ok(()) | Err(Errno::PERM)));
         }
     });
     reached
+}
+
+/// The process group of a process. `None` if the process is gone, or if the group has no number in this pid namespace.
+pub(crate) fn group_of(process: Pid) -> Option<Pid> {
+    // The kernel answers 0 for such a group, which rustix takes for impossible.
+    let group = nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(process.as_raw_pid()))).ok()?;
+    Pid::from_raw(group.as_raw())
 }
 
 /// For [`signal_all`]: accepts every process group.

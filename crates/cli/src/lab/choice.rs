@@ -43,6 +43,6 @@ pub(super) fn subjects(global: &Global) -> Result<Vec<Subject>, Ending> {
 }
 
 fn unknown(what: &str, name: &str, near: &[&str]) -> Ending {
-    let near = if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(" or ")) };
+    let near = if near.is_empty() { ";".to_owned() } else { format!("; did you mean {}?", near.join(" or ")) };
     Ending::usage(format!("there is no {what} {name:?}{near} `fencepost lab list` shows all"))
 }

@@ -56,6 +56,14 @@ fn without_proc_or_the_id_of_the_boot_it_says_what_is_missing() {
     }
 }
 
+/// The job's process group has no number there.
+#[test]
+fn it_runs_on_a_terminal_of_another_namespace() {
+    let inner = "unshare --pid --fork --mount-proc $FENCEPOST run a -- true; exit $?";
+    let Some(finished) = as_process_1(&World::new(), &["script", "-qec", inner, "/dev/null"]) else { return };
+    assert_eq!(finished.code, 0, "{}", finished.stdout);
+}
+
 #[test]
 fn it_warns_of_the_proc_of_another_namespace() {
     let world = World::new();

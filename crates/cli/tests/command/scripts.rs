@@ -133,6 +133,15 @@ fn a_keeper_waits_no_longer_than_its_process_lives() {
 }
 
 #[test]
+fn no_lock_is_taken_for_a_process_that_has_ended() {
+    let mut ended = std::process::Command::new("true").spawn().unwrap();
+    let pid = rustix::process::Pid::from_child(&ended);
+    assert!(crate::world::ends_within(pid, crate::world::LONG));
+    World::new().finish(&["acquire", "a", "--for-pid", &ended.id().to_string()]).with_code(64);
+    ended.wait().unwrap();
+}
+
+#[test]
 fn the_keeper_holds_no_pipe_of_its_caller() {
     let world = World::new();
     let finished =

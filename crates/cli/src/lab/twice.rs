@@ -41,8 +41,9 @@ pub(super) fn twice(global: &Global, verb: Twice) -> Result<Ending, Ending> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Ending::internal(format!("cannot start: {error}")))?;
     let mut signal = None;
-    let stop = async { signal = Some(interrupted().await) };
     let outcome = runtime.block_on(async {
+        let interrupted = interrupted(); // before the job starts, which would otherwise outlive this process
+        let stop = async { signal = Some(interrupted.await) };
         match database {
             None => twice::in_directories(&job, &dir, stop).await,
             Some(url) => twice::in_databases(&job, &url, &ignore_column, stop).await,

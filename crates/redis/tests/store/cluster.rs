@@ -449,7 +449,10 @@ async fn a_master_that_has_left_the_cluster_is_asked_no_more() {
     set.settle();
     set.fail_over(slot);
     let id = gone.cli(&["CLUSTER", "MYID"]);
-    eventually(SOON, "it is a replica", || gone.cli(&["ROLE"]).contains(&successor.address().port().to_string())).await;
+    // A node that forgot it earlier would have no master for the slot.
+    let replicas_at = |node: &RedisServer| node.cli(&["CLUSTER", "REPLICAS", &successor.cli(&["CLUSTER", "MYID"])]);
+    eventually(SOON, "all know it as a replica", || set.nodes().iter().all(|node| replicas_at(node).contains(&id)))
+        .await;
     set.nodes().iter().for_each(|node| drop(node.cli(&["CLUSTER", "FORGET", &id])));
     assert_eq!(gone.cli(&["CLUSTER", "RESET", "HARD"]), "OK");
     let is_listed = async || lister.inspect(None).await.is_ok_and(|locks| locks.len() == 1);

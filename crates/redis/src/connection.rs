@@ -28,7 +28,7 @@ use redis::{
 use tokio::sync::watch;
 
 use self::{
-    answer::answer_within,
+    answer::{answer_within, answers_within},
     replicas::Replication,
     request::{Delivery, Reply, Request, SendError, after_unclear},
     route::Route,
@@ -183,8 +183,7 @@ impl Connection {
             all.add_command(command);
         }
         all.ignore_errors();
-        let answer =
-            answer_within(self.timeout, connection.clone(), all.query_async::<Vec<Value>>(&mut connection)).await;
+        let answer = answers_within(self.timeout, &mut connection, &all).await;
         Ok((self.judge(answer, generation).map_err(SendError::Failed)?, None))
     }
 
@@ -203,8 +202,7 @@ impl Connection {
         let reads = &*reads.ignore_errors();
         let attempt = || async move {
             let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
-            let answer =
-                answer_within(self.timeout, connection.clone(), reads.query_async::<Vec<Value>>(&mut connection)).await;
+            let answer = answers_within(self.timeout, &mut connection, reads).await;
             self.judge(answer, generation).map(|all| Value::Array(all).into()).map_err(SendError::Failed)
         };
         let reply = self.repeatedly(attempt).await.map_err(Failure::not_applied)?;
@@ -295,8 +293,7 @@ impl Connection {
 
     async fn query(&self, command: &Cmd) -> Result<Value, SendError> {
         let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
-        let answer =
-            answer_within(self.timeout, connection.clone(), command.query_async::<Value>(&mut connection)).await;
+        let answer = answer_within(self.timeout, &mut connection, command).await;
         self.judge(answer, generation).map_err(SendError::Failed)
     }
 

@@ -38,7 +38,7 @@ use self::{
 };
 use crate::{
     config::RedisConfig,
-    connection::{Connection, answer::answer_within, route::Route, server::Server},
+    connection::{Connection, answer::answers_within, route::Route, server::Server},
     failure::{self, Failure, is_deposed},
     info,
 };
@@ -115,8 +115,7 @@ impl Sentinels {
         let mut connection = server.connect(settings).await?;
         let mut questions = pipe();
         questions.cmd("ROLE").cmd("INFO").arg("replication").ignore_errors();
-        let answers = answer_within(at.timeout, connection.clone(), questions.query_async(&mut connection)).await;
-        let answers: Vec<Value> = match answers {
+        let answers = match answers_within(at.timeout, &mut connection, &questions).await {
             Ok(answers) => answers,
             Err(error) => return Err(server.why_failed(&error).await),
         };

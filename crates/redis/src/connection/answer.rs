@@ -3,17 +3,35 @@
 use std::{io, pin::pin, time::Duration};
 
 use futures_util::FutureExt;
-use redis::{RedisResult, aio::MultiplexedConnection, cmd};
+use redis::{Cmd, Pipeline, RedisResult, Value, aio::MultiplexedConnection, cmd};
 use tokio::time::timeout;
 
 /// After so long without an answer, the client looks whether the connection has ended.
 const LOOK_AFTER: Duration = Duration::from_millis(100);
 
-/// Waits for the answer to a request on a clone of `connection`, until `limit` is over or the connection ends.
+/// Sends a command, and waits for its answer until `limit` is over or the connection ends.
+pub(crate) async fn answer_within(
+    limit: Duration,
+    connection: &mut MultiplexedConnection,
+    command: &Cmd,
+) -> RedisResult<Value> {
+    within(limit, connection.clone(), command.query_async(connection)).await
+}
+
+/// The same for the commands of a pipeline.
+pub(crate) async fn answers_within(
+    limit: Duration,
+    connection: &mut MultiplexedConnection,
+    commands: &Pipeline,
+) -> RedisResult<Vec<Value>> {
+    within(limit, connection.clone(), commands.query_async(connection)).await
+}
+
+/// Waits for the answer to a request on a clone of `connection`.
 ///
 /// The `redis` crate passes a request to the task of its connection through a channel. If that task ends at the same moment, the
 /// request stays in the channel. The crate's own limit would report a silent server, and the client would not send it again.
-pub(crate) async fn answer_within<T>(
+async fn within<T>(
     limit: Duration,
     mut connection: MultiplexedConnection,
     answer: impl Future<Output = RedisResult<T>>,

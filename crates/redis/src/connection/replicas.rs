@@ -21,7 +21,7 @@ use redis::{AsyncConnectionConfig, Cmd, RedisError, Value, aio::MultiplexedConne
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
-    answer::answer_within,
+    answer::answers_within,
     request::{Delivery, SendError},
     server::Server,
 };
@@ -86,8 +86,7 @@ impl Replication {
             all.add_command(command);
         }
         all.cmd("WAIT").arg(self.wanted.count).arg(self.wanted.within.as_millis() as u64).ignore_errors();
-        let answers =
-            answer_within(self.timeout, connection.clone(), all.query_async::<Vec<Value>>(&mut connection)).await;
+        let answers = answers_within(self.timeout, &mut connection, &all).await;
         // What has ended this connection has probably ended the idle ones too, and the caller repeats a request only once.
         let mut answers = answers.inspect_err(|_| self.close()).map_err(SendError::Failed)?;
         let acknowledged = answers.pop().unwrap_or(Value::Nil);

@@ -113,10 +113,12 @@ impl Found {
         let held = lock.is_held(path)?;
         let page = lock.page(path)?;
         let (is_new, seats) = (record::is_new(&page), record::seats_in(&page));
-        let name = match (is_new, held || seats != Seats::None) {
-            (true, _) => asked.cloned(), // emptied, or its first taker is at work
-            (false, true) => LockName::kept(record::name_in(path, &page)?).ok(),
-            (false, false) => None, // free
+        let name = if is_new {
+            asked.cloned() // emptied, or its first taker is at work
+        } else if held || seats != Seats::None {
+            LockName::kept(record::name_in(path, &page)?).ok()
+        } else {
+            None // free
         };
         let Some(name) = name else { return Ok(()) };
         if !is_new && seats == Seats::None {

@@ -77,10 +77,14 @@ impl Proclamation {
         Ok(())
     }
 
-    /// Without fences, a failover can give two leaders one term. Then the one that wrote last is the later one.
+    fn is_ours(&self, other: &Leader) -> bool {
+        other.term == self.leader.term && other.claimant == self.leader.claimant
+    }
+
+    /// Without fences, a failover can give two leaders one term. If the other one has overwritten our word, it is the later one.
     fn is_replaced_by(&self, other: &Leader) -> bool {
-        let is_twin = other.term == self.leader.term && other.claimant != self.leader.claimant;
-        other.term > self.leader.term || is_twin && self.was_published
+        let is_twin = other.term == self.leader.term && !self.is_ours(other);
+        other.term > self.leader.term || (is_twin && self.was_published)
     }
 
     /// Removes the word, unless a later leader has replaced it.
@@ -89,9 +93,7 @@ impl Proclamation {
         // A write that the client gave up can come between the read and the removal.
         loop {
             let found = cell.fetch().await?;
-            let is_ours = found
-                .value
-                .is_some_and(|other| other.term == self.leader.term && other.claimant == self.leader.claimant);
+            let is_ours = found.value.is_some_and(|other| self.is_ours(&other));
             match found.seen.version().filter(|_| is_ours) {
                 Some(version) if !cell.remove(version).await? => {}
                 _ => break,

@@ -143,7 +143,7 @@ impl Heartbeat {
         });
     }
 
-    /// The same without making room in a full list, which would read every group.
+    /// As `list_group`, but makes no room in a full list, which would read every group.
     fn list_group_again(&self) {
         let (group_list, group) = (self.group_list.clone(), self.group.clone());
         self.client.cleaner.run(async move { drop(group_list.add([group].into()).await) }); // the next try comes soon

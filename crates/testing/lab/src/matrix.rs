@@ -32,6 +32,10 @@ pub use crate::{
 /// The time limit of a scenario.
 const LIMIT: Duration = Duration::from_secs(90);
 
+/// The least idle limit where OK is expected. The first grant of a new server, or a reconnection, can take a second.
+/// A scenario which shows that nobody waits for an expiry needs a much longer TTL.
+const OK_IDLE_LIMIT: Duration = Duration::from_secs(3);
+
 /// The cells to run, and how.
 #[derive(Clone)]
 pub struct Plan {
@@ -228,9 +232,12 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
         findings.list.retain(|finding| finding.kind != Kind::BeliefBeyondLease || finding.lines.len() > 1);
     }
     let expected = scenario.expects_on(subject).map(|expected| expected.verdict);
-    // The wait that OK includes is longer on a store whose leases end late.
-    let lag = if expected == Ok(Verdict::Ok) { subject.store.expiry_lag() } else { Duration::ZERO };
-    let (verdict, why) = judge(reached, &findings, subject, scenario.idle_limit() + lag);
+    let idle_limit = match expected {
+        // The wait that OK includes is longer on a store whose leases end late.
+        Ok(Verdict::Ok) => scenario.idle_limit().max(OK_IDLE_LIMIT) + subject.store.expiry_lag(),
+        _ => scenario.idle_limit(),
+    };
+    let (verdict, why) = judge(reached, &findings, subject, idle_limit);
     let took = Duration::from_nanos(crate::agent::now() - begin);
     if expected == Ok(verdict) {
         logs.clear();

@@ -355,7 +355,10 @@ impl Stage {
     /// The laboratory's own view of the store.
     pub(crate) async fn observer(&self) -> Result<Observer, Stop> {
         let store = registry::open_store(&self.store.url(), Namespace::default(), BootClock::shared()).await;
-        Ok(Observer(store.map_err(|error| Stop::Failed(error.to_string()))?))
+        let observer = Observer(store.map_err(|error| Stop::Failed(error.to_string()))?);
+        // The first listing connects and prepares, so it could miss a short grant.
+        observer.holder().await.map_err(|error| Stop::Failed(error.to_string()))?;
+        Ok(observer)
     }
 
     /// Records that an administrator ends a grant. Call it before the action, because the next client can have the lock before the action

@@ -123,7 +123,8 @@ async fn takes_turns(
 ) -> Result<(), Stop> {
     for _ in 0..turns {
         let holding = holding(&mut random);
-        let grant = client.acquire_as(holding, TTL).await?;
+        // Naive clients do not renew, so the TTL must outlast a stall of the machine.
+        let grant = client.acquire_as(holding, TTL * 3).await?;
         if !matches!(holding, Holding::Permits { .. }) {
             client.read(&grant).await?.done().await?;
         }

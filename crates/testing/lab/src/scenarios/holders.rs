@@ -37,7 +37,7 @@ pub(super) const KILLED_BESIDE_OTHERS: Script = Script {
     ],
     source: "Gray and Cheriton, Leases (1989); the manual page pidfd_open(2)",
     // Half of this scenario's TTL. Redlock can keep votes for a killed waiter for two seconds.
-    setup: Setup { idle_limit: TTL.saturating_mul(2), ..Setup::USUAL },
+    setup: Setup { idle_limit: TTL.saturating_mul(4), ..Setup::USUAL },
     expects: |subject| match subject.client {
         _ if !subject.everywhere() => Err(NotPlayed::Apart),
         Library if subject.expires() => {
@@ -52,7 +52,7 @@ pub(super) const KILLED_BESIDE_OTHERS: Script = Script {
             let mut clients = Vec::new();
             for name in ["a", "b", "c"] {
                 let mut client = stage.client(name).await?;
-                let (grant, waits) = client.begin_to_acquire(TTL * 4, None).await?;
+                let (grant, waits) = client.begin_to_acquire(TTL * 8, None).await?;
                 clients.push((client, grant, waits));
                 pause(THINKS).await;
             }

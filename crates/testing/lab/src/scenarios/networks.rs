@@ -23,7 +23,8 @@ pub(super) const WRITE_IN_FLIGHT: Script = Script {
         Box::pin(async move {
             let (mut a, mut b) = (stage.client_behind_network("a").await?, stage.client("b").await?);
             let old = takes_and_reads(&mut a, TTL).await?;
-            let delay = TTL * 2 + stage.on.store.expiry_lag();
+            // B must have written by then, and etcd can end this lease a second late.
+            let delay = TTL * 3 + stage.on.store.expiry_lag();
             stage.set_network_to_resource(&a, Condition::SlowRequests(delay))?;
             let _never_answered = a.write(&old).await?;
             pause(SENT_WITHIN).await;
@@ -39,7 +40,7 @@ pub(super) const WRITE_IN_FLIGHT: Script = Script {
 };
 
 /// After this time, the write has left its process. The network holds it back for much longer.
-const SENT_WITHIN: Duration = Duration::from_millis(300);
+const SENT_WITHIN: Duration = Duration::from_millis(600);
 
 pub(super) const LATE_REPLY: Script = Script {
     name: "late-reply",
@@ -113,10 +114,12 @@ pub(super) const LOST_REPLY: Script = Script {
     play: |stage| {
         Box::pin(async move {
             let (mut a, mut b) = (stage.client_behind_network("a").await?, stage.client("b").await?);
-            takes_and_releases(&mut a, TTL * 2).await?;
+            // On these two, B may wait for the expiry. Elsewhere, such a wait must be far beyond the idle limit.
+            let ttl = if matches!(stage.on.store, ZooKeeper | Mysql) { TTL * 2 } else { TTL * 8 };
+            takes_and_releases(&mut a, ttl).await?;
             let observer = stage.observer().await?;
             stage.set_network_to_store(&a, Condition::LostReplies)?;
-            let (lost, asks) = a.begin_to_acquire(TTL * 2, Some(TTL / 4)).await?;
+            let (lost, asks) = a.begin_to_acquire(ttl, Some(TTL / 4)).await?;
             let applied = observer.sees(&lost, TTL / 4).await?;
             let (outcome, why) = asks.outcome().await?;
             b.acquire(TTL).await?;

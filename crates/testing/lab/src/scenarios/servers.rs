@@ -76,7 +76,7 @@ pub(super) const SERVER_WAKES: Script = Script {
         Box::pin(async move {
             let (mut a, mut b) = (stage.client("a").await?, stage.client("b").await?);
             stage.inflict(ServerFault::Freeze).await?;
-            let (_, asks) = a.begin_to_acquire(TTL * 4, Some(TTL / 5)).await?;
+            let (_, asks) = a.begin_to_acquire(TTL * 8, Some(TTL / 5)).await?;
             let (outcome, why) = asks.outcome().await?;
             stage.inflict(ServerFault::Thaw).await?;
             b.acquire(TTL).await?;
@@ -167,7 +167,7 @@ pub(super) const RESTART: Script = Script {
         }
         _ => Err(NotPlayed::Apart),
     },
-    play: |stage| Box::pin(holds_through(stage, ServerFault::Restart, TTL * 4)),
+    play: |stage| Box::pin(holds_through(stage, ServerFault::Restart, TTL * 10)),
 };
 
 pub(super) const RESTART_WITHOUT_DATA: Script = Script {

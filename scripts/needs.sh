@@ -80,7 +80,7 @@ use_python_tools() {
 }
 
 # A test with one of these texts in its name runs alone: it needs a quiet machine, or it keeps all cores busy.
-ALONE=(redlock::r1_ten_thousand storm:: w1_no_wake_up_is_missed w1_split_votes_among_many w2_a_thousand_waiters_of_one_client)
+ALONE=(every_cell_ redlock::r1_ten_thousand storm:: w1_no_wake_up_is_missed w1_split_votes_among_many w2_a_thousand_waiters_of_one_client)
 # Each of these keeps a shared server busy.
 [ -z "${FENCEPOST_SUITE_ALL+set}" ] || ALONE+=({azure,kubernetes,s3}::r1_ten_thousand kubernetes::f1_fences_rise_in_the_order)
 
@@ -97,7 +97,7 @@ run_tests() {
     # Most tests wait, for a TTL or a server, so two share a core.
     cargo_test "${RUST_TEST_THREADS:-$((2 * $(nproc)))}" "$@" "${skipped[@]}" "${alone[@]/#/--skip=}" | tee "$log" || outcome=$?
     for name in "${alone[@]}"; do
-        cargo_test 1 --quiet --tests "$@" "$name" | sed -E '/^$|^running 0 tests|ok\. 0 passed/d' | tee -a "$log" || outcome=$?
+        cargo_test 1 --quiet --tests "$@" "${skipped[@]}" "$name" | sed -E '/^$|^running 0 tests|ok\. 0 passed/d' | tee -a "$log" || outcome=$?
     done
     if [ "$outcome" != 0 ]; then
         printf '\n== The failures; %s has more\n' "$log"

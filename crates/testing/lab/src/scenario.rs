@@ -6,8 +6,8 @@
 //! comparison, or a variant of a store, states one reason for all scenarios that omit it. Rejected: a dash, which can mean "does not apply"
 //! or "not written yet".
 //!
-//! **A fault that needs a permission can be refused.** The cell is then NOT-RUN, the page keeps the expectation, and the
-//! test reports that it was not confirmed. Rejected: leaving such scenarios out of the page.
+//! **A fault that needs a permission can be refused.** The cell is then NOT-RUN, the page keeps the expectation, and its
+//! test needs root. Rejected: leaving such scenarios out of the page.
 
 use std::time::Duration;
 

@@ -88,7 +88,13 @@ impl Stage {
         let lan = if scenario.cuts_the_network() { lan(subject, cut_by, &recorder)? } else { None };
         let small_disk = scenario.fills_the_disk_of(subject).then(|| cut_by.namespaces()).transpose()?;
         let hardware = Hardware { lan: lan.clone(), small_disk, for_a_storm: false };
-        let store = blocking(move || deployment::start(subject.store, &hardware)).await?;
+        let hardware = Arc::new(hardware);
+        let start = |hardware: Arc<Hardware>| blocking(move || deployment::start(subject.store, &hardware));
+        let store = match start(hardware.clone()).await {
+            // Another process may have taken a port. The scenario has not begun, so this hides no verdict.
+            Err(Stop::Failed(_)) => start(hardware).await?,
+            started => started?,
+        };
         let at = if lan.is_some() { HERE } else { Ipv4Addr::LOCALHOST };
         let resource = Resource::start(recorder.clone(), at).await?;
         let (random, proofs) = (fastrand::Rng::with_seed(seed), Mutex::default());

@@ -11,8 +11,7 @@ const HEAD: &str = "\
 What each store does under each fault, on real servers with real processes. This page is generated from the laboratory's
 scenarios. To repeat one and get its timeline, run `fencepost lab run NAME --out DIR`.
 
-A test checks these verdicts. Machine load can spoil a scenario, so it gets up to three tries. An unexpected OVERLAP or
-DOUBLE-GRANT fails at once, except for the naive clients. OK can include an unavoidable wait. The stores after Deno KV
+Tests check these verdicts, with one try each. OK can include an unavoidable wait. The stores after Deno KV
 share its engine, and the test runs only `kleppmann-pause` on them unless `FENCEPOST_LAB_ALL=1` is set.
 
 ";

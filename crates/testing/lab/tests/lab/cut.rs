@@ -8,7 +8,7 @@ use fencepost_lab::{
     scenarios,
 };
 
-use crate::matrix::{plan, played};
+use crate::matrix::{assert_as_expected, plan, played};
 
 /// Runs `work` on a thread, and a runtime of it, that are in namespaces of their own where that was wished and is possible.
 pub(crate) fn apart<T: Send>(wish: Wish, work: impl AsyncFnOnce(CutBy) -> T + Send) -> T {
@@ -44,10 +44,11 @@ pub(crate) fn says(cell: &Cell, word: &str) -> bool {
 /// The kernel cuts the same networks in the test of the whole matrix, where it lets us, and the same is expected there.
 #[test]
 #[ignore = "needs Redis"]
-fn relays_find_what_namespaces_find() {
-    for cell in apart(Wish::Relays, cut) {
+fn every_cell_comes_out_the_same_with_relays() {
+    let done = apart(Wish::Relays, cut);
+    assert_as_expected(&done);
+    for cell in done {
         assert!(says(&cell, "relays were asked for; cut by relays instead"), "{}", name(&cell));
-        assert!(cell.as_expected(), "{}", name(&cell));
     }
 }
 

@@ -1,4 +1,6 @@
 //! Every cell of the matrix comes out as expected. `docs/guarantees.md` is made of what is expected.
+//!
+//! Scenarios run in real time, so `scripts/needs.sh` runs each test with `every_cell_` in its name alone.
 
 use std::path::Path;
 
@@ -6,7 +8,6 @@ use crate::cut::{apart, says};
 
 use fencepost_lab::{
     AgentCommand, CutBy, Scenario, Verdict, Wish,
-    agent::Client,
     matrix::{Cell, Faults, Plan, Subject, Topology, cells, play, save, subjects},
     scenarios,
 };
@@ -23,20 +24,35 @@ fn every_cell_comes_out_as_the_guarantees_say() {
     apart(wish, async |cut_by| every_cell(cut_by).await);
 }
 
+#[test]
+#[ignore = "needs root"]
+fn every_cell_that_needs_root_comes_out_as_the_guarantees_say() {
+    let privileged = chosen().filter(needs_root).collect();
+    assert_as_expected(&apart(Wish::Namespaces, async |cut_by| played(&plan(privileged, cut_by)).await));
+}
+
 async fn every_cell(cut_by: CutBy) {
-    let plan = plan(cells(scenarios::ALL, &subjects()).into_iter().filter(is_chosen).collect(), cut_by);
+    let plan = plan(chosen().filter(|cell| !needs_root(cell)).collect(), cut_by);
     let done = played(&plan).await;
+    assert_as_expected(&done);
     if let CutBy::Namespaces(_) = plan.cut_by {
         let by_kernel = done.iter().filter(|cell| says(cell, "by network namespaces")).count();
         assert!(by_kernel >= 12, "the kernel cut the network of {by_kernel} cells alone");
     }
-    // Where a permission is missing, nobody can look at the cell.
-    let needs_more = |cell: &Cell| cell.scenario.privileged_on(cell.subject);
-    let unplayed = |cell: &Cell| needs_more(cell) && cell.verdict() == Verdict::NotRun;
-    done.iter().filter(|cell| unplayed(cell)).for_each(|cell| eprintln!("NOT CONFIRMED HERE: {}", described(cell)));
-    let other: Vec<_> =
-        done.iter().filter(|cell| !cell.as_expected() && !unplayed(cell)).map(with_its_history).collect();
+}
+
+pub(crate) fn assert_as_expected(done: &[Cell]) {
+    assert!(!done.is_empty(), "no cell was played");
+    let other: Vec<_> = done.iter().filter(|cell| !cell.as_expected()).map(with_its_history).collect();
     assert!(other.is_empty(), "not as expected:\n{}", other.join("\n"));
+}
+
+pub(crate) fn needs_root((scenario, on): &(&'static dyn Scenario, Subject)) -> bool {
+    scenario.privileged_on(*on)
+}
+
+fn chosen() -> impl Iterator<Item = (&'static dyn Scenario, Subject)> {
+    cells(scenarios::ALL, &subjects()).into_iter().filter(is_chosen)
 }
 
 /// Each cell starts a server. The described stores share their engine, so the first one plays all scenarios, and the
@@ -53,22 +69,9 @@ pub(crate) fn plan(cells: Vec<(&'static dyn Scenario, Subject)>, cut_by: CutBy) 
     Plan { cells, trials: 1, seed: 1, at_once: 6, agent, cut_by, faults: Faults::Made }
 }
 
-/// Plays a plan. A machine under load can keep a scenario from its point, or slow it down: such a cell is played once and
-/// once more by itself. A breach where safety was expected is never played again, except of a naive client: a stall of the machine
-/// can outlast its TTL.
+/// Plays a plan, and prints each verdict.
 pub(crate) async fn played(plan: &Plan) -> Vec<Cell> {
-    let mut done = play(plan, &mut told).await;
-    let breach = |verdict| matches!(verdict, Verdict::Overlap | Verdict::DoubleGrant);
-    let is_naive = |cell: &Cell| matches!(cell.subject.client, Client::Naive | Client::Counter);
-    let must_be_safe = |cell: &Cell| !breach(cell.expected.verdict) && !is_naive(cell);
-    let may_be_load = |cell: &Cell| !cell.as_expected() && (!breach(cell.verdict()) || !must_be_safe(cell));
-    for _ in 0..2 {
-        for cell in done.iter_mut().filter(|cell| may_be_load(cell)) {
-            let plan = Plan { cells: vec![(cell.scenario, cell.subject)], at_once: 1, ..plan.clone() };
-            *cell = play(&plan, &mut told).await.remove(0);
-        }
-    }
-    done
+    play(plan, &mut told).await
 }
 
 /// A race may not come again, so its history is kept.

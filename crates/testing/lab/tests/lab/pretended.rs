@@ -1,12 +1,15 @@
 //! A fault that silently does nothing is noticed: no cell is believed because of it.
 
 use fencepost_lab::{
-    Verdict, Wish,
-    matrix::{Cell, Faults, Plan, play, subjects},
+    Scenario, Verdict, Wish,
+    matrix::{Cell, Faults, Plan, Subject, play, subjects},
     scenarios,
 };
 
-use crate::{cut::apart, matrix::plan};
+use crate::{
+    cut::apart,
+    matrix::{needs_root, plan},
+};
 
 /// A scenario for each kind of fault, on a store that is soon started.
 const FAULTS: [(&str, &str); 22] = [
@@ -36,33 +39,33 @@ const FAULTS: [(&str, &str); 22] = [
 
 #[test]
 #[ignore = "needs Redis"]
-fn where_no_fault_is_made_nothing_is_proved() {
-    let cells: Vec<_> = FAULTS
-        .iter()
-        .map(|(scenario, on)| {
-            let on = subjects().into_iter().find(|subject| subject.to_string() == *on).expect("a subject");
-            (scenarios::named(scenario).expect("a scenario"), on)
-        })
-        .collect();
+fn every_cell_is_vacuous_without_its_fault() {
+    assert_vacuous(cells().filter(|cell| !needs_root(cell)).collect());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn every_cell_that_needs_root_is_vacuous_without_its_fault() {
+    assert_vacuous(cells().filter(needs_root).collect());
+}
+
+fn cells() -> impl Iterator<Item = (&'static dyn Scenario, Subject)> {
+    FAULTS.into_iter().map(|(scenario, on)| {
+        let on = subjects().into_iter().find(|subject| subject.to_string() == on).expect("a subject");
+        (scenarios::named(scenario).expect("a scenario"), on)
+    })
+}
+
+fn assert_vacuous(cells: Vec<(&'static dyn Scenario, Subject)>) {
+    let count = cells.len();
     let done = apart(Wish::Either, async |cut_by| {
         let plan = Plan { faults: Faults::Pretended, ..plan(cells, cut_by) };
-        let mut done = play(&plan, &mut |cell| eprintln!("{}", name(cell))).await;
-        // A machine under load can keep a client from coming at all, or cause an election: such a cell is played once
-        // more, by itself.
-        for cell in done.iter_mut().filter(|cell| matches!(cell.verdict(), Verdict::Infrastructure | Verdict::Ok)) {
-            let plan = Plan { cells: vec![(cell.scenario, cell.subject)], at_once: 1, ..plan.clone() };
-            *cell = play(&plan, &mut |cell| eprintln!("{}", name(cell))).await.remove(0);
-        }
-        done
+        play(&plan, &mut |cell| eprintln!("{}", name(cell))).await
     });
-    assert_eq!(done.len(), FAULTS.len());
+    assert_eq!(done.len(), count);
     for cell in &done {
-        let trial = cell.worst().expect("a trial");
-        // Where something is missing, or a disk cannot be mounted, it is not run at all.
-        assert!(matches!(trial.verdict, Verdict::Vacuous | Verdict::NotRun), "{}", name(cell));
+        assert_eq!(cell.verdict(), Verdict::Vacuous, "{}", name(cell));
     }
-    let vacuous = done.iter().filter(|cell| cell.verdict() == Verdict::Vacuous).count();
-    assert!(vacuous >= 15, "only {vacuous} of them were played, and came to nothing");
 }
 
 fn name(cell: &Cell) -> String {

@@ -73,12 +73,19 @@ fn on_mysql() {
 #[test]
 #[ignore = "needs Deno KV"]
 fn on_each_described_store() {
-    for store in STORES {
-        println!("on {}", store.title);
-        let server = (store.start)();
-        let secrets = tempfile::tempdir().unwrap();
-        every_verb_works(&World::on(with_secrets_in_files(&server.url(), secrets.path())), 3);
-    }
+    // Two at a time, since this test starts late and would keep the run waiting.
+    std::thread::scope(|scope| {
+        for half in STORES.chunks(STORES.len().div_ceil(2)) {
+            scope.spawn(move || {
+                for store in half {
+                    println!("on {}", store.title);
+                    let server = (store.start)();
+                    let secrets = tempfile::tempdir().unwrap();
+                    every_verb_works(&World::on(with_secrets_in_files(&server.url(), secrets.path())), 3);
+                }
+            });
+        }
+    });
 }
 
 /// A command under a lock gets no URL that contains a secret.

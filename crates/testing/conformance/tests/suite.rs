@@ -74,6 +74,8 @@ fn main() -> ExitCode {
     suite.add_ignored("etcd", rules_on!(sites::etcd));
     suite.add_ignored("cluster", rules_on!(sites::cluster));
     suite.add_ignored("redlock", rules_on!(sites::redlock));
+    suite.add_ignored("zookeeper", rules_on!(sites::zookeeper));
+    // The selections come last: they have no long rule that would keep the run waiting at its end.
     if std::env::var_os("FENCEPOST_SUITE_ALL").is_some() {
         suite.add_ignored("kubernetes", rules_on!(sites::kubernetes));
         suite.add_ignored("oracle_mysql", rules_on!(sites::oracle_mysql));
@@ -85,7 +87,6 @@ fn main() -> ExitCode {
         suite.add_ignored("s3", back_end_rules_on!(sites::s3));
         suite.add_ignored("azure", back_end_rules_on!(sites::azure));
     }
-    suite.add_ignored("zookeeper", rules_on!(sites::zookeeper));
     suite.add("suite", &[("disruptive_rules_are_known", disruptive_rules_are_known)]);
     suite.run()
 }

@@ -27,7 +27,7 @@ pub(crate) fn signal_group(leader: Option<u32>, signal: Signal) -> Result<(), St
 /// # Errors
 /// [`Stop::Ineffective`] when it runs on.
 pub(crate) fn stands_still(pid: Option<u32>) -> Result<(), Stop> {
-    for _ in 0..200 {
+    for _ in 0..1000 {
         if state(pid) == "stands still" {
             return Ok(());
         }

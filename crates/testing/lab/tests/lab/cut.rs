@@ -16,7 +16,9 @@ pub(crate) fn apart<T: Send>(wish: Wish, work: impl AsyncFnOnce(CutBy) -> T + Se
         let apart = scope.spawn(|| {
             let cut_by = CutBy::choose(wish);
             eprintln!("{}", cut_by.said());
-            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
+            // More threads than cells at once: a cell that blocks to start a process must not stall another's relays.
+            let runtime =
+                tokio::runtime::Builder::new_multi_thread().worker_threads(8).enable_all().build().expect("a runtime");
             runtime.block_on(work(cut_by))
         });
         apart.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Claimed, Grant, Mode, Patience, Want},
-    clock::{Sent, wall_unix_ms},
+    clock::{self, Sent, wall_unix_ms},
     error::{Error, ErrorKind, Operation},
     fence::{
         Fence,
         clock::{Tag, from_parts, tick_at},
     },
     record::{
-        ClaimOutcome, PLACE_LASTS, Record, Records,
+        CONFIRM_WITHIN, ClaimOutcome, PLACE_LASTS, Record, Records,
         records::{self, Seen},
     },
 };
@@ -40,8 +40,14 @@ enum Step {
 
 /// Waits until the store grants a queued claim.
 pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, Error> {
+    // A pause must use up only a small part of the offer, which a short TTL shortens.
+    let may_pause = is_exclusive(queued) && queued.ttl.get() >= CONFIRM_WITHIN;
+    let joined = client.waiters.joined(queued.name()).filter(|_| may_pause);
     loop {
         client.waiters.bell_of(queued.owner(), queued.name()).notified().await;
+        if let Some(pause) = joined.and_then(|joined| joined.pause(client.clock.now())) {
+            clock::sleep(&*client.clock, pause).await;
+        }
         // The waiter may have an offer, which it confirms (T1). Otherwise the claim finds its place or takes one.
         if let Claimed::Granted(grant) = claim_in_session(client, queued, Patience::Queue, Step::Confirm).await? {
             return Ok(grant);

@@ -39,6 +39,7 @@ mod listing;
 mod liveness_lock;
 mod login;
 mod os;
+mod pause;
 mod prepared;
 mod primaries;
 mod pruning;

@@ -13,7 +13,7 @@ use fencepost_core::{
 };
 use tokio::sync::Notify;
 
-use crate::{liveness_lock::LivenessLock, statements::Version};
+use crate::{liveness_lock::LivenessLock, pause::Joined, statements::Version};
 
 type Common = waiters::Waiters<Version, Progress>;
 
@@ -33,6 +33,8 @@ pub(crate) struct Progress {
     ahead: u32,
     /// When somebody was served last, or the first waiter of this client came.
     moved: Option<Moment>,
+    /// What the newest waiter of this client found.
+    joined: Option<Joined>,
     /// Of its holders in `mode=session`.
     liveness_locks: Vec<LivenessLock>,
     /// The waiters of this client in the order of the queue, each with its predecessor: the nearest exclusive claim
@@ -91,9 +93,14 @@ impl Waiters {
     /// Adds a waiter that the store has queued. True if the task that looks for all waiters must be started.
     pub(crate) fn add(&self, owner: &Owner, name: &LockName, seen: &Seen<Version>) -> bool {
         let start = self.common.add(owner, name, seen);
+        self.with(name, |lock| lock.own.joined = Some(Joined::of(seen)));
         self.count(name, seen);
         self.came.notify_one(); // again, now that the predecessor is known
         start
+    }
+
+    pub(crate) fn joined(&self, name: &LockName) -> Option<Joined> {
+        self.with(name, |lock| lock.own.joined).flatten()
     }
 
     /// Removes a waiter or a grant. True if others waited for the lock.

@@ -1,11 +1,14 @@
 //! Waiters that the server wakes, and waiters that it cannot wake.
 
+use std::{cell::Cell, collections::HashSet};
+
 use fencepost_core::{
     claim::{Claim, Claimant, Claimed, Mode, Patience},
     clock::ManualClock,
     store::Store,
 };
 use futures_util::future::join_all;
+use mysql_async::prelude::Queryable;
 
 use super::*;
 
@@ -126,6 +129,38 @@ async fn w3_a_waiter_joins_by_one_write_and_only_once() {
         queued(&store, waiter).await;
     }
     assert_eq!(store.inspect(None).await.unwrap()[0].waiters.len(), 20);
+}
+
+/// Clients of a32f471c join a queue in this way, and all clients leave one.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
+async fn w3_a_hot_lock_lets_a_compare_and_set_through() {
+    let server = MysqlServer::start();
+    let stores = join_all((0..8).map(|_| client(&server))).await;
+    let turns = Cell::new(0);
+    let take_turns = async |store: &Arc<MysqlStore>| loop {
+        let next = claim("x", TTL);
+        if let Claimed::Queued(_) = store.claim(&next, Patience::Queue).await.unwrap() {
+            store.turn(&next).await.unwrap();
+        }
+        release(store, &next).await;
+        turns.set(turns.get() + 1);
+    };
+    let replace_slowly = async {
+        eventually(TTL, "the lock is hot", async || turns.get() > 50).await;
+        let mut rival = mysql_async::Conn::from_url(server.url()).await.unwrap();
+        let mut turns_with_a_change = HashSet::new();
+        while turns_with_a_change.len() < 4 {
+            rival.query_drop("SELECT version INTO @seen FROM fencepost_locks").await.unwrap();
+            tokio::time::sleep(ms(25)).await;
+            rival.query_drop("UPDATE fencepost_locks SET version = version + 1 WHERE version = @seen").await.unwrap();
+            turns_with_a_change.extend((rival.affected_rows() == 1).then(|| turns.get()));
+        }
+    };
+    tokio::select! {
+        _ = join_all(stores.iter().map(take_turns)) => {}
+        () = within(TTL / 2, "the changes get through", replace_slowly) => {}
+    }
 }
 
 /// Its clock stands still, so it never polls.

@@ -18,6 +18,7 @@ mod etcd_cluster;
 mod file;
 mod machine;
 mod mysql;
+mod mysql_semisync;
 mod pgbouncer;
 mod postgres;
 mod postgres_standby;
@@ -222,6 +223,7 @@ pub(crate) fn start(kind: Topology, hardware: &Hardware) -> Result<Arc<dyn Deplo
         Topology::PostgresSynchronous => postgres_standby::Pair::synchronous(lan),
         Topology::PgBouncer => pgbouncer::Pooled::start(hardware),
         Topology::Mysql => mysql::Server::start(hardware),
+        Topology::MysqlSemisync => mysql_semisync::Pair::start(),
         Topology::Described(store) => described::Server::start(store, hardware),
         Topology::Etcd => etcd::Member::start(hardware),
         Topology::EtcdCluster => etcd_cluster::Members::start(lan),

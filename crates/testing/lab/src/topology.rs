@@ -50,6 +50,8 @@ pub enum Topology {
     Redlock,
     /// One MariaDB server.
     Mysql,
+    /// A server of Oracle's MySQL with a semi-synchronous replica. Only storms use it.
+    MysqlSemisync,
     /// One server of a store in [`fencepost_servers::STORES`].
     Described(&'static Description),
 }
@@ -73,6 +75,7 @@ impl Topology {
             Cluster => ("cluster", "Redis Cluster", "redis+cluster"),
             Redlock => ("redlock", "Redlock", "redlock"),
             Mysql => ("mysql", "MariaDB", "mysql"),
+            MysqlSemisync => ("mysql-semisync", "MySQL with a semi-synchronous replica", "mysql"),
             Described(store) => (store.name, store.title, store.name),
         }
     }
@@ -119,7 +122,10 @@ impl Topology {
     /// Whether each server can have a network namespace of its own. The servers of the other stores find each other by
     /// the addresses of relays.
     pub fn takes_hosts(self) -> bool {
-        !matches!(self, File | PostgresSession | PgBouncer | Sentinel | Cluster | Redlock | Mysql | Described(_))
+        !matches!(
+            self,
+            File | PostgresSession | PgBouncer | Sentinel | Cluster | Redlock | Mysql | MysqlSemisync | Described(_)
+        )
     }
 
     /// Whether the cost measurement kills a leader of this store. On Redlock, any server stands for the leader.

@@ -50,11 +50,11 @@ fn remark(server: &Server, installed: &str) -> Option<String> {
 
 fn server(store: Topology) -> Option<Server> {
     use Topology::{
-        Cluster, Described, Etcd, EtcdCluster, File, Mysql, PgBouncer, Postgres, PostgresSession, PostgresStandby,
-        PostgresSynchronous, Redis, Redlock, Sentinel, ZooKeeper, ZooKeeperEnsemble,
+        Cluster, Described, Etcd, EtcdCluster, File, Mysql, MysqlSemisync, PgBouncer, Postgres, PostgresSession,
+        PostgresStandby, PostgresSynchronous, Redis, Redlock, Sentinel, ZooKeeper, ZooKeeperEnsemble,
     };
     match store {
-        File | Described(_) => None,
+        File | MysqlSemisync | Described(_) => None,
         Redis | Sentinel | Cluster | Redlock => Some(REDIS),
         Etcd | EtcdCluster => Some(ETCD),
         Mysql => Some(MARIADB),

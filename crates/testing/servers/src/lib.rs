@@ -15,6 +15,7 @@ mod kubernetes;
 mod lan;
 mod log;
 mod mysql;
+mod mysql_replication;
 mod namespaces;
 mod network;
 mod nginx;

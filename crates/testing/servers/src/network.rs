@@ -59,7 +59,7 @@ pub struct Network {
     condition: watch::Sender<Condition>,
     /// Changes whenever the open connections are to break.
     breaks: watch::Sender<()>,
-    arrived: Arc<Arrived>,
+    traffic: Arc<Traffic>,
     /// Where clients connect to.
     pub address: SocketAddr,
     /// The same for each server, in their order, where one network lies before several.
@@ -67,11 +67,12 @@ pub struct Network {
     accepting: JoinSet<()>,
 }
 
-/// What has passed a relay.
+/// What a relay shares with its connections.
 #[derive(Debug, Default)]
-pub(crate) struct Arrived {
+pub(crate) struct Traffic {
     request_bytes: AtomicU64,
     reply: Notify,
+    hang_up: Notify,
 }
 
 impl Network {
@@ -88,14 +89,14 @@ impl Network {
 
     async fn at(places: &[(SocketAddr, SocketAddr)]) -> std::io::Result<Self> {
         let (condition, breaks) = (watch::Sender::new(Condition::Fair), watch::Sender::new(()));
-        let (mut addresses, mut accepting, arrived) = (Vec::new(), JoinSet::new(), Arc::default());
+        let (mut addresses, mut accepting, traffic) = (Vec::new(), JoinSet::new(), Arc::default());
         for (at, server) in places {
             let listener = TcpListener::bind(at).await?;
             addresses.push(listener.local_addr()?);
-            accepting.spawn(accept(listener, *server, condition.clone(), breaks.clone(), Arc::clone(&arrived)));
+            accepting.spawn(accept(listener, *server, condition.clone(), breaks.clone(), Arc::clone(&traffic)));
         }
         let address = *addresses.first().ok_or(std::io::ErrorKind::InvalidInput)?;
-        Ok(Self { condition, breaks, arrived, address, addresses, accepting })
+        Ok(Self { condition, breaks, traffic, address, addresses, accepting })
     }
 
     /// One network before several servers, at the same ports of another host than theirs: for servers that tell their clients
@@ -112,12 +113,12 @@ impl Network {
 
     /// How many bytes of requests have arrived at the servers so far.
     pub fn arrived(&self) -> u64 {
-        self.arrived.request_bytes.load(Relaxed)
+        self.traffic.request_bytes.load(Relaxed)
     }
 
     /// Completes when the next bytes of a reply have been passed to a client.
     pub async fn next_reply(&self) {
-        self.arrived.reply.notified().await;
+        self.traffic.reply.notified().await;
     }
 
     /// A check, for another task, of what the present condition does.
@@ -128,6 +129,12 @@ impl Network {
     /// Breaks the connections that are open, and lets new ones in.
     pub fn break_connections(&self) {
         self.breaks.send_replace(());
+    }
+
+    /// Closes the open connections towards their clients only. Delayed requests still reach the server, so those on a
+    /// new connection can overtake them.
+    pub fn hang_up(&self) {
+        self.traffic.hang_up.notify_waiters();
     }
 
     /// Goes away as a killed server does: new connections are refused from the moment that open ones break.
@@ -201,16 +208,16 @@ async fn accept(
     server: SocketAddr,
     condition: watch::Sender<Condition>,
     breaks: watch::Sender<()>,
-    arrived: Arc<Arrived>,
+    traffic: Arc<Traffic>,
 ) {
     while let Ok((client, _)) = listener.accept().await {
         if *condition.borrow() == Condition::Cut {
             continue;
         }
-        let (condition, mut breaks, arrived) = (condition.subscribe(), breaks.subscribe(), arrived.clone());
+        let (condition, mut breaks, traffic) = (condition.subscribe(), breaks.subscribe(), traffic.clone());
         tokio::spawn(async move {
             tokio::select! {
-                () = relay(client, server, condition, &arrived) => {}
+                () = relay(client, server, condition, &traffic) => {}
                 _ = breaks.changed() => {}
             }
         });
@@ -222,7 +229,7 @@ pub(crate) async fn relay(
     client: TcpStream,
     server: SocketAddr,
     mut condition: watch::Receiver<Condition>,
-    arrived: &Arrived,
+    traffic: &Traffic,
 ) {
     let address = server;
     let Some(server) = reached(address).await else { return };
@@ -230,9 +237,16 @@ pub(crate) async fn relay(
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
     let (requests, replies) = (condition.clone(), condition.clone());
+    let replying = async {
+        tokio::select! {
+            () = pass(from_server, to_client, replies, Direction::Reply, traffic) => return,
+            () = traffic.hang_up.notified() => {}
+        }
+        std::future::pending().await
+    };
     tokio::select! {
-        () = pass(from_client, to_server, requests, Direction::Request(address), arrived) => {}
-        () = pass(from_server, to_client, replies, Direction::Reply, arrived) => {}
+        () = pass(from_client, to_server, requests, Direction::Request(address), traffic) => {}
+        () = replying => {}
         // A connection breaks in both directions at once.
         _ = condition.wait_for(|condition| *condition == Condition::Cut) => {}
     }
@@ -262,7 +276,7 @@ async fn pass(
     to: OwnedWriteHalf,
     mut condition: watch::Receiver<Condition>,
     direction: Direction,
-    arrived: &Arrived,
+    traffic: &Traffic,
 ) {
     let (on_its_way, arriving) = mpsc::unbounded_channel();
     let reading = async move {
@@ -293,7 +307,7 @@ async fn pass(
     };
     tokio::select! {
         () = reading => {}
-        () = arrive(arriving, to, direction, arrived) => {}
+        () = arrive(arriving, to, direction, traffic) => {}
     }
 }
 
@@ -301,7 +315,7 @@ async fn arrive(
     mut arriving: mpsc::UnboundedReceiver<(Option<Sleep>, Vec<u8>)>,
     mut to: OwnedWriteHalf,
     direction: Direction,
-    arrived: &Arrived,
+    traffic: &Traffic,
 ) {
     while let Some((arrival, bytes)) = arriving.recv().await {
         if let Some(arrival) = arrival {
@@ -311,8 +325,8 @@ async fn arrive(
             return;
         }
         match direction {
-            Direction::Request(_) => drop(arrived.request_bytes.fetch_add(bytes.len() as u64, Relaxed)),
-            Direction::Reply => arrived.reply.notify_waiters(),
+            Direction::Request(_) => drop(traffic.request_bytes.fetch_add(bytes.len() as u64, Relaxed)),
+            Direction::Reply => traffic.reply.notify_waiters(),
         }
     }
 }
@@ -372,6 +386,22 @@ mod tests {
         assert!(heard.is_err(), "{heard:?}");
         network.set(Condition::Cut);
         connection.read_u8().await.expect_err("it is broken");
+    }
+
+    #[tokio::test]
+    async fn a_late_request_arrives_after_a_hang_up() {
+        let server = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
+        let network = Network::before(server.local_addr().expect("an address")).await.expect("a port");
+        network.set(Condition::SlowRequests(Duration::from_millis(200)));
+        let mut client = TcpStream::connect(network.address).await.expect("a connection");
+        let (mut connection, _) = server.accept().await.expect("a connection");
+        connection.write_all(b"y").await.expect("it is open");
+        client.read_u8().await.expect("it passes");
+        client.write_all(b"x").await.expect("it is open");
+        network.hang_up();
+        client.read_u8().await.expect_err("it is closed");
+        drop(client);
+        assert_eq!(connection.read_u8().await.expect("it passes"), b'x');
     }
 
     #[tokio::test]

@@ -99,7 +99,8 @@ impl Task {
         Wanted { lock, holding, wait: self.draw_wait() }
     }
 
-    pub(crate) fn draw_lock(&mut self) -> &'static str {
+    /// One of the [`LOCKS`].
+    pub fn draw_lock(&mut self) -> &'static str {
         LOCKS[self.rng.usize(..self.mix.locks)]
     }
 

@@ -11,8 +11,8 @@ use std::{
 };
 
 use fencepost::{
-    Acquired, Efficiency, Error, ErrorKind, Locks,
-    claim::Mode,
+    Acquired, Efficiency, Error, ErrorKind, LockName, Locks,
+    claim::{self, Mode},
     clock,
     lock::{AnyMode, LockRequest},
     members::ShardEvent,
@@ -55,6 +55,7 @@ impl Workload<'_> {
             16..22 if store.cells => self.use_a_cell().await,
             22 if store.shared => self.read_then_write().await,
             23 if store.expires => self.renew_by_hand(wanted).await,
+            24 => self.release_the_wrong_lock(wanted).await,
             _ => self.take(wanted).await.map(drop),
         };
         self.note(outcome);
@@ -188,6 +189,17 @@ impl Workload<'_> {
         self.granted(&lease, wanted.holding, asked);
         self.hold(&lease).await;
         self.note(lease.renew().await);
+        self.hold(&lease).await;
+        self.release(lease).await
+    }
+
+    /// An owner token counts only for its own lock (O2).
+    async fn release_the_wrong_lock(&mut self, wanted: Wanted) -> Result<(), Error> {
+        let wrong = LockName::new(if wanted.lock == LOCKS[0] { LOCKS[1] } else { LOCKS[0] })?;
+        let asked = self.task.now();
+        let Acquired(lease) = self.request(wanted).acquire().await? else { return Ok(()) };
+        self.granted(&lease, wanted.holding, asked);
+        self.note(self.locks.store().release(&claim::Holding::exclusive(wrong, *lease.owner())).await);
         self.hold(&lease).await;
         self.release(lease).await
     }

@@ -134,7 +134,7 @@ impl Storm {
             verdict: outcome.verdict(),
             grants: outcome.grants(),
             exempt: outcome.exempt(),
-            faults: faults.len(),
+            faults: outcome.faults(),
             violations: outcome.violations(),
             command,
             directory: kept.as_ref().ok().cloned().flatten(),

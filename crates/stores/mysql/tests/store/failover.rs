@@ -11,45 +11,11 @@ use fencepost_core::{
 use fencepost_servers::MysqlServer;
 
 use super::{
-    TTL, claim, claim_as, client, eventually, granted, name, open, queue, release, renewed, renewed_again, says, take,
-    within,
+    TTL, claim, claim_as, client, granted, name, open, queue, release, renewed, renewed_again, says, take, within,
 };
-
-/// A primary and its read-only, asynchronous replica.
-async fn pair() -> [MysqlServer; 2] {
-    let servers = ["server_id=1", "server_id=2"].map(|id| {
-        MysqlServer::start_oracle(&[
-            id,
-            "gtid_mode=ON",
-            "enforce_gtid_consistency=ON",
-            "innodb_flush_log_at_trx_commit=1",
-            "plugin_load=semisync_source.so;semisync_replica.so",
-            "rpl_semi_sync_replica_enabled=ON",
-            "rpl_semi_sync_source_timeout=100000000",
-        ])
-    });
-    follow(&servers[1], &servers[0]).await;
-    servers
-}
-
-async fn follow(replica: &MysqlServer, primary: &MysqlServer) {
-    replica.sql(&format!(
-        "SET GLOBAL super_read_only = ON; CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {}, \
-         SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1; START REPLICA",
-        primary.address().port()
-    ));
-    let clients = || primary.sql("SHOW STATUS LIKE 'Rpl_semi_sync_source_clients'");
-    eventually(TTL, "the replica connects", async || clients()[0].ends_with("\t1")).await;
-}
 
 fn executed(server: &MysqlServer) -> String {
     server.sql("SELECT @@gtid_executed").remove(0)
-}
-
-/// Waits until the replica has applied these transactions, and lets it take writes.
-fn make_writable(replica: &MysqlServer, transactions: &str) {
-    assert_eq!(replica.sql(&format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{transactions}', 60)")), ["0"]);
-    replica.sql("SET GLOBAL read_only = OFF");
 }
 
 fn url_of_both(first: &MysqlServer, second: &MysqlServer) -> String {
@@ -59,7 +25,7 @@ fn url_of_both(first: &MysqlServer, second: &MysqlServer) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn a_semi_synchronous_failover_loses_no_grant() {
-    let [primary, replica] = pair().await;
+    let [primary, replica] = MysqlServer::start_pair(&[]);
     primary.sql("SET GLOBAL rpl_semi_sync_source_enabled = ON");
     replica.sql("STOP REPLICA SQL_THREAD"); // it confirms what it receives, and applies it only after the crash
     let url = url_of_both(&primary, &replica);
@@ -74,7 +40,7 @@ async fn a_semi_synchronous_failover_loses_no_grant() {
     assert_eq!(unconfirmed.expect_err("the replica lacks this grant").applied(), Applied::Unknown);
     primary.kill();
     replica.sql("START REPLICA SQL_THREAD");
-    make_writable(&replica, &confirmed);
+    replica.make_writable(&confirmed);
 
     let rival = open(&url).await.unwrap();
     let turn = queue(&rival, &claim("x", TTL)).await;
@@ -87,11 +53,11 @@ async fn a_semi_synchronous_failover_loses_no_grant() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn no_client_uses_a_deposed_primary_until_it_has_caught_up() {
-    let [old, new] = pair().await;
+    let [old, new] = MysqlServer::start_pair(&[]);
     let url = url_of_both(&old, &new);
     let store = open(&url).await.unwrap();
     let early = take(&store, "early", TTL * 5).await;
-    make_writable(&new, &executed(&old));
+    new.make_writable(&executed(&old));
     new.sql("STOP REPLICA; RESET REPLICA ALL");
     old.kill();
     renewed_again(&store, &early, TTL).await;
@@ -104,15 +70,15 @@ async fn no_client_uses_a_deposed_primary_until_it_has_caught_up() {
     assert!(matches!((&newcomer, &returned), (Ok(Claimed::Busy(_)), Err(_))), "{newcomer:?}\n{returned:?}");
     assert!(returned.unwrap_err().to_string().contains("former primary"));
 
-    follow(&old, &new).await;
-    make_writable(&old, &executed(&new));
+    old.follow(&new);
+    old.make_writable(&executed(&new));
     renewed_again(&store, &holder, TTL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn the_doctor_passes_no_server_that_it_cannot_judge() {
-    let [primary, replica] = pair().await;
+    let [primary, replica] = MysqlServer::start_pair(&[]);
     take(&client(&primary).await, "creates the tables", TTL).await;
     primary.sql("CREATE USER app; GRANT SELECT, INSERT, UPDATE ON test.* TO app");
     let findings = async |server: &MysqlServer| {
@@ -125,7 +91,7 @@ async fn the_doctor_passes_no_server_that_it_cannot_judge() {
         primary.sql(&format!("GRANT {missing} ON *.* TO app"));
     }
     says(&findings(&primary).await, "replicas", Severity::Efficiency, "1 connected");
-    make_writable(&replica, &executed(&primary));
+    replica.make_writable(&executed(&primary));
     says(&findings(&replica).await, "replicas", Severity::Efficiency, "is a replica, and takes writes");
 }
 

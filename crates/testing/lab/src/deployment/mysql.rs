@@ -20,9 +20,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        if !Topology::Mysql.is_built_in() {
-            return Err(Stop::Missing("this build has no MySQL store: add the Cargo feature `mysql`".to_owned()));
-        }
+        is_built_in()?;
         if !MysqlServer::program().is_file() {
             return Err(Stop::Missing("MariaDB is not installed: install the package mariadb-server".into()));
         }
@@ -35,6 +33,11 @@ impl Server {
     fn seconds(&self) -> Option<i64> {
         self.server.try_sql("SELECT UNIX_TIMESTAMP()").ok()?.first()?.parse().ok()
     }
+}
+
+pub(super) fn is_built_in() -> Result<(), Stop> {
+    let missing = || Stop::Missing("this build has no MySQL store: add the Cargo feature `mysql`".to_owned());
+    Topology::Mysql.is_built_in().then_some(()).ok_or_else(missing)
 }
 
 impl Deployment for Server {
@@ -59,6 +62,9 @@ impl Deployment for Server {
             ServerFault::Restart => {
                 self.server.kill();
                 self.server.launch();
+            }
+            ServerFault::ReadOnly | ServerFault::Writable => {
+                self.server.sql(&format!("SET GLOBAL read_only = {}", fault == ServerFault::ReadOnly));
             }
             ServerFault::Snapshot => drop(self.snapshot.get_or_init(|| self.server.back_up())),
             ServerFault::Restore => {

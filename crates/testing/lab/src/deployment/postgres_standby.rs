@@ -132,6 +132,8 @@ impl Deployment for Pair {
 
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {
         match fault {
+            ServerFault::Freeze => self.primary.freeze(),
+            ServerFault::Thaw => self.primary.thaw(),
             ServerFault::HoldReplication => self.hold_replication(),
             ServerFault::CancelWaits => self.cancel_waits(),
             ServerFault::FailOver => self.switch_over(),

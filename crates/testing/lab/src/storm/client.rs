@@ -96,6 +96,9 @@ trait Client {
 
     async fn burst(&self, _task: &mut Task) {}
 
+    /// Tries locks of its own after the faults. On the shared ones, the claims of others would hide a stall.
+    async fn check_progress(&self, _task: &mut Task) {}
+
     async fn finds_leftovers(&self, _task: &mut Task) -> bool {
         false
     }
@@ -114,7 +117,7 @@ pub fn run(role: &str) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
         match &role.front_end {
-            FrontEnd::Library => obey(&library::open(&role.url, &mut task).await, task).await,
+            FrontEnd::Library => obey(&library::Library::open(&role.url, &mut task).await, task).await,
             FrontEnd::Command(program) => obey(&command::Run { program, url: &role.url }, task).await,
             FrontEnd::Service(program) => obey(&service::Services::start(program, &role, &mut task).await?, task).await,
             FrontEnd::Python(_) => Err(io::Error::other("this client is a script for Python")),
@@ -159,6 +162,7 @@ async fn obey<C: Client>(client: &C, mut main: Task) -> io::Result<()> {
             main.rest(5).await;
         }
     }
+    client.check_progress(&mut main).await;
     main.report(Fact::Done);
 
     while next_order().await.is_ok() {

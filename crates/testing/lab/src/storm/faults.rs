@@ -29,6 +29,12 @@ use crate::{
     stage::panicked,
 };
 
+/// How long a relay gathers the requests that others will overtake.
+const GATHERING: Duration = Duration::from_millis(150);
+
+/// How long a `break` can still take effect after it has timed out. It passes no relay.
+const LATEST_BREAK: Duration = Duration::from_secs(30);
+
 /// The servers of a storm that is under way, and its records.
 pub(super) struct Site<'a> {
     pub(super) storm: &'a Storm,
@@ -49,16 +55,29 @@ pub(super) struct Host {
 
 impl Site<'_> {
     /// Makes each fault at its time, or after the target's previous fault. In the end, all faults are healed.
+    ///
+    /// Servers that come back slowly skip faults, though never their last one. Otherwise they would hardly be up.
     pub(super) async fn inflict(&self, faults: &[Planned], hosts: &mut [Host]) -> Result<(), Stop> {
         let began = now();
         let until = |after| sleep(Duration::from_nanos((began + nanos(after)).saturating_sub(now())));
         let on_target = async |mut host: Option<&mut Host>| {
             let target = host.as_ref().map_or(STORE, |host| &host.role.name).to_owned();
-            for planned in faults.iter().filter(|planned| planned.target == target) {
+            let mut rested = began;
+            let mut own = faults.iter().filter(|planned| planned.target == target).peekable();
+            while let Some(planned) = own.next() {
+                let is_too_soon = began + nanos(planned.after) < rested;
+                if is_too_soon && own.peek().is_some() {
+                    continue;
+                }
                 until(planned.after).await;
                 self.order(Order::Burst);
                 aim(host.as_ref().and_then(|host| host.networks.last()), planned.replies).await;
+                let from = now();
                 self.make(planned, host.as_deref_mut()).await?;
+                if matches!(planned.fault, Fault::Server(..)) {
+                    let coming_back = (now() - from).saturating_sub(nanos(planned.lasts));
+                    rested = now() + 2 * coming_back;
+                }
             }
             Ok::<_, Stop>(())
         };
@@ -88,13 +107,15 @@ impl Site<'_> {
         let client = host.is_some().then(|| target.clone());
         let from = now();
         match (*fault, host) {
-            (Fault::Client(fault), Some(host)) => self.at_client(host, fault, *lasts).await?,
+            (Fault::Client(fault), Some(host)) => self.at_client(host, fault, planned).await?,
             (Fault::Client(_), None) => unreachable!("the target of a client's fault is that client"),
             (Fault::Server(store, fault), _) => self.at_server(store, fault, *lasts).await?,
             (Fault::Break(lock), _) => self.break_lock(lock).await,
         }
-        let ends_connections =
-            matches!(fault, Fault::Server(..) | Fault::Client(ClientFault::Reset | ClientFault::Network(_)));
+        let ends_connections = matches!(
+            fault,
+            Fault::Server(..) | Fault::Client(ClientFault::Reset | ClientFault::Network(_) | ClientFault::Reorder(_))
+        );
         if ends_connections && self.storm.setup.has_sessions() {
             // The relays close their connections a little later.
             self.revoke(client, from, now() + nanos(TTL / 4));
@@ -103,7 +124,9 @@ impl Site<'_> {
         self.faults.fault(now(), fault.to_string(), target, Phase::End, Ok(()))
     }
 
-    async fn at_client(&self, host: &mut Host, fault: ClientFault, lasts: Duration) -> Result<(), Stop> {
+    async fn at_client(&self, host: &mut Host, fault: ClientFault, planned: &Planned) -> Result<(), Stop> {
+        let Planned { lasts, servers, .. } = *planned;
+        let networks = chosen(&host.networks, servers);
         match fault {
             ClientFault::Kill => {
                 self.kill(host).await?;
@@ -116,15 +139,21 @@ impl Site<'_> {
                 sleep(lasts).await;
                 host.process.signal(Signal::CONT)?;
             }
-            ClientFault::Reset => host.networks.iter().for_each(Network::break_connections),
+            ClientFault::Reset => networks.into_iter().for_each(Network::break_connections),
             ClientFault::Network(condition) => {
-                host.networks.iter().for_each(|network| network.set(condition));
+                networks.iter().for_each(|network| network.set(condition));
                 sleep(lasts).await;
-                host.networks.iter().for_each(|network| network.set(Condition::Fair));
+                networks.iter().for_each(|network| network.set(Condition::Fair));
                 // A relay passes nothing more on a connection that has lost data.
                 if !matches!(condition, Condition::SlowReplies(_) | Condition::SlowRequests(_)) {
-                    host.networks.iter().for_each(Network::break_connections);
+                    networks.into_iter().for_each(Network::break_connections);
                 }
+            }
+            ClientFault::Reorder(delay) => {
+                networks.iter().for_each(|network| network.set(Condition::SlowRequests(GATHERING + delay)));
+                sleep(GATHERING).await;
+                networks.iter().for_each(|network| network.set(Condition::Fair));
+                networks.into_iter().for_each(Network::hang_up);
             }
             ClientFault::Clock(seconds) => {
                 let set = |seconds| host.clock.iter().try_for_each(|clock| clock.stand_apart(seconds));
@@ -157,15 +186,22 @@ impl Site<'_> {
         let Ok(locks) = Locks::open(&self.storm.setup.url(0, &urls)).await else { return };
         let from = now();
         let answer = async { locks.store().force(&LockName::new(lock)?, None).await }.await;
-        // A request that has timed out can take effect at any later time. No store's time limit is below a second.
+        // A request may have timed out and been repeated. No store's time limit is below a second.
         let is_over = answer.is_ok() && now() - from < nanos(Duration::from_secs(1));
         locks.close().await;
-        self.revoke(None, from, if is_over { now() } else { u64::MAX });
+        self.revoke(None, from, if is_over { now() } else { now() + nanos(LATEST_BREAK) });
     }
 
     fn revoke(&self, client: Option<String>, from: u64, until: u64) {
         self.exemptions.lock().revocations.push(Revocation { client, from, until });
     }
+}
+
+/// The relays that [`Planned::servers`] stands for.
+fn chosen(networks: &[Network], servers: u8) -> Vec<&Network> {
+    let is_set = |(bit, network)| (servers >> bit & 1 == 1).then_some(network);
+    let some: Vec<_> = (0..u8::BITS).zip(networks).filter_map(is_set).collect();
+    if some.is_empty() { networks.iter().collect() } else { some }
 }
 
 /// Waits until so many replies have passed the relay. Without a relay, or if none come, it waits for a moment.

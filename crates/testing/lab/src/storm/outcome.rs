@@ -37,6 +37,11 @@ impl Outcome {
         self.judgement.exempt
     }
 
+    /// How many faults were made. Slow servers skip some.
+    pub fn faults(&self) -> usize {
+        self.faults.len() / 2 // each has a beginning and an end
+    }
+
     /// The verdict of the most important violation. A storm without grants proves nothing.
     pub fn verdict(&self) -> Verdict {
         match self.violations().first().map(|violation| violation.broken) {

@@ -103,7 +103,7 @@ impl<'a> Site<'a> {
     /// The clients live on during these checks, so that they go on renewing whatever they have forgotten to release.
     async fn recover(&self, hosts: &[Host]) -> Result<(), String> {
         self.order(Order::Settle);
-        self.expect(hosts, "did not get every lock after the faults", |process| process.steps_done() >= 2).await?;
+        self.expect(hosts, "did not finish its work and get every lock", |process| process.steps_done() >= 2).await?;
         self.order(Order::Inspect);
         self.expect(hosts, "found locks in use after all work had ended", |process| process.steps_done() >= 3).await?;
         let leak = format!("keeps more than {MOST_FILES} files and connections open");

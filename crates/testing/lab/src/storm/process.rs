@@ -100,7 +100,9 @@ fn command(program: &Path, role: &Role) -> Command {
         }
         _ => (program, ["lab", "storm-client"]),
     };
-    let mut command = Command::new(program);
+    // On a busy machine, the clients slow down before the servers and relays do.
+    let mut command = Command::new("nice");
+    command.args(["-n", "5"]).arg(program);
     command.args(arguments).arg(argument.to_string());
     // The user's settings are for the user's stores.
     for (name, _) in std::env::vars_os() {

@@ -6,6 +6,7 @@ use fencepost::{Locks, store::Pruning};
 use tokio::time::sleep;
 
 use super::faults::Site;
+use crate::agent::now;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -19,9 +20,11 @@ impl Site<'_> {
             }
         };
         loop {
+            let began = now();
             // It fails during an outage, and on a store that cannot prune.
             let _ = locks.store().prune(&Pruning::new(Duration::ZERO)).await;
-            sleep(PAUSE).await;
+            // A round reads all names, and must leave the server to the clients.
+            sleep((Duration::from_nanos(now() - began) * 50).clamp(PAUSE, PAUSE * 50)).await;
         }
     }
 }

@@ -12,6 +12,12 @@ use crate::deployment::ServerFault;
 /// The target of all faults that are not those of one client.
 pub(super) const STORE: &str = "store";
 
+/// The time after the servers' last fault, in which the judge can often check only fences.
+const LONGEST_ENDING: Duration = Duration::from_secs(30);
+
+/// A server needs time to come back, and clients need time to work with it.
+const REST_OF_THE_STORE: Duration = TTL.saturating_mul(2);
+
 /// A fault with its time. Each target has one fault at a time; those of different targets overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
@@ -23,6 +29,8 @@ pub struct Planned {
     pub(super) lasts: Duration,
     /// The clients begin a burst before each fault. It strikes after so many replies, while requests are in flight.
     pub(super) replies: u32,
+    /// A fault of the network affects the way to each server whose bit is set, or to all if there is no such server.
+    pub(super) servers: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +48,8 @@ pub(super) enum ClientFault {
     /// Breaks the open connections.
     Reset,
     Network(Condition),
+    /// Delays requests by this time and closes their connections, so that the client's next requests overtake them.
+    Reorder(Duration),
     /// Sets the wall clock wrong by so many seconds.
     Clock(i64),
 }
@@ -49,12 +59,15 @@ pub(super) fn draw(setup: &Setup, clients: &[String], seed: u64, length: Duratio
     let mut faults = Vec::new();
     let mut busy_until = HashMap::new();
     let mut last = setup.stores.first().and_then(|store| setup::last(*store));
+    let ending = length - (length / 5).min(LONGEST_ENDING);
     let mut after = Duration::from_millis(300);
     while after < length {
-        let late = last.take_if(|_| after > length * 4 / 5);
+        let late = last.take_if(|_| after > ending);
         let (target, fault) = match late {
             Some(fault) => (STORE, Fault::Server(0, fault)),
-            None if !setup.is_in_memory() && rng.u8(..8) == 0 => (STORE, of_the_store(setup, &mut rng)),
+            None if !setup.is_in_memory() && after <= ending && rng.u8(..8) == 0 => {
+                (STORE, of_the_store(setup, &mut rng))
+            }
             None => {
                 // The first two clients use the library. They do the most, so they get more faults.
                 let among = if rng.bool() { clients.len() } else { clients.len().min(2) };
@@ -63,10 +76,12 @@ pub(super) fn draw(setup: &Setup, clients: &[String], seed: u64, length: Duratio
         };
         let lasts = if fault.lasts() { span(&mut rng) } else { Duration::ZERO };
         if late.is_some() || busy_until.get(target).is_none_or(|until| *until < after) {
-            // A server needs time to come back, and clients need time to work with it.
-            busy_until.insert(target, after + lasts + if target == STORE { TTL * 2 } else { Duration::ZERO });
+            let rest = if target == STORE { REST_OF_THE_STORE } else { Duration::ZERO };
+            busy_until.insert(target, after + lasts + rest);
+            let number = faults.len() + 1;
             let replies = rng.u32(1..6);
-            faults.push(Planned { number: faults.len() + 1, target: target.to_owned(), fault, after, lasts, replies });
+            let servers = if rng.bool() { u8::MAX } else { rng.u8(..) };
+            faults.push(Planned { number, target: target.to_owned(), fault, after, lasts, replies, servers });
         }
         after += Duration::from_millis(rng.u64(100..900));
     }
@@ -88,7 +103,7 @@ fn of_the_store(setup: &Setup, rng: &mut Rng) -> Fault {
 }
 
 fn of_a_client(setup: &Setup, rng: &mut Rng) -> ClientFault {
-    match rng.u8(..if setup.has_a_network() { 15 } else { 4 }) {
+    match rng.u8(..if setup.has_a_network() { 18 } else { 4 }) {
         0..2 if !setup.is_in_memory() => ClientFault::Kill,
         0..4 => ClientFault::Pause,
         4..8 => ClientFault::Reset,
@@ -98,14 +113,15 @@ fn of_a_client(setup: &Setup, rng: &mut Rng) -> ClientFault {
         11 => ClientFault::Network(Condition::LostRequests),
         12 => ClientFault::Network(Condition::LostReplies),
         13 => ClientFault::Network(Condition::Silence),
-        _ => ClientFault::Network(Condition::Cut),
+        14 => ClientFault::Network(Condition::Cut),
+        _ => ClientFault::Reorder(span(rng)),
     }
 }
 
 impl Fault {
     fn lasts(self) -> bool {
         match self {
-            Fault::Client(fault) => !matches!(fault, ClientFault::Kill | ClientFault::Reset),
+            Fault::Client(fault) => !matches!(fault, ClientFault::Kill | ClientFault::Reset | ClientFault::Reorder(_)),
             Fault::Server(_, fault) => setup::remedy(fault).is_some(),
             Fault::Break(_) => false,
         }
@@ -120,6 +136,7 @@ impl fmt::Display for Fault {
             Fault::Client(ClientFault::Kill) => f.write_str("killed and restarted"),
             Fault::Client(ClientFault::Pause) => f.write_str("paused"),
             Fault::Client(ClientFault::Reset) => f.write_str("connections reset"),
+            Fault::Client(ClientFault::Reorder(delay)) => write!(f, "requests {delay:?} late, and overtaken"),
             Fault::Client(ClientFault::Clock(seconds)) => write!(f, "wall clock {seconds:+} s"),
             Fault::Client(ClientFault::Network(condition)) => match condition {
                 Condition::SlowRequests(delay) => write!(f, "requests {delay:?} late"),

@@ -17,8 +17,8 @@ pub struct Setup {
     pub name: &'static str,
     /// The old and the new store of a move, or one store, or none for the memory store.
     pub(super) stores: Vec<Topology>,
-    /// An option for the URL of the first store.
-    option: Option<&'static str>,
+    /// The options for the URL of the first store, which clients take in turn.
+    options: [Option<&'static str>; 2],
     /// The steps of the move that clients take in turn. Step 1 is the first store alone.
     steps: [u8; 2],
 }
@@ -39,9 +39,10 @@ pub static SETUPS: LazyLock<Vec<Setup>> = LazyLock::new(|| {
         Setup::of("pgbouncer", &[PgBouncer]),
         Setup::of("mysql", &[Mysql]),
         Setup::of("mysql-session", &[Mysql]).with(SESSION),
+        Setup::of("mysql-semisync", &[MysqlSemisync]),
         Setup::of("etcd", &[Etcd]),
         Setup::of("etcd-cluster", &[EtcdCluster]),
-        Setup::of("zookeeper", &[ZooKeeper]),
+        Setup::of("zookeeper", &[ZooKeeper]).half_with("recipe=curator"),
         Setup::of("zookeeper-ensemble", &[ZooKeeperEnsemble]),
         Setup::of("redis", &[Redis]),
         Setup::of("redis/fenced", &[Redis]).with(CLOCK),
@@ -62,11 +63,15 @@ pub static SETUPS: LazyLock<Vec<Setup>> = LazyLock::new(|| {
 
 impl Setup {
     fn of(name: &'static str, stores: &[Topology]) -> Self {
-        Self { name, stores: stores.to_vec(), option: None, steps: [1, 1] }
+        Self { name, stores: stores.to_vec(), options: [None; 2], steps: [1, 1] }
     }
 
     fn with(self, option: &'static str) -> Self {
-        Self { option: Some(option), ..self }
+        Self { options: [Some(option); 2], ..self }
+    }
+
+    fn half_with(self, option: &'static str) -> Self {
+        Self { options: [None, Some(option)], ..self }
     }
 
     fn in_steps(self, one: u8, other: u8) -> Self {
@@ -82,14 +87,14 @@ impl Setup {
     }
 
     pub(super) fn has_sessions(&self) -> bool {
-        self.option == Some(SESSION)
+        self.options.contains(&Some(SESSION))
     }
 
     /// The URL for the client with this number, from the URLs of the stores.
     pub(super) fn url(&self, client: usize, stores: &[String]) -> String {
         let (Some(old), Some(new)) = (stores.first(), stores.last()) else { return "memory:storm".to_owned() };
         let add = |url: &str, option: &str| format!("{url}{}{option}", if url.contains('?') { '&' } else { '?' });
-        let old = self.option.map_or_else(|| old.clone(), |option| add(old, option));
+        let old = self.options[client % 2].map_or_else(|| old.clone(), |option| add(old, option));
         match self.steps[client % 2] {
             1 => old,
             2 => add(&old, &format!("moving_to={}", utf8_percent_encode(new, NON_ALPHANUMERIC))),
@@ -102,25 +107,25 @@ impl Setup {
 /// The faults that a store can have again and again. It must keep all its promises through them.
 pub(super) fn repeatable(store: Topology) -> &'static [ServerFault] {
     match store {
-        Postgres | PostgresSession => &[Freeze, Restart, ReadOnly],
+        Postgres | PostgresSession | Mysql => &[Freeze, Restart, ReadOnly],
         Redis => &[Freeze, Restart, Fill],
-        Mysql | Described(_) | Etcd | ZooKeeper | Cluster => &[Freeze, Restart],
+        Described(_) | Etcd | ZooKeeper | Cluster => &[Freeze, Restart],
         Redlock => &[Freeze, Restart, CrashMaster],
         EtcdCluster | ZooKeeperEnsemble => &[CrashMaster, FreezeLeader, CutOffLeader],
-        PgBouncer => &[Freeze],
+        PgBouncer | PostgresStandby | PostgresSynchronous | MysqlSemisync => &[Freeze],
         Sentinel => &[Restart],
-        File | PostgresStandby | PostgresSynchronous => &[],
+        File => &[],
     }
 }
 
-/// The fault that a store has only once, near the end, since it cannot be undone.
+/// The servers' last fault, which even the shortest storm has. Most cannot be undone.
 pub(super) fn last(store: Topology) -> Option<ServerFault> {
     match store {
         Postgres | PostgresSession | Redis | Mysql | Etcd | ZooKeeper | Redlock => Some(JumpClock),
         Described(store) => store.start_on.map(|_| JumpClock),
-        PostgresSynchronous => Some(CrashMaster),
+        PostgresSynchronous | MysqlSemisync | EtcdCluster | ZooKeeperEnsemble => Some(CrashMaster),
         PostgresStandby | Sentinel | Cluster => Some(FailOver),
-        File | PgBouncer | EtcdCluster | ZooKeeperEnsemble => None,
+        File | PgBouncer => None,
     }
 }
 

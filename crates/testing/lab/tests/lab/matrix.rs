@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::cut::{apart, says};
 
 use fencepost_lab::{
-    AgentCommand, CutBy, Scenario, Verdict, Wish,
+    AgentCommand, CutBy, Scenario, Wish,
     matrix::{Cell, Faults, Plan, Subject, Topology, cells, play, save, subjects},
     scenarios,
 };

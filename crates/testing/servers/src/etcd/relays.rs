@@ -21,7 +21,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::network::{Arrived, Condition, relay};
+use crate::network::{Condition, Traffic, relay};
 
 /// How long the relay gathers new connections before it asks the kernel for their processes.
 const GATHERED_FOR: Duration = Duration::from_millis(25);
@@ -109,7 +109,7 @@ async fn accept(
         tokio::spawn(async move {
             let Ok(who) = who.await else { return };
             let link = &between.links[who][to];
-            let (mut breaks, uncounted) = (link.breaks.subscribe(), Arrived::default());
+            let (mut breaks, uncounted) = (link.breaks.subscribe(), Traffic::default());
             tokio::select! {
                 () = relay(connection, member, link.condition.subscribe(), &uncounted) => {}
                 _ = breaks.changed() => {}

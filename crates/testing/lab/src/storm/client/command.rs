@@ -1,15 +1,28 @@
-//! `fencepost run` as a client of a storm.
+//! The command as a client of a storm.
 
-use std::{io, path::Path, process::Stdio};
+use std::{
+    io::{self, Write},
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    path::Path,
+    process::Stdio,
+};
 
 use fencepost_history::Holding;
 use fencepost_workload::{Fact, TTL, Task, Wanted, nanos};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use rustix::process::Signal;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    time::timeout,
+};
 
 use super::{Client, fencepost};
+use crate::fault::signal;
 
 /// The job prints its grant. Then it answers each line, which proves that it ran when the line was sent.
 const JOB: &str = r#"trap '' TERM; echo "$FENCEPOST_FENCE/$FENCEPOST_SLOTS"; while read -r _; do echo; done"#;
+
+/// They take longer than any request to a store.
+const MOST_TERMS: u32 = 60;
 
 pub(super) struct Run<'a> {
     pub(super) program: &'a Path,
@@ -18,7 +31,16 @@ pub(super) struct Run<'a> {
 
 impl Client for Run<'_> {
     const TASKS: usize = 2;
-    const REST: u32 = 15;
+    const REST: u32 = 25;
+
+    async fn step(&self, task: &mut Task) {
+        let wanted = task.draw_request();
+        if task.rng.u8(..4) > 0 {
+            self.try_to_take(task, wanted).await;
+        } else if let Err(error) = self.terminate_while_blocked(task).await {
+            task.report(Fact::Failed { why: error.to_string() });
+        }
+    }
 
     async fn take(&self, task: &mut Task, Wanted { lock, holding, wait }: Wanted) -> io::Result<bool> {
         let mut command = fencepost(self.program, self.url);
@@ -58,4 +80,37 @@ impl Client for Run<'_> {
         drop(questions);
         run.wait().await.map(|_| true)
     }
+}
+
+impl Run<'_> {
+    /// Starts a subcommand whose output nobody reads. TERM must end it at any moment.
+    async fn terminate_while_blocked(&self, task: &mut Task) -> io::Result<()> {
+        let (subcommand, name) = match task.rng.u8(..3) {
+            0 => ("run", task.draw_lock().to_owned()),
+            1 => ("elect", task.draw_lock().to_owned()),
+            _ => ("once", format!("{}-{}", task.name, task.now())),
+        };
+        let (_unread, output) = full_stream()?;
+        let mut command = fencepost(self.program, self.url);
+        command.args(["-v", subcommand, &format!("--ttl={}ms", TTL.as_millis()), &name, "--", "seq", "1000"]);
+        let mut process = command.stdout(output.try_clone()?).stderr(output).spawn()?;
+        task.rest(5).await;
+        for _ in 0..MOST_TERMS {
+            let _ = signal(process.id(), Signal::TERM); // it may have ended
+            if let Ok(status) = timeout(TTL / 4, process.wait()).await {
+                return status.map(drop);
+            }
+        }
+        task.report(Fact::Malfunction { why: format!("`{subcommand}` ignores TERM while nobody reads its output") });
+        Ok(())
+    }
+}
+
+/// The reading end, and the writing end, which blocks.
+fn full_stream() -> io::Result<(UnixStream, OwnedFd)> {
+    let (reader, mut writer) = UnixStream::pair()?;
+    writer.set_nonblocking(true)?;
+    while writer.write(b".").is_ok() {}
+    writer.set_nonblocking(false)?;
+    Ok((reader, writer.into()))
 }

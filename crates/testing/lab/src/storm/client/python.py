@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
@@ -27,6 +28,7 @@ class Task:
     def __init__(self, name: str) -> None:
         self.name = name
         self.random = random.Random(f"{ROLE['seed']} {name}")
+        self.abandoned: list[asyncio.Task[None]] = []
 
     def report(self, fact: str, **fields: object) -> None:
         # One write for each line, so that the lines of threads do not mix.
@@ -46,7 +48,52 @@ class Task:
         while not settling.wait(self.random.uniform(0.1, 1)):
             lock = self.random.choice(ROLE["locks"])
             holding = self.random.choice(["alone", "alone", "shared"])
-            self.take(locks, lock, holding, self.random.choice([0, 0.02, 0.3, 1]))
+            operation = self.random.randrange(8)
+            if operation == 0:
+                self.abandon_a_task(locks, lock)
+            elif operation == 1:
+                asyncio.run(self.cancel_a_task(locks, lock))
+            else:
+                self.take(locks, lock, holding, self.random.choice([0, 0.02, 0.3, 1]))
+
+    def abandon_a_task(self, locks: fencepost.Locks, lock: str) -> None:
+        """Close an event loop after a few rounds. Its task stays referenced, and must keep no lock."""
+
+        async def work() -> None:
+            with contextlib.suppress(fencepost.Error):
+                await (await locks.aio.lock(lock, ttl=TTL).acquire()).release()
+
+        with contextlib.closing(asyncio.new_event_loop()) as loop:
+            self.abandoned.append(loop.create_task(work()))
+            for _ in range(self.random.randint(1, 4)):
+                loop.stop()
+                loop.run_forever()
+                time.sleep(self.random.uniform(0, 0.1))
+
+    async def cancel_a_task(self, locks: fencepost.Locks, lock: str) -> None:
+        async def work() -> None:
+            async with locks.aio.lock(lock, ttl=TTL):
+                await asyncio.sleep(0.01)
+
+        with contextlib.suppress(asyncio.TimeoutError, fencepost.Error):
+            await asyncio.wait_for(work(), self.random.expovariate(50))
+
+    async def cancel_periodic_work(self, locks: fencepost.Locks) -> None:
+        """Cancel a call at a random moment. Without faults, the next call is due if the work had not begun."""
+        begun = asyncio.Event()
+
+        @locks.aio.once_per("1d", f"{self.name}-{now()}")
+        async def work() -> None:
+            begun.set()
+
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(work(), 10 ** self.random.uniform(-3.5, -1.5))
+        for _ in range(100):
+            await work()
+            if begun.is_set():
+                return
+            await asyncio.sleep(0.3)
+        raise AssertionError("a cancelled call has used up its period without any work")
 
     def take(self, locks: fencepost.Locks, lock: str, holding: str, wait: float) -> bool:
         sides = locks.read_write(lock)
@@ -117,6 +164,9 @@ def main() -> None:
     for lock in ROLE["locks"]:
         while not task.take(locks, lock, "alone", TTL * 5):
             time.sleep(0.3)
+    for _ in range(20):
+        with contextlib.suppress(fencepost.Error):
+            asyncio.run(task.cancel_periodic_work(locks))
     task.report("done")
     for _ in sys.stdin:
         task.report("done")

@@ -39,7 +39,7 @@ type Body = Lines<BufReader<UnixStream>>;
 
 impl Client for Services {
     const TASKS: usize = 4;
-    const REST: u32 = 10;
+    const REST: u32 = 15;
 
     async fn take(&self, task: &mut Task, wanted: Wanted) -> io::Result<bool> {
         if task.rng.bool() { self.hold_a_stream(task, wanted).await } else { self.hold_detached(task, wanted).await }
@@ -87,13 +87,20 @@ impl Services {
         grant.report(task, wanted, asked);
         prove(task, wanted, asked, grant.remaining());
         let owner = json!({ "owner": grant.owner }).to_string();
-        let span = task.draw_hold() / 2;
-        task.sleep(span).await;
-        let sent = task.now();
-        match self.draw(task).post(wanted.lock, "renew", &owner).await? {
-            (200, mut body) => prove(task, wanted, sent, Grant::read(&mut body).await?.remaining()),
-            (410, _) => task.report(Fact::Lost { lock: lock(), why: "the renewal got status 410".to_owned() }),
-            _ => {}
+        // Some leases outlast their first TTL by far.
+        let (renewals, span) = if task.rng.u8(..16) == 0 { (4, TTL / 3) } else { (1, task.draw_hold() / 2) };
+        let renewer = self.draw(task);
+        for _ in 0..renewals {
+            task.sleep(span).await;
+            let sent = task.now();
+            match renewer.post(wanted.lock, "renew", &owner).await? {
+                (200, mut body) => prove(task, wanted, sent, Grant::read(&mut body).await?.remaining()),
+                (410, _) => {
+                    task.report(Fact::Lost { lock: lock(), why: "the renewal got status 410".to_owned() });
+                    break;
+                }
+                _ => {}
+            }
         }
         task.sleep(span).await;
         task.report(Fact::Releasing { lock: lock() });

@@ -65,7 +65,7 @@ fn redis_costs_no_more() {
         eight_tasks: [2, 4200, 184, 13],
         hand_over: [3, 1000, 75, 6],
         hundred_renewals: Some([1, 9500, 536, 1]),
-        lease: 350,
+        lease: 320,
     };
     check_server(&server.url(), server.address(), limits);
 }
@@ -83,7 +83,7 @@ fn postgres_costs_no_more() {
         eight_tasks: [2, 3200, 153, 13],
         hand_over: [3, 600, 68, 6],
         hundred_renewals: Some([1, 5800, 136, 1]),
-        lease: 475,
+        lease: 445,
     };
     check_server(&url, server.address(), limits);
 }
@@ -97,7 +97,7 @@ fn etcd_costs_no_more() {
         eight_tasks: [4, 6200, 560, 20],
         hand_over: [6, 1700, 245, 16],
         hundred_renewals: Some([1, 8700, 775, 5]),
-        lease: 660,
+        lease: 630,
     };
     check_server(&server.url(), server.address(0), limits);
 }
@@ -111,7 +111,7 @@ fn zookeeper_costs_no_more() {
         eight_tasks: [8, 4200, 290, 20],
         hand_over: [3, 800, 90, 8],
         hundred_renewals: Some([1, 40, 20, 1]),
-        lease: 660,
+        lease: 630,
     };
     check_server(&server.url(), server.address(), limits);
 }
@@ -126,7 +126,7 @@ fn a_directory_costs_no_more() {
         eight_tasks: [0, 0, 88, 48],
         hand_over: [0, 0, 114, 82],
         hundred_renewals: None,
-        lease: 580,
+        lease: 550,
     };
     check(&format!("file:{}", directory.path().display()), &Counter::default(), limits);
 }

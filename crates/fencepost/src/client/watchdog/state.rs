@@ -17,21 +17,28 @@ use fencepost_core::{
     mutex::Mutex,
     owner::Owner,
 };
-use tokio::sync::SetOnce;
+use tokio::sync::Notify;
 
 #[derive(Debug)]
 pub(crate) struct LeaseState {
     pub(crate) claim: Arc<Claim>,
     /// Changes only while the schedule is locked and the lease is taken out of it, since it decides the place there.
     pub(super) machine: Mutex<LeaseMachine>,
-    lost: SetOnce<LossReason>,
+    health: Mutex<Health>,
+}
+
+#[derive(Debug, Default)]
+struct Health {
+    loss: Option<LossReason>,
+    /// Wakes those who await the loss. The first of them allocates it, which keeps other leases small.
+    watchers: Option<Arc<Notify>>,
     /// Why the last renewal failed, unless one has succeeded since.
-    renewal_failure: Mutex<Option<Box<str>>>,
+    renewal_failure: Option<Error>,
 }
 
 impl LeaseState {
     pub(super) fn of(claim: Arc<Claim>, machine: LeaseMachine) -> Arc<Self> {
-        Arc::new(Self { claim, machine: Mutex::new(machine), lost: SetOnce::new(), renewal_failure: Mutex::default() })
+        Arc::new(Self { claim, machine: Mutex::new(machine), health: Mutex::default() })
     }
 
     /// When the lease ends unless it is renewed.
@@ -58,34 +65,44 @@ impl LeaseState {
     }
 
     pub(crate) fn loss(&self) -> Option<LossReason> {
-        self.lost.get().copied()
+        self.health.lock().loss
     }
 
     /// Completes when the lease is lost. Cancel safe.
     pub(crate) async fn lost(&self) -> LossReason {
-        *self.lost.wait().await
+        let watchers = self.health.lock().watchers.get_or_insert_default().clone();
+        loop {
+            let reported = watchers.notified(); // before the check, so that no report falls in between
+            match self.loss() {
+                Some(reason) => return reason,
+                None => reported.await,
+            }
+        }
     }
 
     pub(crate) fn note_renewal(&self, answer: &Result<Renewal, Error>) {
-        *self.renewal_failure.lock() = match answer {
+        self.health.lock().renewal_failure = match answer {
             Ok(Renewal::Renewed { .. }) => None,
             Ok(Renewal::Lost(_)) => return,
-            Err(error) => Some(error.to_string().into()),
+            Err(error) => Some(error.copied()),
         };
     }
 
     /// `reason`, and why the last renewal failed if that can be its cause.
     pub(crate) fn explain(&self, reason: &dyn Display) -> String {
         let is_ended_by_holder = matches!(self.loss(), Some(LossReason::Closed | LossReason::HeldTooLong));
-        match &*self.renewal_failure.lock() {
+        match &self.health.lock().renewal_failure {
             Some(failure) if !is_ended_by_holder => format!("{reason} (the last renewal failed: {failure})"),
             _ => reason.to_string(),
         }
     }
 
     pub(crate) fn report_loss(&self, reason: LossReason) {
-        // Only the first reason counts.
-        let _ = self.lost.set(reason);
+        let mut health = self.health.lock();
+        health.loss.get_or_insert(reason); // only the first reason counts
+        let watchers = health.watchers.take();
+        drop(health); // a waker may check the lease
+        watchers.inspect(|watchers| watchers.notify_waiters());
     }
 }
 

@@ -71,7 +71,9 @@ pub(super) fn draw(setup: &Setup, clients: &[String], seed: u64, length: Duratio
             None => {
                 // The first two clients use the library. They do the most, so they get more faults.
                 let among = if rng.bool() { clients.len() } else { clients.len().min(2) };
-                (&*clients[rng.usize(..among)], Fault::Client(of_a_client(setup, &mut rng)))
+                // A kill cleans up what a client has leaked, and ends its stalls. Both must last until the checks.
+                let may_kill = !setup.is_in_memory() && after < length / 2;
+                (&*clients[rng.usize(..among)], Fault::Client(of_a_client(setup, may_kill, &mut rng)))
             }
         };
         let lasts = if fault.lasts() { span(&mut rng) } else { Duration::ZERO };
@@ -102,9 +104,9 @@ fn of_the_store(setup: &Setup, rng: &mut Rng) -> Fault {
     }
 }
 
-fn of_a_client(setup: &Setup, rng: &mut Rng) -> ClientFault {
+fn of_a_client(setup: &Setup, may_kill: bool, rng: &mut Rng) -> ClientFault {
     match rng.u8(..if setup.has_a_network() { 18 } else { 4 }) {
-        0..2 if !setup.is_in_memory() => ClientFault::Kill,
+        0..2 if may_kill => ClientFault::Kill,
         0..4 => ClientFault::Pause,
         4..8 => ClientFault::Reset,
         8 => ClientFault::Clock(if rng.bool() { 3600 } else { -3600 }),

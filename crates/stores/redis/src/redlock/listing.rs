@@ -18,14 +18,24 @@ use crate::{
     listing,
 };
 
-/// The locks that a quorum agrees on.
+/// The locks that a quorum agrees on. It fails for a single lock if only the silent servers know whether it is held,
+/// since callers take a missing holder for a lost lease (L2).
 pub(super) async fn inspect(client: &QuorumClient, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
-    Ok(merge(client, ask_quorum(client, only, |server| listing::inspect(server, only)).await?))
+    let decide = |lists: &[Vec<LockState>]| only.is_none() || !is_in_doubt(client, lists);
+    Ok(merge(client, ask_quorum(client, only, |server| listing::inspect(server, only), decide).await?))
+}
+
+/// Whether a grant has a quorum only if the servers that are missing from `lists` have it too.
+fn is_in_doubt(client: &QuorumClient, lists: &[Vec<LockState>]) -> bool {
+    let grants = grants(lists.iter().flatten());
+    let needed = client.quorum.needed();
+    let silent = client.nodes.len() - lists.len();
+    agreed(&grants, needed).is_none() && agreed(&grants, needed.saturating_sub(silent).max(1)).is_some()
 }
 
 /// One page of them. It ends where the first of the servers' pages does.
 pub(super) async fn list(client: &QuorumClient, request: &PageRequest) -> Result<Page, Error> {
-    let pages = ask_quorum(client, None, |server| listing::list(server, request)).await?;
+    let pages = ask_quorum(client, None, |server| listing::list(server, request), |_| true).await?;
     let end = pages.iter().filter_map(|page| page.next.clone()).min();
     Ok(request.page_of(merge(client, pages.into_iter().map(|page| page.locks)), end))
 }
@@ -39,31 +49,31 @@ fn merge(client: &QuorumClient, lists: impl IntoIterator<Item = Vec<LockState>>)
 }
 
 /// The list of each server that answers. A long list can take a busy server longer than the limit for an answer, so the
-/// client asks again until a quorum has answered.
+/// client asks again until a quorum has answered, and those answers `decide` the question.
 async fn ask_quorum<'a, T, F: Future<Output = Result<T, Failure>>>(
     client: &'a QuorumClient,
     only: Option<&LockName>,
     ask: impl Fn(&'a Client) -> F,
+    decide: impl Fn(&[T]) -> bool,
 ) -> Result<Vec<T>, Error> {
-    let mut answers = join_all(client.nodes.iter().map(|node| ask(&node.client))).await;
-    for _ in 1..TRIES {
-        if answers.iter().filter(|answer| answer.is_ok()).count() >= client.quorum.needed() {
-            break;
-        }
-        let again = client.nodes.iter().zip(answers).map(|(node, answer)| async {
+    let mut lists = Vec::new();
+    let mut failures = Vec::new();
+    let mut silent: Vec<_> = (0..client.nodes.len()).collect();
+    for _ in 0..TRIES {
+        let answers = join_all(silent.iter().map(|node| ask(&client.nodes[*node].client))).await;
+        failures.clear();
+        for (node, answer) in silent.into_iter().zip(answers) {
             match answer {
-                Ok(listed) => Ok(listed),
-                Err(_) => ask(&node.client).await,
+                Ok(list) => lists.push(list),
+                Err(failure) => failures.push((node, failure)),
             }
-        });
-        answers = join_all(again).await;
+        }
+        if lists.len() >= client.quorum.needed() && decide(&lists) {
+            return Ok(lists);
+        }
+        silent = failures.iter().map(|(node, _)| *node).collect();
     }
-    let failures = answers.iter().enumerate();
-    let failures: Vec<_> = failures.filter_map(|(node, answer)| Some((node, answer.as_ref().err()?.clone()))).collect();
-    if answers.len() - failures.len() < client.quorum.needed() {
-        return Err(client.failed(Operation::Inspect, only, &failures));
-    }
-    Ok(answers.into_iter().flatten().collect())
+    Err(client.failed(Operation::Inspect, only, &failures))
 }
 
 /// Takes a lock away from its holder on every server.
@@ -118,9 +128,12 @@ pub(super) fn is_grant(holder: &Holder) -> bool {
     holder.since_unix_ms != Some(0)
 }
 
+fn grants<'a>(states: impl IntoIterator<Item = &'a LockState>) -> Vec<Holder> {
+    states.into_iter().flat_map(|state| state.holders.iter().cloned()).filter(is_grant).collect()
+}
+
 fn merged(name: LockName, states: &[LockState], needed: usize) -> Option<LockState> {
-    let holders: Vec<_> = states.iter().flat_map(|state| state.holders.iter().cloned()).filter(is_grant).collect();
-    let holders: Vec<_> = agreed(&holders, needed).into_iter().collect();
+    let holders: Vec<_> = agreed(&grants(states), needed).into_iter().collect();
     let waiters = waiters(states, needed.min(states.len()));
     Some(LockState { name, holders, waiters }).filter(LockState::is_in_use)
 }

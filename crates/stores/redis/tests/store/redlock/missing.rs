@@ -288,3 +288,18 @@ async fn a_lease_that_a_silent_server_may_have_is_broken_and_not_called_free() {
     let forced = store.force(held.name(), None).await.unwrap();
     assert!(matches!(forced, Forced::Broken(Some(_))), "{forced:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn l2_a_lease_that_a_silent_server_may_have_is_not_called_lost() {
+    let servers = servers(3);
+    let store = client(&servers).await;
+    let held = claim("x", LONG);
+    servers[0].kill();
+    assert!(is_granted(&once(&store, &held).await));
+    servers[0].launch();
+    servers[1].kill();
+    let other = client(&servers).await;
+    assert_eq!(other.inspect(Some(held.name())).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert!(other.inspect(Some(claim("free", LONG).name())).await.unwrap().is_empty());
+}

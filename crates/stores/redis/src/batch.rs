@@ -1,4 +1,9 @@
 //! Claims and releases of several tasks in one script, `scripts/batch.lua`.
+//!
+//! # Design
+//!
+//! **All tasks that are ready share one batch,** although client and server then take turns to wait. Rejected: two
+//! batches of half the size, and a pipeline of single commands. Neither was faster with eight tasks.
 
 use std::sync::{
     Arc,

@@ -60,11 +60,21 @@ impl AbandonedSessions {
     }
 
     /// Sends a release on each of them, and waits for no answer. `true` if a silent one may still apply it.
-    pub(crate) fn copy_release(&self, owner: Owner, statement: Statement, with: &[Parameter<'_>]) -> bool {
+    ///
+    /// If the release `was_refused`, only the silent ones get it. A read-only server can take writes again at any time,
+    /// and the caller must be able to rely on the refusal (O3).
+    pub(crate) fn copy_release(
+        &self,
+        owner: Owner,
+        statement: Statement,
+        with: &[Parameter<'_>],
+        was_refused: bool,
+    ) -> bool {
         let mut may_apply = false;
         for abandoned in self.0.lock().iter().filter_map(Weak::upgrade) {
             let Abandoned { session, is_silent, released } = &mut *abandoned.lock();
             if let Some(session) = session
+                && (*is_silent || !was_refused)
                 && released.insert(owner)
             {
                 // The first poll hands the statement to the session's task.

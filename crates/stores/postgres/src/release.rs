@@ -10,7 +10,7 @@
 use fencepost_core::{
     batcher::Batched,
     claim::{Holding, Mode, Release, Want},
-    error::{Error, Operation},
+    error::{Applied, Error, Operation},
     primary::Session as _,
 };
 
@@ -35,8 +35,9 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
     if client.in_session && answer.is_ok() {
         client.uncollected.remove(holding);
     }
+    let was_refused = answer.as_ref().is_err_and(|error| error.applied() == Applied::No);
     // Afterwards, so that the answer does not say "expired" because the copy was quicker.
-    let copy_may_apply = client.connection.abandoned.copy_release(holding.owner, statement, &with);
+    let copy_may_apply = client.connection.abandoned.copy_release(holding.owner, statement, &with, was_refused);
     answer.map_err(|error| error.after_unclear(copy_may_apply))
 }
 

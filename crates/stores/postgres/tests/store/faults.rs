@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use fencepost_core::{
-    claim::{Mode, Patience},
+    claim::{Mode, Patience, Release},
     error::{Applied, ErrorKind, Retry},
     store::Store,
 };
@@ -37,6 +37,29 @@ async fn c2_a_stopped_backend_costs_two_time_limits() {
     // What the stopped process had still to do are repeats of the same claim: they find it held by its own owner.
     tokio::time::sleep(ms(100)).await;
     assert_eq!(granted(&store, &wanted).await.fence, fence);
+}
+
+/// The client gives up a session that is read-only. If it sent a copy of the release there, the next try would report a loss.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn o3_a_release_that_a_read_only_server_has_refused_is_not_applied_later() {
+    let server = migrated(&[]).await;
+    let network = Network::before(server.address()).await.unwrap();
+    let store = open(&format!("postgres://postgres@{}/postgres?timeout=30s", network.address)).await.unwrap();
+    let holder = take(&store, "x", TTL * 10).await;
+    let session = server.value("postgres", STATEMENTS);
+    let set_read_only = |value: &str| {
+        server.sql("postgres", &format!("ALTER SYSTEM SET default_transaction_read_only = {value}"));
+        server.sql("postgres", "SELECT pg_reload_conf()");
+        server.wait_for(&format!("SELECT current_setting('default_transaction_read_only') = '{value}'"));
+    };
+    set_read_only("on");
+    network.set(Condition::SlowRequests(ms(1000)));
+    assert_eq!(store.release(&holder.holding).await.unwrap_err().applied(), Applied::No);
+    set_read_only("off");
+    network.set(Condition::Fair);
+    server.wait_for(&format!("SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = {session}"));
+    assert_eq!(store.release(&holder.holding).await.unwrap(), Release::Released);
 }
 
 /// Others have used up the server's table of locks, so that it cannot be found out whether a waiter is in reach. Nothing is

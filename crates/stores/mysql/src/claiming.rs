@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Claimed, Grant, Mode, Patience, Want},
-    clock::{self, Sent, wall_unix_ms},
+    clock::{Sent, wall_unix_ms},
     error::{Error, ErrorKind, Operation},
     fence::{
         Fence,
@@ -46,7 +46,7 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
     loop {
         client.waiters.bell_of(queued.owner(), queued.name()).notified().await;
         if let Some(pause) = joined.and_then(|joined| joined.pause(client.clock.now())) {
-            clock::sleep(&*client.clock, pause).await;
+            tokio::time::sleep(pause).await; // in real time, as the server's clock runs
         }
         // The waiter may have an offer, which it confirms (T1). Otherwise the claim finds its place or takes one.
         if let Claimed::Granted(grant) = claim_in_session(client, queued, Patience::Queue, Step::Confirm).await? {

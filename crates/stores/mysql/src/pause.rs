@@ -3,10 +3,10 @@
 //! # Design
 //!
 //! The statements of a turn never conflict, so they can change a row faster than anybody can read and replace it. That
-//! would starve a `break`, a waiter that leaves, and every claim of a32f471c. A failed replacement leaves no trace, so
+//! would starve a `break`, and every claim from a client of release a32f471c. A failed replacement leaves no trace, so
 //! the waiters cannot know when to make room. Instead, **they confirm no offer early in each second of the server's
-//! clock.** Rejected: many short pauses, which a client meets only by chance; joining by compare-and-set too, which
-//! costs four fifths of the throughput.
+//! clock.** Rejected: many short pauses, which a client meets only by chance; joining by compare-and-set too, with
+//! which a hot lock spends most of its time in conflicts.
 
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ pub(crate) struct Joined {
 }
 
 impl Joined {
-    pub(crate) fn of(seen: &Seen<Version>) -> Self {
-        Self { at: seen.sent.moment(), server_ms: seen.now.ms(), waiters: seen.record.waiters.len() as u32 }
+    pub(crate) fn of(seen: &Seen<Version>, at: Moment) -> Self {
+        Self { at, server_ms: seen.now.ms(), waiters: seen.record.waiters.len() as u32 }
     }
 
     /// How long the waiter delays its confirmation, if its turn comes now.
@@ -39,5 +39,23 @@ impl Joined {
         let is_hot = self.waiters > 1 && waited < FAST_TURN * self.waiters;
         let into_period = (self.server_ms + waited.as_millis() as u64) % PERIOD_MS;
         (is_hot && into_period < PAUSE_MS).then(|| Duration::from_millis(PAUSE_MS - into_period))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fencepost_core::clock::{Clock, ManualClock};
+
+    use super::*;
+
+    #[test]
+    fn only_a_fast_queue_pauses_and_only_early_in_a_second() {
+        let at = ManualClock::new().now();
+        let pause = |waiters, waited_ms| {
+            let joined = Joined { at, server_ms: 7_980, waiters };
+            joined.pause(at.after(Duration::from_millis(waited_ms))).map(|pause| pause.as_millis())
+        };
+        assert_eq!([19, 20, 79, 80].map(|waited_ms| pause(8, waited_ms)), [None, Some(60), Some(1), None]);
+        assert_eq!([pause(1, 20), pause(2, 50), pause(8, 1_020)], [None; 3]);
     }
 }

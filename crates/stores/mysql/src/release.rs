@@ -6,7 +6,15 @@ use fencepost_core::{
     record::records,
 };
 
-use crate::{client::Client, failure::Failure, templates};
+use self::Step::{Free, HandOver, Leave};
+use crate::{client::Client, templates};
+
+/// A statement that can end a claim by itself. The client tries the likeliest first.
+enum Step {
+    Free,
+    HandOver,
+    Leave,
+}
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let outcome = remove_from_row(client, holding).await;
@@ -16,19 +24,30 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
 
 async fn remove_from_row(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let name = holding.name();
+    let is_waiter = client.waiters.with(name, |lock| lock.is_ours(&holding.owner)) == Some(true);
     let is_wanted = client.waiters.remove(&holding.owner, name) || client.waiters.is_awaited(name);
     client.session_grants.lock().remove(&(holding.owner, name.clone()));
-    let failed = |failure: Failure| failure.error(Operation::Release, Some(name));
-    if holding.wants()[0].mode == Mode::Exclusive {
-        for has_queue in [is_wanted, !is_wanted] {
-            let template = if has_queue { templates::hand_over } else { templates::release };
-            // Not repeated: the next holder may have the lock by then, as if this one had lost it.
-            if client.change_once(template(&client.namespace, holding)).await.map_err(failed)?.is_some() {
-                if has_queue {
-                    client.waiters.note_hand_over(name);
-                }
-                return Ok(Release::Released);
+    let steps: &[Step] = match holding.wants()[0].mode {
+        Mode::Exclusive if is_waiter => &[Leave, HandOver, Free],
+        // A claim that was cancelled on its way may have joined the queue.
+        Mode::Exclusive if is_wanted => &[HandOver, Free, Leave],
+        Mode::Exclusive => &[Free, HandOver, Leave],
+        Mode::Shared if is_waiter => &[Leave],
+        _ => &[],
+    };
+    for step in steps {
+        let template = match step {
+            Free => templates::release,
+            HandOver => templates::hand_over,
+            Leave => templates::leave,
+        };
+        // Not repeated: the next holder may have the lock by then, as if this one had lost it.
+        let changed = client.change_once(template(&client.namespace, holding)).await;
+        if changed.map_err(|failure| failure.error(Operation::Release, Some(name)))?.is_some() {
+            if let HandOver = step {
+                client.waiters.note_hand_over(name);
             }
+            return Ok(Release::Released);
         }
     }
     records::release(client, holding).await

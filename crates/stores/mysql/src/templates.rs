@@ -1,4 +1,4 @@
-//! The statements that each turn needs: take or join, read, confirm, and release or hand over.
+//! The statements that each turn needs: take or join, read, confirm, and release, hand over or leave.
 //!
 //! # Design
 //!
@@ -89,6 +89,25 @@ pub(crate) fn join(namespace: &Namespace, claim: &Claim, hex_claimant: &str) -> 
         .hex(":mode", hex_json(&claim.holding.wants()[0].mode))
         .number(":ttl", claim.ttl.millis())
         .hex(":claimant", hex_claimant.to_owned())
+}
+
+/// Removes a waiter from the queue behind an exclusive holder, where that lets no other waiter in.
+pub(crate) fn leave(namespace: &Namespace, holding: &Holding) -> Template {
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        let found = format!("JSON_SEARCH({OTHERS}, 'one', CONVERT(:token USING utf8mb4), NULL, '$.waiters[*].owner')");
+        format!(
+            "UPDATE fencepost_locks SET version = {}, served = served + 1 + {RELEASE_SIGNAL}, \
+             others = IF(JSON_CONTAINS_PATH({OTHERS}, 'one', '$.waiters[1]'), \
+             JSON_REMOVE({OTHERS}, REPLACE(JSON_UNQUOTE({found}), '.owner', '')), NULL) \
+             WHERE {ROW} AND owner <> :owner AND expires_at > {NOW} DIV 1000 \
+             AND IF(JSON_VALID({OTHERS}), {found} IS NOT NULL AND {}, 0)",
+            receipt::applied("version + 1"),
+            has_known_format(),
+        )
+    });
+    for_owner(&TEXT, namespace, holding)
+        .bytes(":token", holding.owner.to_string())
+        .signal(Signal::Release(SignalLock::of(holding)))
 }
 
 /// Reads one row. The reply has the time also if there is no row.

@@ -93,7 +93,7 @@ impl Waiters {
     /// Adds a waiter that the store has queued. True if the task that looks for all waiters must be started.
     pub(crate) fn add(&self, owner: &Owner, name: &LockName, seen: &Seen<Version>) -> bool {
         let start = self.common.add(owner, name, seen);
-        self.with(name, |lock| lock.own.joined = Some(Joined::of(seen)));
+        self.with(name, |lock| lock.own.joined = Some(Joined::of(seen, self.clock.now())));
         self.count(name, seen);
         self.came.notify_one(); // again, now that the predecessor is known
         start

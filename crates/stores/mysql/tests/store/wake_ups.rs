@@ -131,7 +131,29 @@ async fn w3_a_waiter_joins_by_one_write_and_only_once() {
     assert_eq!(store.inspect(None).await.unwrap()[0].waiters.len(), 20);
 }
 
-/// Clients of a32f471c join a queue in this way, and all clients leave one.
+/// If waiters left more slowly than they joined, the queue would fill with claims that nobody awaits.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MariaDB and MySQL"]
+async fn c1_a_waiter_leaves_by_one_write() {
+    for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
+        let server = start(&[]);
+        let store = without_timers(&server).await;
+        take(&store, "x", TTL).await;
+        let waiters: Vec<_> =
+            (0..20).map(|number| claim_as("x", TTL, [Mode::Exclusive, Mode::Shared][number % 2])).collect();
+        for waiter in &waiters {
+            queued(&store, waiter).await;
+        }
+        let before = status(&server, "Com_update");
+        for waiter in waiters[7..].iter().chain(&waiters[..7]) {
+            release(&store, waiter).await;
+        }
+        assert_eq!(status(&server, "Com_update") - before, 20);
+        assert_eq!(server.sql("SELECT owner IS NOT NULL AND others IS NULL FROM fencepost_locks"), ["1"]);
+    }
+}
+
+/// Clients of a32f471c join a queue in this way, and all clients break a lock.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn w3_a_hot_lock_lets_a_compare_and_set_through() {

@@ -21,8 +21,8 @@ use crate::{
 /// The locks that a quorum agrees on. It fails for a single lock if only the silent servers know whether it is held,
 /// since callers take a missing holder for a lost lease (L2).
 pub(super) async fn inspect(client: &QuorumClient, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
-    let decide = |lists: &[Vec<LockState>]| only.is_none() || !is_in_doubt(client, lists);
-    Ok(merge(client, ask_quorum(client, only, |server| listing::inspect(server, only), decide).await?))
+    let is_conclusive = |lists: &[Vec<LockState>]| only.is_none() || !is_in_doubt(client, lists);
+    Ok(merge(client, ask_quorum(client, only, |server| listing::inspect(server, only), is_conclusive).await?))
 }
 
 /// Whether a grant has a quorum only if the servers that are missing from `lists` have it too.
@@ -33,7 +33,7 @@ fn is_in_doubt(client: &QuorumClient, lists: &[Vec<LockState>]) -> bool {
     agreed(&grants, needed).is_none() && agreed(&grants, needed.saturating_sub(silent).max(1)).is_some()
 }
 
-/// One page of them. It ends where the first of the servers' pages does.
+/// One page of the locks that a quorum agrees on. It ends where the first of the servers' pages does.
 pub(super) async fn list(client: &QuorumClient, request: &PageRequest) -> Result<Page, Error> {
     let pages = ask_quorum(client, None, |server| listing::list(server, request), |_| true).await?;
     let end = pages.iter().filter_map(|page| page.next.clone()).min();
@@ -49,29 +49,34 @@ fn merge(client: &QuorumClient, lists: impl IntoIterator<Item = Vec<LockState>>)
 }
 
 /// The list of each server that answers. A long list can take a busy server longer than the limit for an answer, so the
-/// client asks again until a quorum has answered, and those answers `decide` the question.
+/// client asks again until a quorum has answered, and those answers are conclusive.
 async fn ask_quorum<'a, T, F: Future<Output = Result<T, Failure>>>(
     client: &'a QuorumClient,
     only: Option<&LockName>,
     ask: impl Fn(&'a Client) -> F,
-    decide: impl Fn(&[T]) -> bool,
+    is_conclusive: impl Fn(&[T]) -> bool,
 ) -> Result<Vec<T>, Error> {
     let mut lists = Vec::new();
     let mut failures = Vec::new();
-    let mut silent: Vec<_> = (0..client.nodes.len()).collect();
+    let mut asked: Vec<_> = (0..client.nodes.len()).collect();
     for _ in 0..TRIES {
-        let answers = join_all(silent.iter().map(|node| ask(&client.nodes[*node].client))).await;
+        let answers = join_all(asked.iter().map(|node| ask(&client.nodes[*node].client))).await;
         failures.clear();
-        for (node, answer) in silent.into_iter().zip(answers) {
+        for (node, answer) in asked.into_iter().zip(answers) {
             match answer {
                 Ok(list) => lists.push(list),
                 Err(failure) => failures.push((node, failure)),
             }
         }
-        if lists.len() >= client.quorum.needed() && decide(&lists) {
+        if lists.len() < client.quorum.needed() {
+            asked = failures.iter().map(|(node, _)| *node).collect();
+        } else if is_conclusive(&lists) {
             return Ok(lists);
+        } else {
+            // A claim or a release may have been half way.
+            lists.clear();
+            asked = (0..client.nodes.len()).collect();
         }
-        silent = failures.iter().map(|(node, _)| *node).collect();
     }
     Err(client.failed(Operation::Inspect, only, &failures))
 }

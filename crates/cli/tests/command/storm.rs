@@ -63,13 +63,14 @@ fn clients_that_share_no_store_are_found_drawn_and_need_no_fault() {
 
 #[test]
 fn wrong_options_are_refused_before_the_first_storm() {
-    let cases: [(&str, &[&str], &str); 7] = [
+    let cases: [(&str, &[&str], &str); 8] = [
         ("file,postgress", &[], "postgres-session"),
         ("redis://:secret@127.0.0.1", &[], "servers of its own"),
         ("file", &["--seconds=0"], "--seconds"),
         ("file", &["--seed=1", "--faults=9999"], "no fault 9999"),
         ("file", &["--python=false"], "needs the package"),
         ("file", &["--other-version=/no/such/program"], "/no/such/program"),
+        ("file", &["--other-version=true"], "another program"),
         ("file", &["--out=/dev/null/x"], "--out"),
     ];
     for (setup, options, expected) in cases {

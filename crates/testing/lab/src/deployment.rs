@@ -70,6 +70,8 @@ pub(crate) enum ServerFault {
     FreezeLeader,
     /// Cuts the leader off from the other servers, but not from clients. Waits until another server leads.
     CutOffLeader,
+    /// The same for a follower, by relays.
+    CutOffFollower,
     /// Makes each sync of the leader's disk take seconds.
     SlowDisk,
     /// Fills the server's memory or disk.
@@ -78,7 +80,7 @@ pub(crate) enum ServerFault {
     Clear,
     /// Kills the leader, and waits until another server leads.
     CrashMaster,
-    /// Brings back the leader that was killed, stopped or cut off by relays.
+    /// Brings back the server that was killed, stopped or cut off by relays.
     Rejoin,
     /// Makes the server refuse writes.
     ReadOnly,
@@ -110,6 +112,7 @@ impl ServerFault {
             ServerFault::CancelWaits => "the wait for the standby cancelled",
             ServerFault::FreezeLeader => "leader frozen (SIGSTOP), another leads",
             ServerFault::CutOffLeader => "leader cut off, another leads",
+            ServerFault::CutOffFollower => "follower cut off",
             ServerFault::SlowDisk => "leader's disk slow (fdatasync + 2.5 s)",
             ServerFault::Fill | ServerFault::Clear => "full",
             ServerFault::CrashMaster => "leader killed, another leads",

@@ -15,7 +15,7 @@ use crate::{
     recorder::{self, Recorder},
     scenario::{Expected, Reached, Scenario, Stop},
     scenarios::ALL,
-    stage::{Stage, panicked},
+    stage::{IDLE_LIMIT, Stage, panicked},
     verdict::Verdict,
     versions,
 };
@@ -32,7 +32,7 @@ pub use crate::{
 /// The time limit of a scenario.
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The least idle limit where OK is expected. The first grant of a new server, or a reconnection, can take a second.
+/// The default idle limit where OK is expected. The first grant of a new server, or a reconnection, can take a second.
 /// A scenario which shows that nobody waits for an expiry needs a much longer TTL.
 const OK_IDLE_LIMIT: Duration = Duration::from_secs(3);
 
@@ -234,7 +234,8 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
     let expected = scenario.expects_on(subject).map(|expected| expected.verdict);
     let idle_limit = match expected {
         // The wait that OK includes is longer on a store whose leases end late.
-        Ok(Verdict::Ok) => scenario.idle_limit().max(OK_IDLE_LIMIT) + subject.store.expiry_lag(),
+        Ok(Verdict::Ok) if scenario.idle_limit() == IDLE_LIMIT => OK_IDLE_LIMIT + subject.store.expiry_lag(),
+        Ok(Verdict::Ok) => scenario.idle_limit() + subject.store.expiry_lag(),
         _ => scenario.idle_limit(),
     };
     let (verdict, why) = judge(reached, &findings, subject, idle_limit);

@@ -39,7 +39,7 @@ pub trait Scenario: Sync {
         self.expects(released::Subject::of(subject).ok_or(NotPlayed::Because("the scenario does not know this store"))?)
     }
 
-    /// If no client can get the lock for this time, the verdict is BLOCKED. Where OK is expected, it is at least 3 s.
+    /// If no client can get the lock for this time, the verdict is BLOCKED. Where OK is expected, the default counts as 3 s.
     fn idle_limit(&self) -> Duration {
         IDLE_LIMIT
     }

@@ -111,7 +111,10 @@ impl Storm {
             front_ends.push(FrontEnd::Python(python.clone()));
         }
         if let Some(other) = &self.other_version {
-            try_out(other, &["serve", "--help"], "--other-version needs a fencepost that has `serve`")?;
+            let needs = "--other-version needs a fencepost that has `serve`";
+            if !try_out(other, &["serve", "--help"], needs)?.contains("--listen") {
+                return Err(Ending::usage(format!("{needs}; {} is another program", other.display())));
+            }
             front_ends.extend([FrontEnd::Command(other.clone()), FrontEnd::Service(other.clone())]);
         }
         Ok(front_ends)
@@ -206,9 +209,10 @@ fn setup(name: &str) -> Result<&'static Setup, Ending> {
     })
 }
 
-fn try_out(program: &Path, arguments: &[&str], needs: &str) -> Result<(), Ending> {
+/// Returns what the program prints.
+fn try_out(program: &Path, arguments: &[&str], needs: &str) -> Result<String, Ending> {
     let why = match Command::new(program).args(arguments).output() {
-        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) if output.status.success() => return Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or("it failed").to_owned(),
         Err(error) => error.to_string(),
     };
@@ -241,6 +245,9 @@ fn described(summary: &Summary<'_>) -> String {
         format!("{verdict} {setup}: grants {grants} ({exempt} exempt), faults {faults}, violations {count}\n");
     for violation in violations.iter().take(LISTED) {
         let _ = writeln!(text, "  {}", display::harmless(&violation.message));
+    }
+    if count > LISTED {
+        let _ = writeln!(text, "  and {} more, which --json lists", count - LISTED);
     }
     if let Some(directory) = directory {
         let _ = writeln!(text, "  history.jsonl and timeline.html are in {directory}");

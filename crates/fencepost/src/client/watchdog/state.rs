@@ -31,7 +31,7 @@ pub(crate) struct LeaseState {
 struct Health {
     loss: Option<LossReason>,
     /// Wakes those who await the loss. The first of them allocates it, which keeps other leases small.
-    watchers: Option<Arc<Notify>>,
+    notifier: Option<Arc<Notify>>,
     /// Why the last renewal failed, unless one has succeeded since.
     renewal_failure: Option<Error>,
 }
@@ -70,9 +70,9 @@ impl LeaseState {
 
     /// Completes when the lease is lost. Cancel safe.
     pub(crate) async fn lost(&self) -> LossReason {
-        let watchers = self.health.lock().watchers.get_or_insert_default().clone();
+        let notifier = self.health.lock().notifier.get_or_insert_default().clone();
         loop {
-            let reported = watchers.notified(); // before the check, so that no report falls in between
+            let reported = notifier.notified(); // before the check, so that no report falls in between
             match self.loss() {
                 Some(reason) => return reason,
                 None => reported.await,
@@ -100,9 +100,11 @@ impl LeaseState {
     pub(crate) fn report_loss(&self, reason: LossReason) {
         let mut health = self.health.lock();
         health.loss.get_or_insert(reason); // only the first reason counts
-        let watchers = health.watchers.take();
+        let notifier = health.notifier.take();
         drop(health); // a waker may check the lease
-        watchers.inspect(|watchers| watchers.notify_waiters());
+        if let Some(notifier) = notifier {
+            notifier.notify_waiters();
+        }
     }
 }
 

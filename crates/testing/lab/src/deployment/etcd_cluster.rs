@@ -108,6 +108,10 @@ impl Deployment for Members {
             ServerFault::CrashMaster => self.cluster.kill(leader),
             ServerFault::FreezeLeader => self.cluster.pause(leader),
             ServerFault::CutOffLeader => return self.cut_off(leader),
+            ServerFault::CutOffFollower => {
+                self.cluster.cut_off((leader + 1) % self.cluster.size());
+                return Ok(());
+            }
             ServerFault::RestartEmpty => {
                 let other = (leader + 1) % self.cluster.size();
                 self.cluster.kill(other);

@@ -20,7 +20,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        is_built_in()?;
+        require_feature()?;
         if !MysqlServer::program().is_file() {
             return Err(Stop::Missing("MariaDB is not installed: install the package mariadb-server".into()));
         }
@@ -35,7 +35,7 @@ impl Server {
     }
 }
 
-pub(super) fn is_built_in() -> Result<(), Stop> {
+pub(super) fn require_feature() -> Result<(), Stop> {
     let missing = || Stop::Missing("this build has no MySQL store: add the Cargo feature `mysql`".to_owned());
     Topology::Mysql.is_built_in().then_some(()).ok_or_else(missing)
 }

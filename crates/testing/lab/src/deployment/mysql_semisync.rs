@@ -16,7 +16,7 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn start() -> Result<Arc<dyn Deployment>, Stop> {
-        mysql::is_built_in()?;
+        mysql::require_feature()?;
         needs("mariadb", "mariadb-client")?;
         if !std::env::var_os("ORACLE_MYSQLD").is_some_and(|program| std::path::Path::new(&program).is_file()) {
             return Err(Stop::Missing("MySQL is missing: set ORACLE_MYSQLD to the path of its mysqld".into()));

@@ -105,6 +105,10 @@ impl Deployment for Servers {
             ServerFault::CrashMaster => self.ensemble.servers()[leader].kill(),
             ServerFault::FreezeLeader => self.ensemble.servers()[leader].freeze(),
             ServerFault::CutOffLeader => return self.cut_off(leader),
+            ServerFault::CutOffFollower => {
+                self.ensemble.cut_off((leader + 1) % self.ensemble.servers().len());
+                return Ok(());
+            }
             ServerFault::RestartEmpty => {
                 let other = &self.ensemble.servers()[(leader + 1) % self.ensemble.servers().len()];
                 other.kill();

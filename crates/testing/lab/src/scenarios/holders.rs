@@ -17,7 +17,8 @@ pub(super) const HOLDER_KILLED: Script = Script {
     play: |stage| {
         Box::pin(async move {
             let (mut a, mut b) = (stage.client("a").await?, stage.client("b").await?);
-            a.acquire(TTL).await?;
+            // Where the lock must end with its holder, a wait for the TTL must be far beyond the idle limit.
+            a.acquire(if stage.on.expires() { TTL } else { TTL * 8 }).await?;
             let (new, waits) = b.begin_to_acquire(TTL, None).await?;
             a.kill().await?;
             gets_it_in_the_end(&mut b, &new, waits).await

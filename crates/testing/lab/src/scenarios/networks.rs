@@ -186,7 +186,8 @@ pub(super) const LOST_RENEWAL_REPLIES: Script = Script {
         "A learns of the loss at its deadline",
     ],
     source: "Gray and Cheriton, Leases (1989)",
-    setup: Setup::USUAL,
+    // Shorter than the wait for an expiry.
+    setup: Setup { idle_limit: std::time::Duration::from_millis(800), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (File | PostgresSession, _) => subject.not_here("its locks are not renewed"),
         (Described(_), _) => {

@@ -114,7 +114,7 @@ impl Site<'_> {
         }
         let ends_connections = matches!(
             fault,
-            Fault::Server(..) | Fault::Client(ClientFault::Reset | ClientFault::Network(_) | ClientFault::Reorder(_))
+            Fault::Server(..) | Fault::Client(ClientFault::Reset | ClientFault::Network(_) | ClientFault::Reorder)
         );
         if ends_connections && self.storm.setup.has_sessions() {
             // The relays close their connections a little later.
@@ -149,11 +149,12 @@ impl Site<'_> {
                     networks.into_iter().for_each(Network::break_connections);
                 }
             }
-            ClientFault::Reorder(delay) => {
-                networks.iter().for_each(|network| network.set(Condition::SlowRequests(GATHERING + delay)));
+            ClientFault::Reorder => {
+                networks.iter().for_each(|network| network.set(Condition::SlowRequests(GATHERING + lasts)));
                 sleep(GATHERING).await;
                 networks.iter().for_each(|network| network.set(Condition::Fair));
                 networks.into_iter().for_each(Network::hang_up);
+                sleep(GATHERING + lasts).await;
             }
             ClientFault::Clock(seconds) => {
                 let set = |seconds| host.clock.iter().try_for_each(|clock| clock.stand_apart(seconds));

@@ -40,7 +40,7 @@ impl Storm {
     /// # Cancel safety
     /// Dropping the future ends the servers and the clients.
     pub async fn play(&self, faults: &[Planned], progress: impl FnMut(usize)) -> Result<Outcome, Stop> {
-        let directory = tempfile::tempdir()?;
+        let directory = tempfile::TempDir::with_prefix("storm-")?;
         let site = Site::start(self).await?;
         let mut hosts = site.start_clients(directory.path()).await?;
         let course = async {

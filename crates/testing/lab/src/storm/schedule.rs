@@ -16,7 +16,7 @@ pub(super) const STORE: &str = "store";
 const LONGEST_ENDING: Duration = Duration::from_secs(30);
 
 /// A server needs time to come back, and clients need time to work with it.
-const REST_OF_THE_STORE: Duration = TTL.saturating_mul(2);
+const RECOVERY_TIME: Duration = TTL.saturating_mul(2);
 
 /// A fault with its time. Each target has one fault at a time; those of different targets overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Planned {
     pub(super) lasts: Duration,
     /// The clients begin a burst before each fault. It strikes after so many replies, while requests are in flight.
     pub(super) replies: u32,
-    /// A fault of the network affects the way to each server whose bit is set, or to all if there is no such server.
+    /// A bit mask of the servers that a network fault affects. If it selects none, the fault affects all.
     pub(super) servers: u8,
 }
 
@@ -48,8 +48,8 @@ pub(super) enum ClientFault {
     /// Breaks the open connections.
     Reset,
     Network(Condition),
-    /// Delays requests by this time and closes their connections, so that the client's next requests overtake them.
-    Reorder(Duration),
+    /// Delays requests and closes their connections, so that the client's next requests overtake them.
+    Reorder,
     /// Sets the wall clock wrong by so many seconds.
     Clock(i64),
 }
@@ -61,7 +61,7 @@ pub(super) fn draw(setup: &Setup, clients: &[String], seed: u64, length: Duratio
     let mut last = setup.stores.first().and_then(|store| setup::last(*store));
     let ending = length - (length / 5).min(LONGEST_ENDING);
     let mut after = Duration::from_millis(300);
-    while after < length {
+    while after < length || last.is_some() {
         let late = last.take_if(|_| after > ending);
         let (target, fault) = match late {
             Some(fault) => (STORE, Fault::Server(0, fault)),
@@ -78,7 +78,7 @@ pub(super) fn draw(setup: &Setup, clients: &[String], seed: u64, length: Duratio
         };
         let lasts = if fault.lasts() { span(&mut rng) } else { Duration::ZERO };
         if late.is_some() || busy_until.get(target).is_none_or(|until| *until < after) {
-            let rest = if target == STORE { REST_OF_THE_STORE } else { Duration::ZERO };
+            let rest = if target == STORE { RECOVERY_TIME } else { Duration::ZERO };
             busy_until.insert(target, after + lasts + rest);
             let number = faults.len() + 1;
             let replies = rng.u32(1..6);
@@ -116,14 +116,14 @@ fn of_a_client(setup: &Setup, may_kill: bool, rng: &mut Rng) -> ClientFault {
         12 => ClientFault::Network(Condition::LostReplies),
         13 => ClientFault::Network(Condition::Silence),
         14 => ClientFault::Network(Condition::Cut),
-        _ => ClientFault::Reorder(span(rng)),
+        _ => ClientFault::Reorder,
     }
 }
 
 impl Fault {
     fn lasts(self) -> bool {
         match self {
-            Fault::Client(fault) => !matches!(fault, ClientFault::Kill | ClientFault::Reset | ClientFault::Reorder(_)),
+            Fault::Client(fault) => !matches!(fault, ClientFault::Kill | ClientFault::Reset),
             Fault::Server(_, fault) => setup::remedy(fault).is_some(),
             Fault::Break(_) => false,
         }
@@ -138,7 +138,7 @@ impl fmt::Display for Fault {
             Fault::Client(ClientFault::Kill) => f.write_str("killed and restarted"),
             Fault::Client(ClientFault::Pause) => f.write_str("paused"),
             Fault::Client(ClientFault::Reset) => f.write_str("connections reset"),
-            Fault::Client(ClientFault::Reorder(delay)) => write!(f, "requests {delay:?} late, and overtaken"),
+            Fault::Client(ClientFault::Reorder) => f.write_str("requests overtaken"),
             Fault::Client(ClientFault::Clock(seconds)) => write!(f, "wall clock {seconds:+} s"),
             Fault::Client(ClientFault::Network(condition)) => match condition {
                 Condition::SlowRequests(delay) => write!(f, "requests {delay:?} late"),

@@ -111,7 +111,7 @@ pub(super) fn repeatable(store: Topology) -> &'static [ServerFault] {
         Redis => &[Freeze, Restart, Fill],
         Described(_) | Etcd | ZooKeeper | Cluster => &[Freeze, Restart],
         Redlock => &[Freeze, Restart, CrashMaster],
-        EtcdCluster | ZooKeeperEnsemble => &[CrashMaster, FreezeLeader, CutOffLeader],
+        EtcdCluster | ZooKeeperEnsemble => &[CrashMaster, FreezeLeader, CutOffLeader, CutOffFollower],
         PgBouncer | PostgresStandby | PostgresSynchronous | MysqlSemisync => &[Freeze],
         Sentinel => &[Restart],
         File => &[],
@@ -140,7 +140,7 @@ pub(super) fn remedy(fault: ServerFault) -> Option<ServerFault> {
         Freeze => Some(Thaw),
         Fill => Some(Clear),
         ReadOnly => Some(Writable),
-        CrashMaster | FreezeLeader | CutOffLeader => Some(Rejoin),
+        CrashMaster | FreezeLeader | CutOffLeader | CutOffFollower => Some(Rejoin),
         _ => None,
     }
 }

@@ -21,7 +21,7 @@ use crate::fault::signal;
 /// The job prints its grant. Then it answers each line, which proves that it ran when the line was sent.
 const JOB: &str = r#"trap '' TERM; echo "$FENCEPOST_FENCE/$FENCEPOST_SLOTS"; while read -r _; do echo; done"#;
 
-/// They take longer than any request to a store.
+/// How often the client sends TERM. The 30 s in all outlast any request to a store.
 const MOST_TERMS: u32 = 60;
 
 pub(super) struct Run<'a> {

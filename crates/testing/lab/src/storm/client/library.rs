@@ -1,6 +1,6 @@
 //! The library as a client of a storm.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use fencepost::{
     Acquired, Efficiency, Error, LockName, Locks,
@@ -9,6 +9,7 @@ use fencepost::{
 use fencepost_core::{limits::Ttl, owner::Owner};
 use fencepost_workload::{Fact, LOCKS, SEMAPHORE, TTL, Task, Wanted, Workload};
 use futures_util::future::{join_all, try_join_all};
+use tokio::time::timeout;
 
 use super::Client;
 
@@ -43,8 +44,14 @@ impl Client for Library<'_> {
 
     async fn check_progress(&self, task: &mut Task) {
         let rivals = [self.locks.clone(), open(self.url, task).await, open(self.url, task).await];
-        let (outlasted, raced) = tokio::join!(outlast(&self.locks, &rivals[1], task), race(&rivals, task));
-        self.workload(task).note(outlasted.and(raced));
+        // A connection may still be broken from the last fault. Only the checks themselves report a violation.
+        loop {
+            let outcomes = tokio::join!(outlast(&self.locks, &rivals[1], task), race(&rivals, task));
+            if <[_; 2]>::from(outcomes).map(|outcome| self.workload(task).note(outcome)) == [Some(()); 2] {
+                break;
+            }
+            task.rest(5).await;
+        }
         join_all(rivals[1..].iter().map(Locks::close)).await;
     }
 
@@ -87,20 +94,25 @@ async fn outlast(waiter: &Locks<Efficiency>, holder: &Locks<Efficiency>, task: &
     if !waiter.capabilities().expires {
         return Ok(());
     }
-    let lock = format!("abandoned-{}", task.name);
+    let lock = format!("abandoned-{}-{}", task.name, task.now());
     let holding = Holding::exclusive(LockName::new(&lock)?, Owner::random()?);
     let claim = Arc::new(Claim { holding, ttl: Ttl::new(TTL)?, claimant: Arc::default() });
     holder.store().claim(&claim, Patience::Once).await?;
-    task.report(Fact::Failed { why: format!("lock {lock} has not passed from its expired holder to its waiter") });
-    waiter.lock(&lock).ttl(TTL).acquire().await.map(drop)
+    let mut acquire = pin!(waiter.lock(&lock).ttl(TTL).acquire());
+    loop {
+        match timeout(TTL * 5, &mut acquire).await {
+            Ok(attempt) => return attempt.map(drop),
+            Err(_) => task.report(Fact::Failed { why: format!("lock {lock} has expired, but its waiter still waits") }),
+        }
+    }
 }
 
 /// If several clients try a free lock at once, one of them gets it. Redlock repeats a split vote only a few times, so
 /// a single race without a winner can be bad luck.
 async fn race(rivals: &[Locks<Efficiency>], task: &Task) -> Result<(), Error> {
     let mut without_winner = 0;
-    for number in 0..RACES {
-        let lock = format!("race-{}-{number}", task.name);
+    for _ in 0..RACES {
+        let lock = format!("race-{}-{}", task.name, task.now());
         let tries = rivals.iter().map(|rival| rival.lock(&lock).ttl(TTL).wait(Duration::ZERO).acquire());
         let attempts = try_join_all(tries).await?;
         without_winner += usize::from(!attempts.iter().any(|attempt| matches!(attempt, Acquired(_))));

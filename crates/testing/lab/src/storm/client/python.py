@@ -93,7 +93,7 @@ class Task:
             if begun.is_set():
                 return
             await asyncio.sleep(0.3)
-        raise AssertionError("a cancelled call has used up its period without any work")
+        self.report("malfunction", why="a cancelled call has used up its period without any work")
 
     def take(self, locks: fencepost.Locks, lock: str, holding: str, wait: float) -> bool:
         sides = locks.read_write(lock)

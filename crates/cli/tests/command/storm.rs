@@ -42,7 +42,7 @@ storms! {
     mysql_survives: "mysql",
     a_mysql_failover_survives: "mysql-semisync",
     etcd_survives: "etcd-cluster",
-    zookeeper_survives: "zookeeper-ensemble",
+    zookeeper_survives: "zookeeper",
     redis_survives: "redis/fenced",
     redlock_survives: "redlock",
     a_move_survives: "move-2-3",

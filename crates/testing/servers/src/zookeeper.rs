@@ -192,6 +192,11 @@ impl ZooKeeperServer {
         Admin::connect(self.address).expect("ZooKeeper gives a session")
     }
 
+    /// Whether it opens a session, for which its ensemble must commit a write.
+    pub fn commits(&self) -> bool {
+        Admin::connect(self.address).is_ok()
+    }
+
     fn spawn(&self) {
         let mut classes = String::new();
         for class in CLASSES {

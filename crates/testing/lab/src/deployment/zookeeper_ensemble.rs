@@ -51,8 +51,14 @@ impl Servers {
             self.ensemble.reunite(number);
             if server.pid().is_some() { server.thaw() } else { server.launch() }
         }
-        let serves = Handle::current().block_on(self.ensemble.serves_within(Duration::from_secs(60)));
-        serves.then_some(()).ok_or_else(|| Stop::NotInstalled("the servers do not find each other again".into()))
+        let serves = || Handle::current().block_on(self.ensemble.serves_within(Duration::from_secs(60)));
+        // After quick elections, all servers can report their roles although none answers a client.
+        if serves() && !self.ensemble.servers().iter().any(ZooKeeperServer::commits) {
+            let leader = &self.ensemble.servers()[self.leader()];
+            leader.kill();
+            leader.launch();
+        }
+        serves().then_some(()).ok_or_else(|| Stop::NotInstalled("the servers do not find each other again".into()))
     }
 
     fn leader(&self) -> usize {

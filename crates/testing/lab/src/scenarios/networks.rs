@@ -52,8 +52,9 @@ pub(super) const LATE_REPLY: Script = Script {
         "B asks for it when A has its reply",
     ],
     source: "node-redlock issue 296",
-    // Nobody has the lock while A waits for its replies. On etcd there can be four, since A also needs a session.
-    setup: Setup { idle_limit: LATE.saturating_mul(5), ..Setup::USUAL },
+    // Nobody has the lock while A waits for its replies. On etcd, A also needs a session, and starts over if that
+    // expires between two replies.
+    setup: Setup { idle_limit: LATE.saturating_mul(30), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (File, _) => subject.not_here("there is no network between a directory and its clients"),
         (PostgresSession, _) => {
@@ -187,7 +188,7 @@ pub(super) const LOST_RENEWAL_REPLIES: Script = Script {
     ],
     source: "Gray and Cheriton, Leases (1989)",
     // Shorter than the wait for an expiry.
-    setup: Setup { idle_limit: std::time::Duration::from_millis(800), ..Setup::USUAL },
+    setup: Setup { idle_limit: Duration::from_millis(800), ..Setup::USUAL },
     expects: |subject| match (subject.store, subject.client) {
         (File | PostgresSession, _) => subject.not_here("its locks are not renewed"),
         (Described(_), _) => {

@@ -73,6 +73,7 @@ fn a_flag_wins_over_the_variable_and_that_over_the_file() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn an_entry_of_the_user_replaces_only_that_entry_of_the_host() {
     let user = User::with_file("[stores]\ntest = 'file:~/mine'");
     let etc = user.0.directory.path().join("etc/fencepost");

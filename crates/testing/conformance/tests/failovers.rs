@@ -10,11 +10,19 @@ use std::{
 };
 
 use fencepost::{Acquired, Correctness, Locks, registry::open_store};
-use fencepost_conformance::{holder::Holder, prove, resource::Ledger, site::Site, sites};
-use fencepost_core::clock::{BootClock, sleep};
+use fencepost_conformance::{
+    Proof,
+    crowd::Crowd,
+    holder::Holder,
+    prove,
+    resource::Ledger,
+    site::Site,
+    sites::{self, RedlockSite, ZooKeeperTrio},
+};
+use fencepost_core::clock::{BootClock, Clock, sleep};
 use fencepost_servers::{RedisServer, SentinelSet};
 use futures_util::future::join_all;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::JoinSet};
 
 const TTL: Duration = Duration::from_secs(12);
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -245,5 +253,84 @@ fn redlock_the_loss_of_a_minority_is_not_noticed() {
         site.servers[0].forget();
         site.servers[0].launch();
         site.servers[1].kill();
+    });
+}
+
+/// Eight processes take, hold and give back without a pause during `faults`. No lock has two holders, and nobody starves.
+async fn a_crowd_is_served(site: &dyn Site, names: u64, millis: u64, faults: impl Future<Output = ()>) {
+    let arena = tempfile::tempdir().expect("a directory");
+    let crowd = Crowd { tasks: 4, names, millis, turns: u64::MAX, arena: arena.path().to_owned() };
+    let mut processes = JoinSet::new();
+    for _ in 0..8 {
+        let (mut process, crowd) = (Holder::start(site).await, crowd.clone());
+        processes.spawn(async move { process.crowd(crowd).await });
+    }
+    faults.await;
+    for errors in processes.join_all().await {
+        assert!(errors.is_empty(), "{errors:?}");
+    }
+}
+
+async fn nothing_is_left(site: &dyn Site) {
+    let left = site.leftovers().await;
+    assert!(left.is_empty(), "{left:?}");
+}
+
+async fn pause() {
+    sleep(&BootClock, Duration::from_secs(2)).await;
+}
+
+/// A leader is killed, another freezes, a follower is cut off from the others, and members come back.
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn zookeeper_a_crowd_is_served_through_faults() {
+    prove(sites::zookeeper_trio(), &|site: &ZooKeeperTrio| -> Proof<'_> {
+        Box::pin(async {
+            let (ensemble, servers) = (&site.ensemble, site.ensemble.servers());
+            let faults = async {
+                pause().await;
+                let leader = ensemble.leader().await;
+                servers[leader].kill();
+                pause().await;
+                tokio::task::block_in_place(|| servers[leader].launch());
+                pause().await;
+                let leader = ensemble.leader().await;
+                servers[leader].freeze();
+                pause().await;
+                servers[leader].thaw();
+                pause().await;
+                let follower = ensemble.follower().await;
+                ensemble.cut_off(follower);
+                pause().await;
+                ensemble.reunite(follower);
+            };
+            a_crowd_is_served(site, 4, 14_000, faults).await;
+            nothing_is_left(site).await;
+            Ok(())
+        })
+    });
+}
+
+/// One server is killed and comes back empty, again and again; another stands still for moments.
+#[test]
+#[ignore = "needs Redis"]
+fn redlock_a_crowd_is_served_while_a_minority_comes_and_goes() {
+    prove(sites::redlock(), &|site: &RedlockSite| -> Proof<'_> {
+        Box::pin(async {
+            let faults = async {
+                let until = BootClock.now().after(ms(8_000));
+                while BootClock.now() < until {
+                    site.servers[3].kill();
+                    site.servers[3].forget();
+                    site.servers[4].freeze();
+                    sleep(&BootClock, ms(300)).await;
+                    site.servers[3].launch();
+                    site.servers[4].thaw();
+                    sleep(&BootClock, ms(300)).await;
+                }
+            };
+            a_crowd_is_served(site, 3, 8_000, faults).await;
+            Ok(())
+        })
     });
 }

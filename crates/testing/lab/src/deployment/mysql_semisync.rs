@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use fencepost_servers::MysqlServer;
-use rustix::process::Signal;
 
 use super::{Deployment, ServerFault, mysql, needs, not_possible};
-use crate::{fault::signal, scenario::Stop};
+use crate::scenario::Stop;
 
 #[derive(Debug)]
 pub(super) struct Pair {
@@ -46,8 +45,8 @@ impl Deployment for Pair {
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {
         match fault {
             // All commits wait meanwhile.
-            ServerFault::Freeze => signal(self.replica.pid(), Signal::STOP)?,
-            ServerFault::Thaw => signal(self.replica.pid(), Signal::CONT)?,
+            ServerFault::Freeze => self.replica.freeze(),
+            ServerFault::Thaw => self.replica.thaw(),
             ServerFault::CrashMaster => self.crash(),
             ServerFault::Rejoin => self.primary.launch(),
             other => return Err(not_possible(other, "MySQL with a replica")),

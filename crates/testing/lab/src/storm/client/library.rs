@@ -46,8 +46,9 @@ impl Client for Library<'_> {
         let rivals = [self.locks.clone(), open(self.url, task).await, open(self.url, task).await];
         // A connection may still be broken from the last fault. Only the checks themselves report a violation.
         loop {
-            let outcomes = tokio::join!(outlast(&self.locks, &rivals[1], task), race(&rivals, task));
-            if <[_; 2]>::from(outcomes).map(|outcome| self.workload(task).note(outcome)) == [Some(()); 2] {
+            let (outlasted, raced) = tokio::join!(outlast(&self.locks, &rivals[1], task), race(&rivals, task));
+            let workload = self.workload(task);
+            if let (Some(()), Some(())) = (workload.note(outlasted), workload.note(raced)) {
                 break;
             }
             task.rest(5).await;

@@ -20,7 +20,12 @@ use std::{
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{name::LockName, task, unanswered::OpenRequest};
+use crate::{
+    claim_path::{ClaimPath, PathChoice},
+    name::LockName,
+    task,
+    unanswered::OpenRequest,
+};
 
 /// The most requests in one batch. The server works on one batch while the client reads the answers to another. It is
 /// well below etcd's limit of 128 operations in a transaction.
@@ -65,6 +70,7 @@ type Outcome<C> = Result<Batched<<C as SendBatch>::Answer>, <C as SendBatch>::Fa
 pub struct Batcher<C: SendBatch> {
     entries: mpsc::UnboundedSender<Entry<C>>,
     in_flight: AtomicUsize,
+    choice: PathChoice,
 }
 
 /// A request that is in flight, until this is dropped. Keep it while the task sends the request by itself.
@@ -81,10 +87,11 @@ impl<C: SendBatch> Batcher<C> {
     /// Without a connection, the batcher leaves out every request.
     pub fn start(connection: Option<Arc<C>>) -> Self {
         let (entries, received) = mpsc::unbounded_channel();
+        let choice = PathChoice::of_new_client();
         if let Some(connection) = connection {
-            task::spawn(gather(connection, received));
+            task::spawn(gather(connection, received, choice));
         }
-        Self { entries, in_flight: AtomicUsize::new(0) }
+        Self { entries, in_flight: AtomicUsize::new(0), choice }
     }
 
     /// Counts a request as in flight.
@@ -95,9 +102,9 @@ impl<C: SendBatch> Batcher<C> {
 }
 
 impl<C: SendBatch> InFlight<'_, C> {
-    /// Whether no other task has a request in flight.
+    /// Whether no other task has a request in flight. A forced path overrides the count.
     pub fn is_alone(&self) -> bool {
-        self.0.in_flight.load(Relaxed) == 1
+        self.0.choice.fast_if(self.0.in_flight.load(Relaxed) > 1) == ClaimPath::General
     }
 
     /// Sends the request in a batch, if other tasks have requests too. `request` returns `None` if a batch cannot serve
@@ -136,17 +143,17 @@ impl<C: SendBatch> fmt::Debug for Batcher<C> {
     }
 }
 
-async fn gather<C: SendBatch>(connection: Arc<C>, mut entries: mpsc::UnboundedReceiver<Entry<C>>) {
+async fn gather<C: SendBatch>(connection: Arc<C>, mut entries: mpsc::UnboundedReceiver<Entry<C>>, choice: PathChoice) {
     while let Some(first) = entries.recv().await {
         if entries.is_empty() {
             tokio::task::yield_now().await; // the runtime may have put this task before others that are ready
         }
         let others = iter::from_fn(|| entries.try_recv().ok());
-        task::spawn(send(connection.clone(), iter::once(first).chain(others).take(MAX_BATCH).collect()));
+        task::spawn(send(connection.clone(), iter::once(first).chain(others).take(MAX_BATCH).collect(), choice));
     }
 }
 
-async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>) {
+async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>, choice: PathChoice) {
     let mut batch = Vec::<Entry<C>>::with_capacity(entries.len());
     let mut later = Vec::new();
     // A cancelled claim must not follow the release that undoes it (C1).
@@ -155,7 +162,8 @@ async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>) {
         if batch.iter().any(|other| other.lock == entry.lock) { later.push(entry.caller) } else { batch.push(entry) }
     }
     let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|entry| (entry.request, entry.caller)).unzip();
-    let answers = if requests.len() > 1 { connection.send_batch(requests).await } else { Ok(Vec::new()) };
+    let is_sent = !requests.is_empty() && choice.fast_if(requests.len() > 1) == ClaimPath::Fast;
+    let answers = if is_sent { connection.send_batch(requests).await } else { Ok(Vec::new()) };
     let mut answers = answers.map(Vec::into_iter);
     for caller in callers.into_iter().chain(later) {
         // The caller may have left meanwhile.
@@ -208,6 +216,13 @@ mod tests {
         let _earlier = batcher.begin();
         assert_eq!(ask(&batcher, "a").await, Ok(Batched::LEFT_OUT));
         assert!(echo.0.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_forced_fast_path_makes_a_batch_of_one() {
+        ClaimPath::Fast.force();
+        let (_, batcher) = started();
+        assert_eq!(ask(&batcher, "a").await, Ok(Batched::Done("a".into())));
     }
 
     #[tokio::test]

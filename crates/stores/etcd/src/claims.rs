@@ -6,8 +6,9 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, Holding, LossReason},
+    claim_path::PathChoice,
     clock::Moment,
-    known_queue::{KnownQueue, LONG},
+    known_queue::{KnownQueue, is_long},
     mutex::Mutex,
     name::LockName,
     owner::{Owner, OwnerMap},
@@ -189,9 +190,9 @@ impl Claims {
     }
 
     /// The client's copy of a lock's queue, if it has many claims there.
-    pub(crate) fn long_queue(&self, name: &LockName) -> Option<Arc<KnownQueue<ClaimKey>>> {
+    pub(crate) fn long_queue(&self, name: &LockName, choice: PathChoice) -> Option<Arc<KnownQueue<ClaimKey>>> {
         let own = self.state.lock().pool.in_use(name);
-        (own >= LONG).then(|| self.long_queues.get(name))
+        is_long(own, choice).then(|| self.long_queues.get(name))
     }
 
     /// Records the first claim of a lock, by the revision that created it. No older claim will ever come.

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use fencepost_core::{batches::RenewalLimit, clock::Clock, error::Error, name::Namespace};
+use fencepost_core::{batches::RenewalLimit, claim_path::PathChoice, clock::Clock, error::Error, name::Namespace};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -23,6 +23,7 @@ const RENEWING: usize = 8;
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
     pub(crate) batches: BatchSender,
+    pub(crate) choice: PathChoice,
     pub(crate) keys: Keys,
     pub(crate) claims: Arc<Claims>,
     pub(crate) sessions: Arc<Sessions>,
@@ -46,7 +47,20 @@ impl Client {
         let joining = Semaphore::new(JOINING);
         let renewing = RenewalLimit::new(RENEWING, RENEWED_TOGETHER);
         let batches = BatchSender::new(connection.clone(), config.recipe);
-        Ok(Self { connection, batches, keys, claims, sessions, listener, clock, releases_forgotten, joining, renewing })
+        let choice = PathChoice::of_new_client();
+        Ok(Self {
+            connection,
+            batches,
+            choice,
+            keys,
+            claims,
+            sessions,
+            listener,
+            clock,
+            releases_forgotten,
+            joining,
+            renewing,
+        })
     }
 }
 

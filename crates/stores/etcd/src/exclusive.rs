@@ -2,15 +2,16 @@
 //!
 //! # Design
 //!
-//! **The client first asks for a lock as if it were free.** The transaction that also takes a place in the queue is 50
-//! % larger, and all of it goes through the log. A client that knows from a claim of its own that the lock is busy asks
-//! for a place at once. Rejected: one transaction for both. It saves the first waiter a request, but makes every free
-//! lock 4 % slower.
+//! **The fast path takes a lock only if it is free, the general one joins the queue, and [`path_of`] chooses.** The
+//! transaction that joins is 50 % larger, and all of it goes through the log. A client that knows from a claim of its own
+//! that the lock is busy joins at once. Rejected: the general path alone. It saves the first waiter a request, but makes
+//! every free lock 4 % slower.
 
 use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Contention, Patience},
+    claim_path::{ClaimPath, PathChoice},
     future::boxed,
     name::LockName,
 };
@@ -29,9 +30,18 @@ use crate::{
 /// Takes a lock, or a place in its queue if the claim wants to wait. Sends one transaction if the lock is free, and
 /// also if this client knows that it is busy.
 pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
-    if patience == Patience::Queue && client.claims.is_claimed(claim.name()) {
-        return boxed(queue_behind_own(client, claim)).await;
+    match path_of(patience, client.claims.is_claimed(claim.name()), client.choice) {
+        ClaimPath::Fast => take_if_free(client, claim, patience).await,
+        ClaimPath::General => boxed(join(client, claim)).await,
     }
+}
+
+/// A claim that tries once has no use for a place in the queue.
+fn path_of(patience: Patience, is_known_busy: bool, choice: PathChoice) -> ClaimPath {
+    if patience == Patience::Once { ClaimPath::Fast } else { choice.fast_if(!is_known_busy) }
+}
+
+async fn take_if_free(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Outcome, Failure> {
     let prefix = client.keys.lock(claim.name());
     let record = Record::new(claim, &*client.clock).to_json();
     let answered = send(client, claim, |key, lease| TxnRequest {
@@ -48,7 +58,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
         return Ok(answered.alone());
     }
     if patience == Patience::Queue {
-        return boxed(take_place(client, claim)).await;
+        return boxed(join(client, claim)).await;
     }
     let mut reads = std::mem::take(&mut answered.response).firsts();
     let own = reads.next().flatten();
@@ -69,9 +79,9 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
     }
 }
 
-/// Takes a place at a lock at which this client has other claims.
-async fn queue_behind_own(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Failure> {
-    if let Some(known) = client.claims.long_queue(claim.name())
+/// Joins the queue. If the client has its own copy of a long queue, the server need not read the queue.
+async fn join(client: &Arc<Client>, claim: &Claim) -> Result<Outcome, Failure> {
+    if let Some(known) = client.claims.long_queue(claim.name(), client.choice)
         && let Some(outcome) = long_queue::join(client, claim, known).await?
     {
         return Ok(outcome);

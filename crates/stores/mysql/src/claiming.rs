@@ -1,9 +1,13 @@
-//! Taking a lock, and waiting for one's turn.
+//! Takes a lock, at once or after a wait.
+//!
+//! The general path reads the row, applies the rules of the record, and replaces the row. The fast path changes the row
+//! without a read: one statement takes a free lock, one joins the queue, and one confirms an offer. [`path_of`] chooses.
 
 use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Claimed, Grant, Mode, Patience, Want},
+    claim_path::{ClaimPath, PathChoice},
     clock::{Sent, wall_unix_ms},
     error::{Error, ErrorKind, Operation},
     fence::{
@@ -93,10 +97,13 @@ async fn claim_and_signal(
     patience: Patience,
     step: Step,
 ) -> Result<Claimed, Error> {
-    let outcome = match claim.holding.wants() {
-        [Want { mode: Mode::Exclusive | Mode::Shared, .. }] => claim_lock(client, claim, patience, step).await,
-        _ => return claim_by_record(client, claim, patience).await,
+    let outcome = match path_of(claim.holding.wants(), client.choice) {
+        ClaimPath::Fast => claim_by_statements(client, claim, patience, step).await,
+        ClaimPath::General => claim_by_record(client, claim, patience).await,
     };
+    if !is_one_lock(claim.holding.wants()) {
+        return outcome;
+    }
     match &outcome {
         Ok(Claimed::Busy(_)) | Err(_) => client.wake_behind(&claim.holding),
         Ok(_) if is_exclusive(claim) => client.signal(Signal::Acquire(SignalLock::of(&claim.holding))),
@@ -105,10 +112,24 @@ async fn claim_and_signal(
     outcome
 }
 
-/// Tries the single statements before the rules of the record.
-async fn claim_lock(client: &Arc<Client>, claim: &Claim, patience: Patience, step: Step) -> Result<Claimed, Error> {
+fn path_of(wants: &[Want], choice: PathChoice) -> ClaimPath {
+    if is_one_lock(wants) { choice.fast_if(true) } else { ClaimPath::General }
+}
+
+fn is_one_lock(wants: &[Want]) -> bool {
+    matches!(wants, [Want { mode: Mode::Exclusive | Mode::Shared, .. }])
+}
+
+/// Tries the single statements before the rules of the record. If the lock seems busy, the join comes first.
+async fn claim_by_statements(
+    client: &Arc<Client>,
+    claim: &Claim,
+    patience: Patience,
+    step: Step,
+) -> Result<Claimed, Error> {
     let may_join = matches!((step, patience), (Step::Take, Patience::Queue));
-    let seems_busy = may_join && is_exclusive(claim) && client.waiters.take_busy_hint(claim.name());
+    let join_is_faster = || client.choice.fast_if(client.waiters.take_busy_hint(claim.name())) == ClaimPath::Fast;
+    let seems_busy = may_join && is_exclusive(claim) && join_is_faster();
     if seems_busy && join(client, claim).await? {
         return find_place(client, claim).await.map_err(Error::outcome_unknown);
     }

@@ -7,6 +7,7 @@ use std::{
 
 use fencepost_core::{
     claim::{Claim, Holding},
+    claim_path::PathChoice,
     clock::{Clock, Moment, Sent},
     error::{Error, Operation},
     mutex::Mutex,
@@ -39,6 +40,7 @@ pub(crate) struct Client {
     pub(crate) connection: Connection,
     pub(crate) namespace: Namespace,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) choice: PathChoice,
     pub(crate) details: Particulars,
     pub(crate) waiters: Waiters,
     /// Starts the task of `watcher.rs`.
@@ -63,6 +65,7 @@ impl Client {
             namespace: namespace.clone(),
             waiters: Waiters::new(clock.clone()),
             clock,
+            choice: PathChoice::of_new_client(),
             details: Particulars::default(),
             watcher: Once::new(),
             home: Home::here(),

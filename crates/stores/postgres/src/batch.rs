@@ -3,7 +3,7 @@
 //!
 //! # Design
 //!
-//! **A batch is the only short cut, and [`Way::of`] alone chooses it.** Every other request calls a function that
+//! **A batch is the only fast path, and [`path_of`] alone chooses it.** Every other request calls a function that
 //! handles a lock in any state. Rejected: a choice by the outcome of earlier requests, which a test cannot force and a
 //! user cannot predict.
 
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use fencepost_core::{
     batcher::{Batched, SendBatch},
     claim::{Mode, Want},
+    claim_path::ClaimPath,
     error::{Applied, ErrorKind},
     name::{LockName, Namespace},
     owner::Owner,
@@ -25,15 +26,6 @@ use crate::{
     statements::Statement,
 };
 
-/// How the client sends a claim or a release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// By a statement of its own.
-    Alone,
-    /// In a batch, and then alone if the batch has left it out.
-    BatchFirst,
-}
-
 /// The state of a client at the moment of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Situation {
@@ -45,12 +37,11 @@ pub(crate) struct Situation {
     pub(crate) is_awaited: bool,
 }
 
-impl Way {
-    pub(crate) fn of(wants: &[Want], Situation { is_alone, in_session, is_awaited }: Situation) -> Self {
-        match wants {
-            [Want { mode: Mode::Exclusive, .. }] if !(is_alone || in_session || is_awaited) => Self::BatchFirst,
-            _ => Self::Alone,
-        }
+/// The path of a claim or a release. The fast path is a batch, and the general one is a statement of its own.
+pub(crate) fn path_of(wants: &[Want], Situation { is_alone, in_session, is_awaited }: Situation) -> ClaimPath {
+    match wants {
+        [Want { mode: Mode::Exclusive, .. }] if !(is_alone || in_session || is_awaited) => ClaimPath::Fast,
+        _ => ClaimPath::General,
     }
 }
 
@@ -120,20 +111,20 @@ mod tests {
         let want = |name, mode| Want { name: LockName::new(name).unwrap(), mode };
         let busy = Situation::default();
         let exclusive = [want("a", Mode::Exclusive)];
-        assert_eq!(Way::of(&exclusive, busy), Way::BatchFirst);
+        assert_eq!(path_of(&exclusive, busy), ClaimPath::Fast);
         for situation in [
             Situation { is_alone: true, ..busy },
             Situation { in_session: true, ..busy },
             Situation { is_awaited: true, ..busy },
         ] {
-            assert_eq!(Way::of(&exclusive, situation), Way::Alone, "{situation:?}");
+            assert_eq!(path_of(&exclusive, situation), ClaimPath::General, "{situation:?}");
         }
         for wants in [
             &[want("a", Mode::Shared)][..],
             &[want("a", Mode::Permits { count: 1, of: 1 })],
             &[want("a", Mode::Exclusive), want("b", Mode::Exclusive)],
         ] {
-            assert_eq!(Way::of(wants, busy), Way::Alone, "{wants:?}");
+            assert_eq!(path_of(wants, busy), ClaimPath::General, "{wants:?}");
         }
     }
 }

@@ -13,6 +13,7 @@ use fencepost_core::{
     batches::RenewalLimit,
     cells::bells::Bells,
     claim::{Claim, Holding},
+    claim_path::ClaimPath,
     clock::{self, Clock},
     error::Error,
     name::Namespace,
@@ -26,7 +27,7 @@ use tokio::sync::watch;
 use tokio_postgres::Row;
 
 use crate::{
-    batch::{BatchSender, Change, Situation, Take, Way},
+    batch::{BatchSender, Change, Situation, Take, path_of},
     claims::Claims,
     config::{Mode, SecuredConfig},
     connection::Connection,
@@ -170,9 +171,9 @@ impl Client {
             in_session: self.in_session,
             is_awaited: self.claims.is_awaited(name),
         };
-        match Way::of(holding.wants(), situation) {
-            Way::Alone => Ok(Batched::LEFT_OUT),
-            Way::BatchFirst => {
+        match path_of(holding.wants(), situation) {
+            ClaimPath::General => Ok(Batched::LEFT_OUT),
+            ClaimPath::Fast => {
                 in_flight.try_batch(name, || Some(Change { name: name.clone(), owner: holding.owner, take })).await
             }
         }

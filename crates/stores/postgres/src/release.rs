@@ -43,37 +43,60 @@ use crate::{
 /// and is the most that a paused successor delays a release.
 const FLUSH_PAUSES: [u64; 6] = [1, 2, 4, 8, 16, 16];
 
+/// What a release frees. Each kind has statements of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Exclusive,
+    ReaderOrPermits,
+    Several,
+}
+
+impl Kind {
+    /// The statement that waits for the disk.
+    fn durable(self) -> Statement {
+        match self {
+            Self::Exclusive => Statement::Release,
+            Self::ReaderOrPermits => Statement::ReleaseAny,
+            Self::Several => Statement::ReleaseSeveral,
+        }
+    }
+
+    /// The statement that does not wait for the disk if it notifies a waiter.
+    fn asynchronous(self) -> Statement {
+        match self {
+            Self::Exclusive => Statement::ReleaseAsync,
+            Self::ReaderOrPermits => Statement::ReleaseAnyAsync,
+            Self::Several => Statement::ReleaseSeveralAsync,
+        }
+    }
+}
+
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     client.claims.remove(holding);
     let namespace = client.namespace.as_str();
     let name = holding.name().as_str();
-    let (statement, locks): (_, Parameter<'_>) = match holding.wants() {
-        [Want { mode: Mode::Exclusive, .. }] => (Statement::Release, &name),
-        [_] => (Statement::ReleaseAny, &name),
-        _ => (Statement::ReleaseSeveral, &names_in_order(holding)),
+    let (kind, locks): (_, Parameter<'_>) = match holding.wants() {
+        [Want { mode: Mode::Exclusive, .. }] => (Kind::Exclusive, &name),
+        [_] => (Kind::ReaderOrPermits, &name),
+        _ => (Kind::Several, &names_in_order(holding)),
     };
     let with = [&namespace, locks, &holding.owner.as_bytes().as_slice()];
-    let answer = send(client, holding, statement, &with).await;
+    let answer = send(client, holding, kind, &with).await;
     if client.in_session && answer.is_ok() {
         client.uncollected.remove(holding);
     }
     let was_refused = answer.as_ref().is_err_and(|error| error.applied() == Applied::No);
     // The copies go last. Otherwise a copy could be quicker, and the release would report "expired".
-    let copy_may_apply = client.connection.abandoned.copy_release(holding.owner, statement, &with, was_refused);
+    let copy_may_apply = client.connection.abandoned.copy_release(holding.owner, kind.durable(), &with, was_refused);
     answer.map_err(|error| error.after_unclear(copy_may_apply))
 }
 
-async fn send(
-    client: &Client,
-    holding: &Holding,
-    statement: Statement,
-    with: &[Parameter<'_>],
-) -> Result<Release, Error> {
+async fn send(client: &Client, holding: &Holding, kind: Kind, with: &[Parameter<'_>]) -> Result<Release, Error> {
     let failed = |failure: Failure| failure.error(Operation::Release, Some(holding.name()));
     let in_flight = client.batcher.begin();
     let tried = client.try_batch(&in_flight, holding, None).await.map_err(failed)?;
     let Batched::Alone { unclear } = tried else { return Ok(Release::Released) };
-    let reply = request(client, statement, with).await;
+    let reply = request(client, kind, with).await;
     let (answer, repeated) = reply.map_err(|failure| failed(failure).after_unclear(unclear))?;
     if unclear || repeated {
         holding.note_unclear_release();
@@ -82,23 +105,18 @@ async fn send(
 }
 
 /// Also returns whether the server may have applied an earlier copy of the request.
-async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) -> Result<(Release, bool), Failure> {
+async fn request(client: &Client, kind: Kind, with: &[Parameter<'_>]) -> Result<(Release, bool), Failure> {
     // Uses the session that carried the claim, if there was one. So the server applies a cancelled claim before its
     // release.
     let session = match client.session().filter(|session| client.in_session && !session.is_closed()) {
         Some(session) => session,
         None => client.connection.session().await?,
     };
-    let first = match statement {
-        _ if !session.has_async_releases => statement,
-        Statement::Release => Statement::ReleaseAsync,
-        Statement::ReleaseAny => Statement::ReleaseAnyAsync,
-        _ => Statement::ReleaseSeveralAsync,
-    };
+    let first = if session.has_async_releases { kind.asynchronous() } else { kind.durable() };
     let (rows, repeated) = client.connection.call_from(&session, first, with).await?;
     let mut answer: &str = one_value(&rows)?;
     if let Some(outcome) = answer.strip_suffix(" async") {
-        boxed(wait_for_disk(client, &session, statement, with)).await.map_err(Failure::outcome_unknown)?;
+        boxed(wait_for_disk(client, &session, kind, with)).await.map_err(Failure::outcome_unknown)?;
         answer = outcome;
     }
     match answer {
@@ -113,13 +131,13 @@ async fn request(client: &Client, statement: Statement, with: &[Parameter<'_>]) 
 async fn wait_for_disk(
     client: &Client,
     session: &Arc<Session>,
-    release: Statement,
+    kind: Kind,
     with: &[Parameter<'_>],
 ) -> Result<(), Failure> {
-    let repeat = match release {
-        Statement::ReleaseSeveral if another_flushes(client, session).await? => return Ok(()),
-        Statement::ReleaseSeveral => release,
-        _ => Statement::ReleaseAny,
+    let repeat = match kind {
+        Kind::Several if another_flushes(client, session).await? => return Ok(()),
+        Kind::Several => Statement::ReleaseSeveral,
+        Kind::Exclusive | Kind::ReaderOrPermits => Statement::ReleaseAny,
     };
     client.connection.call_from(session, repeat, with).await.map(drop)
 }

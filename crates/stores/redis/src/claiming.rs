@@ -6,10 +6,10 @@
 //! comparison and a `DEL` to release. A flag in the record says whether anybody waits, and only then the longer release
 //! script runs. Rejected: a script that looks at the queue at each acquire.
 //!
-//! **A claim has one fast way and one general way, and [`Way::of`] chooses.** The fast way is that `SET NX`. It travels
-//! alone, in a batch with those of other tasks, or at the start of the claim script if it needs a fence. Rejected: the
-//! general script alone, which costs the server 13 times the instructions of `SET NX` and its proof, or 1.75 times with
-//! fences.
+//! **That `SET NX` is the fast path, `scripts/claim.lua` is the general one, and [`path_of`] chooses.** The `SET NX`
+//! travels alone, in a batch with those of other tasks, or at the start of the claim script if it needs a fence.
+//! Rejected: the general script alone, which costs the server 13 times the instructions of `SET NX` and its proof, or
+//! 1.75 times with fences.
 //!
 //! **Newcomers cannot pass waiters.** As soon as a client waits, the lock's key outlives the lease, and the end of the
 //! lease is written in the record. So a newcomer's `SET NX` fails as long as anybody waits, also after the lease has
@@ -30,6 +30,7 @@ use fencepost_core::{
     backoff::Backoff,
     batcher::Batched,
     claim::{Claim, Claimed, Contention, Grant, Mode, Patience, Renewal, Want},
+    claim_path::{ClaimPath, PathChoice},
     clock::{self, Sent, wall_unix_ms},
     error::{Applied, Error, ErrorKind, Operation},
     fence::clock::Tag,
@@ -59,21 +60,6 @@ use crate::{
     waiting,
 };
 
-/// The two ways to claim one lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
-    /// `SET NX` takes an exclusive lock that is free. If it fails, the claim continues in the general way.
-    Fast,
-    /// `scripts/claim.lua` serves every claim.
-    General,
-}
-
-impl Way {
-    fn of(mode: Mode, expects_queue: bool) -> Self {
-        if mode == Mode::Exclusive && !expects_queue { Self::Fast } else { Self::General }
-    }
-}
-
 /// Takes what a claim wants, or a place in the queue.
 pub(crate) fn claim<'a>(
     client: &'a Arc<Client>,
@@ -82,20 +68,24 @@ pub(crate) fn claim<'a>(
 ) -> BoxFuture<'a, Result<Claimed, Error>> {
     let [want] = claim.holding.wants() else { return boxed(claim_several(client, claim)) };
     let expects_queue = patience == Patience::Queue && is_known_busy(client, &want.name);
-    claim_one(client, claim, patience, Way::of(want.mode, expects_queue))
+    claim_one(client, claim, patience, path_of(want.mode, expects_queue, client.choice))
+}
+
+fn path_of(mode: Mode, expects_queue: bool, choice: PathChoice) -> ClaimPath {
+    if mode == Mode::Exclusive { choice.fast_if(!expects_queue) } else { ClaimPath::General }
 }
 
 fn claim_one<'a>(
     client: &'a Arc<Client>,
     claim: &'a Claim,
     patience: Patience,
-    way: Way,
+    path: ClaimPath,
 ) -> BoxFuture<'a, Result<Claimed, Error>> {
     // A fence needs the server's time, so with fences the `SET NX` runs in a script.
-    if way == Way::Fast && !client.is_fenced() {
+    if path == ClaimPath::Fast && !client.is_fenced() {
         return boxed(claim_exclusive(client, claim, patience));
     }
-    boxed(claim_by_script(client, claim, patience, way))
+    boxed(claim_by_script(client, claim, patience, path))
 }
 
 /// Whether the client expects a queue at the lock and gets messages. A first try would then only cost a round trip.
@@ -121,7 +111,7 @@ async fn claim_exclusive(client: &Arc<Client>, claim: &Claim, patience: Patience
         Ok(reply) => reply.repeated,
     };
     let claimed = match patience {
-        Patience::Once => boxed(call_claim(client, claim, Patience::Once, Wakeup::Counted, Way::General)).await,
+        Patience::Once => boxed(call_claim(client, claim, Patience::Once, Wakeup::Counted, ClaimPath::General)).await,
         Patience::Queue => boxed(join_queue(client, claim)).await,
     };
     // The record in the way may be our own, if the client has repeated `SET NX` after a lost reply.
@@ -149,16 +139,22 @@ async fn set_if_free(
 }
 
 /// Takes a lock or permits by a script, or joins the queue.
-async fn claim_by_script(client: &Arc<Client>, claim: &Claim, patience: Patience, way: Way) -> Result<Claimed, Error> {
+async fn claim_by_script(
+    client: &Arc<Client>,
+    claim: &Claim,
+    patience: Patience,
+    path: ClaimPath,
+) -> Result<Claimed, Error> {
     let Want { name, mode } = &claim.holding.wants()[0];
     if let Some(refusal) = Refusal::of(*mode) {
         return Err(refused(refusal, name));
     }
-    // A first try needs no connection for messages. An exclusive claim makes that try only in the fast way, and a waiter
+    // A first try needs no connection for messages. An exclusive claim makes that try only on the fast path, and a waiter
     // that claims again is in the queue already.
-    let skips_try = (*mode == Mode::Exclusive && way == Way::General) || client.claims.is_waiting(claim.owner());
-    if patience == Patience::Once || !skips_try {
-        let claimed = call_claim(client, claim, Patience::Once, Wakeup::Counted, way).await?;
+    let joins_directly =
+        (*mode == Mode::Exclusive && path == ClaimPath::General) || client.claims.is_waiting(claim.owner());
+    if patience == Patience::Once || !joins_directly {
+        let claimed = call_claim(client, claim, Patience::Once, Wakeup::Counted, path).await?;
         if patience == Patience::Once || !matches!(claimed, Claimed::Busy(_)) {
             return Ok(claimed);
         }
@@ -196,7 +192,7 @@ async fn join_queue(client: &Arc<Client>, claim: &Claim) -> Result<Claimed, Erro
             client.servers.subscribe(&client.keys.lock(claim.name()), &client.channel).await.map_err(failed)?
         }
     };
-    let claimed = call_claim(client, claim, Patience::Queue, wakeup, Way::General).await?;
+    let claimed = call_claim(client, claim, Patience::Queue, wakeup, ClaimPath::General).await?;
     if let Claimed::Queued(busy) = &claimed {
         let left = busy.holder.as_ref().and_then(|holder| holder.expires_in).unwrap_or_default();
         client.claims.set_queued(claim.owner(), left);
@@ -207,13 +203,13 @@ async fn join_queue(client: &Arc<Client>, claim: &Claim) -> Result<Claimed, Erro
     Ok(claimed)
 }
 
-/// Calls `scripts/claim.lua`. In the fast way, `scripts/claim_free.lua` runs before it.
+/// Calls `scripts/claim.lua`. On the fast path, `scripts/claim_free.lua` runs before it.
 async fn call_claim(
     client: &Arc<Client>,
     claim: &Claim,
     patience: Patience,
     wakeup: Wakeup,
-    way: Way,
+    path: ClaimPath,
 ) -> Result<Claimed, Error> {
     let owner = claim.owner().to_string();
     let ttl = claim.ttl.millis().to_string();
@@ -223,7 +219,7 @@ async fn call_claim(
     let counted_from = Sent::now(&*client.clock);
     let patience = if patience == Patience::Queue { "queue" } else { "once" };
     let arguments = [&*owner, &ttl, patience, wakeup.letter(), &client.channel, &json, &wanted, &tag];
-    let script = if way == Way::Fast { &scripts::CLAIM_FREE } else { &scripts::CLAIM };
+    let script = if path == ClaimPath::Fast { &scripts::CLAIM_FREE } else { &scripts::CLAIM };
     let reply = if client.is_fenced() {
         let keys = client.keys.all_with_fence(claim.name());
         client.servers.call(script, &keys, &arguments, Delivery::Replicated).await

@@ -8,6 +8,7 @@ use std::sync::{
 use fencepost_core::{
     batcher::Batcher,
     claim::Claimant,
+    claim_path::PathChoice,
     clock::Clock,
     error::Error,
     name::{LockName, Namespace},
@@ -33,6 +34,7 @@ use crate::{
 pub(crate) struct Client {
     pub(crate) servers: Servers,
     pub(crate) batcher: Batcher<BatchSender>,
+    pub(crate) choice: PathChoice,
     pub(crate) keys: Keys,
     /// The channel on which this client gets its messages.
     pub(crate) channel: String,
@@ -52,6 +54,7 @@ impl Client {
         let keys = Keys::new(namespace);
         Arc::new(Self {
             batcher: Batcher::start(BatchSender::to(&servers)),
+            choice: PathChoice::of_new_client(),
             servers,
             channel: keys.channel(id),
             keys,

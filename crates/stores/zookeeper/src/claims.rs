@@ -8,9 +8,10 @@ use std::{
 
 use fencepost_core::{
     claim::Mode,
+    claim_path::PathChoice,
     clock::{Clock, Moment, Sent},
     fence::Fence,
-    known_queue::{KnownQueue, LONG},
+    known_queue::{KnownQueue, is_long},
     mutex::Mutex,
     name::LockName,
     owner::{Owner, OwnerMap},
@@ -24,6 +25,7 @@ use crate::{caller::Caller, keys::ClaimNode, queue::Queue, session::Session};
 pub(crate) struct Claims {
     state: Mutex<State>,
     clock: Arc<dyn Clock>,
+    choice: PathChoice,
     /// Wakes the background task in `upkeep`.
     pub(crate) changed: Notify,
     /// Wakes the callers of [`until_settled`](Claims::until_settled).
@@ -45,7 +47,7 @@ struct KnownLock {
     claims: usize,
     /// The node that was last seen as the first one. All nodes before it are gone for good.
     first: Option<Arc<str>>,
-    /// Set once the client has [`LONG`] waiting claims here. Not set if the queue has claims that an exclusive one must
+    /// Set once the client has [many](is_long) waiting claims here. Not set if the queue has claims that an exclusive one must
     /// not wait for.
     long: Option<Arc<LongQueue>>,
 }
@@ -145,7 +147,8 @@ pub(crate) fn path_bytes(lock: &str, mode: Mode) -> usize {
 
 impl Claims {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { state: Mutex::default(), clock, changed: Notify::new(), settled: Notify::new() }
+        let choice = PathChoice::of_new_client();
+        Self { state: Mutex::default(), clock, choice, changed: Notify::new(), settled: Notify::new() }
     }
 
     pub(crate) fn get(&self, owner: &Owner) -> Option<OwnClaim> {
@@ -240,7 +243,7 @@ impl Claims {
         let is_a_lock = || queue.claims.iter().all(|claim| matches!(claim.mode, Some(Mode::Exclusive | Mode::Shared)));
         let container = queue.container_if_ordered.filter(|_| is_a_lock());
         known.long.take_if(|long| Some(long.container) != container);
-        if known.long.is_none() && known.claims >= LONG {
+        if known.long.is_none() && is_long(known.claims, self.choice) {
             known.long = container.map(|container| Arc::new(LongQueue { container, claims: KnownQueue::default() }));
         }
         let long = known.long.clone();

@@ -1,5 +1,5 @@
-//! Exclusive claims of a client that has many claims at one lock. They join the queue and wait without listing it.
-//! `fencepost_core::known_queue` has the rules.
+//! The fast path, for exclusive claims of a client that has many claims at one lock. They join the queue and wait
+//! without listing it. `fencepost_core::known_queue` has the rules.
 
 use fencepost_core::{
     claim::{Contention, Holder},

@@ -1,4 +1,4 @@
-//! Forces each way of a claim, on a real server.
+//! Forces each path of a claim, on a real server.
 
 use fencepost_core::{
     claim::{Claimant, Holding, Release},
@@ -18,16 +18,17 @@ fn new_claim() -> Claim {
 }
 
 #[test]
-fn only_an_exclusive_claim_that_expects_no_queue_takes_the_fast_way() {
-    assert_eq!(Way::of(Mode::Exclusive, false), Way::Fast);
-    assert_eq!(Way::of(Mode::Exclusive, true), Way::General);
-    assert_eq!(Way::of(Mode::Shared, false), Way::General);
-    assert_eq!(Way::of(Mode::Permits { count: 1, of: 1 }, false), Way::General);
+fn only_an_exclusive_claim_that_expects_no_queue_takes_the_fast_path() {
+    let choice = PathChoice::of_new_client();
+    assert_eq!(path_of(Mode::Exclusive, false, choice), ClaimPath::Fast);
+    assert_eq!(path_of(Mode::Exclusive, true, choice), ClaimPath::General);
+    assert_eq!(path_of(Mode::Shared, false, choice), ClaimPath::General);
+    assert_eq!(path_of(Mode::Permits { count: 1, of: 1 }, false, choice), ClaimPath::General);
 }
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn o2_both_ways_grant_refuse_and_queue_alike() {
+async fn o2_both_paths_grant_refuse_and_queue_alike() {
     let server = RedisServer::start();
     let config = RedisConfig::from_url(StoreUrl::parse(&server.url()).unwrap()).unwrap();
     for is_fenced in [false, true] {
@@ -35,16 +36,21 @@ async fn o2_both_ways_grant_refuse_and_queue_alike() {
         let client = store.client.clone();
         let store: Arc<dyn Store> = crate::fenced::choose(store, is_fenced);
         let mut last_fence = None;
-        for (first, second) in
-            [Way::Fast, Way::General].into_iter().flat_map(|way| [(way, Way::Fast), (way, Way::General)])
+        for (first, second) in [ClaimPath::Fast, ClaimPath::General]
+            .into_iter()
+            .flat_map(|path| [(path, ClaimPath::Fast), (path, ClaimPath::General)])
         {
             let case = format!("{first:?}, then {second:?}, with fences: {is_fenced}");
             let [holder, other] = [new_claim(), new_claim()];
-            let ask = async |claim, patience, way| claim_one(&client, claim, patience, way).await.unwrap();
+            let ask = async |claim, patience, path| claim_one(&client, claim, patience, path).await.unwrap();
 
             let queue_checks = server.calls("exists");
             let Claimed::Granted(grant) = ask(&holder, Patience::Once, first).await else { panic!("free: {case}") };
-            assert_eq!(server.calls("exists") > queue_checks, first == Way::General, "the way is forced: {case}");
+            assert_eq!(
+                server.calls("exists") > queue_checks,
+                first == ClaimPath::General,
+                "the path is forced: {case}"
+            );
             assert_eq!(grant.fence > last_fence, is_fenced, "{case}");
             last_fence = grant.fence;
 

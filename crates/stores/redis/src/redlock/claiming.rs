@@ -1,10 +1,13 @@
-//! Taking a lock: one round of plain `SET NX`, and what follows if it is lost.
+//! Takes a lock by a round of requests to all servers.
+//!
+//! The fast path is a round of plain `SET NX`, the general one is a round of scripts, and [`path_of`] chooses.
 
 use std::{collections::HashMap, sync::Arc};
 
 use fencepost_core::{
     backoff::jitter,
     claim::{Claim, Claimed, Contention, Patience},
+    claim_path::{ClaimPath, PathChoice},
     clock::Sent,
     error::Error,
     future::boxed,
@@ -32,6 +35,19 @@ enum Tried {
     Split(Contention),
 }
 
+/// The state of a client at the moment of a claim.
+#[derive(Clone, Copy)]
+struct Situation {
+    /// A fence needs the server's time, which `SET NX` does not return.
+    is_fenced: bool,
+    /// `SET NX` fails for a holder that repeats its claim, which would then queue.
+    holds_already: bool,
+}
+
+fn path_of(Situation { is_fenced, holds_already }: Situation, choice: PathChoice) -> ClaimPath {
+    if is_fenced || holds_already { ClaimPath::General } else { choice.fast_if(true) }
+}
+
 /// Takes the lock, or a place in the queue.
 pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     only_exclusive(&claim.holding)?;
@@ -54,9 +70,8 @@ async fn try_round(client: &QuorumClient, claim: &Claim, patience: Patience) -> 
     }
     let admitted = client.admission.claims.acquire().await;
     let round = client.rounds.next(claim.owner());
-    // A fence needs the server's time, which the plain SET NX does not return. SET NX also fails for a holder that
-    // repeats its claim, which would then queue.
-    if client.is_fenced() || client.won(claim.owner()).is_some() {
+    let situation = Situation { is_fenced: client.is_fenced(), holds_already: client.won(claim.owner()).is_some() };
+    if path_of(situation, client.choice) == ClaimPath::General {
         let (asked, verdict, answers) = ask_once(client, claim, round).await;
         drop(admitted);
         return match (verdict, patience) {

@@ -7,6 +7,7 @@ use std::{
 
 use fencepost_core::{
     claim::{Holding, Mode},
+    claim_path::PathChoice,
     clock::Clock,
     error::{Applied, Error, ErrorKind, Operation},
     mutex::Mutex,
@@ -35,6 +36,7 @@ pub(super) struct QuorumClient {
     pub(super) guard: RestartGuard,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) admission: Admission,
+    pub(super) choice: PathChoice,
     pub(super) renewals: Arc<Renewals>,
     /// Numbers the rounds of each owner token, so that a late request cannot undo a newer round. The record stores the
     /// number as "held since".
@@ -58,6 +60,7 @@ impl QuorumClient {
             tickets: Stamps::new(clock.clone()),
             clock,
             admission: Admission::default(),
+            choice: PathChoice::of_new_client(),
             renewals: Arc::default(),
             won: Mutex::default(),
             places: Mutex::default(),

@@ -95,6 +95,13 @@ impl AnswerLimit {
         }
     }
 
+    /// Notes an answer within the timeout. After a request that the client gave up, it shows that the server was only slow.
+    pub fn note_answer(&self) {
+        if matches!(*self.state.lock(), State::Silent) {
+            self.note_slowness();
+        }
+    }
+
     /// Notes that the server lives, but needs longer than the timeout.
     pub fn note_slowness(&self) {
         *self.state.lock() = State::Slow { until: BootClock.now().after(REMEMBER_FOR) };
@@ -115,9 +122,7 @@ impl AnswerLimit {
     pub async fn wait_rest<T>(&self, waited: Duration, answer: impl Future<Output = T>) -> Result<T, Duration> {
         let mut answer = pin!(answer);
         if let Ok(answer) = tokio::time::timeout(self.timeout.saturating_sub(waited), &mut answer).await {
-            if matches!(*self.state.lock(), State::Silent) {
-                self.note_slowness();
-            }
+            self.note_answer();
             return Ok(answer);
         }
         // The caller may have a shorter limit and drop this future. Its next request must not wait long again.

@@ -28,7 +28,7 @@ pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>
     let [cell, _] = &client.keys.cell(key);
     let mut reads = pipe();
     reads.cmd("GET").arg(cell).cmd("PTTL").arg(cell);
-    match &client.servers.read(cell, &mut reads).await?[..] {
+    match &client.servers.read(cell, &reads).await?[..] {
         [Value::ServerError(error), _] | [_, Value::ServerError(error)] => {
             Err(failure::answered(&error.clone().into()))
         }

@@ -13,7 +13,7 @@ use fencepost_core::{
     hot_locks::HotLocks,
     mutex::Mutex,
     name::LockName,
-    owner::Owner,
+    owner::{Owner, OwnerMap},
     schedule::Schedule,
     store::Losses,
     wake_ups::WakeUps,
@@ -94,7 +94,7 @@ pub(crate) struct Claims {
 
 #[derive(Debug, Default)]
 struct State {
-    waiters: HashMap<Owner, Entry>,
+    waiters: OwnerMap<Entry>,
     locks: HashMap<LockName, Awaited>,
     /// The next heartbeat of each of `locks`.
     heartbeats: Schedule,

@@ -40,7 +40,7 @@ use self::{
     answer::{answer_within, answers_within},
     link::Link,
     replicas::Replication,
-    request::{Delivery, Reply, Request, SendError, text},
+    request::{Delivery, Reply, Request, SendError},
     route::Route,
     server::Server,
     set::SetIfFree,
@@ -177,7 +177,7 @@ impl Connection {
         if let Some(refusal) = values.into_iter().find(|value| *value != Value::Okay) {
             return Ok(refusal.extract_error().map_err(SendError::Failed)?.into());
         }
-        if found.as_ref().and_then(text) == Some(set.record) {
+        if matches!(found, Some(Value::BulkString(record)) if record == set.record.as_bytes()) {
             return Ok(Reply { unreplicated, ..Value::Okay.into() });
         }
         // The replies may belong to other requests, so the client reconnects. It reports no error, since a waiter can also have
@@ -245,7 +245,6 @@ impl Connection {
         for command in commands {
             all.add_command(command);
         }
-        all.ignore_errors();
         self.note_request(delivery);
         let answer =
             answers_within(&self.limit, &mut connection, &all).await.inspect(|_| self.note_answer_to(delivery));
@@ -270,8 +269,7 @@ impl Connection {
     }
 
     /// Sends reads in one pipeline. If one fails, its error is among the answers.
-    pub(crate) async fn read(&self, reads: &mut Pipeline) -> Result<Vec<Value>, Failure> {
-        let reads = &*reads.ignore_errors();
+    pub(crate) async fn read(&self, reads: &Pipeline) -> Result<Vec<Value>, Failure> {
         let attempt = || async move {
             let (mut connection, generation) = self.connection().await.map_err(SendError::Unsent)?;
             let answer = answers_within(&self.limit, &mut connection, reads).await;
@@ -420,7 +418,7 @@ impl Connection {
             return Err(Failure::closed());
         }
         // A request on an ended connection is never sent, but its failure would look like a lost reply.
-        current.connection.take_if(|link| link.has_ended());
+        current.connection.take_if(|link| link.driver.has_ended());
         Ok(current.connection.clone().map(|connection| (connection, current.generation)))
     }
 

@@ -65,7 +65,7 @@ async fn read_locks(
         let mut reads = pipe();
         reads.cmd("TIME");
         names.iter().for_each(|name| ask_for(&mut reads, &keys.all(name)));
-        let mut answers = servers.read(&keys.lock(&names[0]), &mut reads).await?.into_iter();
+        let mut answers = servers.read(&keys.lock(&names[0]), &reads).await?.into_iter();
         let now_unix_ms = server_time(answers.next())?;
         for name in names {
             let found = Found::take(&mut answers)?;

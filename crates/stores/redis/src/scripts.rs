@@ -26,8 +26,9 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    fn new(body: &str) -> Self {
-        let text = TAGGED.join(body);
+    /// `before` runs outside the wrapper, and must return the tag itself.
+    fn new(before: &str, body: &str) -> Self {
+        let text = [before, &TAGGED.join(body)].concat();
         Self { hash: sha1_smol::Sha1::from(&text).hexdigest(), text }
     }
 
@@ -63,9 +64,10 @@ fn call(command: &str, script: &str, keys: &[String], arguments: &[impl AsRef<[u
 }
 
 macro_rules! scripts {
-    ($($(#[$doc:meta])* $name:ident = $($part:literal)+;)+) => {
+    ($($(#[$doc:meta])* $name:ident = $(before $before:literal,)? $($part:literal)+;)+) => {
         $($(#[$doc])* pub(crate) static $name: LazyLock<Script> = LazyLock::new(|| {
-            Script::new(concat!($(include_str!(concat!("scripts/", $part, ".lua"))),+))
+            let before = concat!($(include_str!(concat!("scripts/", $before, ".lua")))?);
+            Script::new(before, concat!($(include_str!(concat!("scripts/", $part, ".lua"))),+))
         });)+
     };
 }
@@ -78,7 +80,7 @@ scripts! {
     CLAIM_SEVERAL = "record" "queue" "holders" "claim_several";
     BATCH = "batch";
     RENEW = "record" "renew";
-    RELEASE = "release_unqueued" "record" "queue" "holders" "release";
+    RELEASE = before "release_unqueued", "record" "queue" "holders" "release";
     HEARTBEAT = "record" "queue" "holders" "heartbeat";
     FORCE = "fence" "record" "queue" "holders" "force";
     DOWNGRADE = "record" "queue" "holders" "downgrade";

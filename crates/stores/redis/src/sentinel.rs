@@ -142,7 +142,7 @@ impl Sentinels {
         })?;
         let mut connection = server.connect(settings).await?;
         let mut questions = pipe();
-        questions.cmd("ROLE").cmd("INFO").arg("replication").ignore_errors();
+        questions.cmd("ROLE").cmd("INFO").arg("replication");
         let answers = match answers_within(&AnswerLimit::fixed(at.timeout), &mut connection, &questions).await {
             Ok(answers) => answers,
             Err(error) => return Err(server.why_failed(&error).await),

@@ -113,7 +113,7 @@ impl Servers {
     }
 
     /// Sends reads of keys in the slot of `key`. If one fails, its error is among the answers.
-    pub(crate) async fn read(&self, key: &str, reads: &mut Pipeline) -> Result<Vec<Value>, Failure> {
+    pub(crate) async fn read(&self, key: &str, reads: &Pipeline) -> Result<Vec<Value>, Failure> {
         match self {
             Self::One { connection, .. } => connection.read(reads).await,
             Self::Cluster { cluster, .. } => boxed(cluster.read(key, reads)).await,

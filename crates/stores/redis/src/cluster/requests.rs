@@ -104,7 +104,7 @@ impl Cluster {
 
     /// Sends reads to the master of `key`. If the answers show that its slot is moving, the client reads everything
     /// again.
-    pub(crate) async fn read(&self, key: &str, reads: &mut Pipeline) -> Result<Vec<Value>, Failure> {
+    pub(crate) async fn read(&self, key: &str, reads: &Pipeline) -> Result<Vec<Value>, Failure> {
         let mut pause = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         let until = self.clock.now().after(self.node.timeout);
         loop {

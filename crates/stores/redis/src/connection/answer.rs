@@ -1,31 +1,42 @@
 //! Waits for an answer on a connection that can end at any moment.
 
-use std::{io, pin::pin, time::Duration};
+use std::{
+    io,
+    pin::{Pin, pin},
+    time::Duration,
+};
 
-use fencepost_core::{answer_limit::AnswerLimit, unanswered::OpenRequest};
-use futures_util::FutureExt;
-use redis::{Cmd, ErrorKind, Pipeline, RedisResult, Value, cmd};
-
-use super::link::Link;
+use fencepost_core::{
+    answer_limit::AnswerLimit,
+    clock::{self, BootClock},
+    future::boxed,
+    unanswered::OpenRequest,
+};
+use redis::{Cmd, ErrorKind, Pipeline, RedisResult, Value};
 use tokio::time::timeout;
+
+use super::link::{Driver, Link};
 
 /// After this time without an answer, the client checks whether the connection has ended.
 const LOOK_AFTER: Duration = Duration::from_millis(100);
 
 /// Sends a command, and waits for its answer until `limit` is over or the connection ends.
-pub(crate) async fn answer_within(limit: &AnswerLimit, connection: &mut Link, command: &Cmd) -> RedisResult<Value> {
+pub(crate) async fn answer_within(limit: &AnswerLimit, link: &mut Link, command: &Cmd) -> RedisResult<Value> {
     let request = OpenRequest::begin();
-    end(request, within(limit, connection.clone(), command.query_async(connection)).await)
+    let Link { connection, driver } = link;
+    let answer = within(limit, driver, pin!(connection.send_packed_command(command))).await;
+    end(request, answer.and_then(Value::extract_error))
 }
 
-/// Like [`answer_within`], for the commands of a pipeline.
+/// Like [`answer_within`], for the commands of a pipeline. If one fails, its error is among the answers.
 pub(crate) async fn answers_within(
     limit: &AnswerLimit,
-    connection: &mut Link,
+    link: &mut Link,
     commands: &Pipeline,
 ) -> RedisResult<Vec<Value>> {
     let request = OpenRequest::begin();
-    end(request, within(limit, connection.clone(), commands.query_async(connection)).await)
+    let Link { connection, driver } = link;
+    end(request, within(limit, driver, pin!(connection.send_packed_commands(commands, 0, commands.len()))).await)
 }
 
 /// Records whether the request was answered. After a timeout or a broken connection, the server may still apply it.
@@ -34,29 +45,27 @@ fn end<T>(request: OpenRequest, answer: RedisResult<T>) -> RedisResult<T> {
     answer
 }
 
-/// Waits for the answer to a request on a clone of `connection`.
+/// Waits for the answer to a request on the connection of `driver`.
 ///
 /// The `redis` crate passes a request to the task of its connection through a channel. If that task ends at the same moment, the
 /// request stays in the channel. The crate's own timeout would report a silent server, and the client would not repeat the
-/// request. So this function checks whether the channel is closed.
-async fn within<T>(
+/// request. So this function checks whether the task has ended.
+async fn within<T: Send>(
     limit: &AnswerLimit,
-    mut connection: Link,
-    answer: impl Future<Output = RedisResult<T>>,
+    driver: &Driver,
+    mut answer: Pin<&mut (impl Future<Output = RedisResult<T>> + Send)>,
 ) -> RedisResult<T> {
-    let mut answer = pin!(answer);
-    // One timer at a time, since each new timer can cost a system call.
+    // While the runtime has a timer, the kernel sets and cancels one at each wait. The boot clock's alarms need none.
     let waited = limit.timeout().min(LOOK_AFTER);
-    let early = timeout(waited, &mut answer).await;
-    let rest = pin!(async {
-        if let Ok(answer) = early {
-            return answer;
-        }
-        // A closed channel refuses a command at once. On an open one, the crate usually skips a command whose caller has gone.
-        if let Some(Err(ended)) = connection.send_packed_command(&cmd("PING")).now_or_never() {
-            return Err(ended);
-        }
-        answer.await
-    });
-    limit.wait_rest(waited, rest).await.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    if let Some(answer) = clock::within(&BootClock, waited, &mut answer).await {
+        limit.note_answer();
+        return answer;
+    }
+    let rest = if driver.has_ended() {
+        // The task may have sent the answer just before its end.
+        timeout(Duration::ZERO, answer).await.map_err(|_| io::ErrorKind::BrokenPipe)
+    } else {
+        boxed(limit.wait_rest(waited, answer)).await.map_err(|_| io::ErrorKind::TimedOut)
+    };
+    rest.unwrap_or_else(|kind| Err(io::Error::from(kind).into()))
 }

@@ -23,13 +23,19 @@ use crate::{config::RedisConfig, os};
 /// A connection that ends with its last clone, even if a silent server still owes answers.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
-    connection: MultiplexedConnection,
-    driver: Arc<Driver>,
+    pub(super) connection: MultiplexedConnection,
+    pub(super) driver: Arc<Driver>,
 }
 
 /// The task that reads and writes the stream. It ends when the stream does.
 #[derive(Debug)]
-struct Driver(JoinHandle<()>);
+pub(super) struct Driver(JoinHandle<()>);
+
+impl Driver {
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.is_finished()
+    }
+}
 
 impl Drop for Driver {
     fn drop(&mut self) {
@@ -45,10 +51,6 @@ impl Link {
     ) -> RedisResult<Self> {
         let (connection, work) = MultiplexedConnection::new_with_config(login, stream, settings).await?;
         Ok(Self { connection, driver: Arc::new(Driver(task::spawn(work))) })
-    }
-
-    pub(super) fn has_ended(&self) -> bool {
-        self.driver.0.is_finished()
     }
 }
 

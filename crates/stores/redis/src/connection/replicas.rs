@@ -87,7 +87,7 @@ impl Replication {
         for command in commands {
             all.add_command(command);
         }
-        all.cmd("WAIT").arg(self.wanted.count).arg(self.wanted.within.as_millis() as u64).ignore_errors();
+        all.cmd("WAIT").arg(self.wanted.count).arg(self.wanted.within.as_millis() as u64);
         let answers = answers_within(&self.limit, &mut connection, &all).await;
         // If this connection has failed, the idle ones are probably broken too. The client closes them, because the caller
         // repeats a request only once.

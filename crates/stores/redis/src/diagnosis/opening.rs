@@ -21,7 +21,7 @@ const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) async fn check_server(connection: &Connection) -> Result<(), Failure> {
     let mut questions = pipe();
     questions.cmd("PING").cmd("INFO");
-    let answers = connection.read(&mut questions).await?;
+    let answers = connection.read(&questions).await?;
     if let Some(Value::ServerError(error)) = answers.first() {
         let failure = failure::answered(&error.clone().into());
         // Locks do not need PING. A server that cannot save refuses it, and still shows its locks.

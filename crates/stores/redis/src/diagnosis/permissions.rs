@@ -57,7 +57,7 @@ pub(crate) async fn of(connection: &Connection, keys: &Keys, in_cluster: bool) -
         }
         tries.add_command(command);
     }
-    let answers = match connection.read(&mut tries).await {
+    let answers = match connection.read(&tries).await {
         Ok(answers) => answers,
         Err(failure) => return Finding::unseen("rights", failure.message()),
     };

@@ -43,7 +43,7 @@ impl ServerReport {
         for name in SETTINGS {
             questions.cmd("CONFIG").arg("GET").arg(name);
         }
-        let mut answers = connection.read(&mut questions).await?.into_iter();
+        let mut answers = connection.read(&questions).await?.into_iter();
         let info = match answers.next() {
             Some(Value::ServerError(error)) => Err(failure::answered(&error.into()).message().to_owned()),
             Some(info) => String::from_redis_value(info).map_err(|_| failure::unexpected_answer().message().to_owned()),

@@ -37,7 +37,7 @@ impl Eligibility {
 pub(super) async fn ask(connection: &Connection) -> Result<Vec<Value>, Failure> {
     let mut questions = pipe();
     questions.cmd("INFO").arg("server").cmd("INFO").arg("replication");
-    connection.read(&mut questions).await
+    connection.read(&questions).await
 }
 
 /// The servers that answered, so that none votes twice under two names.

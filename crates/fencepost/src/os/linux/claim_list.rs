@@ -10,10 +10,10 @@
 //! is safe. Rejected: one mark for the whole process, which a snapshot copies with the process; `/tmp`, which can be a
 //! shared disk, or private to one start of a service.
 //!
-//! **Each claim has its own write,** although that is up to a tenth of a client's work for a free Redis lock. Rejected:
-//! one write for many owner tokens that are drawn in advance, since a snapshot would copy the entries of future claims
-//! to its clones; one write after the replies of a batch, since a crash during the request would leave its locks held
-//! for their TTL; a mapped file, which needs `unsafe` and ends the process if somebody truncates it.
+//! **The file is mapped, so an entry costs no system call.** Rejected: a `pwrite` for each claim, which is up to a tenth
+//! of a client's work for a free Redis lock; one write for many owner tokens that are drawn in advance, since a snapshot
+//! would copy the entries of future claims to its clones; one write after the replies of a batch, since a crash during
+//! the request would leave its locks held for their TTL.
 //!
 //! **New processes remove the claim lists of dead ones, in two steps.** A service that starts again must still find the
 //! claim list of its predecessor.
@@ -30,12 +30,15 @@ use std::{
 };
 
 use fencepost_core::{claim::Claim, fork::PerProcess, mutex::Mutex, owner::Owner, process::Process};
+use memmap2::MmapMut;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 
 const DIRECTORY: &str = "/dev/shm";
 const PREFIX: &str = "fencepost-claims-";
 /// An entry is the beginning of an owner token. The rest stays secret, since all users can read the claim list.
 const ENTRY_BYTES: usize = 8;
+/// The file grows by whole pages of this many entries.
+const PAGE_ENTRIES: usize = 512;
 /// Readers stop here, after two million entries.
 const MAX_BYTES: u64 = 16 << 20;
 /// The claim list of a dead process stays until at least this many more of the same user have died.
@@ -71,9 +74,7 @@ impl Writer {
             return;
         }
         let Ok(list) = shared.list.get_or_insert_with(create_own) else { return };
-        let entry = list.reserve(claim);
-        drop(shared); // other threads must not wait for the system call
-        if let Err(error) = entry.write() {
+        if let Err(error) = list.enter(claim) {
             tracing::debug!(lock = %claim.name(), %error, "after a crash, this lock stays held for its TTL");
         }
     }
@@ -109,7 +110,8 @@ fn create_own() -> io::Result<ClaimList> {
 struct ClaimList {
     path: PathBuf,
     /// Locked, which shows a sweep in any pid namespace that this process runs.
-    file: Arc<File>,
+    file: File,
+    entries: MmapMut,
     /// The claim of each entry.
     claims: Vec<Weak<Claim>>,
     /// The entries that may be overwritten.
@@ -120,40 +122,46 @@ impl ClaimList {
     fn create(path: PathBuf) -> io::Result<Self> {
         // After `exec`, the process has the same name, and finds the claim list of its former program.
         let _ = fs::remove_file(&path); // if one stays, the next line fails
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+        let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         file.set_permissions(Permissions::from_mode(0o644))?;
-        Ok(Self { path, file: Arc::new(file), claims: Vec::new(), free: Vec::new() })
+        Ok(Self { path, entries: extend(&file, 0, 1)?, file, claims: Vec::new(), free: Vec::new() })
     }
 
-    fn reserve<'a>(&mut self, claim: &'a Arc<Claim>) -> Entry<'a> {
+    fn enter(&mut self, claim: &Arc<Claim>) -> io::Result<()> {
         if self.free.is_empty() {
-            self.make_room();
+            self.make_room()?;
         }
         let entry = self.free.pop().expect("there is room");
         self.claims[entry] = Arc::downgrade(claim);
-        Entry { file: self.file.clone(), offset: (entry * ENTRY_BYTES) as u64, claim }
+        self.entries[entry * ENTRY_BYTES..][..ENTRY_BYTES].copy_from_slice(&claim.owner().as_bytes()[..ENTRY_BYTES]);
+        Ok(())
     }
 
     /// Frees at least a fifth of the entries, so that this search is rare.
-    fn make_room(&mut self) {
+    fn make_room(&mut self) -> io::Result<()> {
         let live = self.claims.iter().filter(|claim| claim.strong_count() > 0).count();
-        self.claims.resize(self.claims.len().max(live + live / 4 + 1), Weak::new());
-        self.free.extend((0..self.claims.len()).filter(|entry| self.claims[*entry].strong_count() == 0));
+        let wanted = self.claims.len().max(live + live / 4 + 1);
+        if wanted * ENTRY_BYTES > self.entries.len() {
+            self.entries = extend(&self.file, self.entries.len(), wanted)?;
+        }
+        self.claims.resize(wanted, Weak::new());
+        self.free.extend((0..wanted).filter(|entry| self.claims[*entry].strong_count() == 0));
+        Ok(())
     }
 }
 
-/// A claim's place in the file. No other claim gets the place while this one exists.
-struct Entry<'a> {
-    file: Arc<File>,
-    offset: u64,
-    claim: &'a Claim,
-}
-
-impl Entry<'_> {
-    fn write(self) -> io::Result<()> {
-        self.file.write_all_at(&self.claim.owner().as_bytes()[..ENTRY_BYTES], self.offset)
-    }
+/// Extends a new claim list of `length` bytes to at least so many entries, and maps all of it.
+#[allow(unsafe_code)]
+fn extend(file: &File, length: usize, entries: usize) -> io::Result<MmapMut> {
+    // Zeros make the kernel allocate the pages now. With a hole, a full `/dev/shm` would end the process by SIGBUS.
+    let wanted = entries.next_multiple_of(PAGE_ENTRIES) * ENTRY_BYTES;
+    file.write_all_at(&vec![0; wanted - length], length as u64)?;
+    // SAFETY: nobody else may write the mapped bytes or shorten the file. This process has created the file with
+    // `O_EXCL`, and other users may only read it. Other processes of Fencepost read it, change its mode or remove its
+    // name, which leaves the pages as they are. The child of a fork makes its own claim list. The caller does not use an
+    // earlier mapping again.
+    unsafe { MmapMut::map_mut(file) }
 }
 
 /// The description of a process comes from the store, so only its letters and digits go into the path.
@@ -209,7 +217,7 @@ mod tests {
     fn enter_new(list: &mut ClaimList) -> Arc<Claim> {
         let holding = Holding::exclusive(LockName::new("a").unwrap(), Owner::random().unwrap());
         let claim = Arc::new(Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::default() });
-        list.reserve(&claim).write().unwrap();
+        list.enter(&claim).unwrap();
         claim
     }
 
@@ -220,7 +228,17 @@ mod tests {
         let live: Vec<_> = (0..10_000).map(|_| enter_new(&mut list)).step_by(100).collect();
         assert!(live.iter().all(|claim| contains(&list.path, claim.owner())));
         assert!(!contains(&list.path, &Owner::random().unwrap()));
-        assert!(list.file.metadata().unwrap().len() <= 200 * ENTRY_BYTES as u64);
+        assert_eq!(list.file.metadata().unwrap().len(), (PAGE_ENTRIES * ENTRY_BYTES) as u64);
+    }
+
+    #[test]
+    fn o5_a_claim_list_grows_without_holes_and_keeps_its_entries() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut list = ClaimList::create(directory.path().join("claims")).unwrap();
+        let live: Vec<_> = (0..4 * PAGE_ENTRIES).map(|_| enter_new(&mut list)).collect();
+        assert!(live.iter().step_by(7).all(|claim| contains(&list.path, claim.owner())));
+        let file = list.file.metadata().unwrap();
+        assert!(file.blocks() * 512 >= file.len(), "{file:?}");
     }
 
     #[test]

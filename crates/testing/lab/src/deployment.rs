@@ -1,15 +1,4 @@
-//! The deployments: each starts the servers of one store, and makes faults there.
-//!
-//! # Design
-//!
-//! **Each store has its own route through relays:**
-//!
-//! - one server: one relay in front of it; Redlock: one in front of each server;
-//! - Sentinel: an extra sentinel names the relay as the master. It watches a service with another name, so the sentinels
-//!   that decide do not count it. The servers also reach each other through relays. So the laboratory can cut off a master
-//!   together with the clients that know its direct address;
-//! - Cluster: relays listen on the nodes' ports, at another host address. The nodes announce only their ports, so the clients
-//!   keep using that host address.
+//! The deployments: each starts the servers of one set-up on the laboratory's hardware, and makes faults there.
 
 mod cluster;
 mod described;
@@ -32,7 +21,10 @@ mod zookeeper_ensemble;
 use std::{fmt, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use fencepost::{Error, LockName, Namespace, claim::Forced, clock::BootClock, registry, store::Store};
-use fencepost_servers::{Lan, Network, Place, RedisServer, Side, StoreServer, installed};
+use fencepost_servers::{
+    Lan, Network, Place, Side, StoreServer, installed,
+    set_up::{Entrance, MysqlPair, Servers},
+};
 use tokio::runtime::Handle;
 
 pub(crate) use self::machine::Hardware;
@@ -144,18 +136,26 @@ pub(crate) struct Route {
     pub(crate) network: Network,
     /// The store's URL through the relay.
     pub(crate) url: String,
-    /// The sentinel that names the relay as the master.
-    _sign: Option<RedisServer>,
+    _entrance: Entrance,
 }
 
 /// The servers of a store, or its directory. They end when dropped.
 pub(crate) trait Deployment: fmt::Debug + Send + Sync {
+    fn servers(&self) -> &dyn Servers;
+
+    /// Adds the options that all its URLs have.
+    fn with_options(&self, url: String) -> String {
+        url
+    }
+
     /// Its URL for clients.
-    fn url(&self) -> String;
+    fn url(&self) -> String {
+        self.with_options(self.servers().store_url())
+    }
 
     /// The address of its server, if there is only one.
     fn address(&self) -> Option<SocketAddr> {
-        None
+        <[_; 1]>::try_from(self.servers().addresses()).ok().map(|[only]| only)
     }
 
     /// Its server, if the store has a description. All such stores speak HTTP.
@@ -166,17 +166,11 @@ pub(crate) trait Deployment: fmt::Debug + Send + Sync {
     /// A new relay for one client. Blocks.
     ///
     /// # Errors
-    /// [`Stop::NotInstalled`] if the store has no network.
+    /// If the store has no network, or no port is free.
     fn route(&self) -> Result<Route, Stop> {
-        let server = self.address();
-        let server = server.ok_or_else(|| Stop::NotInstalled("there is no network before this store".into()))?;
-        let network = Handle::current().block_on(Network::before(server))?;
-        Ok(Route { url: self.url_through(server, network.address), network, _sign: None })
-    }
-
-    /// Its URL with a relay in the place of its server.
-    fn url_through(&self, server: SocketAddr, relay: SocketAddr) -> String {
-        self.url().replace(&server.to_string(), &relay.to_string())
+        let network = Handle::current().block_on(self.servers().relay())?;
+        let entrance = self.servers().through(&network);
+        Ok(Route { url: self.with_options(entrance.url.clone()), network, _entrance: entrance })
     }
 
     /// Its URL for clients that know only one server.
@@ -202,7 +196,7 @@ pub(crate) trait Deployment: fmt::Debug + Send + Sync {
 
     /// The logs of its servers, by their names.
     fn logs(&self) -> Vec<(String, String)> {
-        Vec::new()
+        self.servers().logs()
     }
 
     /// A description that changes when the fault takes effect. `None` if nothing shows the fault. Blocks.
@@ -220,26 +214,33 @@ pub(crate) trait Deployment: fmt::Debug + Send + Sync {
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop>;
 }
 
-/// The logs of several servers of a kind, numbered.
-fn numbered(kind: &str, logs: impl Iterator<Item = String>) -> Vec<(String, String)> {
-    (1..).zip(logs).map(|(number, log)| (format!("{kind}-{number}"), log)).collect()
-}
-
 /// Starts a store. Blocks.
 ///
 /// # Errors
 /// [`Stop::Missing`] names the package that has to be installed.
 pub(crate) fn start(kind: Topology, hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
+    let feature = match kind {
+        Topology::Described(store) => store.feature,
+        _ => kind.set_up().scheme,
+    };
+    if !kind.is_built_in() {
+        return Err(Stop::Missing(format!(
+            "this build has no {} store: add the Cargo feature `{feature}`",
+            kind.title()
+        )));
+    }
+    if let Some(advice) = kind.set_up().missing() {
+        return Err(Stop::Missing(advice.to_owned()));
+    }
     let lan = hardware.lan.as_ref();
     match kind {
         Topology::File => file::Directory::start(hardware),
-        Topology::Postgres => postgres::Server::of_leases(hardware),
-        Topology::PostgresSession => postgres::Server::of_sessions(hardware),
+        Topology::Postgres | Topology::PostgresSession => postgres::Server::start(kind.set_up(), hardware),
         Topology::PostgresStandby => postgres_standby::Pair::asynchronous(lan),
         Topology::PostgresSynchronous => postgres_standby::Pair::synchronous(lan),
-        Topology::PgBouncer => pgbouncer::Pooled::start(hardware),
+        Topology::PgBouncer => pgbouncer::start(hardware),
         Topology::Mysql => mysql::Server::start(hardware),
-        Topology::MysqlSemisync => mysql_semisync::Pair::start(),
+        Topology::MysqlSemisync => Ok(Arc::new(kind.set_up().start_as::<MysqlPair>(&[]))),
         Topology::Described(store) => described::Server::start(store, hardware),
         Topology::Etcd => etcd::Member::start(hardware),
         Topology::EtcdCluster => etcd_cluster::Members::start(lan),

@@ -12,7 +12,10 @@ use fencepost::{
     capabilities::{Capabilities, FenceSource},
     registry::SCHEMES,
 };
-use fencepost_servers::Description;
+use fencepost_servers::{
+    Description,
+    set_up::{self, SetUp},
+};
 
 use self::Topology::*;
 
@@ -57,37 +60,37 @@ pub enum Topology {
 }
 
 impl Topology {
-    /// Its name for `--store`, its heading, and the scheme of its URL.
-    fn names(self) -> (&'static str, &'static str, &'static str) {
+    /// The description of its servers.
+    pub(crate) fn set_up(self) -> &'static SetUp {
         match self {
-            File => ("file", "directory", "file"),
-            Postgres => ("postgres", "PostgreSQL", "postgres"),
-            PostgresSession => ("postgres-session", "PostgreSQL, mode=session", "postgres+session"),
-            PostgresStandby => ("postgres-standby", "PostgreSQL with a standby", "postgres"),
-            PostgresSynchronous => ("postgres-synchronous", "PostgreSQL with a synchronous standby", "postgres"),
-            PgBouncer => ("pgbouncer", "PostgreSQL behind PgBouncer", "postgres"),
-            Etcd => ("etcd", "etcd", "etcd"),
-            EtcdCluster => ("etcd-cluster", "etcd, three members", "etcd"),
-            ZooKeeper => ("zookeeper", "ZooKeeper", "zookeeper"),
-            ZooKeeperEnsemble => ("zookeeper-ensemble", "ZooKeeper, three servers", "zookeeper"),
-            Redis => ("redis", "Redis", "redis"),
-            Sentinel => ("sentinel", "Redis Sentinel", "redis+sentinel"),
-            Cluster => ("cluster", "Redis Cluster", "redis+cluster"),
-            Redlock => ("redlock", "Redlock", "redlock"),
-            Mysql => ("mysql", "MariaDB", "mysql"),
-            MysqlSemisync => ("mysql-semisync", "MySQL with a semi-synchronous replica", "mysql"),
-            Described(store) => (store.name, store.title, store.name),
+            File => &set_up::FILE,
+            Postgres => &set_up::POSTGRES,
+            PostgresSession => &set_up::POSTGRES_SESSION,
+            PostgresStandby => &set_up::POSTGRES_STANDBY,
+            PostgresSynchronous => &set_up::POSTGRES_SYNCHRONOUS,
+            PgBouncer => &set_up::PGBOUNCER,
+            Etcd => &set_up::ETCD,
+            EtcdCluster => &set_up::ETCD_CLUSTER,
+            ZooKeeper => &set_up::ZOOKEEPER,
+            ZooKeeperEnsemble => &set_up::ZOOKEEPER_ENSEMBLE,
+            Redis => &set_up::REDIS,
+            Sentinel => &set_up::SENTINEL,
+            Cluster => &set_up::CLUSTER,
+            Redlock => &set_up::REDLOCK,
+            Mysql => &set_up::MARIADB,
+            MysqlSemisync => &set_up::MYSQL_SEMISYNC,
+            Described(store) => SetUp::named(store.name).expect("each described store has a set-up"),
         }
     }
 
     /// Its name for `--store`.
     pub fn word(self) -> &'static str {
-        self.names().0
+        self.set_up().name
     }
 
     /// Its heading.
     pub fn title(self) -> &'static str {
-        self.names().1
+        self.set_up().title
     }
 
     /// Whether a network lies between it and its clients.
@@ -101,7 +104,7 @@ impl Topology {
     }
 
     fn capabilities(self) -> Option<Capabilities> {
-        SCHEMES.iter().find(|scheme| scheme.names.contains(&self.names().2)).map(|scheme| (scheme.capabilities)())
+        SCHEMES.iter().find(|scheme| scheme.names.contains(&self.set_up().scheme)).map(|scheme| (scheme.capabilities)())
     }
 
     /// Whether the store has a capability. A build can only lack stores of the engine, which have all that scenarios
@@ -117,7 +120,7 @@ impl Topology {
 
     /// How much longer than its TTL a lease can last.
     pub(crate) fn expiry_lag(self) -> Duration {
-        if let Described(store) = self { store.expiry_lag } else { Duration::ZERO }
+        self.set_up().expiry_lag
     }
 
     /// Whether each server can have a network namespace of its own. The servers of the other stores find each other by

@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use fencepost_servers::{MysqlServer, PostgresServer};
+use fencepost_servers::{MysqlServer, PostgresServer, set_up::zookeeper_jars};
 
 use crate::{StoreKind, topology::Topology};
 
@@ -87,7 +87,7 @@ fn version_of(program: impl AsRef<OsStr>, mark: &str) -> Option<String> {
 
 /// The version of ZooKeeper. The package installs one jar file that has the version in its name.
 fn zookeeper_jar() -> Option<String> {
-    let jars = std::fs::read_dir("/usr/share/java").ok()?.flatten().map(|entry| entry.file_name());
+    let jars = std::fs::read_dir(zookeeper_jars()).ok()?.flatten().map(|entry| entry.file_name());
     let version = |jar: OsString| Some(jar.to_str()?.strip_prefix("zookeeper-")?.strip_suffix(".jar")?.to_owned());
     jars.filter_map(version).find(|version| version.starts_with(|c: char| c.is_ascii_digit()))
 }

@@ -1,4 +1,4 @@
-//! The one description of a store that the conformance suite, the laboratory and the tests of the command read.
+//! What the laboratory and the tests of the command know of a store on the generic engine, beside its set-up.
 //!
 //! # Design
 //!

@@ -28,6 +28,8 @@ mod postgres;
 mod process;
 mod redis;
 mod sentinel;
+#[doc(hidden)] // for the crates of this repository
+pub mod set_up;
 mod shared;
 mod slow_disk;
 mod small_disk;

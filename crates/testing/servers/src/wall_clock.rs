@@ -118,7 +118,7 @@ mod tests {
     use crate::{EtcdCluster, RedisServer};
 
     #[test]
-    #[ignore = "needs the test tools"]
+    #[ignore = "needs Redis, gcc"]
     fn a_server_on_a_clock_of_its_own_jumps_with_it() {
         let clock = Arc::new(WallClock::new().expect("a C compiler"));
         let server = RedisServer::start_on(&clock);
@@ -133,7 +133,7 @@ mod tests {
 
     /// A Go program reads the time from the vDSO, without the C library or a system call.
     #[test]
-    #[ignore = "needs the test tools"]
+    #[ignore = "needs etcd, gcc"]
     fn a_server_in_go_jumps_with_it_too() {
         let clock = Arc::new(WallClock::new().expect("a C compiler"));
         let server = EtcdCluster::start_on(&clock, &[]);

@@ -24,6 +24,7 @@ use crate::{
     lan::Place,
     process::{Process, controls, started},
     restore,
+    set_up::zookeeper_jars,
     shared::Shared,
     small_disk::SmallDisk,
     snapshot,
@@ -31,7 +32,7 @@ use crate::{
 };
 
 /// The folder of Debian's Java libraries.
-const JARS: &str = "/usr/share/java";
+pub(crate) const JARS: &str = "/usr/share/java";
 
 /// The libraries that a server needs, from Debian's packages `zookeeper` and `libslf4j-java` and their dependencies.
 const CLASSES: [&str; 13] = [
@@ -201,9 +202,10 @@ impl ZooKeeperServer {
     fn spawn(&self) {
         let mut classes = String::new();
         for class in CLASSES {
-            let jar = format!("{JARS}/{class}.jar");
-            assert!(Path::new(&jar).exists(), "{jar} is missing: install the package zookeeper");
-            let _ = write!(classes, "{jar}:");
+            let folder = if class.starts_with("zookeeper") { zookeeper_jars() } else { JARS.into() };
+            let jar = folder.join(format!("{class}.jar"));
+            assert!(jar.exists(), "{} is missing: install the package zookeeper", jar.display());
+            let _ = write!(classes, "{}:", jar.display());
         }
         let mut java = Command::new("java");
         java

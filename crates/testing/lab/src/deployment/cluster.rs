@@ -1,19 +1,12 @@
 //! A Redis Cluster: three masters with a replica each.
 
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering::Relaxed},
-    },
-};
+use std::sync::Arc;
 
-use fencepost_servers::{ClusterSet, Network, RedisServer};
+use fencepost_servers::{ClusterSet, RedisServer, set_up};
 use rustix::process::Signal;
-use tokio::runtime::Handle;
 
 use super::{
-    Deployment, Hardware, Route, ServerFault, needs, not_possible, numbered,
+    Deployment, Hardware, ServerFault, not_possible,
     redis_admin::{Copies, execute, forgets_its_master, restart, takes_nothing},
 };
 use crate::{fault::signal, scenario::Stop, stage::LOCK};
@@ -26,10 +19,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        needs("redis-server", "redis-server")?;
-        let set = ClusterSet::start();
-        // The nodes announce only their ports, so that a client that connects through a relay keeps using the relay.
-        set.tell_ports_only();
+        let set: ClusterSet = set_up::CLUSTER.start_as(&[]);
         if hardware.for_a_storm {
             for node in set.nodes() {
                 execute(node, &["CONFIG", "SET", "cluster-node-timeout", "60000"])?;
@@ -58,25 +48,14 @@ impl Cluster {
 }
 
 impl Deployment for Cluster {
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.set
+    }
+
     /// A client notices a frozen master only after this timeout. The default of two seconds is longer than the
     /// scenarios wait.
     fn url(&self) -> String {
         format!("{}?timeout=1s", self.set.url())
-    }
-
-    /// Each route has its own host address, since the nodes announce only their ports.
-    fn route(&self) -> Result<Route, Stop> {
-        static NUMBER: AtomicU16 = AtomicU16::new(0);
-        let [high, low] = NUMBER.fetch_add(1, Relaxed).to_be_bytes();
-        let host = IpAddr::from(Ipv4Addr::new(127, 78, high, low));
-        let addresses: Vec<_> = self.set.nodes().iter().map(RedisServer::address).collect();
-        let network = Handle::current().block_on(Network::before_all_at(host, &addresses))?;
-        let places: Vec<_> = network.addresses.iter().map(ToString::to_string).collect();
-        Ok(Route { url: format!("redis+cluster://{}", places.join(",")), network, _sign: None })
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        numbered("redis", self.set.nodes().iter().map(RedisServer::log))
     }
 
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {

@@ -5,11 +5,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use fencepost_servers::{Description, StoreServer};
+use fencepost_servers::{Description, StoreServer, set_up::Servers};
 use tempfile::TempDir;
 
 use super::{Deployment, Hardware, Machine, ServerFault, no_snapshot};
-use crate::{scenario::Stop, topology::Topology};
+use crate::scenario::Stop;
 
 #[derive(Debug)]
 pub(super) struct Server {
@@ -21,38 +21,34 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(store: &'static Description, hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        let Description { title, feature, start, start_on, .. } = store;
-        if !Topology::Described(store).is_built_in() {
-            return Err(Stop::Missing(format!("this build has no {title} store: add the Cargo feature `{feature}`")));
-        }
-        if let Some(advice) = (store.missing)() {
-            return Err(Stop::Missing(advice.to_owned()));
-        }
+        let Description { start, start_on, .. } = store;
         let mut machine = Machine::new(hardware, 0)?;
         let server = start_on.map_or_else(start, |start_on| machine.start(|_| start(), |_| start(), start_on));
         Ok(Arc::new(Self { store, server, machine, snapshot: OnceLock::new() }))
     }
 }
 
-impl Deployment for Server {
-    fn url(&self) -> String {
-        self.server.url()
+impl Servers for Server {
+    fn addresses(&self) -> Vec<SocketAddr> {
+        vec![self.server.address()]
     }
 
-    fn url_through(&self, _server: SocketAddr, relay: SocketAddr) -> String {
-        self.server.url_at(relay)
-    }
-
-    fn address(&self) -> Option<SocketAddr> {
-        Some(self.server.address())
-    }
-
-    fn described(&self) -> Option<&dyn StoreServer> {
-        Some(&*self.server)
+    fn url_of(&self, addresses: &[SocketAddr]) -> String {
+        self.server.url_at(addresses[0])
     }
 
     fn logs(&self) -> Vec<(String, String)> {
         vec![(self.store.name.to_owned(), self.server.log())]
+    }
+}
+
+impl Deployment for Server {
+    fn servers(&self) -> &dyn Servers {
+        self
+    }
+
+    fn described(&self) -> Option<&dyn StoreServer> {
+        Some(&*self.server)
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -1,15 +1,14 @@
 //! One etcd member.
 
 use std::{
-    net::SocketAddr,
     path::PathBuf,
     slice,
     sync::{Arc, OnceLock},
 };
 
-use fencepost_servers::{EtcdCluster, Place};
+use fencepost_servers::{EtcdCluster, Place, set_up};
 
-use super::{Deployment, Hardware, Machine, ServerFault, needs, no_snapshot};
+use super::{Deployment, Hardware, Machine, ServerFault, no_snapshot};
 use crate::scenario::Stop;
 
 /// A small quota, so that the store fills up quickly.
@@ -24,31 +23,18 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        needs("etcd", "etcd-server")?;
-        needs("etcdctl", "etcd-client")?;
         let mut machine = Machine::new(hardware, 0)?;
         let settings: &[&str] = if hardware.for_a_storm { &[] } else { &[QUOTA] };
         let on_host = |place: &Place| EtcdCluster::start_in(slice::from_ref(place), settings);
-        let cluster = machine.start(
-            |_| EtcdCluster::start_with(1, settings),
-            on_host,
-            |clock| EtcdCluster::start_on(clock, settings),
-        );
+        let cluster =
+            machine.start(|_| set_up::ETCD.start_as(settings), on_host, |clock| EtcdCluster::start_on(clock, settings));
         Ok(Arc::new(Self { cluster, machine, snapshot: OnceLock::new() }))
     }
 }
 
 impl Deployment for Member {
-    fn url(&self) -> String {
-        self.cluster.url()
-    }
-
-    fn address(&self) -> Option<SocketAddr> {
-        Some(self.cluster.address(0))
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("etcd".to_owned(), self.cluster.log())]
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.cluster
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

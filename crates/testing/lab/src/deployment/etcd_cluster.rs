@@ -6,10 +6,9 @@ use std::{
 };
 
 use fencepost_core::mutex::Mutex;
-use fencepost_servers::{EtcdCluster, Lan, Place, SlowDisk, happens_within};
-use tokio::runtime::Handle;
+use fencepost_servers::{EtcdCluster, Lan, Place, SlowDisk, happens_within, set_up};
 
-use super::{Deployment, ServerFault, Side, move_away, needs, not_possible, places, split};
+use super::{Deployment, ServerFault, Side, move_away, not_possible, places, split};
 use crate::scenario::Stop;
 
 /// The delay of a slow disk. It is longer than the members wait for their leader.
@@ -27,11 +26,10 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn start(lan: Option<&Lan>) -> Result<Arc<dyn Deployment>, Stop> {
-        needs("etcd", "etcd-server")?;
         let lan = lan.map(|lan| Ok::<_, Stop>((lan.clone(), places(lan)?))).transpose()?;
         let cluster = match &lan {
             Some((_, places)) => EtcdCluster::start_in(places, &[]),
-            None => Handle::current().block_on(EtcdCluster::start_apart(3)),
+            None => set_up::ETCD_CLUSTER.start_as(&[]),
         };
         Ok(Arc::new(Self { cluster, first_leader: OnceLock::new(), slowed: Mutex::default(), lan }))
     }
@@ -66,8 +64,8 @@ impl Members {
 }
 
 impl Deployment for Members {
-    fn url(&self) -> String {
-        self.cluster.url()
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.cluster
     }
 
     /// The far side has only the member that led at first.
@@ -78,10 +76,6 @@ impl Deployment for Members {
         let hosts: Vec<_> =
             (0..self.cluster.size()).filter(on_it).map(|member| self.cluster.address(member).to_string()).collect();
         Ok(format!("etcd://{}", hosts.join(",")))
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("etcd".to_owned(), self.cluster.log())]
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

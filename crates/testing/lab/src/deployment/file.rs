@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use fencepost_servers::set_up;
 use tempfile::TempDir;
 
 use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, not_possible};
@@ -26,7 +27,7 @@ const COPY: &str = "copy";
 
 impl Directory {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        Ok(Arc::new(Self { home: tempfile::tempdir()?, machine: Machine::new(hardware, SMALL)? }))
+        Ok(Arc::new(Self { home: set_up::FILE.start_as(&[]), machine: Machine::new(hardware, SMALL)? }))
     }
 
     fn locks(&self) -> PathBuf {
@@ -35,6 +36,10 @@ impl Directory {
 }
 
 impl Deployment for Directory {
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.home
+    }
+
     fn url(&self) -> String {
         format!("file:{}", self.locks().display())
     }

@@ -1,15 +1,14 @@
 //! One MariaDB server.
 
 use std::{
-    net::SocketAddr,
     path::PathBuf,
     sync::{Arc, OnceLock},
 };
 
-use fencepost_servers::MysqlServer;
+use fencepost_servers::{MysqlServer, set_up};
 
 use super::{Deployment, Hardware, Machine, ServerFault, no_snapshot};
-use crate::{scenario::Stop, topology::Topology};
+use crate::scenario::Stop;
 
 #[derive(Debug)]
 pub(super) struct Server {
@@ -20,14 +19,10 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        require_feature()?;
-        if !MysqlServer::program().is_file() {
-            return Err(Stop::Missing("MariaDB is not installed: install the package mariadb-server".into()));
-        }
         let mut machine = Machine::new(hardware, 0)?;
         // A storm makes writes slow at the binary log.
         let settings: &[&str] = if hardware.for_a_storm { &["log-bin=binlog", "server-id=1"] } else { &[] };
-        let start = || MysqlServer::start_with(settings);
+        let start = || set_up::MARIADB.start_as(settings);
         let server = machine.start(|_| start(), |_| start(), |clock| MysqlServer::start_on_with(clock, settings));
         Ok(Arc::new(Self { server, machine, snapshot: OnceLock::new() }))
     }
@@ -38,22 +33,9 @@ impl Server {
     }
 }
 
-pub(super) fn require_feature() -> Result<(), Stop> {
-    let missing = || Stop::Missing("this build has no MySQL store: add the Cargo feature `mysql`".to_owned());
-    Topology::Mysql.is_built_in().then_some(()).ok_or_else(missing)
-}
-
 impl Deployment for Server {
-    fn url(&self) -> String {
-        self.server.url()
-    }
-
-    fn address(&self) -> Option<SocketAddr> {
-        Some(self.server.address())
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("mariadb".to_owned(), self.server.log())]
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.server
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -2,36 +2,24 @@
 
 use std::sync::Arc;
 
-use fencepost_servers::{PgBouncer, PostgresServer};
+use fencepost_servers::set_up::{self, PooledPostgres};
 
-use super::{Deployment, Hardware, ServerFault, needs, not_possible, postgres};
+use super::{Deployment, Hardware, ServerFault, not_possible, postgres};
 use crate::scenario::Stop;
 
 /// Commits take as long as on a disk, so that a client can die between the replies to two statements.
 const SLOW_COMMITS: &[&str] = &["fsync=on", "commit_delay=4000", "commit_siblings=0"];
 
-#[derive(Debug)]
-pub(super) struct Pooled {
-    pooler: PgBouncer,
-    server: PostgresServer,
+/// All clients share one connection to the server.
+pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
+    let server = set_up::POSTGRES.start_as(if hardware.for_a_storm { SLOW_COMMITS } else { &[] });
+    postgres::migrate(&server)?;
+    Ok(Arc::new(PooledPostgres::of(server, 1)))
 }
 
-impl Pooled {
-    pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        needs("pgbouncer", "pgbouncer")?;
-        let settings = if hardware.for_a_storm { SLOW_COMMITS } else { &[] };
-        let server = postgres::migrated(|| PostgresServer::start_with(settings))?;
-        Ok(Arc::new(Self { pooler: PgBouncer::before(server.address(), 1, &[]), server }))
-    }
-}
-
-impl Deployment for Pooled {
-    fn url(&self) -> String {
-        self.pooler.url(postgres::DATABASE)
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("pgbouncer".to_owned(), self.pooler.log()), ("postgres".to_owned(), self.server.log())]
+impl Deployment for PooledPostgres {
+    fn servers(&self) -> &dyn set_up::Servers {
+        self
     }
 
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {

@@ -1,14 +1,16 @@
 //! One PostgreSQL server, with Fencepost's tables.
 
 use std::{
-    net::SocketAddr,
     path::PathBuf,
     sync::{Arc, OnceLock},
 };
 
 use fencepost_core::url::StoreUrl;
 use fencepost_postgres::PostgresConfig;
-use fencepost_servers::PostgresServer;
+use fencepost_servers::{
+    PostgresServer,
+    set_up::{self, SetUp},
+};
 
 use super::{Deployment, Hardware, Machine, ServerFault, break_by_force, holders, no_snapshot};
 use crate::scenario::Stop;
@@ -22,28 +24,16 @@ pub(super) const DATABASE: &str = "postgres";
 pub(super) struct Server {
     server: PostgresServer,
     machine: Machine,
-    /// The options of the URL.
-    options: &'static str,
+    set_up: &'static SetUp,
     snapshot: OnceLock<PathBuf>,
 }
 
 impl Server {
-    /// Starts a server for locks that last as long as they are renewed.
-    pub(super) fn of_leases(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        Self::start(hardware, "")
-    }
-
-    /// Starts a server for locks that last as long as their connection.
-    pub(super) fn of_sessions(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        Self::start(hardware, "?mode=session")
-    }
-
-    fn start(hardware: &Hardware, options: &'static str) -> Result<Arc<dyn Deployment>, Stop> {
+    pub(super) fn start(set_up: &'static SetUp, hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
         let mut machine = Machine::new(hardware, SMALL)?;
-        let server = migrated(|| {
-            machine.start(PostgresServer::start_on_disk, PostgresServer::start_in, PostgresServer::start_on)
-        })?;
-        Ok(Arc::new(Self { server, machine, options, snapshot: OnceLock::new() }))
+        let server = machine.start(PostgresServer::start_on_disk, PostgresServer::start_in, PostgresServer::start_on);
+        migrate(&server)?;
+        Ok(Arc::new(Self { server, machine, set_up, snapshot: OnceLock::new() }))
     }
 
     /// The time by its wall clock.
@@ -62,17 +52,8 @@ impl Server {
     }
 }
 
-/// A server with Fencepost's tables.
-pub(super) fn migrated(start: impl FnOnce() -> PostgresServer) -> Result<PostgresServer, Stop> {
-    if !PostgresServer::program("initdb").is_file() {
-        return Err(Stop::Missing("PostgreSQL is not installed: install the package postgresql".into()));
-    }
-    let server = start();
-    migrate(&server)?;
-    Ok(server)
-}
-
-fn migrate(server: &PostgresServer) -> Result<(), Stop> {
+/// Creates Fencepost's tables.
+pub(super) fn migrate(server: &PostgresServer) -> Result<(), Stop> {
     let failed = |error: fencepost::Error| Stop::Failed(error.to_string());
     let config = StoreUrl::parse(&server.url(DATABASE)).and_then(PostgresConfig::from_url).map_err(failed)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -81,16 +62,12 @@ fn migrate(server: &PostgresServer) -> Result<(), Stop> {
 }
 
 impl Deployment for Server {
-    fn url(&self) -> String {
-        self.server.url(DATABASE) + self.options
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.server
     }
 
-    fn address(&self) -> Option<SocketAddr> {
-        Some(self.server.address())
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("postgres".to_owned(), self.server.log())]
+    fn with_options(&self, url: String) -> String {
+        self.set_up.url(url)
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -2,15 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_servers::{Lan, Place, PostgresServer};
+use fencepost_servers::{
+    Lan, Place, PostgresServer,
+    set_up::{self, PostgresPair},
+};
 
 use super::{Deployment, ServerFault, Side, move_away, not_possible, place, postgres, split};
 use crate::scenario::Stop;
 
 #[derive(Debug)]
 pub(super) struct Pair {
-    primary: PostgresServer,
-    standby: PostgresServer,
+    pair: PostgresPair,
     /// The servers' network and the primary's host, if the laboratory uses network namespaces.
     lan: Option<(Lan, Place)>,
 }
@@ -23,48 +25,46 @@ impl Pair {
 
     /// Commits wait for the standby.
     pub(super) fn synchronous(lan: Option<&Lan>) -> Result<Arc<dyn Deployment>, Stop> {
-        let pair = Self::start(lan)?;
-        pair.primary.sql(postgres::DATABASE, "ALTER SYSTEM SET synchronous_standby_names = 'heir'");
-        pair.primary.sql(postgres::DATABASE, "SELECT pg_reload_conf()");
-        pair.primary.wait_for("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'");
-        Ok(Arc::new(pair))
+        let Self { pair, lan } = Self::start(lan)?;
+        Ok(Arc::new(Self { pair: pair.synchronous(), lan }))
     }
 
     fn start(lan: Option<&Lan>) -> Result<Self, Stop> {
         let of_primary = place(lan)?;
-        let primary = postgres::migrated(|| PostgresServer::start_in(&of_primary))?;
-        let standby = primary.standby_in("heir", &place(lan)?);
+        let primary = PostgresServer::start_in(&of_primary);
+        postgres::migrate(&primary)?;
+        let pair = PostgresPair::of(primary, &place(lan)?);
         move_away(&of_primary)?;
-        Ok(Self { primary, standby, lan: lan.cloned().map(|lan| (lan, of_primary)) })
+        Ok(Self { pair, lan: lan.cloned().map(|lan| (lan, of_primary)) })
     }
 
     fn hold_replication(&self) {
-        self.standby.sql(postgres::DATABASE, "ALTER SYSTEM SET primary_conninfo = ''");
-        self.standby.sql(postgres::DATABASE, "SELECT pg_reload_conf()");
-        self.standby.wait_for("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
+        self.pair.standby.sql(postgres::DATABASE, "ALTER SYSTEM SET primary_conninfo = ''");
+        self.pair.standby.sql(postgres::DATABASE, "SELECT pg_reload_conf()");
+        self.pair.standby.wait_for("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
     }
 
     fn cancel_waits(&self) {
         let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-        self.primary.wait_for(&format!("SELECT count(*) > 0 {waiting}"));
-        self.primary.sql(postgres::DATABASE, &format!("SELECT pg_cancel_backend(pid) {waiting}"));
+        self.pair.primary.wait_for(&format!("SELECT count(*) > 0 {waiting}"));
+        self.pair.primary.sql(postgres::DATABASE, &format!("SELECT pg_cancel_backend(pid) {waiting}"));
     }
 
     /// Waits until the standby has all writes of the primary. Then kills the primary and promotes the standby.
     fn switch_over(&self) {
-        let written = self.primary.value(postgres::DATABASE, "SELECT pg_current_wal_lsn()");
-        self.standby.wait_for(&format!("SELECT pg_last_wal_replay_lsn() >= '{written}'"));
+        let written = self.pair.primary.value(postgres::DATABASE, "SELECT pg_current_wal_lsn()");
+        self.pair.standby.wait_for(&format!("SELECT pg_last_wal_replay_lsn() >= '{written}'"));
         self.crash();
     }
 
     /// Promotes the standby without the primary's knowledge. Clients still reach the primary.
     fn cut_off(&self) -> Result<(), Stop> {
         let promote = || {
-            self.standby.promote();
+            self.pair.standby.promote();
             Ok(())
         };
         match &self.lan {
-            Some((lan, primary)) => split(lan, primary, self.standby.address(), promote),
+            Some((lan, primary)) => split(lan, primary, self.pair.standby.address(), promote),
             None => {
                 self.hold_replication();
                 promote()
@@ -73,51 +73,45 @@ impl Pair {
     }
 
     fn crash(&self) {
-        self.primary.kill();
-        self.standby.promote();
+        self.pair.primary.kill();
+        self.pair.standby.promote();
     }
 }
 
 impl Deployment for Pair {
-    fn url(&self) -> String {
-        let primary = self.primary.address();
-        let standby = self.standby.address();
-        format!("postgres://postgres@{primary},{standby}/{}", postgres::DATABASE)
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.pair
     }
 
     fn url_of_one(&self) -> String {
-        self.primary.url(postgres::DATABASE)
+        self.pair.primary.url(postgres::DATABASE)
     }
 
     fn url_of_replica(&self) -> Result<String, Stop> {
-        Ok(self.standby.url(postgres::DATABASE))
+        Ok(self.pair.standby.url(postgres::DATABASE))
     }
 
     /// The far side has only the primary.
     fn url_from(&self, side: Side) -> Result<String, Stop> {
         Ok(match side {
-            Side::Far => self.primary.url(postgres::DATABASE),
-            Side::Near => self.standby.url(postgres::DATABASE),
+            Side::Far => self.pair.primary.url(postgres::DATABASE),
+            Side::Near => self.pair.standby.url(postgres::DATABASE),
         })
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("primary".to_owned(), self.primary.log()), ("standby".to_owned(), self.standby.log())]
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
         let says =
             |server: &PostgresServer, text: &str| Some(format!("{text}: {}", server.value(postgres::DATABASE, text)));
         Ok(match fault {
-            ServerFault::HoldReplication => says(&self.standby, "SELECT count(*) FROM pg_stat_wal_receiver"),
+            ServerFault::HoldReplication => says(&self.pair.standby, "SELECT count(*) FROM pg_stat_wal_receiver"),
             ServerFault::FailOver | ServerFault::CrashMaster | ServerFault::CutOffLeader => {
-                says(&self.standby, "SELECT pg_is_in_recovery()")
+                says(&self.pair.standby, "SELECT pg_is_in_recovery()")
             }
             // The statement to cancel may begin to wait a moment later.
             ServerFault::CancelWaits => {
                 let who = "SELECT coalesce(string_agg(pid || ' since ' || query_start, ', ' ORDER BY pid), '') \
                            FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-                let waits = || self.primary.value(postgres::DATABASE, who);
+                let waits = || self.pair.primary.value(postgres::DATABASE, who);
                 let comes = (0..50).map(|_| {
                     std::thread::sleep(Duration::from_millis(10));
                     waits()
@@ -133,13 +127,13 @@ impl Deployment for Pair {
 
     fn inflict(&self, fault: ServerFault) -> Result<(), Stop> {
         match fault {
-            ServerFault::Freeze => self.primary.freeze(),
-            ServerFault::Thaw => self.primary.thaw(),
+            ServerFault::Freeze => self.pair.primary.freeze(),
+            ServerFault::Thaw => self.pair.primary.thaw(),
             ServerFault::HoldReplication => self.hold_replication(),
             ServerFault::CancelWaits => self.cancel_waits(),
             ServerFault::FailOver => self.switch_over(),
             ServerFault::CrashMaster => self.crash(),
-            ServerFault::Rejoin => self.primary.launch(),
+            ServerFault::Rejoin => self.pair.primary.launch(),
             ServerFault::CutOffLeader => self.cut_off()?,
             other => return Err(not_possible(other, "PostgreSQL with a standby")),
         }

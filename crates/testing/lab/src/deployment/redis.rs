@@ -1,11 +1,11 @@
 //! One Redis server.
 
-use std::{net::SocketAddr, slice, sync::Arc};
+use std::{slice, sync::Arc};
 
-use fencepost_servers::RedisServer;
+use fencepost_servers::{RedisServer, set_up};
 
 use super::{
-    Deployment, Hardware, Machine, ServerFault, needs,
+    Deployment, Hardware, Machine, ServerFault,
     redis_admin::{Copies, execute, restart},
 };
 use crate::scenario::Stop;
@@ -19,24 +19,15 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        needs("redis-server", "redis-server")?;
         let mut machine = Machine::new(hardware, 0)?;
-        let server = machine.start(|_| RedisServer::start(), RedisServer::start_in, RedisServer::start_on);
+        let server = machine.start(|_| set_up::REDIS.start_as(&[]), RedisServer::start_in, RedisServer::start_on);
         Ok(Arc::new(Self { server, machine, copies: Copies::default() }))
     }
 }
 
 impl Deployment for Server {
-    fn url(&self) -> String {
-        self.server.url()
-    }
-
-    fn address(&self) -> Option<SocketAddr> {
-        Some(self.server.address())
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("redis".to_owned(), self.server.log())]
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.server
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -1,19 +1,14 @@
 //! Five independent Redis servers. Scenarios can erase the data of the middle one, or move its clock.
 
-use std::{
-    net::{SocketAddr, TcpListener},
-    sync::Arc,
-    thread,
-};
+use std::{net::TcpListener, sync::Arc};
 
-use fencepost_servers::{Network, RedisServer, WallClock};
+use fencepost_servers::{RedisServer, WallClock, set_up};
 use rustix::process::Signal;
-use tokio::runtime::Handle;
 
 use super::{
-    Deployment, Route, ServerFault, Side, UNGUARDED,
+    Deployment, ServerFault, Side,
     machine::{jump, shows_time},
-    needs, not_possible, numbered,
+    not_possible,
     redis_admin::{Copies, restart},
 };
 use crate::{fault::signal, scenario::Stop};
@@ -30,43 +25,20 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start() -> Result<Arc<dyn Deployment>, Stop> {
-        needs("redis-server", "redis-server")?;
         let clock = Arc::new(WallClock::new().map_err(Stop::Missing)?);
-        let starting: Vec<_> = (0..5)
-            .map(|number| {
-                let clock = clock.clone();
-                let start = move || if number == MIDDLE { RedisServer::start_on(&clock) } else { RedisServer::start() };
-                thread::spawn(start)
-            })
-            .collect();
-        // Join all threads, also if one server did not start. Otherwise the other servers would outlive this call.
-        let started: Vec<_> = starting.into_iter().map(|server| server.join()).collect();
-        let servers =
-            started.into_iter().collect::<Result<_, _>>().map_err(|_| Stop::Failed("a server did not start".into()))?;
+        let mut servers: Vec<RedisServer> = set_up::REDLOCK.start_as(&[]);
+        servers[MIDDLE] = RedisServer::start_on(&clock);
         Ok(Arc::new(Self { servers, clock, copies: Copies::default() }))
     }
 
     fn each(&self, does: impl Fn(&RedisServer) -> Result<(), Stop>) -> Result<(), Stop> {
         self.servers.iter().try_for_each(does)
     }
-
-    /// `node_timeout` is long, since the machine may be busy.
-    /// The restart guard is off: the servers keep their data, so a restarted server need not wait for a TTL.
-    fn url_of(addresses: &[SocketAddr]) -> String {
-        let hosts: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
-        format!("redlock://{}?node_timeout=2s{UNGUARDED}", hosts.join(","))
-    }
 }
 
 impl Deployment for Servers {
-    fn url(&self) -> String {
-        Self::url_of(&self.servers.iter().map(RedisServer::address).collect::<Vec<_>>())
-    }
-
-    fn route(&self) -> Result<Route, Stop> {
-        let addresses: Vec<_> = self.servers.iter().map(RedisServer::address).collect();
-        let network = Handle::current().block_on(Network::before_all(&addresses))?;
-        Ok(Route { url: Self::url_of(&network.addresses), network, _sign: None })
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.servers
     }
 
     fn url_from(&self, side: Side) -> Result<String, Stop> {
@@ -81,11 +53,7 @@ impl Deployment for Servers {
         let seen = |(number, server): (usize, &RedisServer)| {
             if reaches(number) { server.address() } else { nowhere[number % 2] }
         };
-        Ok(Self::url_of(&addresses.map(seen).collect::<Vec<_>>()))
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        numbered("redis", self.servers.iter().map(RedisServer::log))
+        Ok(self.servers().url_of(&addresses.map(seen).collect::<Vec<_>>()))
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use fencepost_servers::{Network, RedisServer, Reply, SentinelSet, sentinel_beside};
+use fencepost_servers::{RedisServer, Reply, SentinelSet, sentinel_beside, set_up};
 use rustix::process::Signal;
 use tokio::runtime::Handle;
 
 use super::{
-    Deployment, Hardware, Route, ServerFault, Side, needs, not_possible, numbered,
+    Deployment, Hardware, ServerFault, Side, not_possible,
     redis_admin::{Copies, execute, forgets_its_master, restart, takes_nothing},
 };
 use crate::{fault::signal, scenario::Stop};
@@ -22,7 +22,8 @@ pub(super) struct Set {
 
 impl Set {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        needs("redis-server", "redis-server")?;
+        // The servers reach each other through relays. So the laboratory can cut off a master together with the clients
+        // that know its direct address.
         let set = Handle::current().block_on(SentinelSet::start_apart());
         if hardware.for_a_storm {
             set.never_fail_over();
@@ -70,18 +71,12 @@ impl Set {
 }
 
 impl Deployment for Set {
-    fn url(&self) -> String {
-        self.set.url()
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.set
     }
 
     fn url_of_one(&self) -> String {
         self.set.master().url()
-    }
-
-    fn route(&self) -> Result<Route, Stop> {
-        let network = Handle::current().block_on(Network::before(self.set.master().address()))?;
-        let (sign, url) = sentinel_beside(network.address);
-        Ok(Route { network, url, _sign: Some(sign) })
     }
 
     /// The far side has only the first master.
@@ -90,12 +85,6 @@ impl Deployment for Set {
             Side::Far => self.first_master.get_or_init(|| sentinel_beside(self.set.master().address())).1.clone(),
             Side::Near => self.set.url(),
         })
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        let mut logs = numbered("redis", self.set.servers().iter().map(RedisServer::log));
-        logs.extend(numbered("sentinel", self.set.sentinels().iter().map(RedisServer::log)));
-        logs
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -1,15 +1,11 @@
 //! One ZooKeeper server.
 
-use std::{
-    net::SocketAddr,
-    path::Path,
-    sync::{Arc, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
-use fencepost_servers::ZooKeeperServer;
+use fencepost_servers::{ZooKeeperServer, set_up};
 use tempfile::TempDir;
 
-use super::{Deployment, Hardware, Machine, ServerFault, needs, no_snapshot};
+use super::{Deployment, Hardware, Machine, ServerFault, no_snapshot};
 use crate::scenario::Stop;
 
 /// The size of the small disk, with room for a snapshot and a few logs.
@@ -24,7 +20,6 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        is_installed()?;
         let mut machine = Machine::new(hardware, SMALL)?;
         let server =
             machine.start(ZooKeeperServer::start_on_disk, ZooKeeperServer::start_in, ZooKeeperServer::start_on);
@@ -42,25 +37,9 @@ impl Server {
     }
 }
 
-pub(super) fn is_installed() -> Result<(), Stop> {
-    needs("java", "default-jre-headless")?;
-    match Path::new("/usr/share/java/zookeeper.jar").exists() {
-        true => Ok(()),
-        false => Err(Stop::Missing("ZooKeeper is not installed: install the package zookeeper".into())),
-    }
-}
-
 impl Deployment for Server {
-    fn url(&self) -> String {
-        self.server.url()
-    }
-
-    fn address(&self) -> Option<SocketAddr> {
-        Some(self.server.address())
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        vec![("zookeeper".to_owned(), self.server.log())]
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.server
     }
 
     /// ZooKeeper does not report its time.

@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use fencepost_servers::{Lan, Place, ZooKeeperEnsemble, ZooKeeperServer, happens_within};
+use fencepost_servers::{Lan, Place, ZooKeeperEnsemble, ZooKeeperServer, happens_within, set_up};
 use tokio::runtime::Handle;
 
-use super::{Deployment, Hardware, ServerFault, Side, move_away, not_possible, numbered, places, split, zookeeper};
+use super::{Deployment, Hardware, ServerFault, Side, move_away, not_possible, places, split};
 use crate::scenario::Stop;
 
 #[derive(Debug)]
@@ -24,11 +24,10 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start(hardware: &Hardware) -> Result<Arc<dyn Deployment>, Stop> {
-        zookeeper::is_installed()?;
         let lan = hardware.lan.as_ref().map(|lan| Ok::<_, Stop>((lan.clone(), places(lan)?))).transpose()?;
         let ensemble = match &lan {
             Some((_, places)) => Handle::current().block_on(ZooKeeperEnsemble::start_in(places)),
-            None => Handle::current().block_on(ZooKeeperEnsemble::start(3)),
+            None => set_up::ZOOKEEPER_ENSEMBLE.start_as(&[]),
         };
         Ok(Arc::new(Self { ensemble, first_leader: OnceLock::new(), lan, needs_an_election: !hardware.for_a_storm }))
     }
@@ -77,8 +76,8 @@ impl Servers {
 }
 
 impl Deployment for Servers {
-    fn url(&self) -> String {
-        self.ensemble.url()
+    fn servers(&self) -> &dyn set_up::Servers {
+        &self.ensemble
     }
 
     /// The far side has only the server that led at first.
@@ -89,10 +88,6 @@ impl Deployment for Servers {
         let on_it = servers.filter(|(number, _)| (*number == leader) == (side == Side::Far));
         let hosts: Vec<_> = on_it.map(|(_, server)| server.address().to_string()).collect();
         Ok(format!("zookeeper://{}", hosts.join(",")))
-    }
-
-    fn logs(&self) -> Vec<(String, String)> {
-        numbered("zookeeper", self.ensemble.servers().iter().map(ZooKeeperServer::log))
     }
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {

@@ -6,11 +6,13 @@ use std::{
 };
 
 use fencepost_core::{
-    clock::{BootClock, Clock, Moment},
+    clock::{Clock, Moment},
     mutex::Mutex,
     store::BoxFuture,
 };
 use tokio::sync::Notify;
+
+use crate::steps::clock;
 
 /// The machine's clock plus an offset that a test can raise. Clones are the same clock.
 #[derive(Clone, Debug, Default)]
@@ -48,29 +50,29 @@ impl JumpingClock {
 
 impl Clock for JumpingClock {
     fn now(&self) -> Moment {
-        BootClock.now().after(self.offset())
+        clock().now().after(self.offset())
     }
 
     fn sleep_until(&self, until: Moment) -> BoxFuture<'static, ()> {
-        let clock = self.clone();
+        let this = self.clone();
         Box::pin(async move {
             loop {
-                let jumped = clock.0.jumped.notified();
+                let jumped = this.0.jumped.notified();
                 tokio::pin!(jumped);
                 jumped.as_mut().enable();
-                let left = until.since(clock.now());
+                let left = until.since(this.now());
                 if left.is_zero() {
                     return;
                 }
                 tokio::select! {
                     () = jumped => {}
-                    () = BootClock.sleep_until(BootClock.now().after(left)) => {}
+                    () = clock().sleep_until(clock().now().after(left)) => {}
                 }
             }
         })
     }
 
     fn wall(&self) -> SystemTime {
-        BootClock.wall() + self.offset()
+        clock().wall() + self.offset()
     }
 }

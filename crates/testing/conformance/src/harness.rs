@@ -5,11 +5,18 @@
 //! **A rule that does not apply is reported as ignored.** A rule finds that out while it runs, and Rust's own harness can
 //! then only report a pass. Rejected: a list of such rules for each store, which would repeat its capabilities.
 
-use std::{env, panic, process::ExitCode, thread};
+use std::{env, panic, process::ExitCode, thread, time::Duration};
 
+use fencepost_core::{
+    clock::{BootClock, Clock},
+    mutex::Mutex,
+};
 use libtest_mimic::{Arguments, Completion, Trial};
 
 use crate::site::{DoesNotApply, Verdict};
+
+/// How long each test of this program took.
+static TIMES: Mutex<Vec<(String, Duration)>> = Mutex::new(Vec::new());
 
 /// A rule's name, and a function that checks the rule on a fresh site.
 pub type Rule = (&'static str, fn() -> Verdict);
@@ -33,29 +40,50 @@ pub struct Suite(Vec<Trial>);
 impl Suite {
     /// Adds a store that needs no server.
     pub fn add(&mut self, store: &str, rules: &[Rule]) {
-        self.0.extend(rules.iter().map(|rule| trial(store, *rule)));
+        self.0.extend(rules.iter().map(|(rule, check)| trial(format!("{store}::{rule}"), *check)));
     }
 
     /// Adds a store that needs a server. Its tests run only with `--include-ignored` or `--ignored`.
     pub fn add_ignored(&mut self, store: &str, rules: &[Rule]) {
-        self.0.extend(rules.iter().map(|rule| trial(store, *rule).with_ignored_flag(true)));
+        self.0.extend(
+            rules.iter().map(|(rule, check)| trial(format!("{store}::{rule}"), *check).with_ignored_flag(true)),
+        );
     }
 
-    /// Runs the tests that the command line selects.
+    /// Adds a test that is ignored if it has a label. The label stands before its name.
+    #[cfg(feature = "sites")]
+    pub(crate) fn add_labelled(
+        &mut self,
+        name: String,
+        label: String,
+        check: impl FnOnce() -> Verdict + Send + 'static,
+    ) {
+        self.0.push(trial(name, check).with_ignored_flag(!label.is_empty()).with_kind(label));
+    }
+
+    /// Runs the tests that the command line selects. With `--report-time`, it prints their times at the end.
     pub fn run(self) -> ExitCode {
-        let mut arguments = Arguments::from_args();
+        let (timing, others): (Vec<_>, Vec<_>) = env::args().partition(|argument| argument == "--report-time");
+        let mut arguments = Arguments::from_iter(others);
         arguments.test_threads = arguments.test_threads.or_else(|| env::var("RUST_TEST_THREADS").ok()?.parse().ok());
-        libtest_mimic::run(&arguments, self.0).exit_code()
+        let conclusion = libtest_mimic::run(&arguments, self.0);
+        if !timing.is_empty() {
+            TIMES.lock().iter().for_each(|(name, time)| println!("test {name} ... took <{:.3}s>", time.as_secs_f64()));
+        }
+        conclusion.exit_code()
     }
 }
 
-fn trial(store: &str, (rule, check): Rule) -> Trial {
-    let name = format!("{store}::{rule}");
-    // Sites and holders read the name of the test from its thread.
-    let thread = thread::Builder::new().name(name.clone());
-    Trial::ignorable_test(name, move || match thread.spawn(check)?.join() {
-        Ok(Ok(())) => Ok(Completion::Completed),
-        Ok(Err(DoesNotApply(reason))) => Ok(Completion::ignored_with(reason)),
-        Err(broken) => panic::resume_unwind(broken),
+fn trial(name: String, check: impl FnOnce() -> Verdict + Send + 'static) -> Trial {
+    Trial::ignorable_test(name.clone(), move || {
+        let began = BootClock.now();
+        // Sites and holders read the name of the test from its thread.
+        let outcome = thread::Builder::new().name(name.clone()).spawn(check)?.join();
+        TIMES.lock().push((name, BootClock.now().since(began)));
+        match outcome {
+            Ok(Ok(())) => Ok(Completion::Completed),
+            Ok(Err(DoesNotApply(reason))) => Ok(Completion::ignored_with(reason)),
+            Err(broken) => panic::resume_unwind(broken),
+        }
     })
 }

@@ -1,6 +1,6 @@
 //! The suite that every store must pass, and the tools to test a store.
 //!
-//! A rule is a public async function in `src/rules` over a [`Site`]: a store to test, and what an administrator, a
+//! A rule is a public async function in `src/rules`, with a line in `src/rules/list.rs`. It works on a [`Site`]: a store to test, and what an administrator, a
 //! network and a failing server can do to it. The store's [`Capabilities`] choose the rules that apply. The [`harness`]
 //! reports any other rule as ignored, with the reason.
 //!
@@ -14,8 +14,8 @@
 //!
 //! # To add a store
 //!
-//! In this repository, write a [`Site`] in [`sites`] (the URL, and what an administrator's tools do to a record), and
-//! one line in `tests/suite.rs`.
+//! In this repository, write a site in [`sites`] (what an administrator's tools do to a record), and one line in
+//! `src/sites/plan.rs`.
 //!
 //! In a repository of your own, make this crate a dev-dependency without its default features, from the same source as
 //! `fencepost-core`. The site defines its URL and the store's scheme. The whole test program has 20 lines: see `tests/outside` in
@@ -74,7 +74,14 @@ pub fn prove<S: Site>(site: impl Future<Output = S>, rule: &dyn for<'a> Fn(&'a S
 #[doc(hidden)]
 pub fn judge<S: Site>(site: impl Future<Output = S>, rule: &dyn for<'a> Fn(&'a S) -> Proof<'a>) -> Verdict {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.expect("a runtime");
+    judge_on(&runtime.expect("a runtime"), site, rule)
+}
+
+fn judge_on<S: Site>(
+    runtime: &tokio::runtime::Runtime,
+    site: impl Future<Output = S>,
+    rule: &dyn for<'a> Fn(&'a S) -> Proof<'a>,
+) -> Verdict {
     if let Some((url, namespace)) = holder::store_to_hold_on() {
         let locks = Locks::builder(&url).scheme(site::scheme_of(&url, S::scheme())).namespace(namespace);
         runtime.block_on(holder::obey(locks));

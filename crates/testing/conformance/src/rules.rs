@@ -1,4 +1,5 @@
-//! The rules. Each is named after its label and its promise, which is all that many of them have to say.
+//! The rules. Each is named after its label and its promise, which is all that many of them have to say. `list.rs` says
+//! what each is about, and how it must be run.
 #![allow(missing_docs)]
 
 pub mod barriers;
@@ -8,6 +9,8 @@ pub mod cells;
 pub mod elections;
 pub mod errors;
 pub mod fences;
+#[cfg_attr(not(feature = "sites"), allow(dead_code))]
+pub(crate) mod list;
 pub mod listing;
 pub mod long_queues;
 pub mod loss;
@@ -31,9 +34,6 @@ pub use self::{
     read_write as sharing, several as together,
 };
 
-// `every_rule!` and the lists of rules, by `build.rs`.
-include!(concat!(env!("OUT_DIR"), "/rules.rs"));
-
 /// One test for each rule, on fresh sites of one constructor: an async function without arguments that returns a
 /// [`Site`](crate::site::Site). With a list of rules, only these, for a site that differs little from another one.
 ///
@@ -54,16 +54,14 @@ macro_rules! conformance_suite {
 /// Whether the test on this thread runs a rule that may stop the server.
 /// Sites share a server because starting one is slow, but they start a separate server for such a rule.
 pub fn runs_one_that_stops_the_server() -> bool {
-    runs_one_of(STOPPING_THE_SERVER)
+    running().is_some_and(|rule| rule.is(list::Mark::Stops))
 }
 
 /// Whether that test is of a rule that keeps to its namespace, so that other sites can use the server at the same time.
 pub fn runs_one_that_keeps_to_its_namespace() -> bool {
-    runs_one_of(KEEPING_TO_THE_NAMESPACE)
+    running().is_some_and(list::Declared::shares_servers)
 }
 
-fn runs_one_of(rules: &[&str]) -> bool {
-    let thread = std::thread::current();
-    let running = thread.name().and_then(|test| test.rsplit("::").next()).unwrap_or_default();
-    rules.contains(&running)
+fn running() -> Option<&'static list::Declared> {
+    list::Declared::named(std::thread::current().name()?.rsplit("::").next()?)
 }

@@ -5,13 +5,14 @@ use std::{sync::Arc, time::Duration};
 use fencepost::registry;
 use fencepost_core::{
     capabilities::Capabilities,
-    clock::BootClock,
     name::{LockName, Namespace},
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
     url::StoreUrl,
 };
 use fencepost_servers::Network;
+
+use crate::steps::clock;
 
 /// Whether a rule applies to a site. A broken rule panics.
 pub type Verdict<T = ()> = Result<T, DoesNotApply>;
@@ -74,12 +75,7 @@ pub trait Site: Opens + Send + Sync + 'static {
     /// The records of holders and waiters, as an administrator would list them. It is empty after clients have released all locks.
     /// By default, it is the store's own listing.
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(async {
-            let store = open(self.opens_by(), &self.url(), self.namespace()).await;
-            let left = store.inspect(None).await.expect("a listing");
-            store.close().await;
-            left.into_iter().map(|lock| format!("{lock:?}")).collect()
-        })
+        Box::pin(listing(self))
     }
 
     /// A network between clients and the store that can be disturbed.
@@ -122,10 +118,18 @@ pub(crate) fn scheme_of(url: &str, own: Option<Scheme>) -> Scheme {
     *known.find(|scheme| scheme.names.contains(&url.scheme())).expect("the site's `scheme` has the scheme of its URL")
 }
 
+/// The locks that the store itself lists.
+pub(crate) async fn listing<S: Site + ?Sized>(site: &S) -> Vec<String> {
+    let store = open(site.opens_by(), &site.url(), site.namespace()).await;
+    let left = store.inspect(None).await.expect("a listing");
+    store.close().await;
+    left.into_iter().map(|lock| format!("{lock:?}")).collect()
+}
+
 /// A new client's bare store.
 pub(crate) async fn open(scheme: Scheme, url: &str, namespace: Namespace) -> Arc<dyn Store> {
     let url = StoreUrl::parse(url).expect("a store's URL");
-    (scheme.open)(Opening { url, namespace, clock: BootClock::shared() }).await.expect("the store must open")
+    (scheme.open)(Opening { url, namespace, clock: clock() }).await.expect("the store must open")
 }
 
 /// A change to a store from outside.

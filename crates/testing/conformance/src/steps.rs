@@ -1,8 +1,14 @@
 //! The steps that rules are made of.
 
-mod bare;
+pub(crate) mod bare;
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use fencepost::{Acquired, Attempt, Efficiency, Error, Lease, Locks, LocksBuilder};
 use fencepost_core::{
@@ -15,8 +21,8 @@ use fencepost_core::{
 use tokio::runtime::{Builder, Runtime};
 
 pub(crate) use self::bare::{
-    MissedWakeUps, answered, claim, claim_all, claim_as, eventually, granted, ms, name, now, passed, queue, queued,
-    release, renewed, within,
+    MissedWakeUps, answered, claim, claim_all, claim_as, clock, eventually, granted, ms, name, now, passed, queue,
+    queued, release, renewed, within,
 };
 use crate::site::{self, DoesNotApply, Site, Verdict};
 
@@ -39,8 +45,8 @@ impl Doomed {
     }
 
     pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(work);
-        std::future::poll_fn(|context| {
+        let mut work = pin!(work);
+        poll_fn(|context| {
             let _in_it = self.0.as_ref().map(Runtime::enter);
             work.as_mut().poll(context)
         })
@@ -55,6 +61,34 @@ impl Doomed {
 impl Drop for Doomed {
     fn drop(&mut self) {
         self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+/// Sleeps on the clock of the clients, which also counts microseconds.
+pub(crate) async fn sleep(span: Duration) {
+    clock().sleep_until(now().after(span)).await;
+}
+
+/// The await points of a future are counted in steps: its first poll, its first wake-up, its second poll, and so on. This
+/// drops the future after so many steps. Returns `false` if the future ends earlier, or if nothing wakes it any more.
+pub(crate) async fn drop_after_steps(future: impl Future, mut steps: u32) -> bool {
+    const NO_WAKE_UP: Duration = Duration::from_millis(200);
+    let mut future = pin!(future);
+    let stepping = poll_fn(|context| {
+        if steps > 0 && future.as_mut().poll(context).is_ready() {
+            return Poll::Ready(false);
+        }
+        if steps <= 1 {
+            return Poll::Ready(true);
+        }
+        steps -= 2;
+        Poll::Pending
+    });
+    // A task of its own would change the wake-ups, and a timeout polls its future once more.
+    tokio::select! {
+        biased;
+        () = tokio::time::sleep(NO_WAKE_UP) => false,
+        was_dropped = stepping => was_dropped,
     }
 }
 
@@ -76,7 +110,7 @@ pub(crate) async fn locks_at(site: &dyn Site, url: &str) -> Locks<Efficiency> {
 
 /// A new client, not opened yet.
 pub(crate) fn client<'a>(site: &dyn Site, url: &'a str) -> LocksBuilder<'a> {
-    Locks::builder(url).scheme(site.opens_by()).namespace(site.namespace())
+    Locks::builder(url).scheme(site.opens_by()).namespace(site.namespace()).clock(clock())
 }
 
 /// A new client whose leases count on `clock`.

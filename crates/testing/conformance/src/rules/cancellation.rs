@@ -2,35 +2,44 @@
 
 use std::{future::pending, time::Duration};
 
-use fencepost_core::{
-    claim::Patience,
-    clock::{BootClock, sleep},
-};
+use fencepost_core::claim::Patience;
 use fencepost_servers::Condition;
 use futures_util::{FutureExt, future::FusedFuture};
 
 use crate::{
     site::{Site, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, eventually, granted, is_busy, locks, locks_at, ms, nothing_held,
-        nothing_left, queued, start_waiting, store, take, waiters, within,
+        LONG, SHORT, SOON, acquired, claim, drop_after_steps, eventually, granted, is_busy, locks, locks_at, ms,
+        nothing_held, nothing_left, queued, sleep, start_waiting, store, take, waiters, within,
     },
 };
 
+/// A waiter that polls its store wakes again and again, and so has no last step.
+const MOST_STEPS: u32 = 30;
+
+/// The rule drops an acquire at each of its await points, before and after the reply has come. The TTL is too long to
+/// hide a leak.
 /// Source: <https://github.com/redisson/redisson/issues/2714>, <https://github.com/redisson/redisson/issues/4368>,
 /// <https://github.com/redisson/redisson/issues/7272>; <https://github.com/launchbadge/sqlx/issues/4198>.
 pub async fn c1_dropped_acquires_leave_nothing(site: &dyn Site) -> Verdict {
-    let locks = locks(site).await;
-    let seed = u64::from(std::process::id());
-    println!("seed {seed}");
-    let mut random = fastrand::Rng::with_seed(seed);
-    for round in 0..1000_u32 {
-        let acquire = locks.lock(format!("{}", round % 10)).ttl(SHORT).wait(LONG).acquire();
-        // The timeout drops the acquire at a random await point. If the acquire has succeeded, this line drops its guard.
-        let _ = tokio::time::timeout(Duration::from_micros(random.u64(..1500)), acquire).await;
+    let warm = locks(site).await;
+    let other = locks(site).await;
+    let mut clients = Vec::new();
+    // A new client has no session and no connection for messages yet.
+    for (is_new, is_held) in [(false, false), (false, true), (true, false), (true, true)] {
+        for steps in 1..=MOST_STEPS {
+            // Each round has its own lock, so no claim waits for what an earlier one has left.
+            let lock = format!("{is_new}/{is_held}/{steps}");
+            let _held = if is_held { Some(take(&other, &lock, LONG).await) } else { None };
+            let locks = if is_new { locks(site).await } else { warm.clone() };
+            clients.push(locks.clone()); // a client that ends would release everything
+            if !drop_after_steps(locks.lock(lock).ttl(LONG).acquire(), steps).await {
+                break;
+            }
+        }
     }
     nothing_left(site, SHORT * 2 + SOON).await;
-    sleep(&BootClock, SHORT / 2).await;
+    sleep(SHORT / 2).await;
     nothing_left(site, Duration::ZERO).await;
     Ok(())
 }
@@ -55,16 +64,19 @@ pub async fn c1_a_dropped_claim_poisons_nothing(site: &dyn Site) -> Verdict {
     let store = store(site).await;
     let holder = claim("x", LONG);
     granted(&store, &holder).await;
-    for round in 0..40 {
+    for steps in 1..=MOST_STEPS {
         let dropped = claim("x", LONG);
-        let limit = Duration::from_micros(round * 50);
-        let queue = store.claim(&dropped, Patience::Queue);
-        if tokio::time::timeout(limit, queue).await.is_ok() {
-            let _ = tokio::time::timeout(limit, store.turn(&dropped)).await;
-        }
+        let wait = async {
+            store.claim(&dropped, Patience::Queue).await?;
+            store.turn(&dropped).await
+        };
+        let was_dropped = drop_after_steps(wait, steps).await;
         store.release(&dropped.holding).await.expect("the next call is answered");
-        let other = claim(&format!("other/{round}"), LONG);
+        let other = claim(&format!("other/{steps}"), LONG);
         granted(&store, &other).await;
+        if !was_dropped {
+            break;
+        }
         store.release(&other.holding).await.expect("the next call is answered");
     }
     // A request that was under way when its future was dropped may have been applied after the release.
@@ -107,7 +119,7 @@ pub async fn c1_a_late_claim_of_a_live_client_is_released(site: &dyn Site) -> Ve
                 network.next_reply().await;
             }
             network.set(Condition::SlowRequests(SOON));
-            sleep(&BootClock, ms(200)).await;
+            sleep(ms(200)).await;
             network.set(Condition::Fair);
         };
         let mut acquire = Box::pin(locks.lock(lock).ttl(LONG).wait(LONG).acquire().fuse());
@@ -122,7 +134,7 @@ pub async fn c1_a_late_claim_of_a_live_client_is_released(site: &dyn Site) -> Ve
         }
         clients.push(locks);
     }
-    sleep(&BootClock, SOON + ms(500)).await;
+    sleep(SOON + ms(500)).await;
     nothing_held(site, LONG / 3).await;
     Ok(())
 }

@@ -6,16 +6,14 @@ use fencepost::{
     Acquired, Attempt, Efficiency, ErrorKind, Locks,
     election::{Election, Leader, Leadership, Observer},
 };
-use fencepost_core::{
-    claim::LossReason,
-    clock::{BootClock, sleep},
-};
+use fencepost_core::claim::LossReason;
 
 use crate::{
     holder::Holder,
     site::{Site, Verdict},
     steps::{
-        Doomed, LONG, SHORT, SOON, acquired, eventually, locks_with_cells, ms, name, nothing_held, waiters, within,
+        Doomed, LONG, SHORT, SOON, acquired, eventually, locks_with_cells, ms, name, nothing_held, sleep, waiters,
+        within,
     },
 };
 
@@ -97,7 +95,7 @@ pub async fn l1_a_paused_leader_finds_out_at_its_first_look(site: &dyn Site) -> 
         assert_eq!(paused.look_after_resuming("e").await, Some("Expired".to_owned()));
         assert_eq!(paused.lost("e").await, "Expired");
     } else {
-        sleep(&BootClock, SHORT).await;
+        sleep(SHORT).await;
         let attempt = election.campaign("next").wait(ms(0)).acquire().await.expect("an answer");
         assert!(matches!(attempt, Attempt::Busy(_)), "a stopped process still leads");
         assert_eq!(paused.look_after_resuming("e").await, None);

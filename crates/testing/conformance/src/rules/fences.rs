@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use fencepost::{Correctness, ErrorKind, Fence, Lease, Locks};
 use fencepost_core::{
     claim::{Forced, Mode, Renewal},
-    clock::{BootClock, sleep},
     store::Store,
 };
 use tokio::task::JoinSet;
@@ -16,7 +15,7 @@ use crate::{
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, claim, claim_as, client, eventually, fence_of, granted, issues_fences, ms, name,
-        passed, polls, queued, renewed, store, within,
+        passed, polls, queued, renewed, sleep, store, within,
     },
 };
 
@@ -32,7 +31,7 @@ pub async fn f1_fences_rise_and_stay_for_the_lease(site: &dyn Site) -> Verdict {
         assert!(fence > last && fence <= Fence::MAX, "{fence} after {last}");
         last = fence;
         if round == 0 {
-            sleep(&BootClock, SHORT + SHORT / 2).await;
+            sleep(SHORT + SHORT / 2).await;
             lease.check().expect("renewed");
             let states = b.store().inspect(Some(lease.name())).await.expect("the listing");
             assert_eq!(states[0].holders[0].fence, Some(lease.fence()), "the same after a renewal");

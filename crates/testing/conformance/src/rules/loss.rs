@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use fencepost::{Attempt, ErrorKind};
-use fencepost_core::{
-    claim::{Holding, LossReason, Mode},
-    clock::{BootClock, Clock, sleep},
-};
+use fencepost_core::claim::{Holding, LossReason, Mode};
 use fencepost_servers::Condition;
 
 use crate::{
@@ -14,8 +11,8 @@ use crate::{
     holder::Holder,
     site::{Site, Tampering, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, has, is_busy, locks, locks_at, locks_on, ms,
-        name, nothing_left, now, queue, reason_of_loss, start_waiting, store, take, within,
+        LONG, SHORT, SOON, acquired, claim, clock, eventually, expires, granted, has, is_busy, locks, locks_at,
+        locks_on, ms, name, nothing_left, now, queue, reason_of_loss, sleep, start_waiting, store, take, within,
     },
 };
 
@@ -78,7 +75,7 @@ pub async fn l1_a_deleted_record_is_a_loss(site: &dyn Site) -> Verdict {
     assert_eq!(reason_of_loss(&lease, ttl + SOON).await, LossReason::Deleted);
     assert!(now().since(before) < ttl, "it is told before the deadline");
     nothing_left(site, SOON).await;
-    sleep(&BootClock, ttl / 2).await;
+    sleep(ttl / 2).await;
     nothing_left(site, Duration::ZERO).await;
     Ok(())
 }
@@ -122,7 +119,7 @@ pub async fn l1_closing_reaches_a_waiter_in_whatever_moment(site: &dyn Site) -> 
     for round in 0..60 {
         let closing = store(site).await;
         let turn = queue(&closing, &claim("x", LONG)).await;
-        sleep(&BootClock, Duration::from_micros(60 * round)).await;
+        sleep(Duration::from_micros(60 * round)).await;
         closing.close().await;
         let told = within(ms(900), "the waiter is told, and not as late as of an outage", turn).await;
         let error = told.expect("no panic").expect_err("another holds it");
@@ -160,14 +157,14 @@ pub async fn l2_an_outage_is_not_yet_loss(site: &dyn Site) -> Verdict {
     let ttl = ms(6000);
     let lease = take(&locks, "x", ttl).await;
     let deadline = lease.deadline().expect("a deadline");
-    sleep(&BootClock, ttl / 6).await;
+    sleep(ttl / 6).await;
     network.set(Condition::Cut);
-    sleep(&BootClock, ttl / 3).await;
+    sleep(ttl / 3).await;
     lease.check().expect("an outage is not yet loss");
     assert_eq!(lease.deadline(), Some(deadline), "nothing can have been renewed");
     network.set(Condition::Fair);
     eventually(ttl, "it is renewed after the reconnect", async || lease.deadline() > Some(deadline)).await;
-    BootClock.sleep_until(deadline).await;
+    clock().sleep_until(deadline).await;
     lease.check().expect("held past its first deadline");
     Ok(())
 }
@@ -195,7 +192,7 @@ pub async fn l3_the_name_can_be_taken_again_by_the_same_client(site: &dyn Site) 
     reason_of_loss(&lost, SHORT + SOON).await;
     let again = acquired(a.lock("x").ttl(SHORT).wait(SOON).acquire().await);
     drop(lost);
-    sleep(&BootClock, SHORT + SHORT / 2).await;
+    sleep(SHORT + SHORT / 2).await;
     again.check().expect("the new grant is renewed, and the old guard does not touch it");
     assert!(is_busy(&admin, "x").await);
     Ok(())
@@ -223,7 +220,7 @@ pub async fn l4_a_record_made_permanent_is_found(site: &dyn Site) -> Verdict {
     let lease = take(&locks, "x", ttl).await;
     site.tamper(Tampering::MakePermanent(&name("x"))).await?;
     // The next renewal finds the permanent record, and repairs it or reports a loss. The record must not stay for ever.
-    sleep(&BootClock, ttl / 2).await;
+    sleep(ttl / 2).await;
     drop(lease);
     nothing_left(site, ttl).await;
     let dead = take(&locks, "x", ttl).await;

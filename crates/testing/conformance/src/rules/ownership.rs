@@ -12,8 +12,8 @@ use fencepost_servers::Condition;
 use crate::{
     site::{Site, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, answered, claim, eventually, expires, granted, is_busy, locks, locks_at, ms, name,
-        nothing_left, queued, release, renewed, store, take, within,
+        LONG, SHORT, SOON, acquired, answered, claim, drop_after_steps, eventually, expires, granted, is_busy, locks,
+        locks_at, ms, name, nothing_left, queued, release, renewed, store, take, within,
     },
 };
 
@@ -178,25 +178,14 @@ pub async fn o3_a_release_after_expiry_says_so(site: &dyn Site) -> Verdict {
 /// Source: <https://github.com/redis/redis-py/issues/3847>; <https://github.com/kalbasit/ncps/issues/913>.
 pub async fn o3_a_cancelled_release_can_be_repeated(site: &dyn Site) -> Verdict {
     let locks = locks(site).await;
-    for polls in 0..8 {
+    for steps in 0..8 {
         let mut lease = take(&locks, "x", LONG).await;
-        poll_and_drop(lease.release(), polls).await;
+        drop_after_steps(lease.release(), steps).await;
         let answer = lease.release().await.expect("an answer");
         assert!(matches!(answer, Release::Released | Release::AlreadyExpired), "{answer:?}");
         eventually(SOON, "the lock is free long before its TTL", async || !is_busy(&locks, "x").await).await;
     }
-    return Ok(());
-
-    async fn poll_and_drop(future: impl Future, polls: u32) {
-        let mut future = std::pin::pin!(future);
-        for _ in 0..polls {
-            let done = std::future::poll_fn(|context| std::task::Poll::Ready(future.as_mut().poll(context).is_ready()));
-            if done.await {
-                return;
-            }
-            tokio::task::yield_now().await;
-        }
-    }
+    Ok(())
 }
 
 pub async fn o3_a_release_without_an_answer_is_unknown(site: &dyn Site) -> Verdict {

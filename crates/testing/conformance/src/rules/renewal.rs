@@ -5,7 +5,6 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 use fencepost::{Acquired, Locks};
 use fencepost_core::{
     claim::{Claim, Claimant, Holding, LossReason, Renewal},
-    clock::{BootClock, sleep},
     limits::Ttl,
 };
 use futures_util::FutureExt;
@@ -14,7 +13,7 @@ use crate::{
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, eventually, expires, is_busy, locks, ms, name, nothing_left, reason_of_loss,
-        renewed, take, waiters, within,
+        renewed, sleep, take, waiters, within,
     },
 };
 
@@ -26,7 +25,7 @@ pub async fn r1_a_lease_outlives_its_ttl(site: &dyn Site) -> Verdict {
     let left = default.remaining().expect("a deadline");
     assert!(left > ms(25_000) && left <= ms(30_000), "thirty seconds unless said otherwise: {left:?}");
     let lease = take(&a, "x", SHORT).await;
-    sleep(&BootClock, SHORT * 2).await;
+    sleep(SHORT * 2).await;
     lease.check().expect("renewed");
     assert!(is_busy(&b, "x").await);
     Ok(())
@@ -62,7 +61,7 @@ pub async fn r1_futures_that_nobody_polls_cost_no_lease(site: &dyn Site) -> Verd
     }
     let mut renewal = Box::pin(renewed_manually.renew());
     poll(&mut renewal, 1).await;
-    sleep(&BootClock, ttl + ms(500)).await;
+    sleep(ttl + ms(500)).await;
     lease.check().expect("renewed");
     // Nor do they keep the others out (W1).
     for lock in (1..=4).map(|polls| format!("awaited/{polls}")).chain(["free/0".to_owned()]) {
@@ -95,7 +94,7 @@ pub async fn r1_ten_thousand_leases_are_kept(site: &dyn Site) -> Verdict {
             leases.push(acquired(taker.await.expect("no panic")));
         }
     }
-    sleep(&BootClock, ttl * 2).await;
+    sleep(ttl * 2).await;
     let lost: Vec<_> = leases.iter().filter_map(|lease| lease.check().err()).collect();
     assert!(lost.is_empty(), "{} of {} lost: {}", lost.len(), leases.len(), lost[0]);
     locks.close().await;
@@ -112,7 +111,7 @@ pub async fn r1_one_bad_lease_disturbs_no_other(site: &dyn Site) -> Verdict {
     // One gone, one replaced by something that is no record of ours.
     site.tamper(Tampering::Delete(&name("7"))).await?;
     let foreign = site.tamper(Tampering::PlantForeign(&name("11"))).await.is_ok();
-    sleep(&BootClock, SHORT * 2).await;
+    sleep(SHORT * 2).await;
     for (number, lease) in leases.iter().enumerate() {
         let bad = number == 7 || (number == 11 && foreign);
         assert_eq!(lease.check().is_err(), bad, "lease {number}: {:?}", lease.check());
@@ -190,7 +189,7 @@ pub async fn r2_a_detached_lease_belongs_to_all_who_know_its_owner_value(site: &
         let answer = renewed(b.store(), &claim).await;
         assert!(matches!(answer, Ok(Renewal::Renewed { .. })), "{answer:?}");
         assert!(is_busy(&a, "x").await, "two clients hold the lock");
-        sleep(&BootClock, ms(200)).await;
+        sleep(ms(200)).await;
     }
     eventually(ttl + SOON, "it ends when nobody renews it", async || !is_busy(&a, "x").await).await;
     Ok(())

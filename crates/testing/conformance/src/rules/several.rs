@@ -101,7 +101,7 @@ pub async fn all_or_nothing(site: &dyn Site) -> Verdict {
         assert_eq!(busy.lock, Some(name("b")), "which of them it is");
         assert!(now().since(started) < limit + SOON, "one wait timeout for all");
         for free in ["a", "c"] {
-            within(SOON, "what was taken is given back", async { while is_busy(&b, free).await {} }).await;
+            eventually(SOON, "what was taken is given back", async || !is_busy(&b, free).await).await;
         }
     }
     other.release().await.expect("a release");

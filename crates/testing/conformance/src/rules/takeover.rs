@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use fencepost::{Attempt, ErrorKind};
 use fencepost_core::{
     claim::{Claim, Mode},
-    clock::{BootClock, sleep},
     process::Process,
 };
 
@@ -13,7 +12,7 @@ use crate::{
     holder::Holder,
     site::{DoesNotApply, Site, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, has, is_busy, locks, ms, queue, take,
+        LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, has, is_busy, locks, ms, queue, sleep, take,
         waiters, within,
     },
 };
@@ -36,7 +35,7 @@ pub async fn o5_a_dead_process_keeps_no_lock_from_its_host(site: &dyn Site) -> V
         let waiting = tokio::spawn(request().acquire());
         eventually(SOON, "the claim is in the queue", async || waiters(locks.store(), lock).await == 1).await;
         holder.pause();
-        sleep(&BootClock, ms(300)).await;
+        sleep(ms(300)).await;
         assert!(!waiting.is_finished(), "{lock}: its holder is only paused");
         holder.kill();
         drop(acquired(within(SOON, "a waiter gets it", waiting).await.expect("no panic")));

@@ -6,7 +6,6 @@ use fencepost::{Attempt, Efficiency, ErrorKind, Locks, Wait};
 use fencepost_core::{
     capabilities::FreedOnDeath,
     claim::{Claimed, LossReason, Patience, Renewal},
-    clock::{BootClock, sleep},
     limits::Ttl,
     machine::drift_allowance,
 };
@@ -17,7 +16,7 @@ use crate::{
     site::{Site, Verdict},
     steps::{
         EfficientLease, LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, is_busy, locks, locks_at,
-        locks_on, ms, name, now, queued, reason_of_loss, renewed, start_waiting, store, take, within,
+        locks_on, ms, name, now, queued, reason_of_loss, renewed, sleep, start_waiting, store, take, within,
     },
 };
 
@@ -55,11 +54,11 @@ pub async fn t1_belief_lies_within_the_stores_lease(site: &dyn Site) -> Verdict 
     let b = locks(site).await;
     let lease = acquired(a.lock("x").ttl(SHORT).manual_renewal().acquire().await);
     assert_within(&a, &lease).await;
-    sleep(&BootClock, SHORT / 3).await;
+    sleep(SHORT / 3).await;
     lease.renew().await.expect("a renewal");
     assert_within(&a, &lease).await;
     let waiting = start_waiting(&b, "x", SHORT).await;
-    sleep(&BootClock, SHORT / 3).await;
+    sleep(SHORT / 3).await;
     drop(lease);
     let handed_over = acquired(within(SOON, "the waiter has the lock", waiting).await.expect("no panic"));
     assert_within(&b, &handed_over).await;
@@ -120,7 +119,7 @@ pub async fn t1_a_handed_over_grant_counts_from_its_confirmation(site: &dyn Site
     let waiter = claim("x", SHORT);
     granted(&a, &holder).await;
     queued(&b, &waiter).await;
-    sleep(&BootClock, SHORT / 2).await;
+    sleep(SHORT / 2).await;
     let before = now();
     a.release(&holder.holding).await.expect("a release");
     let grant = within(SOON, "the turn comes", b.turn(&waiter)).await.expect("a grant");
@@ -210,7 +209,7 @@ pub async fn t3_without_a_limit_it_waits_as_long_as_it_takes(site: &dyn Site) ->
     // Renewed meanwhile, so that it is held for longer than its TTL.
     let held = take(&a, "x", SHORT).await;
     let waiting = start_waiting(&b, "x", SHORT).await;
-    sleep(&BootClock, SHORT + SHORT / 3).await;
+    sleep(SHORT + SHORT / 3).await;
     assert!(!waiting.is_finished(), "nobody had released");
     held.check().expect("renewed");
     drop(held);

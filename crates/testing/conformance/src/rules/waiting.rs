@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     capabilities::{FreedOnDeath, Order},
     claim::{Claimed, Mode, Patience, Renewal},
-    clock::{BootClock, Moment, sleep, wall_unix_ms},
+    clock::{Moment, wall_unix_ms},
     error::Retry,
     mutex::Mutex,
     store::Store,
@@ -17,8 +17,9 @@ use crate::{
     holder::Holder,
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
-        Doomed, LONG, MissedWakeUps, SHORT, SOON, acquired, claim, claim_as, eventually, expires, granted, has, locks,
-        ms, name, now, polls, queue, queued, release, renewed, start_waiting, store, take, waiters, within,
+        Doomed, LONG, MissedWakeUps, SHORT, SOON, acquired, claim, claim_as, clock, eventually, expires, granted, has,
+        locks, ms, name, now, polls, queue, queued, release, renewed, sleep, start_waiting, store, take, waiters,
+        within,
     },
 };
 
@@ -53,7 +54,7 @@ pub async fn w1_no_wake_up_is_missed_without_a_fault(site: &dyn Site) -> Verdict
                 if let Claimed::Queued(_) = store.claim(&wanted, Patience::Queue).await.expect("an answer") {
                     store.turn(&wanted).await.expect("a grant");
                 }
-                sleep(&BootClock, ms(2)).await;
+                sleep(ms(2)).await;
                 release(&store, &wanted).await;
             }
         });
@@ -197,8 +198,8 @@ pub async fn a_lock_is_held_since_the_grant(site: &dyn Site) -> Verdict {
         let waiter = claim_as(lock, LONG, mode);
         granted(&a, &holder).await;
         let turn = queue(&b, &waiter).await;
-        let came = wall_unix_ms(&BootClock);
-        sleep(&BootClock, ms(50)).await;
+        let came = wall_unix_ms(&*clock());
+        sleep(ms(50)).await;
         release(&a, &holder).await;
         within(SOON, "the turn comes", turn).await.expect("no panic").expect("a grant");
         let since = async || {
@@ -207,8 +208,8 @@ pub async fn a_lock_is_held_since_the_grant(site: &dyn Site) -> Verdict {
         };
         eventually(SOON, "it is shown", async || since().await > came + 25).await;
         if mode == ALONE && site.capabilities().shared {
-            sleep(&BootClock, ms(50)).await;
-            let held = wall_unix_ms(&BootClock);
+            sleep(ms(50)).await;
+            let held = wall_unix_ms(&*clock());
             b.downgrade(&waiter).await.expect("an answer");
             assert!(since().await < held, "a downgrade is no grant");
         }

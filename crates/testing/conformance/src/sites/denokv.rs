@@ -1,79 +1,30 @@
-use std::time::Duration;
-
 use fencepost_core::{
     name::{LockName, Namespace},
     store::BoxFuture,
     url::StoreUrl,
 };
 use fencepost_denokv::Database;
-use fencepost_servers::{DenoKvServer, Network, Shared};
+use fencepost_servers::{DenoKvServer, Shared, set_up};
 use serde_json::Value;
 
-use super::DescribedSite;
-use crate::site::{DoesNotApply, Server, Site, Tampering, Verdict};
+use super::{
+    DescribedSite,
+    hosted::{Hosted, forward_hosted},
+};
+use crate::site::{DoesNotApply, Tampering, Verdict};
 
 /// A namespace in a database of Deno KV.
-// It was released as a struct. A new store returns a `DescribedSite`, and needs none of the forwarding below.
+// It was released as a struct. A new store returns a `DescribedSite`.
 #[derive(Debug)]
 pub struct DenoKvSite(DescribedSite<DenoKvServer>);
 
 /// A fresh namespace in a database of Deno KV.
 pub async fn denokv() -> DenoKvSite {
     static SHARED: Shared<DenoKvServer> = Shared::new();
-    DenoKvSite(DescribedSite::new(DenoKvServer::STORE, &SHARED, DenoKvServer::start, tamper).await)
+    DenoKvSite(DescribedSite::new(&set_up::DENO_KV, &SHARED, tamper).await)
 }
 
-impl Site for DenoKvSite {
-    fn url(&self) -> String {
-        self.0.url()
-    }
-
-    fn namespace(&self) -> Namespace {
-        self.0.namespace()
-    }
-
-    fn crowd(&self) -> u64 {
-        self.0.crowd()
-    }
-
-    fn expiry_lag(&self) -> Duration {
-        self.0.expiry_lag()
-    }
-
-    fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
-        self.0.tamper(how)
-    }
-
-    fn network(&self) -> Verdict<&Network> {
-        self.0.network()
-    }
-
-    fn disturbed_url(&self) -> Verdict<String> {
-        self.0.disturbed_url()
-    }
-
-    fn server(&self) -> Verdict<&dyn Server> {
-        self.0.server()
-    }
-
-    fn forbidden_url(&self) -> Verdict<String> {
-        self.0.forbidden_url()
-    }
-}
-
-impl Server for DenoKvSite {
-    fn kill(&self) {
-        self.0.kill();
-    }
-
-    fn start(&self) {
-        self.0.start();
-    }
-
-    fn connections(&self) -> usize {
-        self.0.connections()
-    }
-}
+forward_hosted!(DenoKvSite, DescribedSite<DenoKvServer>);
 
 fn tamper<'a>(server: &'a DenoKvServer, namespace: &'a Namespace, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
     type Change = fn(Option<Vec<u8>>) -> Option<Vec<u8>>;

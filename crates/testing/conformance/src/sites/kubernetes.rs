@@ -1,6 +1,6 @@
 use fencepost_core::{engine::Key, name::Namespace, store::BoxFuture};
 use fencepost_kubernetes::Leases;
-use fencepost_servers::{KubernetesServer, Shared};
+use fencepost_servers::{KubernetesServer, Shared, set_up};
 use serde_json::{Value, json};
 
 use super::DescribedSite;
@@ -9,7 +9,7 @@ use crate::site::{DoesNotApply, Tampering, Verdict};
 /// A fresh Fencepost namespace on an API server.
 pub async fn kubernetes() -> DescribedSite<KubernetesServer> {
     static SHARED: Shared<KubernetesServer> = Shared::new();
-    DescribedSite::new(KubernetesServer::STORE, &SHARED, KubernetesServer::start, tamper).await
+    DescribedSite::new(&set_up::KUBERNETES, &SHARED, tamper).await
 }
 
 fn tamper<'a>(server: &'a KubernetesServer, namespace: &'a Namespace, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {

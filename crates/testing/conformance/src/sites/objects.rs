@@ -1,28 +1,32 @@
+use std::time::Duration;
+
 use fencepost_core::{
     name::{LockName, Namespace},
     store::BoxFuture,
 };
-use fencepost_servers::{ObjectServer, Shared};
+use fencepost_servers::{ObjectServer, Shared, set_up};
 
 use super::{DescribedSite, denokv::with_maximum};
 use crate::site::{DoesNotApply, Tampering, Verdict};
 
+const LONGEST_WRITE: Duration = Duration::from_millis(200);
+
 /// A fresh namespace in a bucket of MinIO.
 pub async fn s3() -> DescribedSite<ObjectServer> {
     static SHARED: Shared<ObjectServer> = Shared::new();
-    DescribedSite::new(ObjectServer::S3, &SHARED, ObjectServer::minio, tamper).await
+    DescribedSite::new(&set_up::S3, &SHARED, tamper).await
 }
 
 /// A fresh namespace in a container of Azurite.
 pub async fn azure() -> DescribedSite<ObjectServer> {
     static SHARED: Shared<ObjectServer> = Shared::new();
-    DescribedSite::new(ObjectServer::AZURE, &SHARED, ObjectServer::azurite, tamper).await
+    DescribedSite::new(&set_up::AZURE, &SHARED, tamper).await
 }
 
 fn tamper<'a>(server: &'a ObjectServer, namespace: &'a Namespace, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
+    let path = move |name: &LockName| format!("bucket/app/{namespace}/locks/{name}.lock");
     let request = move |method, name: &LockName, arguments: &[&str]| {
-        let path = format!("bucket/app/{namespace}/locks/{name}.lock").replace(' ', "%2520");
-        server.request(method, &path, arguments).expect("the server accepts the request")
+        server.request(method, &path(name), arguments).expect("the server accepts the request")
     };
     let maximise = move |name, field| {
         let lock = with_maximum(Some(request("GET", name, &[]).into_bytes()), field);
@@ -30,7 +34,14 @@ fn tamper<'a>(server: &'a ObjectServer, namespace: &'a Namespace, how: Tampering
     };
     Box::pin(async move {
         match how {
-            Tampering::Delete(name) => request("DELETE", name, &[]),
+            // On MinIO, a renewal that is under way brings the object back.
+            Tampering::Delete(name) => loop {
+                let reply = request("DELETE", name, &[]);
+                tokio::time::sleep(LONGEST_WRITE).await;
+                if server.request("GET", &path(name), &[]).is_err() {
+                    break reply;
+                }
+            },
             Tampering::PlantForeign(name) => request("PUT", name, &["--data", "foreign"]),
             Tampering::CorruptFence(name) => maximise(name, "/fence"),
             Tampering::MakePermanent(name) => maximise(name, "/holders/0/expires"),

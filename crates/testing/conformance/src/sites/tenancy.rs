@@ -1,46 +1,90 @@
-//! Which servers a site uses, and which part of them. To start servers for each rule would take a tenth of the suite's time.
+//! Which servers a site uses, and which part of them.
 
 use std::{
+    any::Any,
     ops::Deref,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU32, Ordering::Relaxed},
     },
 };
 
-use fencepost_core::name::Namespace;
-use fencepost_servers::Shared;
+use fencepost_core::{mutex::Mutex, name::Namespace};
+use fencepost_servers::{
+    Network, Shared,
+    set_up::{Entrance, Servers, SetUp},
+};
 
 use crate::rules;
 
 /// How the namespaces on shared servers begin.
 const TENANT: &str = "tenant";
 
-/// Servers, and the namespace of a site on them.
+/// Keeps the latest shared servers alive between two rules, while a [`KeepServers`] exists.
+static LATEST: Mutex<Option<Option<Arc<dyn Any + Send + Sync>>>> = Mutex::new(None);
+
+/// Servers, the namespace of a site on them, and a relay in front of them that rules can disturb.
 #[derive(Debug)]
 pub struct Tenancy<T> {
-    servers: Arc<T>,
+    pub(super) set_up: &'static SetUp,
     pub(super) namespace: Namespace,
+    pub(super) relay: Network,
+    /// Sentinel needs a process for it, so only the rules that use the relay make it.
+    entrance: OnceLock<Entrance>,
+    servers: Arc<T>,
 }
 
-impl<T> Tenancy<T> {
-    /// On the shared servers if the running rule keeps to its namespace, and otherwise on new ones.
-    pub(super) fn of(shared: &Shared<T>, start: impl FnOnce() -> T) -> Self {
+impl<T: Servers> Tenancy<T> {
+    /// On the shared servers, unless the running rule has declared that it disturbs them. `prepare` gets new servers.
+    pub(super) async fn of(set_up: &'static SetUp, shared: &Shared<T>, prepare: impl FnOnce(&T)) -> Self {
         static TENANTS: AtomicU32 = AtomicU32::new(0);
+        let start = || {
+            let servers = set_up.start_as(&[]);
+            prepare(&servers);
+            servers
+        };
         if !rules::runs_one_that_keeps_to_its_namespace() {
-            return Self::alone(start());
+            return Self::alone(set_up, start()).await;
         }
-        let namespace = Namespace::new(format!("{TENANT}{:05}", TENANTS.fetch_add(1, Relaxed)));
-        Self { servers: shared.get(start), namespace: namespace.expect("a valid namespace") }
+        let servers = shared.get(start);
+        let earlier = LATEST.lock().as_mut().and_then(|latest| latest.replace(servers.clone()));
+        drop(earlier); // outside the lock, since servers take time to end
+        Self::new(set_up, servers, &format!("{TENANT}{:05}", TENANTS.fetch_add(1, Relaxed))).await
     }
 
-    pub(super) fn alone(servers: T) -> Self {
-        Self { servers: Arc::new(servers), namespace: Namespace::new("conformance").expect("a valid namespace") }
+    /// On servers of its own.
+    pub(super) async fn alone(set_up: &'static SetUp, servers: T) -> Self {
+        Self::new(set_up, Arc::new(servers), "conformance").await
+    }
+
+    async fn new(set_up: &'static SetUp, servers: Arc<T>, namespace: &str) -> Self {
+        let namespace = Namespace::new(namespace).expect("a valid namespace");
+        let relay = servers.relay().await.expect("free ports");
+        Self { set_up, namespace, relay, entrance: OnceLock::new(), servers }
+    }
+
+    pub(super) fn direct_url(&self) -> String {
+        self.set_up.url(self.servers.store_url())
+    }
+
+    pub(super) fn relayed_url(&self) -> String {
+        self.set_up.url(self.entrance.get_or_init(|| self.servers.through(&self.relay)).url.clone())
+    }
+
+    /// The URL with a login that the servers refuse.
+    pub(super) fn url_of_stranger(&self) -> String {
+        let url = self.direct_url();
+        let (scheme, rest) = url.split_once("://").expect("a URL with a host");
+        format!("{scheme}://mallory:wrong-password@{}", rest.split_once('@').map_or(rest, |(_, hosts)| hosts))
     }
 
     /// Leaves out the keys of the other sites. A key outside all namespaces stays, since no client may write one (C3).
     pub(super) fn own(&self, keys: impl IntoIterator<Item = String>) -> Vec<String> {
-        keys.into_iter().filter(|key| key.contains(self.namespace.as_str()) || !key.contains(TENANT)).collect()
+        keys.into_iter().filter(|key| self.owns(key)).collect()
+    }
+
+    pub(super) fn owns(&self, key: &str) -> bool {
+        key.contains(self.namespace.as_str()) || !key.contains(TENANT)
     }
 }
 
@@ -49,5 +93,21 @@ impl<T> Deref for Tenancy<T> {
 
     fn deref(&self) -> &T {
         &self.servers
+    }
+}
+
+/// Without this, shared servers would end whenever no rule happens to use them.
+pub(super) struct KeepServers(());
+
+impl KeepServers {
+    pub(super) fn new() -> Self {
+        *LATEST.lock() = Some(None);
+        Self(())
+    }
+}
+
+impl Drop for KeepServers {
+    fn drop(&mut self) {
+        LATEST.lock().take();
     }
 }

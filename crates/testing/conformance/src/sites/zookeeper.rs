@@ -1,40 +1,27 @@
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
-};
-
 use fencepost_core::{name::LockName, store::BoxFuture};
-use fencepost_servers::{Admin, Network, ZooKeeperEnsemble, ZooKeeperServer};
+use fencepost_servers::{Admin, Shared, ZooKeeperEnsemble, ZooKeeperServer, set_up};
 
+use super::{Tenancy, hosted::Hosted};
 use crate::site::{DoesNotApply, Server, Site, Tampering, Verdict};
 
-/// A chroot of its own in a server that the sites of this process share, and a network in front of it. A rule that ends
-/// the server, and asks for it first, gets one of its own.
+/// A namespace on a server.
 #[derive(Debug)]
 pub struct ZooKeeperSite {
-    shared: Arc<ZooKeeperServer>,
-    own: OnceLock<ZooKeeperServer>,
-    in_use: AtomicBool,
-    chroot: String,
     admin: Admin,
-    network: Network,
+    server: Tenancy<ZooKeeperServer>,
 }
 
-/// A fresh chroot.
+/// A fresh namespace.
 pub async fn zookeeper() -> ZooKeeperSite {
-    static SITES: AtomicU32 = AtomicU32::new(0);
-    let shared = ZooKeeperServer::shared();
-    let admin = shared.admin();
-    let chroot = format!("/site-{}", SITES.fetch_add(1, Relaxed));
-    admin.create(&chroot, b"").expect("a fresh chroot");
-    let network = Network::before(shared.address()).await.expect("a free port");
-    ZooKeeperSite { shared, own: OnceLock::new(), in_use: AtomicBool::new(false), chroot, admin, network }
+    static SHARED: Shared<ZooKeeperServer> = Shared::new();
+    let server = Tenancy::of(&set_up::ZOOKEEPER, &SHARED, |_| {}).await;
+    ZooKeeperSite { admin: server.admin(), server }
 }
 
 impl ZooKeeperSite {
     /// The container of a lock; the rules that ask use names that need no encoding.
     fn lock(&self, name: &LockName) -> String {
-        format!("{}/{}/{name}", self.chroot, self.namespace())
+        format!("/{}/{name}", self.server.namespace)
     }
 
     /// The node of the lock's holder, which is the oldest.
@@ -46,77 +33,68 @@ impl ZooKeeperSite {
 
     /// Makes room for something else where a lock belongs.
     fn clear(&self, name: &LockName) {
-        let _ = self.admin.create(&format!("{}/{}", self.chroot, self.namespace()), b"");
+        let _ = self.admin.create(&format!("/{}", self.server.namespace), b"");
         self.admin.delete_all(&self.lock(name));
     }
 }
 
-impl Site for ZooKeeperSite {
-    fn url(&self) -> String {
-        match self.own.get() {
-            Some(own) => own.url(),
-            None => {
-                self.in_use.store(true, Relaxed);
-                format!("{}{}", self.shared.url(), self.chroot)
+impl Hosted for ZooKeeperSite {
+    type Servers = ZooKeeperServer;
+
+    fn tenancy(&self) -> &Tenancy<ZooKeeperServer> {
+        &self.server
+    }
+
+    async fn change(&self, how: Tampering<'_>) -> Verdict {
+        self.admin.sync();
+        match how {
+            Tampering::Delete(name) => {
+                let holder = self.holder(name).unwrap_or_else(|| self.lock(name));
+                self.admin.delete(&holder).expect("something to delete");
+            }
+            Tampering::PlantForeign(name) => {
+                self.clear(name);
+                self.admin.create_ephemeral(&self.lock(name), b"somebody else's").expect("a node");
+            }
+            Tampering::PlantWrongType(name) => {
+                self.clear(name);
+                self.admin.create(&self.lock(name), b"").expect("a node");
+                let lasting = format!("{}/{}-x-0000000000", self.lock(name), "0".repeat(40));
+                self.admin.create(&lasting, b"somebody else's").expect("a node that no session's end removes");
+            }
+            Tampering::MakePermanent(_) => return Err(DoesNotApply("a node cannot be taken off its session")),
+            Tampering::CorruptFence(_) => {
+                return Err(DoesNotApply("the fence is the server's own transaction number"));
+            }
+            Tampering::FlushScripts => return Err(DoesNotApply("the store knows no scripts")),
+            Tampering::CutMessages => {
+                return Err(DoesNotApply("watches share the connection with everything else"));
             }
         }
+        Ok(())
     }
 
-    fn tamper<'a>(&'a self, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
-        Box::pin(async move {
-            self.admin.sync();
-            match how {
-                Tampering::Delete(name) => {
-                    let holder = self.holder(name).unwrap_or_else(|| self.lock(name));
-                    self.admin.delete(&holder).expect("something to delete");
-                }
-                Tampering::PlantForeign(name) => {
-                    self.clear(name);
-                    self.admin.create_ephemeral(&self.lock(name), b"somebody else's").expect("a node");
-                }
-                Tampering::PlantWrongType(name) => {
-                    self.clear(name);
-                    self.admin.create(&self.lock(name), b"").expect("a node");
-                    let lasting = format!("{}/{}-x-0000000000", self.lock(name), "0".repeat(40));
-                    self.admin.create(&lasting, b"somebody else's").expect("a node that no session's end removes");
-                }
-                Tampering::MakePermanent(_) => return Err(DoesNotApply("a node cannot be taken off its session")),
-                Tampering::CorruptFence(_) => {
-                    return Err(DoesNotApply("the fence is the server's own transaction number"));
-                }
-                Tampering::FlushScripts => return Err(DoesNotApply("the store knows no scripts")),
-                Tampering::CutMessages => {
-                    return Err(DoesNotApply("watches share the connection with everything else"));
-                }
-            }
-            Ok(())
-        })
+    fn records(&self) -> Option<Vec<String>> {
+        Some(nodes_below(&self.admin, |namespace| self.server.owns(namespace)))
     }
 
-    fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(nodes_below(&self.admin, &self.chroot))
+    fn kill_all(&self) {
+        self.server.kill();
     }
 
-    fn network(&self) -> Verdict<&Network> {
-        Ok(&self.network)
+    fn start_all(&self) {
+        self.server.launch();
     }
 
-    fn disturbed_url(&self) -> Verdict<String> {
-        Ok(format!("zookeeper://{}{}", self.network.address, self.chroot))
+    /// Without the administrator's.
+    fn count_connections(&self) -> usize {
+        self.server.connections() - 1
     }
 
-    fn server(&self) -> Verdict<&dyn Server> {
-        if self.in_use.load(Relaxed) {
-            return Err(DoesNotApply("others use the server at the same time"));
-        }
-        Ok(self.own.get_or_init(ZooKeeperServer::start))
-    }
-
-    fn forbidden_url(&self) -> Verdict<String> {
+    fn refused_url(&self) -> String {
         self.admin.log_in("alice:secret");
-        let private = format!("{}/private", self.chroot);
-        self.admin.create_private(&private).expect("a private chroot");
-        Ok(format!("zookeeper://mallory:wrong-password@{}{private}", self.shared.address()))
+        self.admin.create_private("/private").expect("a private chroot");
+        format!("{}/private", self.server.url_of_stranger())
     }
 }
 
@@ -129,7 +107,8 @@ pub struct ZooKeeperTrio {
 
 /// A fresh ensemble of three.
 pub async fn zookeeper_trio() -> ZooKeeperTrio {
-    ZooKeeperTrio { ensemble: ZooKeeperEnsemble::start(3).await }
+    let start = || set_up::ZOOKEEPER_ENSEMBLE.start_as(&[]);
+    ZooKeeperTrio { ensemble: tokio::task::spawn_blocking(start).await.expect("it starts") }
 }
 
 impl Site for ZooKeeperTrio {
@@ -142,21 +121,21 @@ impl Site for ZooKeeperTrio {
     }
 
     fn leftovers(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(async { nodes_below(&self.ensemble.servers()[self.ensemble.leader().await].admin(), "").await })
+        Box::pin(async { nodes_below(&self.ensemble.servers()[self.ensemble.leader().await].admin(), |_| true) })
     }
 }
 
-/// Every node below a lock. Containers stay until the servers remove them.
-async fn nodes_below(admin: &Admin, chroot: &str) -> Vec<String> {
+/// Every node below a lock of the wanted namespaces. Containers stay until the servers remove them.
+fn nodes_below(admin: &Admin, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
     admin.sync();
     let mut left = Vec::new();
-    for namespace in admin.children(chroot).into_iter().filter(|child| child != "zookeeper") {
-        for lock in admin.children(&format!("{chroot}/{namespace}")) {
+    for namespace in admin.children("/").into_iter().filter(|child| child != "zookeeper" && is_wanted(child)) {
+        for lock in admin.children(&format!("/{namespace}")) {
             let (nodes, containers): (Vec<_>, _) =
-                admin.children(&format!("{chroot}/{namespace}/{lock}")).into_iter().partition(|node| node != "slots");
+                admin.children(&format!("/{namespace}/{lock}")).into_iter().partition(|node| node != "slots");
             left.extend(nodes.into_iter().map(|node| format!("{namespace}/{lock}/{node}")));
             for slots in containers {
-                let held = admin.children(&format!("{chroot}/{namespace}/{lock}/{slots}"));
+                let held = admin.children(&format!("/{namespace}/{lock}/{slots}"));
                 left.extend(held.into_iter().map(|slot| format!("{namespace}/{lock}/{slots}/{slot}")));
             }
         }

@@ -2,6 +2,7 @@
 #![allow(dead_code)] // each of them needs some of the steps
 
 use std::{
+    cell::RefCell,
     future::Future,
     sync::{
         Arc,
@@ -24,6 +25,15 @@ use fencepost_core::{
 };
 use tokio::{sync::mpsc, task::JoinHandle};
 
+thread_local! {
+    /// A test in virtual time replaces it. Such a test has only this thread.
+    pub(crate) static CLOCK: RefCell<Arc<dyn Clock>> = RefCell::new(BootClock::shared());
+}
+
+pub(crate) fn clock() -> Arc<dyn Clock> {
+    CLOCK.with_borrow(Arc::clone)
+}
+
 pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -33,7 +43,7 @@ pub(crate) fn name(text: &str) -> LockName {
 }
 
 pub(crate) fn now() -> Moment {
-    BootClock.now()
+    clock().now()
 }
 
 pub(crate) fn claim(lock: &str, ttl: Duration) -> Arc<Claim> {

@@ -1,0 +1,249 @@
+//! Which rules run on which set-up, and in which run.
+
+use std::process::ExitCode;
+
+use fencepost_core::claim_path::ClaimPath;
+use fencepost_servers::{
+    Templates,
+    set_up::{self, SetUp},
+};
+
+use self::Run::*;
+use super::{memory::judge_in_virtual_time, tenancy::KeepServers};
+use crate::{
+    harness::Suite,
+    judge,
+    rules::list::{self, Declared, Mark, Subject},
+    site::{Site, Verdict},
+    sites,
+};
+
+/// The shortest run that has a rule on a set-up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Run {
+    /// `./test`, if it has the set-up's servers.
+    Short,
+    /// `./test --all`.
+    Extended,
+    /// Only with `FENCEPOST_SUITE_ALL=1`.
+    OnRequest,
+}
+
+/// Runs the rules on the stores of this repository, as far as the command line selects them.
+pub fn run_suite() -> ExitCode {
+    let _kept = (KeepServers::new(), Templates::shared());
+    let mut plan = Plan::default();
+    let virtual_time = |rule: &Declared| (!rule.is(Mark::RealTime)).then_some(Short);
+    plan.add_with("virtual_time", &set_up::FILE, virtual_time, judge_in_virtual_time);
+    plan.add("memory", &set_up::FILE, sites::memory, |rule| {
+        Some(if rule.is(Mark::RealTime) { Short } else { Extended })
+    });
+    plan.add("moving", &set_up::FILE, sites::moving, only(MOVING));
+    plan.add("file", &set_up::FILE, sites::file, store_rules);
+
+    plan.add("redis", &set_up::REDIS, sites::redis, |_| Some(Short));
+    plan.add_forced("redis", &set_up::REDIS, sites::redis, &[ClaimPath::Fast, ClaimPath::General]);
+    plan.add("redis_fenced", &set_up::REDIS, sites::redis_fenced, only(REDIS_FENCED));
+    plan.add("redlock", &set_up::REDLOCK, sites::redlock, store_rules);
+    plan.add_forced("redlock", &set_up::REDLOCK, sites::redlock, &[ClaimPath::General]);
+    plan.add("sentinel", &set_up::SENTINEL, sites::sentinel, selection_or(Extended));
+    plan.add("cluster", &set_up::CLUSTER, sites::cluster, selection_or(Extended));
+    plan.add("cluster_fenced", &set_up::CLUSTER, sites::cluster_fenced, only(&["f2_the_fence_comes_with_the_grant"]));
+
+    plan.add("postgres", &set_up::POSTGRES, sites::postgres, store_rules);
+    plan.add_forced("postgres", &set_up::POSTGRES, sites::postgres, &[ClaimPath::Fast]);
+    let sessions = |rule: &Declared| only(SESSIONS)(rule).or(selection_or(Extended)(rule));
+    plan.add("postgres_session", &set_up::POSTGRES, sites::postgres_session, sessions);
+
+    plan.add("mysql", &set_up::MARIADB, sites::mysql, store_rules);
+    plan.add_forced("mysql", &set_up::MARIADB, sites::mysql, &[ClaimPath::Fast, ClaimPath::General]);
+    plan.add("mysql_session", &set_up::MARIADB, sites::mysql_session, only(SESSIONS));
+
+    plan.add("etcd", &set_up::ETCD, sites::etcd, store_rules);
+    plan.add_forced("etcd", &set_up::ETCD, sites::etcd, &[ClaimPath::Fast, ClaimPath::General]);
+    plan.add("zookeeper", &set_up::ZOOKEEPER, sites::zookeeper, store_rules);
+    plan.add_forced("zookeeper", &set_up::ZOOKEEPER, sites::zookeeper, &[ClaimPath::Fast]);
+
+    // Deno KV shows the engine's rules for the three stores after MySQL, whose servers are slow.
+    plan.add("denokv", &set_up::DENO_KV, sites::denokv, selection_or(Extended));
+    plan.add("oracle_mysql", &set_up::MYSQL, sites::oracle_mysql, selection_or(OnRequest));
+    plan.add("kubernetes", &set_up::KUBERNETES, sites::kubernetes, selection_or(OnRequest));
+    plan.add("s3", &set_up::S3, sites::s3, selection_or(OnRequest));
+    plan.add("azure", &set_up::AZURE, sites::azure, selection_or(OnRequest));
+    plan.0.run()
+}
+
+fn store_rules(rule: &Declared) -> Option<Run> {
+    Some(if rule.subject == Subject::Client { Extended } else { Short })
+}
+
+fn only(names: &'static [&str]) -> impl Fn(&Declared) -> Option<Run> {
+    assert!(names.iter().all(|name| Declared::named(name).is_some()), "one of these is no rule: {names:?}");
+    move |rule| names.contains(&rule.name).then_some(Short)
+}
+
+fn selection_or(other: Run) -> impl Fn(&Declared) -> Option<Run> {
+    let selected = only(SELECTION);
+    move |rule| selected(rule).or(Some(other))
+}
+
+#[derive(Default)]
+struct Plan(Suite);
+
+impl Plan {
+    fn add<F: Future<Output: Site> + 'static>(
+        &mut self,
+        name: &str,
+        set_up: &SetUp,
+        site: fn() -> F,
+        run: impl Fn(&Declared) -> Option<Run>,
+    ) {
+        self.add_with(name, set_up, run, move |rule| judge(site(), &|site| (rule.check)(site)));
+    }
+
+    /// Adds the rules about stores once more for each path that a lone client would not always take.
+    fn add_forced<F: Future<Output: Site> + 'static>(
+        &mut self,
+        name: &str,
+        set_up: &SetUp,
+        site: fn() -> F,
+        paths: &[ClaimPath],
+    ) {
+        let run = |rule: &Declared| {
+            let is_quick = rule.shares_servers() && !rule.is(Mark::Slow) && !rule.is(Mark::Alone);
+            (rule.subject == Subject::Store).then_some(if is_quick { Short } else { Extended })
+        };
+        for &path in paths {
+            self.add_with(&format!("{name}_{path:?}").to_lowercase(), set_up, run, move |rule| {
+                path.force();
+                judge(site(), &|site| (rule.check)(site))
+            });
+        }
+    }
+
+    fn add_with(
+        &mut self,
+        name: &str,
+        set_up: &SetUp,
+        run: impl Fn(&Declared) -> Option<Run>,
+        judge: impl Fn(&Declared) -> Verdict + Copy + Send + 'static,
+    ) {
+        let is_requested = std::env::var_os("FENCEPOST_SUITE_ALL").is_some();
+        for rule in list::ALL {
+            let Some(run) = run(rule).filter(|run| *run != OnRequest || is_requested) else { continue };
+            self.0.add_labelled(format!("{name}::{}", rule.name), label(set_up, rule, run), move || judge(rule));
+        }
+    }
+}
+
+/// Says what a test needs, as `#[ignore = "…"]` does for other tests. `scripts/run-tests` reads it.
+fn label(set_up: &SetUp, rule: &Declared, run: Run) -> String {
+    let tools: Vec<_> = set_up.needs.iter().map(|tool| tool.name).collect();
+    let needs = format!("needs {}", tools.join(", "));
+    let is_load = rule.subject == Subject::Load;
+    // Five servers, or a slow one, keep all cores busy under a load.
+    let fills_machine = is_load && (set_up.name == set_up::REDLOCK.name || run == OnRequest);
+    let parts = [
+        (!tools.is_empty(), needs.as_str()),
+        (is_load, "load"),
+        (!is_load && run != Short, "extended"),
+        (fills_machine || rule.is(Mark::Alone) && !tools.is_empty(), "alone"),
+    ];
+    parts.iter().filter_map(|(applies, part)| applies.then_some(*part)).collect::<Vec<_>>().join("; ")
+}
+
+/// The rules that depend most on the server, for a set-up whose lock rules another one has shown.
+const SELECTION: &[&str] = &[
+    "o1_claims_at_the_same_moment_get_only_what_is_free",
+    "c2_claims_whose_common_reply_is_lost_have_an_unknown_outcome",
+    "c1_a_cancelled_waiter_leaves_the_queue",
+    "c1_a_late_claim_of_a_live_client_is_released",
+    "a_repeated_change_answers_as_the_first",
+    "t2_a_cell_expires_by_the_stores_clock",
+    "w1_a_change_of_a_cell_is_told",
+    "no_version_of_a_cell_comes_twice",
+    "a_cell_holds_as_much_as_it_says",
+    "everybody_hears_who_leads",
+    "c2_every_call_ends_where_nothing_is_answered",
+    "c3_namespaces_are_apart",
+    "c4_a_foreign_value_is_reported_at_once",
+    "c4_missing_rights_are_reported_at_once",
+    "c3_names_never_collide",
+    "c2_unavailable_is_never_busy",
+    "f2_the_fence_comes_with_the_grant",
+    "f4_an_unreadable_fence_is_not_started_again",
+    "f4_a_fence_never_goes_back",
+    "pages_have_each_lock_once_in_the_order_of_names",
+    "l1_closing_gives_back_and_tells",
+    "o2_a_stale_release_changes_nothing",
+    "o2_a_stale_renewal_changes_nothing",
+    "o2_a_renewal_never_creates",
+    "o3_a_release_without_an_answer_is_unknown",
+    "readers_hold_together_and_a_writer_alone",
+    "t2_expiry_is_judged_by_the_stores_clock",
+    "w1_a_waiter_wakes_after_the_runtime_of_an_earlier_call_has_ended",
+];
+
+/// Clients that move from one memory space to another: the rules that depend on both.
+const MOVING: &[&str] = &[
+    "t1_a_handed_over_grant_counts_from_its_confirmation",
+    "t3_a_waiting_limit_ends_in_busy",
+    "o1_tasks_of_one_client_exclude_each_other",
+    "o2_a_stale_release_changes_nothing",
+    "o2_a_stale_renewal_changes_nothing",
+    "o2_a_renewal_never_creates",
+    "o2_an_owner_value_counts_only_for_its_own_lock",
+    "o2_a_repeated_claim_answers_as_the_first",
+    "o3_a_release_says_what_it_found",
+    "o3_another_client_gives_back_by_the_owner_value",
+    "o3_a_cancelled_release_can_be_repeated",
+    "l1_a_forced_lock_is_lost_to_its_holder",
+    "l1_closing_gives_back_and_tells",
+    "l4_a_deletion_is_heard_without_asking",
+    "r1_a_lease_outlives_its_ttl",
+    "r2_a_detached_lease_belongs_to_all_who_know_its_owner_value",
+    "w2_a_crowd_is_served",
+    "w3_first_come_first_served",
+    "c1_dropped_acquires_leave_nothing",
+    "c1_a_cancelled_waiter_leaves_the_queue",
+    "c1_a_dropped_claim_poisons_nothing",
+    "f1_fences_rise_in_the_order_of_holding",
+    "f1_no_update_is_lost_when_the_resource_checks",
+    "f4_a_fence_never_goes_back",
+    "readers_hold_together_and_a_writer_alone",
+    "l1_a_forced_lock_is_lost_to_all_its_readers",
+    "a_writer_becomes_a_reader_without_a_gap",
+    "a_downgraded_lease_is_renewed_and_given_back",
+    "never_both_and_writers_get_their_turn",
+    "readers_and_writers_go_as_in_the_model",
+    "opposite_orders_do_not_deadlock",
+    "all_or_nothing",
+];
+
+/// With `mode=session`: the rules in which a claim's session matters.
+const SESSIONS: &[&str] = &[
+    "t1_a_handed_over_grant_counts_from_its_confirmation",
+    "o2_a_repeated_claim_answers_as_the_first",
+    "w1_a_waiter_wakes_when_the_holder_dies",
+    "w1_a_dead_waiter_is_passed_over",
+    "w3_first_come_first_served",
+    "f2_the_fence_comes_with_the_grant",
+    "a_writer_becomes_a_reader_without_a_gap",
+];
+
+/// Redis with `fence=clock`: the rules in which the script for a claim differs.
+const REDIS_FENCED: &[&str] = &[
+    "t1_a_handed_over_grant_counts_from_its_confirmation",
+    "o2_a_repeated_claim_answers_as_the_first",
+    "f1_fences_rise_and_stay_for_the_lease",
+    "f1_fences_rise_in_the_order_of_holding",
+    "f1_no_update_is_lost_when_the_resource_checks",
+    "f1_fences_rise_over_a_restart_of_the_server",
+    "f2_the_fence_comes_with_the_grant",
+    "f3_readers_never_advance_a_fence",
+    "f4_a_fence_never_goes_back",
+    "f4_an_unreadable_fence_is_not_started_again",
+    "f3_each_slots_fences_rise",
+    "readers_and_writers_go_as_in_the_model",
+    "permits_go_as_in_the_model",
+];

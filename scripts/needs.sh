@@ -65,11 +65,6 @@ limit_code_size() {
     [ "$size" -le "$2" ] || fail "the code has grown: see 'Code size' in CONTRIBUTING.md"
 }
 
-# `./test` sets LINTS=no, unless it gets --all.
-lints() {
-    [ "${LINTS-}" != no ]
-}
-
 TEST_TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/fencepost-tests
 
 # Lets the tests find what scripts/install-test-tools has installed.
@@ -79,6 +74,7 @@ use_test_tools() {
     PATH=$TEST_TOOLS/kubernetes-client/bin:$TEST_TOOLS/kubernetes-server/bin:$PATH # both of one version
     PATH=$PATH:$TEST_TOOLS/minio-server/bin:$TEST_TOOLS/azurite/node_modules/.bin:$TEST_TOOLS/nodejs/bin
     export OLD_MINIO=${OLD_MINIO:-$TEST_TOOLS/old/minio-server/bin/minio}
+    export NEWER_ZOOKEEPER=${NEWER_ZOOKEEPER:-$TEST_TOOLS/newer/usr/share/java}
     export NEWER_REDIS=${NEWER_REDIS:-$TEST_TOOLS/redis-server/bin:$TEST_TOOLS/valkey-server/bin}
     export ORACLE_MYSQL=${ORACLE_MYSQL:-$TEST_TOOLS/mysql-client/bin/mysql}
     export ORACLE_MYSQLD=${ORACLE_MYSQLD:-$TEST_TOOLS/mysql-server/bin/mysqld}
@@ -95,38 +91,6 @@ use_python_tools() {
         cp "$tools" "$VIRTUAL_ENV/"
     fi
     export PATH=$VIRTUAL_ENV/bin:$PATH
-}
-
-# A test with one of these texts in its name runs alone: it needs a quiet machine, or it keeps all cores busy.
-ALONE=(every_cell_ redlock::r1_ten_thousand storm:: w1_no_wake_up_is_missed w1_split_votes_among_many w2_a_thousand_waiters_of_one_client)
-# Each of these keeps a shared server busy.
-[ -z "${FENCEPOST_SUITE_ALL+set}" ] || ALONE+=({azure,kubernetes,s3}::r1_ten_thousand kubernetes::f1_fences_rise_in_the_order)
-
-# run_tests PACKAGES -- [FILTER]: `cargo test`, also of the ignored tests, which need a server or a tool. It ends with the
-# failures, which would otherwise stand among thousands of lines.
-run_tests() {
-    local skipped=() alone=("${ALONE[@]}") log=${CARGO_TARGET_DIR:-target}/tests.log outcome=0 name
-    [ "${*: -1}" = -- ] || alone=()
-    if [ "$(id -u)" != 0 ]; then
-        mapfile -t skipped < <(grep -rhF -A 1 '#[ignore = "needs root"]' crates | sed -n 's/.*fn \(\w*\).*/--skip=\1/p')
-        echo "the ${#skipped[@]} tests that need root do not run"
-    fi
-    mkdir -p "$(dirname "$log")"
-    # Most tests wait, for a TTL or a server, so two share a core.
-    cargo_test "${RUST_TEST_THREADS:-$((2 * $(nproc)))}" "$@" "${skipped[@]}" "${alone[@]/#/--skip=}" | tee "$log" || outcome=$?
-    for name in "${alone[@]}"; do
-        cargo_test 1 --quiet --tests "$@" "${skipped[@]}" "$name" | sed -E '/^$|^running 0 tests|ok\. 0 passed/d' | tee -a "$log" || outcome=$?
-    done
-    if [ "$outcome" != 0 ]; then
-        printf '\n== The failures; %s has more\n' "$log"
-        sed -n '/^failures:/,/^test result/p' "$log" | grep -A 6 -E '^---- |panicked at' | cut -c -500 || true
-    fi
-    return "$outcome"
-}
-
-# cargo_test THREADS ARGUMENTS. A shell's background job ignores SIGINT, which the tests of the command send.
-cargo_test() {
-    env --default-signal RUST_TEST_THREADS="$1" cargo test --locked --no-fail-fast "${@:2}" --include-ignored
 }
 
 # Compilers, servers and tests each report a full disk in their own words, and often far from the end. The argument is an exit code.

@@ -30,7 +30,7 @@ jobs:
       - name: Install the tools
         run: |
           git config --global --add safe.directory "$PWD"
-          scripts/install-test-tools
+          scripts/install-test-tools --all
           apt-get install -y --no-install-recommends dnsmasq-base gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
       - run: ./release
       - name: Pack the files, since an artifact keeps no permissions

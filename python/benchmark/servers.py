@@ -176,5 +176,5 @@ def _serve(command: list[str], **variables: str) -> Iterator[Server]:
         assert process.stdout
         url = process.stdout.readline().strip()
         if not url:
-            raise RuntimeError(f"{command[:2]} did not start; scripts/install-test-tools installs the servers")
+            raise RuntimeError(f"{command[:2]} did not start; scripts/install-test-tools --ci installs it")
         yield Server(url, process.pid)

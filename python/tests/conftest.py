@@ -6,6 +6,7 @@ import subprocess
 import sys
 import textwrap
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,40 @@ STORES = ["redis", "postgres", "mysql", "etcd", "zookeeper"]
 
 
 PAGES = Path(__file__).parents[2] / "docs"
+
+
+# The tools of `scripts/run-tests --other-stores`, by the names of their set-ups.
+OTHER_STORES = {"az": "Azurite", "kubernetes": "Kubernetes", "oracle-mysql": "MySQL", "s3": "MinIO"}
+LEFT_OUT = pytest.StashKey[Counter[str]]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--run", choices=["short", "other-stores", "all"], help="as in scripts/run-tests")
+
+
+def why_left_out(test: pytest.Item, run: str) -> str | None:
+    parameters = test.callspec.params.values() if hasattr(test, "callspec") else []
+    needs = {tool for name, tool in OTHER_STORES.items() if any(name in re.findall("[^'(]+", str(value)) for value in parameters)}
+    needs |= {mark.args[0] for mark in test.iter_markers("needs")}
+    if run == "all":
+        return None
+    if lacking := needs - set(OTHER_STORES.values() if run == "other-stores" else []):
+        return f"need {min(lacking)}"
+    if test.get_closest_marker("load"):
+        return "are loads or storms"
+    return "are in ./test" if run == "other-stores" and not needs else None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    run = config.getoption("run") or ("all" if config.getoption("keyword") else "short")
+    reasons = {test: why_left_out(test, run) for test in items}
+    items[:] = [test for test in items if not reasons[test]]
+    config.stash[LEFT_OUT] = Counter(filter(None, reasons.values()))
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    for why, count in config.stash.get(LEFT_OUT, Counter[str]()).items():
+        terminalreporter.write_line(f"left out: {count} {why}")
 
 
 class Server:

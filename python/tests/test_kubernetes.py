@@ -15,6 +15,8 @@ from conftest import Server
 
 import fencepost
 
+pytestmark = pytest.mark.needs("Kubernetes")
+
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:

@@ -24,6 +24,7 @@ def test_a_lock_in_a_bucket_excludes_others_and_its_fences_rise(servers: Servers
             assert second.fence > fence
 
 
+@pytest.mark.needs("MinIO")
 @pytest.mark.parametrize("profile", ["keys", "process"])
 def test_a_profile_of_the_aws_command_logs_in(
     servers: Servers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, profile: str

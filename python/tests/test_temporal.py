@@ -30,6 +30,8 @@ from mutex import Grant, Lock, Mutex, Request, Visit, ask
 from only_one import Report
 from orders import Orders
 
+pytestmark = pytest.mark.needs("Temporal")
+
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/temporal.md"
 EXAMPLES = ROOT / "python/examples/temporal"

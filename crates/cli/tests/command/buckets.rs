@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 fn a_service_that_moves_to_another_server_holds_its_locks_in_both() {
     let old = ObjectServer::minio();
     // The first new server has the same bucket and prefix as the old one.
@@ -32,7 +32,7 @@ fn a_service_that_moves_to_another_server_holds_its_locks_in_both() {
 
 /// The first fence of a lock in a bucket is some seconds ahead of the clock.
 #[test]
-#[ignore = "needs MinIO and Redis"]
+#[ignore = "needs MinIO, Redis"]
 fn a_move_waits_until_the_new_stores_clock_has_passed_the_first_fence() {
     let bucket = ObjectServer::minio();
     let redis = RedisServer::start();

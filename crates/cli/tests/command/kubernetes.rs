@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[test]
-#[ignore = "needs Kubernetes and user namespaces"]
+#[ignore = "needs Kubernetes, user namespaces"]
 fn manifests_doctor_moves_and_the_service_work() {
     let server = KubernetesServer::start();
     let world = World::on(server.url() + "&timeout=20s");

@@ -14,7 +14,7 @@ const DOUBLE: &str = r#"{"at":1000,"by":"a","event":"invoke","verb":"acquire","l
 "#;
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Debian's servers"]
 fn a_scenario_is_played_reported_and_rendered_again() {
     let world = World::new();
     let out = world.directory.path().join("out");
@@ -238,7 +238,7 @@ fn a_server_that_is_missing_is_named_with_its_package_and_never_counts_as_succes
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Debian's servers"]
 fn a_server_of_another_version_is_reported() {
     let world = World::new();
     let other = world.directory.path().join("redis-server");
@@ -254,7 +254,7 @@ fn a_server_of_another_version_is_reported() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Debian's servers"]
 fn an_interrupted_laboratory_leaves_no_server_behind() {
     let world = World::new();
     for (signal, code) in [(Signal::TERM, 143), (Signal::HUP, 129)] {
@@ -291,7 +291,7 @@ fn an_interrupted_benchmark_removes_its_directory() {
 /// The interrupt key reaches a whole process group, while servers are starting and clients in two languages are
 /// running.
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Debian's servers"]
 fn an_interrupted_laboratory_ends_quietly_with_all_that_it_started() {
     for first in ["redis-server", "python3"] {
         let world = World::new();
@@ -353,7 +353,7 @@ fn an_unprivileged_user_cuts_networks_in_a_user_namespace_or_learns_why_not() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Debian's servers"]
 fn a_killed_laboratory_leaves_no_network_behind() {
     let world = World::new();
     let running =
@@ -378,7 +378,7 @@ fn a_killed_laboratory_leaves_no_network_behind() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Debian's servers"]
 fn server_logs_are_kept_after_an_unexpected_verdict() {
     let world = World::new();
     let out = world.directory.path().join("out");

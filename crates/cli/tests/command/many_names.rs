@@ -67,7 +67,7 @@ fn the_stop_key_never_stops_prune_while_it_blocks_new_names() {
 }
 
 #[test]
-#[ignore = "needs MariaDB and Deno KV"]
+#[ignore = "needs MariaDB, Deno KV"]
 fn a_short_age_gets_a_warning_where_old_clients_need_a_long_one() {
     let mysql = MysqlServer::start();
     let deno = DenoKvServer::start();

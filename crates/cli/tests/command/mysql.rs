@@ -21,7 +21,7 @@ fn the_doctor_does_not_call_good_what_it_cannot_see() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn two_servers_that_take_writes_cause_a_warning() {
     let servers = [MysqlServer::start(), MysqlServer::start()];
     let world = World::on(format!("mysql://root@{},{}/test", servers[0].address(), servers[1].address()));
@@ -30,7 +30,7 @@ fn two_servers_that_take_writes_cause_a_warning() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn the_printed_sql_makes_a_table_strict() {
     let server = MysqlServer::start();
     server.sql("CREATE TABLE orders (shop INT, number INT, PRIMARY KEY (shop, number))");

@@ -36,7 +36,7 @@ fn a_postgres_database_becomes_writable() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn mysql_becomes_writable() {
     let server = MysqlServer::start();
     server.sql("SET GLOBAL read_only = ON");

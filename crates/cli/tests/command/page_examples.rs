@@ -150,7 +150,7 @@ fn the_examples_of_all_pages_work() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs systemd"]
 fn the_unit_of_the_service_starts_it() {
     let file = "packaging/systemd/fencepost-serve.service";
     let world = World::new();

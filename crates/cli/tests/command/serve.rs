@@ -51,7 +51,7 @@ impl Drop for Service {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs curl"]
 fn a_connection_of_curl_is_a_lock_until_it_ends_or_the_service_does() {
     let mut service = Service::start(World::new(), &["--grace", "300ms"]);
     let first = service.hold("jobs/a");
@@ -71,7 +71,7 @@ fn a_connection_of_curl_is_a_lock_until_it_ends_or_the_service_does() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs curl"]
 fn a_private_service_has_a_socket_for_its_user_and_ends_only_with_its_stdin() {
     let world = World::new();
     let (stdin, parent) = std::io::pipe().unwrap();
@@ -101,7 +101,7 @@ fn other_hosts_are_not_let_in_by_accident() {
 
 /// Without files, the service could neither renew the leases that it has nor answer a probe.
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs curl"]
 fn leases_in_a_directory_leave_the_service_files_to_work_with() {
     let world = World::new();
     let serve = r#"ulimit -n 100; exec "$FENCEPOST" serve --listen 127.0.0.1:0"#;
@@ -129,7 +129,7 @@ fn leases_in_a_directory_leave_the_service_files_to_work_with() {
 
 /// In a directory, the service holds the lock, and ends the lease unless its client renews it there.
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs curl"]
 fn the_command_does_not_pretend_to_renew_a_lease_that_the_service_keeps() {
     let service = Service::start(World::new(), &[]);
     let take = format!("curl -s --noproxy '*' -X POST http://{}/v1/locks/job/take", service.address);

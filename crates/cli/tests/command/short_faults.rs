@@ -22,7 +22,7 @@ const SLOW_WRITE: Duration = Duration::from_secs(3);
 
 /// One test for all stores, since each of them mostly sleeps.
 #[test]
-#[ignore = "needs PostgreSQL, MySQL, Redis, etcd, ZooKeeper and strace"]
+#[ignore = "needs PostgreSQL, MariaDB, Redis, etcd, ZooKeeper, strace"]
 fn a_job_gets_keeps_and_releases_its_lock_while_writes_take_3_s() {
     let postgres = PostgresServer::start();
     World::on(postgres.url("postgres")).finish(&["migrate"]).with_code(0);

@@ -64,7 +64,7 @@ fn the_grace_fits_the_ttl_that_the_store_has_granted() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn on_mysql() {
     let server = MysqlServer::start();
     every_subcommand_works(&World::on(server.url()), 3);
@@ -128,7 +128,7 @@ fn renew_does_not_pretend_to_extend_a_lease_during_a_move_to_a_directory() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn a_command_gets_no_grace_when_its_lock_ended_with_the_session() {
     let server = MysqlServer::start();
     let world = World::on(format!("{}?mode=session", server.url()));

@@ -1,4 +1,4 @@
-//! Short storms. `fencepost lab storm` itself plays longer ones.
+//! Short storms, with the seed in `FENCEPOST_SEED`. `fencepost lab storm` itself plays longer ones.
 
 use std::fs;
 
@@ -8,13 +8,19 @@ use crate::world::{Finished, World};
 
 /// A storm has its own time limits, which are longer than those of [`World::finish`].
 fn storm(world: &World, setup: &str, options: &[&str]) -> Finished {
-    let output = world.command(&["--store", setup, "lab", "storm"]).args(options).output().unwrap();
+    let mut command = world.command(&["--store", setup, "lab", "storm"]);
+    // An ensemble of an older version can lose writes, as the manual says.
+    if setup == "zookeeper-ensemble" {
+        command.env("ZOOKEEPER_JARS", std::env::var_os("NEWER_ZOOKEEPER").expect("./test --all sets NEWER_ZOOKEEPER"));
+    }
+    let output = command.args(options).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Finished { code: output.status.code().unwrap(), stdout: text(output.stdout), stderr: text(output.stderr) }
 }
 
 fn survives(setup: &str) {
-    let played = storm(&World::new(), setup, &["--json", "--seconds=5", "--seed=7", "--shorten=0"]);
+    let seed = format!("--seed={}", std::env::var("FENCEPOST_SEED").as_deref().unwrap_or("7"));
+    let played = storm(&World::new(), setup, &["--json", "--seconds=5", &seed, "--shorten=0"]);
     assert_eq!(played.code, 0, "{}{}", played.stdout, played.stderr);
     let summary: Value = serde_json::from_str(&played.stdout).unwrap();
     assert!(summary["faults"].as_u64() > Some(2), "{summary}");
@@ -25,31 +31,28 @@ fn survives(setup: &str) {
 }
 
 macro_rules! storms {
-    ($($test:ident: $setup:literal,)*) => {
+    ($($test:ident: $setup:literal, #[$ignore:meta])*) => {
         $(#[test]
-        #[ignore = "needs the store's server"]
+        #[$ignore]
         fn $test() {
             survives($setup);
         })*
     };
 }
 
-#[test]
-fn a_directory_survives() {
-    survives("file");
-}
-
 storms! {
-    postgres_survives: "postgres",
-    postgres_sessions_survive: "postgres-session",
-    pgbouncer_survives: "pgbouncer",
-    mariadb_survives: "mariadb",
-    a_mysql_failover_survives: "mysql-semisync",
-    etcd_survives: "etcd-cluster",
-    zookeeper_survives: "zookeeper",
-    redis_survives: "redis/fenced",
-    redlock_survives: "redlock",
-    a_move_survives: "move-2-3",
+    a_directory_survives: "file", #[ignore = "load; alone"]
+    postgres_survives: "postgres", #[ignore = "needs PostgreSQL; load; alone"]
+    postgres_sessions_survive: "postgres-session", #[ignore = "needs PostgreSQL; load; alone"]
+    pgbouncer_survives: "pgbouncer", #[ignore = "needs PgBouncer; load; alone"]
+    mariadb_survives: "mariadb", #[ignore = "needs MariaDB; load; alone"]
+    a_mysql_failover_survives: "mysql-semisync", #[ignore = "needs MySQL; load; alone"]
+    etcd_survives: "etcd-cluster", #[ignore = "needs etcd; load; alone"]
+    zookeeper_survives: "zookeeper", #[ignore = "needs ZooKeeper; load; alone"]
+    a_zookeeper_ensemble_survives: "zookeeper-ensemble", #[ignore = "needs ZooKeeper 3.9; load; alone"]
+    redis_survives: "redis/fenced", #[ignore = "needs Redis; load; alone"]
+    redlock_survives: "redlock", #[ignore = "needs Redis; load; alone"]
+    a_move_survives: "move-2-3", #[ignore = "needs Redis, PostgreSQL; load; alone"]
 }
 
 #[test]

@@ -32,7 +32,7 @@ async fn on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn on_mysql() {
     let server = MysqlServer::start_with(&["max_connections=450"]);
     all_get_a_lock(&server.url(), || server.kill(), || server.launch()).await;

@@ -59,7 +59,7 @@ fn metrics_say_that_the_store_is_unreachable() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs Prometheus"]
 fn the_alerts_fire_and_end() {
     let tested = Command::new("promtool").args(["test", "rules", "jobs.test.yml"]).current_dir(RULES).output();
     let tested = tested.expect("the package prometheus must be installed");

@@ -57,7 +57,7 @@ fn a_file_that_is_no_socket_stays() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs curl, openssl"]
 fn tls_needs_a_certificate_that_clients_trust() {
     let directory = tempfile::tempdir().unwrap();
     let certificate = directory.path().join("cert.pem");

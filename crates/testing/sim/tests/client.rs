@@ -1,8 +1,9 @@
-//! The real client in virtual time. For more seeds: `cargo run -p fencepost-sim -- client FIRST..END`.
+//! The real client in virtual time, from the seed in `FENCEPOST_SEED` on. For more seeds:
+//! `cargo run -p fencepost-sim -- client FIRST..END`.
 
 use fencepost_sim::client::{run, trace};
 
-const SEEDS: u64 = 80;
+const SEEDS: u64 = 200;
 /// Seeds that found bugs: a reader in the last step of a move, a release beside a dead waiter's offer, and a waiter
 /// behind two dead clients.
 const REGRESSIONS: [u64; 3] = [2036, 14248, 74315];
@@ -11,7 +12,8 @@ const REGRESSIONS: [u64; 3] = [2036, 14248, 74315];
 fn the_client_keeps_its_promises_under_faults() {
     let mut grants = 0;
     let mut faults = 0;
-    for seed in (0..SEEDS).chain(REGRESSIONS) {
+    let first = std::env::var("FENCEPOST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    for seed in (first..first + SEEDS).chain(REGRESSIONS) {
         let outcome = run(seed);
         assert!(
             outcome.violations.is_empty(),

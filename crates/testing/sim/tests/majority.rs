@@ -1,6 +1,6 @@
 //! A lock by majority is safe within its assumptions, and the search finds violations beyond them.
 //!
-//! The variable `FENCEPOST_GAMES` runs that many times as many worlds.
+//! The variable `FENCEPOST_GAMES` runs that many times as many worlds, and `FENCEPOST_SEED` is the seed of the first one.
 
 use fencepost_sim::{Assumptions, Breach, Kind, Plan, search, world};
 
@@ -14,7 +14,8 @@ fn holds(assumptions: Assumptions, wanted: &[Breach]) {
     let worlds = 30 * std::env::var("FENCEPOST_GAMES").map_or(1, |games| games.parse::<u64>().expect("a number"));
     let mut grants = 0;
     let mut renewals = 0;
-    for seed in 0..worlds {
+    let first = std::env::var("FENCEPOST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    for seed in first..first + worlds {
         let plan = Plan::of(seed, assumptions);
         let outcome = world::run(&plan);
         assert!(!outcome.breach.is_some_and(|breach| wanted.contains(&breach)), "{}", search::describe(&plan));

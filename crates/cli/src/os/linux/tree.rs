@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs the test tools"]
+    #[ignore = "needs Python"]
     fn a_process_is_alive_until_its_last_thread_has_ended() {
         let script = "import ctypes, threading, time
 threading.Thread(target=time.sleep, args=[30]).start()

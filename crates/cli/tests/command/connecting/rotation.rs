@@ -85,7 +85,7 @@ fn a_password_in_a_pgpass_rotates() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn a_password_of_mysql_rotates() {
     let server = MysqlServer::start();
     server.sql("CREATE USER app@'127.0.0.1' IDENTIFIED BY 'one'; GRANT ALL ON test.* TO app@'127.0.0.1'");

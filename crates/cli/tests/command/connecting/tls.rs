@@ -217,7 +217,7 @@ fn only_an_explicit_option_takes_a_check_away_and_doctor_reports_it() {
 }
 
 #[test]
-#[ignore = "needs openssl"]
+#[ignore = "needs MySQL, openssl"]
 fn the_modes_beside_mysql() {
     let files = certificates();
     let server = MysqlServer::start_oracle(&[]);

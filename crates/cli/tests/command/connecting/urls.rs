@@ -35,7 +35,7 @@ fn all_spellings_of_a_postgres_are_the_same_locks() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn all_spellings_of_a_mysql_are_the_same_locks() {
     let server = MysqlServer::start();
     let socket = server.sql("SELECT @@socket").remove(0);

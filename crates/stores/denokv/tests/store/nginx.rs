@@ -111,7 +111,7 @@ async fn the_metadata_exchange_follows_the_specification() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs denokv and nginx"]
+#[ignore = "needs Deno KV, nginx"]
 async fn the_token_follows_no_redirect_to_another_origin() {
     let server = DenoKvServer::start();
     let target = format!("http://{}/", server.address());

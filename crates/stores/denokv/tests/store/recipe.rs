@@ -10,7 +10,7 @@ use fencepost_servers::DenoKvServer;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/stores/denokv.md");
 
 #[test]
-#[ignore = "needs Deno KV"]
+#[ignore = "needs Deno KV, Deno"]
 fn the_recipe_rejects_an_older_fence() {
     let server = DenoKvServer::start();
     let page = std::fs::read_to_string(PAGE).unwrap();

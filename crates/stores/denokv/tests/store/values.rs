@@ -18,7 +18,7 @@ async fn plant(server: &DenoKvServer, values: &[[&str; 3]]) -> Arc<Database> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs denokv"]
+#[ignore = "needs Deno KV"]
 async fn only_a_later_format_is_refused() {
     let server = DenoKvServer::start();
     let database = plant(&server, &[["locks", "old", OLD_LOCK], ["cells", "old", OLD_CELL]]).await;
@@ -40,7 +40,7 @@ async fn only_a_later_format_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs denokv"]
+#[ignore = "needs Deno KV"]
 async fn f4_pruning_removes_only_what_is_unused() {
     let server = DenoKvServer::start();
     let expired = OLD_CELL.replace('}', r#","expires":[1,1]}"#);

@@ -35,7 +35,7 @@ async fn tls_checks_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_documented_permissions_are_enough() {
     let server = MysqlServer::start();
     let created = client(&server).await;

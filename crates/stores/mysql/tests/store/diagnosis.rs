@@ -9,7 +9,7 @@ use fencepost_servers::MysqlServer;
 use super::{SOON, TTL, client, eventually, open, says, take};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_doctor_sees_what_a_failover_can_lose() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1", "max-allowed-packet=1M"]);
     let store = client(&server).await;
@@ -37,7 +37,7 @@ async fn the_doctor_sees_what_a_failover_can_lose() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
     assert!(server.sql("SELECT VERSION()")[0].contains("MariaDB"), "MySQL shows replicas only to a user with PROCESS");
@@ -67,7 +67,7 @@ async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_doctor_sees_a_second_server_that_takes_writes() {
     let first = MysqlServer::start();
     let second = MysqlServer::start();
@@ -83,7 +83,7 @@ async fn the_doctor_sees_a_second_server_that_takes_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_table_without_its_primary_key_is_reported() {
     let server = MysqlServer::start();
     let store = client(&server).await;

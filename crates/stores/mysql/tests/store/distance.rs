@@ -21,7 +21,7 @@ async fn far_client(server: &MysqlServer, options: &str) -> (Arc<MysqlStore>, Ne
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn r1_a_lost_lease_does_not_hold_up_the_others_of_its_batch() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "").await;
@@ -38,7 +38,7 @@ async fn r1_a_lost_lease_does_not_hold_up_the_others_of_its_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
     let server = MysqlServer::start();
     let ((far, network), near) = (far_client(&server, "").await, client(&server).await);
@@ -63,7 +63,7 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn o2_the_statement_for_a_reader_renews_only_its_own_live_lease() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -78,7 +78,7 @@ async fn o2_the_statement_for_a_reader_renews_only_its_own_live_lease() {
 
 /// If each replaced the row, only one of them would succeed in a round trip, and an offer lasts for a second.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_writer() {
     let server = MysqlServer::start();
     let near = client(&server).await;
@@ -99,7 +99,7 @@ async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_
 
 /// The client has sent no write, so it must not doubt whether the store has released the lock.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn c2_a_release_whose_read_fails_has_had_no_effect() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "timeout=500ms&connect_timeout=500ms").await;
@@ -110,7 +110,7 @@ async fn c2_a_release_whose_read_fails_has_had_no_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn r1_a_renewal_passes_the_claims_of_its_client() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "").await;
@@ -130,7 +130,7 @@ async fn r1_a_renewal_passes_the_claims_of_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn c2_the_wait_behind_other_statements_is_no_timeout() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "timeout=1s").await;

@@ -120,7 +120,7 @@ async fn a_read_only_server_serves_no_privileged_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_read_only_replica_can_repeat_the_statements() {
     let primary = MysqlServer::start_with(&["log_bin=binlog", "binlog_format=STATEMENT"]);
     let store = client(&primary).await;
@@ -137,7 +137,7 @@ async fn epoch_after_a_write(server: &MysqlServer, lock: &str) -> String {
 
 /// With a new epoch, a former primary would outrank its successor.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB, MySQL"]
 async fn a_server_in_a_new_container_begins_no_epoch() {
     for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
         let [server, recreated] = [(); 2].map(|()| start(&["log_bin=binlog"]));
@@ -150,7 +150,7 @@ async fn a_server_in_a_new_container_begins_no_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB, MySQL"]
 async fn a_clone_with_the_same_host_name_begins_an_epoch() {
     for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
         let server = start(&["log_bin=binlog"]);

@@ -6,7 +6,7 @@ use fencepost_servers::MysqlServer;
 use super::{TTL, claim, client, config, granted, release};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_fenced_table_rejects_an_older_fence() {
     let server = MysqlServer::start();
     server
@@ -39,7 +39,7 @@ async fn a_fenced_table_rejects_an_older_fence() {
 }
 
 #[test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 fn the_documented_condition_rejects_an_older_fence() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/fenced.md")).unwrap();
     let (_, section) = page.split_once("### Tables without triggers").unwrap();

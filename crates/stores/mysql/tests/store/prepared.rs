@@ -8,7 +8,7 @@ use fencepost_core::{
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB, MySQL"]
 async fn prepared_statements_keep_the_rules() {
     for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
         let server = start(&["max_prepared_stmt_count=0"]);

@@ -11,7 +11,7 @@ use fencepost_servers::MysqlServer;
 use super::{SOON, TTL, answered, claim, client, granted, granted_again, name, open, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_client_finds_the_server_that_takes_writes() {
     let primary = MysqlServer::start();
     let replica = MysqlServer::start_with(&["read-only=ON"]);
@@ -40,7 +40,7 @@ async fn the_client_finds_the_server_that_takes_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_former_primary_confirms_no_holder() {
     let old = MysqlServer::start();
     let new = MysqlServer::start_with(&["read-only=ON"]);
@@ -55,7 +55,7 @@ async fn a_former_primary_confirms_no_holder() {
 
 /// It passes the check of a new connection, since `read_only` is off.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_client_leaves_a_server_that_refuses_its_writes() {
     let first = MysqlServer::start();
     let second = MysqlServer::start();
@@ -66,7 +66,7 @@ async fn the_client_leaves_a_server_that_refuses_its_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn c4_a_server_whose_engine_is_read_only_is_a_wrong_setting() {
     let server = MysqlServer::start_with(&["innodb-read-only=ON"]);
     let error = open(&server.url()).await.unwrap_err();
@@ -74,7 +74,7 @@ async fn c4_a_server_whose_engine_is_read_only_is_a_wrong_setting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
     assert!(server.sql("SELECT VERSION()")[0].contains("MariaDB"), "MySQL has other names for these settings");
@@ -93,7 +93,7 @@ async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
 
 /// MariaDB shows the first try's row while its commit waits. After a failover, another client would make the same change.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_repeated_change_of_a_cell_waits_for_the_replica_too() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1", "binlog-format=ROW"]);
     assert!(server.sql("SELECT VERSION()")[0].contains("MariaDB"), "MySQL has other names for these settings");

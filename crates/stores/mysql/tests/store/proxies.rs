@@ -22,7 +22,7 @@ use super::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_count_of_found_rows_is_no_grant() {
     let server = MysqlServer::start();
     let (store, _) = behind_proxy(&server).await;
@@ -33,7 +33,7 @@ async fn a_count_of_found_rows_is_no_grant() {
 
 /// Each request gets the reply that the same request got before.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn the_reply_to_another_request_proves_nothing_and_ends_the_connection() {
     let server = MysqlServer::start();
     let (store, proxy) = behind_proxy(&server).await;
@@ -77,7 +77,7 @@ async fn the_reply_to_another_request_proves_nothing_and_ends_the_connection() {
 
 /// A reply has room only for a fence or a version near the client's own time.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn f2_fences_and_versions_are_exact_on_a_server_with_a_wrong_clock() {
     let server = MysqlServer::start();
     server.sql("CREATE USER app; GRANT ALL ON test.* TO app");
@@ -94,7 +94,7 @@ async fn f2_fences_and_versions_are_exact_on_a_server_with_a_wrong_clock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn c2_a_proxys_failover_is_worth_another_try_and_shows_no_values() {
     let server = MysqlServer::start();
     let (store, proxy) = behind_proxy(&server).await;
@@ -109,7 +109,7 @@ async fn c2_a_proxys_failover_is_worth_another_try_and_shows_no_values() {
 
 /// A proxy can send each statement through another connection, so the client must leave no state in one.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w1_behind_a_proxy_waiters_poll_and_nothing_is_prepared() {
     let server = MysqlServer::start();
     let (holding, _) = behind_proxy(&server).await;

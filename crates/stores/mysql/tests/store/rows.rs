@@ -12,7 +12,7 @@ use fencepost_core::{
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB, MySQL"]
 async fn rows_have_a_format_version_and_are_pruned() {
     for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
         let server = start(&[]);

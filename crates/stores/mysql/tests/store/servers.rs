@@ -14,7 +14,7 @@ use super::{
 
 /// Each of these settings breaks programs that depend on the default.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn no_setting_of_the_server_changes_a_lock() {
     let server = MysqlServer::start_with(&[
         "autocommit=0",
@@ -40,7 +40,7 @@ async fn no_setting_of_the_server_changes_a_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w2_waiters_that_come_at_once_need_two_writes_each() {
     const WAITERS: u64 = 60;
     let server = MysqlServer::start();
@@ -59,7 +59,7 @@ async fn w2_waiters_that_come_at_once_need_two_writes_each() {
 
 /// Somebody else's transaction can lock the row of one lock for as long as it likes.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn r1_a_locked_row_disturbs_no_other_lease() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -95,7 +95,7 @@ async fn r1_a_locked_row_disturbs_no_other_lease() {
 
 /// As `mysqldump` does. MySQL would keep each connection that the client gives up, until the table is free.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_locked_table_costs_no_connection() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -112,7 +112,7 @@ async fn a_locked_table_costs_no_connection() {
 
 /// The statement itself reports the table lock only after a second, and the watchdog does not wait that long.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_renewal_with_a_short_ttl_names_the_table_lock_before_its_statement_fails() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -128,7 +128,7 @@ async fn a_renewal_with_a_short_ttl_names_the_table_lock_before_its_statement_fa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_renamed_table_of_locks_is_not_made_anew() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -142,7 +142,7 @@ async fn a_renamed_table_of_locks_is_not_made_anew() {
 
 /// A server closes what is idle, and administrators end connections.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_closed_connection_is_made_again() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -165,7 +165,7 @@ async fn a_closed_connection_is_made_again() {
 
 /// The rows are as a later renewal leaves them while this one waits in the server.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn t1_a_late_renewal_does_not_shorten_a_lease() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -179,7 +179,7 @@ async fn t1_a_late_renewal_does_not_shorten_a_lease() {
 
 /// The statement for a batch has no version as its condition, so it may be a late one.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn t1_a_late_renewal_does_not_undo_a_longer_ttl() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -196,7 +196,7 @@ async fn t1_a_late_renewal_does_not_undo_a_longer_ttl() {
 
 /// A second statement could fail with "not applied", and nobody would release the lock.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn c2_a_repeated_claim_learns_its_grant_from_one_statement() {
     let server = MysqlServer::start();
     let store = client(&server).await;
@@ -212,7 +212,7 @@ async fn c2_a_repeated_claim_learns_its_grant_from_one_statement() {
 
 /// The clock of this client's connection stands still, and the row is as an offer leaves it.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn f2_a_claim_that_meets_its_offer_in_the_same_millisecond_gets_the_fence_of_the_offer() {
     let server = MysqlServer::start();
     server.sql("CREATE USER app; GRANT ALL ON test.* TO app; SET GLOBAL init_connect = 'SET timestamp = 1800000000'");
@@ -226,7 +226,7 @@ async fn f2_a_claim_that_meets_its_offer_in_the_same_millisecond_gets_the_fence_
 
 /// To extend all those places takes far longer than an offer lasts.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w3_a_client_that_waits_for_many_locks_misses_no_offer() {
     let server = MysqlServer::start();
     let long = ms(600_000);

@@ -12,7 +12,7 @@ use fencepost_servers::MysqlServer;
 use super::{SOON, TTL, client, open, steps::*};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_killed_connection_frees_its_locks_and_tells_their_holder() {
     let server = MysqlServer::start();
     let session = in_session(&server).await;
@@ -43,7 +43,7 @@ async fn a_killed_connection_frees_its_locks_and_tells_their_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn no_grant_names_a_session_that_has_ended() {
     let server = MysqlServer::start();
     let session = in_session(&server).await;
@@ -72,7 +72,7 @@ async fn no_grant_names_a_session_that_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn sessions_end_when_the_server_restarts_or_steps_down() {
     let server = MysqlServer::start();
     let session = in_session(&server).await;
@@ -97,7 +97,7 @@ async fn sessions_end_when_the_server_restarts_or_steps_down() {
 
 /// The waiter sees the session of the first reader end, while nobody leaves the queue.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn a_waiter_stays_calm_after_one_of_two_readers_has_gone() {
     let server = MysqlServer::start();
     let gone = in_session(&server).await;
@@ -120,7 +120,7 @@ async fn a_waiter_stays_calm_after_one_of_two_readers_has_gone() {
 
 /// As after a claim that nobody polls, or a cancelled one whose release fails.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn c1_a_grant_that_nobody_renews_ends_although_its_session_lives() {
     let server = MysqlServer::start();
     let store = in_session(&server).await;

@@ -13,7 +13,7 @@ const NEW: i64 = 1 << 62;
 const OLD: i64 = NEW - 1;
 
 #[tokio::test]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn strict_tables_on_mariadb() {
     let server = MysqlServer::start_with(&["log_bin=binlog"]);
     keeps_all_promises(&server).await;

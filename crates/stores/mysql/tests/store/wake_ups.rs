@@ -13,7 +13,7 @@ use mysql_async::prelude::Queryable;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB, MySQL"]
 async fn w1_waiters_are_woken() {
     for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
         let server = start(&[]);
@@ -77,7 +77,7 @@ async fn no_signal_lock_outlasts_its_claim(server: &MysqlServer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w1_a_blocked_waiter_checks_rarely_and_survives_a_lost_wake_up() {
     let server = MysqlServer::start();
     for fault in ["break", "detach", "cut"] {
@@ -102,7 +102,7 @@ async fn w1_a_blocked_waiter_checks_rarely_and_survives_a_lost_wake_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w2_waiters_give_up_their_second_connection_on_a_crowded_server() {
     let server = MysqlServer::start_with(&["max_connections=20"]);
     let [holding, waiting] = [client(&server).await, client(&server).await];
@@ -117,7 +117,7 @@ async fn w2_waiters_give_up_their_second_connection_on_a_crowded_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w3_a_waiter_joins_by_one_write_and_only_once() {
     let server = MysqlServer::start();
     let store = without_timers(&server).await;
@@ -133,7 +133,7 @@ async fn w3_a_waiter_joins_by_one_write_and_only_once() {
 
 /// If waiters left more slowly than they joined, the queue would fill with claims that nobody awaits.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB and MySQL"]
+#[ignore = "needs MariaDB, MySQL"]
 async fn c1_a_waiter_leaves_by_one_write() {
     for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
         let server = start(&[]);
@@ -155,7 +155,7 @@ async fn c1_a_waiter_leaves_by_one_write() {
 
 /// Clients of 0.1.1 join a queue in this way, and all clients break a lock.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
+#[ignore = "needs MariaDB"]
 async fn w3_a_hot_lock_lets_a_compare_and_set_through() {
     let server = MysqlServer::start();
     let stores = join_all((0..8).map(|_| client(&server))).await;

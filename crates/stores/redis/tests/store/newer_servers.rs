@@ -23,7 +23,7 @@ const DIFFERENT: [&str; 8] = [
 ];
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "needs Redis 8, Valkey 9"]
 fn newer_servers_pass_the_tests_in_which_they_differ() {
     run_on_newer_servers(&DIFFERENT);
 }
@@ -59,7 +59,7 @@ mod on_a_newer_server {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs Valkey 9"]
+    #[ignore = "needs Redis 8, Valkey 9"]
     async fn c4_a_database_that_the_acl_does_not_allow_is_named() {
         if ran_on_newer_servers() {
             return;

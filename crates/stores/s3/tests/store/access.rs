@@ -33,7 +33,7 @@ fn url_with(server: &ObjectServer, credentials: &str) -> String {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn c4_the_documented_permissions_suffice_and_missing_ones_are_named() {
     let s3 = minio();
     let writer = temporary_keys(&s3, &documented_policy()).join(":");
@@ -63,7 +63,7 @@ async fn doctor_does_not_deny_locks_to_a_client_that_only_cannot_list() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "needs old MinIO"]
 async fn a_client_that_may_write_only_later_probes_the_server_then() {
     let (proxy, url) = Proxy::before(&ObjectServer::old_minio().into()).await;
     proxy.on_next_write(Fault::Refuse(403, "AccessDenied"));
@@ -72,7 +72,7 @@ async fn a_client_that_may_write_only_later_probes_the_server_then() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn c4_a_missing_bucket_and_bad_credentials_are_named() {
     for (server, create) in [(minio(), "aws s3 mb s3://absent"), (azurite(), "container create --name absent")] {
         assert_fails(open(&server.url().replace("//bucket", "//absent"), "n").await, ErrorKind::Misconfigured, create);
@@ -84,7 +84,7 @@ async fn c4_a_missing_bucket_and_bad_credentials_are_named() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn no_part_of_a_file_in_another_format_is_sent() {
     let s3 = [
         "aws_access_key_id = a\naws_secret_access_key = hunter2",

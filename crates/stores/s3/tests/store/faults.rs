@@ -17,7 +17,7 @@ use crate::{
 };
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "needs old MinIO"]
 async fn the_minio_that_ignores_conditions_is_refused_each_time() {
     let server = ObjectServer::old_minio();
     for _ in 0..2 {
@@ -117,7 +117,7 @@ async fn t2_a_front_end_that_is_ahead_within_the_skew_ends_no_lease() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn t2_a_new_client_gets_a_dead_holders_lock_at_its_first_try() {
     for server in [minio(), crate::azurite()] {
         let url = server.url().replace("&clock_skew=1ms", "");

@@ -17,7 +17,7 @@ fn fence(number: u64) -> Fence {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn a_late_holder_cannot_overwrite_an_object() {
     for server in [minio(), azurite()] {
         server.request("PUT", "bucket/app/data/late", &["--data", "from before"]).unwrap();
@@ -34,7 +34,7 @@ async fn a_late_holder_cannot_overwrite_an_object() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn the_highest_fence_wins_a_race() {
     for server in [minio(), azurite()] {
         let object = FencedObject::new(bucket(&server).await, "data/race");

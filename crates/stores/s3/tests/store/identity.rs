@@ -39,7 +39,7 @@ fn isolated(test: &str, variables: &[(&str, &str)], body: impl Future<Output = (
 }
 
 #[test]
-#[ignore = "needs MinIO and user namespaces"]
+#[ignore = "needs MinIO, user namespaces"]
 fn the_metadata_service_is_asked_only_on_request() {
     isolated("the_metadata_service_is_asked_only_on_request", &[], async {
         let server = minio();
@@ -68,7 +68,7 @@ fn the_metadata_service_is_asked_only_on_request() {
 }
 
 #[test]
-#[ignore = "needs MinIO and user namespaces"]
+#[ignore = "needs MinIO, user namespaces"]
 fn keys_come_from_the_environment() {
     let server = minio();
     let credentials = server.credentials();
@@ -108,7 +108,7 @@ async fn outlast_the_agent() {
 }
 
 #[test]
-#[ignore = "needs MinIO and user namespaces"]
+#[ignore = "needs MinIO, user namespaces"]
 fn a_holder_outlasts_an_agent_with_a_token() {
     let agent = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*format!("http://{AGENT}/keys"));
     let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "pod");
@@ -116,7 +116,7 @@ fn a_holder_outlasts_an_agent_with_a_token() {
 }
 
 #[test]
-#[ignore = "needs MinIO and user namespaces"]
+#[ignore = "needs MinIO, user namespaces"]
 fn a_holder_outlasts_an_agent_with_a_token_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "pod\n").unwrap();
@@ -126,7 +126,7 @@ fn a_holder_outlasts_an_agent_with_a_token_file() {
 }
 
 #[test]
-#[ignore = "needs MinIO and user namespaces"]
+#[ignore = "needs MinIO, user namespaces"]
 fn a_web_identity_gets_keys_from_the_token_service() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "pod").unwrap();

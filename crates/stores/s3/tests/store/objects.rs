@@ -12,7 +12,7 @@ use crate::{TTL, assert_fails, azurite, minio, open, steps::*};
 const OLD_LOCK: &str = r#"{"fence":1600000000000000}"#;
 
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn c3_no_name_hides_another() {
     let long = "ü".repeat(255);
     let longer = format!("{long}x");
@@ -42,7 +42,7 @@ async fn a_listing_goes_on_after_a_page_of_foreign_objects() {
 
 /// This also meets the connections that MinIO closes after a 412.
 #[tokio::test]
-#[ignore = "needs MinIO and Azurite"]
+#[ignore = "needs MinIO, Azurite"]
 async fn clients_that_probe_a_new_prefix_together_all_succeed() {
     for server in [minio(), azurite()] {
         let url = server.url();

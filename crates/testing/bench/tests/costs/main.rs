@@ -137,7 +137,7 @@ fn zookeeper_costs_no_more() {
 }
 
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs strace"]
 fn a_directory_costs_no_more() {
     // A lease keeps its path, so the path must not depend on `TMPDIR`.
     let directory = tempfile::tempdir_in("/tmp").unwrap();

@@ -84,7 +84,7 @@ fn zookeeper_works_no_more() {
 
 /// Any thread of the client can flush. So this test traces a whole process, in which no other test runs.
 #[test]
-#[ignore = "needs the test tools"]
+#[ignore = "needs strace"]
 fn a_directory_works_no_more() {
     const ALONE: &str = "FENCEPOST_TEST_ALONE";
     if env::var_os(ALONE).is_none() {

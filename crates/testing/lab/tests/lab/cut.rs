@@ -46,7 +46,7 @@ pub(crate) fn says(cell: &Cell, word: &str) -> bool {
 
 /// The test of the whole matrix expects the same verdicts, and cuts these networks with namespaces if it can.
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "needs Debian's servers; extended; alone"]
 fn every_cell_comes_out_the_same_with_relays() {
     let done = apart(Wish::Relays, cut);
     assert_as_expected(&done);

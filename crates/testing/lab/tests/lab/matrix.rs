@@ -1,6 +1,6 @@
 //! Every cell of the matrix has its expected verdict. `docs/guarantees.md` is generated from these expectations.
 //!
-//! Scenarios run in real time, so `scripts/needs.sh` runs each test with `every_cell_` in its name alone.
+//! Scenarios run in real time, so these tests run alone.
 
 use std::path::Path;
 
@@ -8,6 +8,7 @@ use crate::cut::{apart, says};
 
 use fencepost_lab::{
     AgentCommand, CutBy, Scenario, Wish,
+    agent::Client,
     matrix::{Cell, Faults, Plan, Subject, Topology, cells, play, save, subjects},
     scenarios,
 };
@@ -15,7 +16,7 @@ use fencepost_lab::{
 /// The laboratory cuts networks with namespaces if it can, and otherwise with relays. `FENCEPOST_LAB_CUT_BY=relays`
 /// forces relays.
 #[test]
-#[ignore = "needs PgBouncer"]
+#[ignore = "needs all servers; extended; alone"]
 fn every_cell_comes_out_as_the_guarantees_say() {
     let wish = match std::env::var("FENCEPOST_LAB_CUT_BY").as_deref() {
         Ok("relays") => Wish::Relays,
@@ -26,10 +27,37 @@ fn every_cell_comes_out_as_the_guarantees_say() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, all servers; extended; alone"]
 fn every_cell_that_needs_root_comes_out_as_the_guarantees_say() {
     let privileged = chosen().filter(needs_root).collect();
     assert_as_expected(&apart(Wish::Namespaces, async |cut_by| played(&plan(privileged, cut_by)).await));
+}
+
+#[test]
+#[ignore = "needs Debian's servers; alone"]
+fn each_scenario_comes_out_once_as_the_guarantees_say() {
+    assert_each_once(|cell| !needs_root(cell));
+}
+
+#[test]
+#[ignore = "needs root, Debian's servers; alone"]
+fn each_scenario_that_needs_root_comes_out_once_as_the_guarantees_say() {
+    assert_each_once(needs_root);
+}
+
+/// Plays each scenario on one subject. The scenarios take turns among their subjects, so each store gets some.
+fn assert_each_once(is_wanted: fn(&(&'static dyn Scenario, Subject)) -> bool) {
+    let in_debian: Vec<_> = subjects().into_iter().filter(|on| !matches!(on.store, Topology::Described(_))).collect();
+    let once = scenarios::ALL.iter().enumerate().map(|(number, scenario)| {
+        let mut cells = cells(&[*scenario], &in_debian);
+        // Our library without root comes first.
+        let rank = |cell: &(_, Subject)| (!matches!(cell.1.client, Client::Library | Client::Fenced), needs_root(cell));
+        let best = cells.iter().map(rank).min().expect("each scenario has a subject on Debian's servers");
+        cells.retain(|cell| rank(cell) == best);
+        cells[number % cells.len()]
+    });
+    let once = once.filter(is_wanted).collect();
+    assert_as_expected(&apart(Wish::Either, async |cut_by| played(&plan(once, cut_by)).await));
 }
 
 async fn every_cell(cut_by: CutBy) {

@@ -38,13 +38,13 @@ const FAULTS: [(&str, &str); 22] = [
 ];
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "needs Redis, etcd; extended; alone"]
 fn every_cell_is_vacuous_without_its_fault() {
     assert_vacuous(cells().filter(|cell| !needs_root(cell)).collect());
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, Redis, etcd; extended; alone"]
 fn every_cell_that_needs_root_is_vacuous_without_its_fault() {
     assert_vacuous(cells().filter(needs_root).collect());
 }

@@ -7,7 +7,7 @@ use crate::{queue, release, take};
 
 /// All come at once, so that the votes are split among many; nobody waits for a TTL, and nobody overlaps.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Redis"]
+#[ignore = "needs Redis; load; alone"]
 async fn w1_split_votes_among_many_contenders_come_together() {
     let servers = servers(5);
     let inside = Arc::new(std::sync::atomic::AtomicUsize::new(0));
@@ -60,7 +60,7 @@ async fn w1_a_slow_server_is_no_tie_breaker() {
 /// A thousand waiters arrive at once, with the usual limit, and leave at once. If the client sent all claims at once,
 /// the servers would need longer than the limit, and every claim would fail. On a busy machine, some still fail.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Redis"]
+#[ignore = "needs Redis; load; alone"]
 async fn w2_a_thousand_waiters_of_one_client_come_and_go_within_the_limit_of_each_server() {
     let servers = servers(5);
     let store = open(&url(&servers, "node_timeout=300ms&restart_guard=0")).await.unwrap();

@@ -20,12 +20,7 @@ use std::{
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{
-    claim_path::{ClaimPath, PathChoice},
-    name::LockName,
-    task,
-    unanswered::OpenRequest,
-};
+use crate::{claim_path::PathChoice, name::LockName, task, unanswered::OpenRequest};
 
 /// The most requests in one batch. The server works on one batch while the client reads the answers to another. It is
 /// well below etcd's limit of 128 operations in a transaction.
@@ -102,9 +97,9 @@ impl<C: SendBatch> Batcher<C> {
 }
 
 impl<C: SendBatch> InFlight<'_, C> {
-    /// Whether no other task has a request in flight. A forced path overrides the count.
+    /// Whether no other task has a request in flight.
     pub fn is_alone(&self) -> bool {
-        self.0.choice.fast_if(self.0.in_flight.load(Relaxed) > 1) == ClaimPath::General
+        self.0.in_flight.load(Relaxed) == 1
     }
 
     /// Sends the request in a batch, if other tasks have requests too. `request` returns `None` if a batch cannot serve
@@ -117,7 +112,7 @@ impl<C: SendBatch> InFlight<'_, C> {
     /// As for a single request: the server may apply one that is on its way.
     pub async fn try_batch(&self, lock: &LockName, request: impl FnOnce() -> Option<C::Request>) -> Outcome<C> {
         let entries = &self.0.entries;
-        if self.is_alone() || entries.is_closed() {
+        if !self.0.choice.acts_busy(!self.is_alone()) || entries.is_closed() {
             return Ok(Batched::LEFT_OUT);
         }
         let Some(request) = request() else { return Ok(Batched::LEFT_OUT) };
@@ -162,7 +157,7 @@ async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>, choice: 
         if batch.iter().any(|other| other.lock == entry.lock) { later.push(entry.caller) } else { batch.push(entry) }
     }
     let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|entry| (entry.request, entry.caller)).unzip();
-    let is_sent = !requests.is_empty() && choice.fast_if(requests.len() > 1) == ClaimPath::Fast;
+    let is_sent = !requests.is_empty() && choice.acts_busy(requests.len() > 1);
     let answers = if is_sent { connection.send_batch(requests).await } else { Ok(Vec::new()) };
     let mut answers = answers.map(Vec::into_iter);
     for caller in callers.into_iter().chain(later) {
@@ -179,7 +174,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     use super::*;
-    use crate::mutex::Mutex;
+    use crate::{claim_path::ClaimPath, mutex::Mutex};
 
     /// Answers each request with its text, and remembers the batches.
     #[derive(Default)]
@@ -219,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_forced_fast_path_makes_a_batch_of_one() {
+    async fn a_forced_path_makes_a_batch_of_one() {
         ClaimPath::Fast.force();
         let (_, batcher) = started();
         assert_eq!(ask(&batcher, "a").await, Ok(Batched::Done("a".into())));

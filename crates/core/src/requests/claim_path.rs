@@ -1,7 +1,8 @@
 //! How a client chooses between the general path of a claim and the fast one.
 //!
 //! The general path serves every claim on a lock in any state. The fast path serves the usual claims with less work,
-//! and leaves the others to the general one. A store has at most one fast path.
+//! and leaves the others to the general one. A store has at most one fast path. On either path, a busy client may send
+//! its request in a batch, or leave out a read whose answer it knows.
 //!
 //! # Design
 //!
@@ -24,7 +25,8 @@ pub enum ClaimPath {
 }
 
 impl ClaimPath {
-    /// For tests: the clients that this thread opens from now on take this path wherever they can.
+    /// For tests: the clients that this thread opens from now on take this path wherever they can, and act as
+    /// busy clients do.
     pub fn force(self) {
         FORCED.set(Some(self));
     }
@@ -46,6 +48,11 @@ impl PathChoice {
     pub fn fast_if(self, is_faster: bool) -> ClaimPath {
         self.forced.unwrap_or(if is_faster { ClaimPath::Fast } else { ClaimPath::General })
     }
+
+    /// Whether the client acts as a busy one. With a forced path, it always does.
+    pub fn acts_busy(self, is_busy: bool) -> bool {
+        is_busy || self.forced.is_some()
+    }
 }
 
 #[cfg(test)]
@@ -59,7 +66,9 @@ mod tests {
         for path in [Fast, General] {
             path.force();
             assert_eq!(paths(PathChoice::of_new_client()), [path; 2]);
+            assert!(PathChoice::of_new_client().acts_busy(false));
         }
         assert_eq!(paths(earlier), [Fast, General]);
+        assert_eq!([true, false].map(|is_busy| earlier.acts_busy(is_busy)), [true, false]);
     }
 }

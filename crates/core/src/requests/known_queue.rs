@@ -10,18 +10,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    claim_path::{ClaimPath, PathChoice},
-    mutex::Mutex,
-};
+use crate::mutex::Mutex;
 
 /// A client remembers the queue of a lock at which it has this many claims. A shorter queue is cheap to read.
 pub const LONG: usize = 32;
-
-/// Whether a client with so many claims at a lock remembers the queue.
-pub fn is_long(own_claims: usize, choice: PathChoice) -> bool {
-    own_claims > 0 && choice.fast_if(own_claims >= LONG) == ClaimPath::Fast
-}
 
 /// The most claims that a waiter asks for at once.
 const ASKED_AT_ONCE: usize = 32;

@@ -8,7 +8,7 @@ use fencepost_core::{
     claim::{Claim, Holding, LossReason},
     claim_path::PathChoice,
     clock::Moment,
-    known_queue::{KnownQueue, is_long},
+    known_queue::{KnownQueue, LONG},
     mutex::Mutex,
     name::LockName,
     owner::{Owner, OwnerMap},
@@ -192,7 +192,7 @@ impl Claims {
     /// The client's copy of a lock's queue, if it has many claims there.
     pub(crate) fn long_queue(&self, name: &LockName, choice: PathChoice) -> Option<Arc<KnownQueue<ClaimKey>>> {
         let own = self.state.lock().pool.in_use(name);
-        is_long(own, choice).then(|| self.long_queues.get(name))
+        (own > 0 && choice.acts_busy(own >= LONG)).then(|| self.long_queues.get(name))
     }
 
     /// Records the first claim of a lock, by the revision that created it. No older claim will ever come.

@@ -101,10 +101,8 @@ async fn claim_and_signal(
         ClaimPath::Fast => claim_by_statements(client, claim, patience, step).await,
         ClaimPath::General => claim_by_record(client, claim, patience).await,
     };
-    if !is_one_lock(claim.holding.wants()) {
-        return outcome;
-    }
     match &outcome {
+        _ if !is_one_lock(claim.holding.wants()) => {} // only such claims wait for a signal lock
         Ok(Claimed::Busy(_)) | Err(_) => client.wake_behind(&claim.holding),
         Ok(_) if is_exclusive(claim) => client.signal(Signal::Acquire(SignalLock::of(&claim.holding))),
         Ok(_) => {}
@@ -128,8 +126,8 @@ async fn claim_by_statements(
     step: Step,
 ) -> Result<Claimed, Error> {
     let may_join = matches!((step, patience), (Step::Take, Patience::Queue));
-    let join_is_faster = || client.choice.fast_if(client.waiters.take_busy_hint(claim.name())) == ClaimPath::Fast;
-    let seems_busy = may_join && is_exclusive(claim) && join_is_faster();
+    let seems_busy =
+        may_join && is_exclusive(claim) && client.choice.acts_busy(client.waiters.take_busy_hint(claim.name()));
     if seems_busy && join(client, claim).await? {
         return find_place(client, claim).await.map_err(Error::outcome_unknown);
     }

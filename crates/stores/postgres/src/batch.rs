@@ -12,7 +12,7 @@ use std::sync::Arc;
 use fencepost_core::{
     batcher::{Batched, SendBatch},
     claim::{Mode, Want},
-    claim_path::ClaimPath,
+    claim_path::{ClaimPath, PathChoice},
     error::{Applied, ErrorKind},
     name::{LockName, Namespace},
     owner::Owner,
@@ -38,9 +38,10 @@ pub(crate) struct Situation {
 }
 
 /// The path of a claim or a release. The fast path is a batch, and the general one is a statement of its own.
-pub(crate) fn path_of(wants: &[Want], Situation { is_alone, in_session, is_awaited }: Situation) -> ClaimPath {
+pub(crate) fn path_of(wants: &[Want], situation: Situation, choice: PathChoice) -> ClaimPath {
+    let Situation { is_alone, in_session, is_awaited } = situation;
     match wants {
-        [Want { mode: Mode::Exclusive, .. }] if !(is_alone || in_session || is_awaited) => ClaimPath::Fast,
+        [Want { mode: Mode::Exclusive, .. }] if !in_session && !is_awaited => choice.fast_if(!is_alone),
         _ => ClaimPath::General,
     }
 }
@@ -109,6 +110,7 @@ mod tests {
     #[test]
     fn only_one_exclusive_lease_beside_other_requests_goes_into_a_batch() {
         let want = |name, mode| Want { name: LockName::new(name).unwrap(), mode };
+        let path_of = |wants: &[Want], situation| path_of(wants, situation, PathChoice::of_new_client());
         let busy = Situation::default();
         let exclusive = [want("a", Mode::Exclusive)];
         assert_eq!(path_of(&exclusive, busy), ClaimPath::Fast);

@@ -13,7 +13,7 @@ use fencepost_core::{
     batches::RenewalLimit,
     cells::bells::Bells,
     claim::{Claim, Holding},
-    claim_path::ClaimPath,
+    claim_path::{ClaimPath, PathChoice},
     clock::{self, Clock},
     error::Error,
     name::Namespace,
@@ -57,6 +57,7 @@ pub(crate) struct Client {
     /// Carries the renewals if other statements can delay them on `connection`.
     pub(crate) second_connection: Connection,
     pub(crate) batcher: Batcher<BatchSender>,
+    choice: PathChoice,
     pub(crate) renewing: RenewalLimit,
     pub(crate) namespace: Namespace,
     /// Grants last as long as the connection for messages.
@@ -111,6 +112,7 @@ impl Client {
         Ok(Arc::new(Self {
             second_connection: connection.another(),
             connection,
+            choice: PathChoice::of_new_client(),
             batcher: Batcher::start((config.mode != Mode::Session).then(|| Arc::new(sender))),
             renewing: RenewalLimit::new(RENEWING, RENEWED_TOGETHER),
             namespace: namespace.clone(),
@@ -171,7 +173,7 @@ impl Client {
             in_session: self.in_session,
             is_awaited: self.claims.is_awaited(name),
         };
-        match path_of(holding.wants(), situation) {
+        match path_of(holding.wants(), situation, self.choice) {
             ClaimPath::General => Ok(Batched::LEFT_OUT),
             ClaimPath::Fast => {
                 in_flight.try_batch(name, || Some(Change { name: name.clone(), owner: holding.owner, take })).await

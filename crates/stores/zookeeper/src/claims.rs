@@ -8,10 +8,10 @@ use std::{
 
 use fencepost_core::{
     claim::Mode,
-    claim_path::PathChoice,
+    claim_path::{ClaimPath, PathChoice},
     clock::{Clock, Moment, Sent},
     fence::Fence,
-    known_queue::{KnownQueue, is_long},
+    known_queue::{KnownQueue, LONG},
     mutex::Mutex,
     name::LockName,
     owner::{Owner, OwnerMap},
@@ -47,7 +47,7 @@ struct KnownLock {
     claims: usize,
     /// The node that was last seen as the first one. All nodes before it are gone for good.
     first: Option<Arc<str>>,
-    /// Set once the client has [many](is_long) waiting claims here. Not set if the queue has claims that an exclusive one must
+    /// Set once the client has [`LONG`] waiting claims here. Not set if the queue has claims that an exclusive one must
     /// not wait for.
     long: Option<Arc<LongQueue>>,
 }
@@ -243,7 +243,7 @@ impl Claims {
         let is_a_lock = || queue.claims.iter().all(|claim| matches!(claim.mode, Some(Mode::Exclusive | Mode::Shared)));
         let container = queue.container_if_ordered.filter(|_| is_a_lock());
         known.long.take_if(|long| Some(long.container) != container);
-        if known.long.is_none() && is_long(known.claims, self.choice) {
+        if known.long.is_none() && self.choice.fast_if(known.claims >= LONG) == ClaimPath::Fast {
             known.long = container.map(|container| Arc::new(LongQueue { container, claims: KnownQueue::default() }));
         }
         let long = known.long.clone();

@@ -29,12 +29,14 @@ pub(crate) async fn answer_within(limit: &AnswerLimit, link: &mut Link, command:
 }
 
 /// Like [`answer_within`], for the commands of a pipeline. If one fails, its error is among the answers.
+/// The pipeline must be no transaction, and ignore no answer.
 pub(crate) async fn answers_within(
     limit: &AnswerLimit,
     link: &mut Link,
     commands: &Pipeline,
 ) -> RedisResult<Vec<Value>> {
     let request = OpenRequest::begin();
+    debug_assert!(!commands.is_transaction());
     let Link { connection, driver } = link;
     end(request, within(limit, driver, pin!(connection.send_packed_commands(commands, 0, commands.len()))).await)
 }
@@ -55,7 +57,8 @@ async fn within<T: Send>(
     driver: &Driver,
     mut answer: Pin<&mut (impl Future<Output = RedisResult<T>> + Send)>,
 ) -> RedisResult<T> {
-    // While the runtime has a timer, the kernel sets and cancels one at each wait. The boot clock's alarms need none.
+    // With a timer of Tokio, the kernel sets and cancels a timer whenever the runtime waits. The boot clock sets one at
+    // most once in this time.
     let waited = limit.timeout().min(LOOK_AFTER);
     if let Some(answer) = clock::within(&BootClock, waited, &mut answer).await {
         limit.note_answer();

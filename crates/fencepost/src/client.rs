@@ -75,10 +75,11 @@ impl Client {
         let (reporter, losses) = LossReporter::channel();
         store.report_losses(reporter.clone());
         let is_shared = !reporter.is_declared(Property::InProcess);
+        let can_be_taken_over = is_shared && store.capabilities().expires && Process::this().is_some();
         let cleaner = Cleaner::new(store.clone(), clock.clone(), runtime.clone());
         let watchdog = Watchdog::start(store.clone(), clock.clone(), cleaner.clone(), losses, reporter, &runtime);
         Ok(Arc::new(Self {
-            claim_list: (is_shared && store.capabilities().expires).then(claim_list::Writer::new),
+            claim_list: can_be_taken_over.then(claim_list::Writer::new),
             ignored: IgnoredOptions::default(),
             // Where leases do not expire, the store itself frees the lock of a dead process.
             outlives_process: AtomicBool::new(!store.capabilities().expires),

@@ -1,5 +1,5 @@
 //! The bare system calls: the one early fork, and the signals and descriptors with which a command starts.
-//! The only `unsafe` of the project is in this file.
+//! The only `unsafe` of the command is in this file.
 //!
 //! The guardian and the renewer must exist before anything can fail, start fast, and outlive the process that started them.
 //! A second `exec` of this program would double the start-up time.

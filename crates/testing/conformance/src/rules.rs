@@ -62,6 +62,6 @@ pub fn runs_one_that_keeps_to_its_namespace() -> bool {
     running().is_some_and(list::Declared::shares_servers)
 }
 
-fn running() -> Option<&'static list::Declared> {
+pub(crate) fn running() -> Option<&'static list::Declared> {
     list::Declared::named(std::thread::current().name()?.rsplit("::").next()?)
 }

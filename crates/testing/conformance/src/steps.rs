@@ -69,27 +69,23 @@ pub(crate) async fn sleep(span: Duration) {
     clock().sleep_until(now().after(span)).await;
 }
 
-/// The await points of a future are counted in steps: its first poll, its first wake-up, its second poll, and so on. This
-/// drops the future after so many steps. Returns `false` if the future ends earlier, or if nothing wakes it any more.
-pub(crate) async fn drop_after_steps(future: impl Future, mut steps: u32) -> bool {
-    const NO_WAKE_UP: Duration = Duration::from_millis(200);
+/// Drops a future after so many steps: its first poll, its first wake-up, its second poll, and so on. Returns its
+/// output if it ends earlier.
+pub(crate) async fn drop_after_steps<T>(future: impl Future<Output = T>, mut steps: u32) -> Option<T> {
     let mut future = pin!(future);
-    let stepping = poll_fn(|context| {
-        if steps > 0 && future.as_mut().poll(context).is_ready() {
-            return Poll::Ready(false);
+    poll_fn(|context| {
+        if steps > 0
+            && let Poll::Ready(output) = future.as_mut().poll(context)
+        {
+            return Poll::Ready(Some(output));
         }
         if steps <= 1 {
-            return Poll::Ready(true);
+            return Poll::Ready(None);
         }
         steps -= 2;
         Poll::Pending
-    });
-    // A task of its own would change the wake-ups, and a timeout polls its future once more.
-    tokio::select! {
-        biased;
-        () = tokio::time::sleep(NO_WAKE_UP) => false,
-        was_dropped = stepping => was_dropped,
-    }
+    })
+    .await
 }
 
 /// A new client.

@@ -1,10 +1,11 @@
 //! C1: a dropped future leaves nothing behind.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
-use fencepost_core::claim::Patience;
+use fencepost_core::store::Store;
 use fencepost_servers::Condition;
 use futures_util::{FutureExt, future::FusedFuture};
+use tokio::task::JoinSet;
 
 use crate::{
     site::{Site, Verdict},
@@ -13,9 +14,6 @@ use crate::{
         nothing_held, nothing_left, queued, sleep, start_waiting, store, take, waiters, within,
     },
 };
-
-/// A waiter that polls its store wakes again and again, and so has no last step.
-const MOST_STEPS: u32 = 30;
 
 /// The rule drops an acquire at each of its await points, before and after the reply has come. The TTL is too long to
 /// hide a leak.
@@ -27,13 +25,14 @@ pub async fn c1_dropped_acquires_leave_nothing(site: &dyn Site) -> Verdict {
     let mut clients = Vec::new();
     // A new client has no session and no connection for messages yet.
     for (is_new, is_held) in [(false, false), (false, true), (true, false), (true, true)] {
-        for steps in 1..=MOST_STEPS {
+        for steps in 1.. {
             // Each round has its own lock, so no claim waits for what an earlier one has left.
             let lock = format!("{is_new}/{is_held}/{steps}");
             let _held = if is_held { Some(take(&other, &lock, LONG).await) } else { None };
             let locks = if is_new { locks(site).await } else { warm.clone() };
             clients.push(locks.clone()); // a client that ends would release everything
-            if !drop_after_steps(locks.lock(lock).ttl(LONG).acquire(), steps).await {
+            let acquire = async { drop(acquired(locks.lock(&lock).ttl(LONG).acquire().await)) };
+            if !is_dropped_after(steps, acquire, other.store(), &lock).await {
                 break;
             }
         }
@@ -42,6 +41,25 @@ pub async fn c1_dropped_acquires_leave_nothing(site: &dyn Site) -> Verdict {
     sleep(SHORT / 2).await;
     nothing_left(site, Duration::ZERO).await;
     Ok(())
+}
+
+/// Drops the claim of a lock after so many steps. Returns `false` if it has fewer: it ends, or sleeps in the queue.
+async fn is_dropped_after(steps: u32, claim: impl Future<Output = ()>, observer: &Arc<dyn Store>, lock: &str) -> bool {
+    // A task of its own watches the queue, since each wake-up of this task counts as a step.
+    let mut asleep = JoinSet::new();
+    let observer = observer.clone();
+    let lock = lock.to_owned();
+    asleep.spawn(async move {
+        while waiters(&observer, &lock).await == 0 {
+            sleep(ms(20)).await;
+        }
+        sleep(ms(200)).await; // for the replies that are on their way
+    });
+    tokio::select! {
+        biased;
+        watched = asleep.join_next() => watched.transpose().map(|_| false).expect("no panic"),
+        ended = drop_after_steps(claim, steps) => ended.is_none(),
+    }
 }
 
 pub async fn c1_a_cancelled_waiter_leaves_the_queue(site: &dyn Site) -> Verdict {
@@ -64,19 +82,17 @@ pub async fn c1_a_dropped_claim_poisons_nothing(site: &dyn Site) -> Verdict {
     let store = store(site).await;
     let holder = claim("x", LONG);
     granted(&store, &holder).await;
-    for steps in 1..=MOST_STEPS {
+    for steps in 1..=12 {
         let dropped = claim("x", LONG);
         let wait = async {
-            store.claim(&dropped, Patience::Queue).await?;
+            queued(&store, &dropped).await;
             store.turn(&dropped).await
         };
-        let was_dropped = drop_after_steps(wait, steps).await;
+        // A claim that sleeps in the queue takes no further step.
+        let _ = tokio::time::timeout(ms(100), drop_after_steps(wait, steps)).await;
         store.release(&dropped.holding).await.expect("the next call is answered");
         let other = claim(&format!("other/{steps}"), LONG);
         granted(&store, &other).await;
-        if !was_dropped {
-            break;
-        }
         store.release(&other.holding).await.expect("the next call is answered");
     }
     // A request that was under way when its future was dropped may have been applied after the release.

@@ -180,7 +180,7 @@ pub async fn o3_a_cancelled_release_can_be_repeated(site: &dyn Site) -> Verdict 
     let locks = locks(site).await;
     for steps in 0..8 {
         let mut lease = take(&locks, "x", LONG).await;
-        drop_after_steps(lease.release(), steps).await;
+        drop(drop_after_steps(lease.release(), steps).await);
         let answer = lease.release().await.expect("an answer");
         assert!(matches!(answer, Release::Released | Release::AlreadyExpired), "{answer:?}");
         eventually(SOON, "the lock is free long before its TTL", async || !is_busy(&locks, "x").await).await;

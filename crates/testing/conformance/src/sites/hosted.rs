@@ -7,7 +7,10 @@ use fencepost_core::{capabilities::Capabilities, name::Namespace, store::BoxFutu
 use fencepost_servers::{Network, set_up::Servers};
 
 use super::Tenancy;
-use crate::site::{self, Server, Site, Tampering, Verdict};
+use crate::{
+    rules::{self, list::Mark},
+    site::{self, Server, Site, Tampering, Verdict},
+};
 
 /// What an administrator does to the servers of a site. The methods are those of [`Site`] and [`Server`].
 pub(super) trait Hosted: Send + Sync + 'static {
@@ -87,7 +90,7 @@ impl<H: Hosted> Site for H {
     }
 
     fn server(&self) -> Verdict<&dyn Server> {
-        assert!(!crate::rules::runs_one_that_keeps_to_its_namespace(), "mark this rule with `Stops`");
+        assert!(rules::running().is_none_or(|rule| rule.is(Mark::Stops)), "mark this rule with `Stops`");
         Ok(self)
     }
 
@@ -142,6 +145,10 @@ macro_rules! forward_hosted {
 
             fn usual_url(&self) -> String {
                 self.0.usual_url()
+            }
+
+            fn url_through_relay(&self) -> String {
+                self.0.url_through_relay()
             }
 
             fn refused_url(&self) -> String {

@@ -147,7 +147,7 @@ fn label(set_up: &SetUp, rule: &Declared, run: Run) -> String {
         (!tools.is_empty(), needs.as_str()),
         (is_load, "load"),
         (!is_load && run != Short, "extended"),
-        (fills_machine || rule.is(Mark::Alone) && !tools.is_empty(), "alone"),
+        (fills_machine || rule.is(Mark::Alone), "alone"),
     ];
     parts.iter().filter_map(|(applies, part)| applies.then_some(*part)).collect::<Vec<_>>().join("; ")
 }

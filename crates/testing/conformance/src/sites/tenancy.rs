@@ -20,8 +20,13 @@ use crate::rules;
 /// How the namespaces on shared servers begin.
 const TENANT: &str = "tenant";
 
+static KEPT: Mutex<Kept> = Mutex::new(Kept { is_on: false, latest: None });
+
 /// Keeps the latest shared servers alive between two rules, while a [`KeepServers`] exists.
-static LATEST: Mutex<Option<Option<Arc<dyn Any + Send + Sync>>>> = Mutex::new(None);
+struct Kept {
+    is_on: bool,
+    latest: Option<Arc<dyn Any + Send + Sync>>,
+}
 
 /// Servers, the namespace of a site on them, and a relay in front of them that rules can disturb.
 #[derive(Debug)]
@@ -47,8 +52,7 @@ impl<T: Servers> Tenancy<T> {
             return Self::alone(set_up, start()).await;
         }
         let servers = shared.get(start);
-        let earlier = LATEST.lock().as_mut().and_then(|latest| latest.replace(servers.clone()));
-        drop(earlier); // outside the lock, since servers take time to end
+        keep(Some(servers.clone()));
         Self::new(set_up, servers, &format!("{TENANT}{:05}", TENANTS.fetch_add(1, Relaxed))).await
     }
 
@@ -101,13 +105,21 @@ pub(super) struct KeepServers(());
 
 impl KeepServers {
     pub(super) fn new() -> Self {
-        *LATEST.lock() = Some(None);
+        KEPT.lock().is_on = true;
         Self(())
     }
 }
 
 impl Drop for KeepServers {
     fn drop(&mut self) {
-        LATEST.lock().take();
+        keep(None);
+        KEPT.lock().is_on = false;
     }
+}
+
+fn keep(servers: Option<Arc<dyn Any + Send + Sync>>) {
+    let mut kept = KEPT.lock();
+    let earlier = kept.is_on.then(|| std::mem::replace(&mut kept.latest, servers));
+    drop(kept);
+    drop(earlier); // outside the lock, since servers take time to end
 }

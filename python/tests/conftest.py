@@ -21,8 +21,9 @@ STORES = ["redis", "postgres", "mysql", "etcd", "zookeeper"]
 PAGES = Path(__file__).parents[2] / "docs"
 
 
-# The tools of `scripts/run-tests --other-stores`, by the names of their set-ups.
-OTHER_STORES = {"az": "Azurite", "kubernetes": "Kubernetes", "oracle-mysql": "MySQL", "s3": "MinIO"}
+# The tools of `scripts/run-tests --other-stores`.
+OTHER_STORES = {"Azurite", "Kubernetes", "MinIO", "MySQL"}
+ORACLE_MYSQL = pytest.param("oracle-mysql", marks=pytest.mark.needs("MySQL"))
 LEFT_OUT = pytest.StashKey[Counter[str]]()
 
 
@@ -31,12 +32,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def why_left_out(test: pytest.Item, run: str) -> str | None:
-    parameters = test.callspec.params.values() if hasattr(test, "callspec") else []
-    needs = {tool for name, tool in OTHER_STORES.items() if any(name in re.findall("[^'(]+", str(value)) for value in parameters)}
-    needs |= {mark.args[0] for mark in test.iter_markers("needs")}
+    needs = {mark.args[0] for mark in test.iter_markers("needs")}
     if run == "all":
         return None
-    if lacking := needs - set(OTHER_STORES.values() if run == "other-stores" else []):
+    if lacking := needs - (OTHER_STORES if run == "other-stores" else set()):
         return f"need {min(lacking)}"
     if test.get_closest_marker("load"):
         return "are loads or storms"
@@ -44,7 +43,8 @@ def why_left_out(test: pytest.Item, run: str) -> str | None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    run = config.getoption("run") or ("all" if config.getoption("keyword") else "short")
+    names_tests = config.getoption("keyword") or any("::" in argument for argument in config.args)
+    run = config.getoption("run") or ("all" if names_tests else "short")
     reasons = {test: why_left_out(test, run) for test in items}
     items[:] = [test for test in items if not reasons[test]]
     config.stash[LEFT_OUT] = Counter(filter(None, reasons.values()))

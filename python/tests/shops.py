@@ -13,7 +13,7 @@ import psycopg2
 import pymysql
 import pytest
 import sqlalchemy as sa
-from conftest import Servers, recipe, run
+from conftest import ORACLE_MYSQL, Servers, recipe, run
 from django.conf import settings
 from django.db import ConnectionHandler, connections, migrations, models
 from django.db.migrations.state import ProjectState
@@ -121,7 +121,7 @@ class Shop:
             run(recipe("Django"), Order=django_state().apps.get_model("shop.Order"), **names)
 
 
-@pytest.fixture(params=["postgres", "mysql", "oracle-mysql"])
+@pytest.fixture(params=["postgres", "mysql", ORACLE_MYSQL])
 def shop(request: pytest.FixtureRequest, servers: Servers) -> Iterator[Shop]:
     shop = Shop(servers[request.param].url)
     Base.metadata.create_all(shop.engine)

@@ -29,7 +29,11 @@ pytest_plugins = ["shops"]
 
 LIBRARIES = ["dbapi", "sqlalchemy", "asyncio", "django"]
 # Oracle's MySQL takes long to make its triggers, and the libraries send it the same statements as MariaDB.
-PAIRS = [*((store, library) for store in ("postgres", "mysql") for library in LIBRARIES), ("oracle-mysql", "dbapi")]
+MYSQL_PAIRS = [
+    *(("mysql", library) for library in LIBRARIES),
+    pytest.param("oracle-mysql", "dbapi", marks=pytest.mark.needs("MySQL")),
+]
+PAIRS = [*(("postgres", library) for library in LIBRARIES), *MYSQL_PAIRS]
 everywhere = pytest.mark.parametrize(("shop", "writer"), PAIRS, indirect=True)
 on_postgres = pytest.mark.parametrize(
     ("shop", "writer"), [("postgres", library) for library in LIBRARIES], indirect=True
@@ -270,7 +274,7 @@ def test_a_commit_through_psycopg2_checks_the_named_rows(writer: Writer, fencepo
     assert not column(writer.shop, "SELECT id FROM refunds")
 
 
-@pytest.mark.parametrize(("shop", "writer"), [pair for pair in PAIRS if pair[0] != "postgres"], indirect=True)
+@pytest.mark.parametrize(("shop", "writer"), MYSQL_PAIRS, indirect=True)
 def test_a_swallowed_deadlock_is_no_commit(writer: Writer, fencepost_store: MemoryStore) -> None:
     def swallow(execute: Callable[[str], Any]) -> None:
         execute(REFUND)

@@ -12,7 +12,10 @@ from conftest import Servers
 import fencepost
 
 
-@pytest.mark.parametrize("store", ["s3", "az"])
+@pytest.mark.parametrize(
+    "store",
+    [pytest.param("s3", marks=pytest.mark.needs("MinIO")), pytest.param("az", marks=pytest.mark.needs("Azurite"))],
+)
 def test_a_lock_in_a_bucket_excludes_others_and_its_fences_rise(servers: Servers, store: str) -> None:
     url = servers[store].url
     with contextlib.closing(fencepost.open(url)) as ours, contextlib.closing(fencepost.open(url)) as theirs:

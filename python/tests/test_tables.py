@@ -19,7 +19,7 @@ import sqlalchemy as sa
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
-from conftest import recipe, run, until
+from conftest import ORACLE_MYSQL, recipe, run, until
 from django.db import migrations, models, transaction
 from shops import Add, Base, Order, Shop, django_state
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
@@ -136,7 +136,7 @@ def test_a_table_with_declared_locks_rejects_a_fence_without_a_name(shop: Shop, 
     assert shop.total() == 2
 
 
-@pytest.mark.parametrize("shop", ["mysql", "oracle-mysql"], indirect=True)
+@pytest.mark.parametrize("shop", ["mysql", ORACLE_MYSQL], indirect=True)
 def test_a_binary_key_is_hexadecimal_in_a_declared_lock(shop: Shop, fencepost_store: MemoryStore) -> None:
     key = bytes(range(240, 256))
     shop.execute(

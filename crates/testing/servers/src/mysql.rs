@@ -57,7 +57,7 @@ impl MysqlServer {
 
     /// Starts Oracle's MySQL, whose program the variable `ORACLE_MYSQLD` names.
     pub fn start_oracle(settings: &[&str]) -> Self {
-        let program = env::var_os("ORACLE_MYSQLD").expect("ORACLE_MYSQLD must name MySQL's mysqld, as ./test does");
+        let program = env::var_os("ORACLE_MYSQLD").expect("ORACLE_MYSQLD must name MySQL's mysqld, as ./check does");
         Self::launched(Some(program.into()), settings, None)
     }
 

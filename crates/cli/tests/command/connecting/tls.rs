@@ -254,7 +254,7 @@ fn the_modes_beside_mysql() {
     check_table(&files, ["ssl-ca", "ssl-crl"], present, |check, mut options| {
         options.push(format!("ssl-mode={}", ["PREFERRED", "VERIFY_CA", "VERIFY_IDENTITY"][check as usize]));
         let mut mysql =
-            Command::new(env::var_os("ORACLE_MYSQL").expect("ORACLE_MYSQL names MySQL's client, as in ./test"));
+            Command::new(env::var_os("ORACLE_MYSQL").expect("ORACLE_MYSQL names MySQL's client, as in ./check"));
         mysql.args(["--no-defaults", "--protocol=tcp", "-hlocalhost", "-uapp", "-ppw", "-eSELECT 1"]);
         mysql.arg(format!("-P{}", server.address().port())).args(options.iter().map(|option| format!("--{option}")));
         (format!("{url}?{}", options.join("&")), Some(mysql))

@@ -95,27 +95,26 @@ async fn the_doctor_passes_no_server_that_it_cannot_judge() {
     says(&findings(&replica).await, "replicas", Severity::Efficiency, "is a replica, and takes writes");
 }
 
+on_both_servers!(a_read_only_server_serves_no_privileged_user);
+
 /// The server lets `root` write in spite of `read_only`. A read may also reach such a server through a proxy.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MySQL"]
-async fn a_read_only_server_serves_no_privileged_user() {
-    for server in [MysqlServer::start(), MysqlServer::start_oracle(&[])] {
-        for what in ["take", "renew", "release", "cell", "read"] {
-            server.sql("SET GLOBAL read_only = OFF");
-            let store = client(&server).await;
-            let holder = take(&store, what, TTL).await;
-            let checksums = "SET GLOBAL read_only = ON; CHECKSUM TABLE fencepost_locks, fencepost_cells";
-            let before = server.sql(checksums);
-            let outcome = match what {
-                "take" => store.claim(&claim("x", TTL), Patience::Once).await.map(drop),
-                "renew" => renewed(&store, &holder).await.map(drop),
-                "release" => store.release(&holder.holding).await.map(drop),
-                "cell" => store.change(&Change::write(name("x"), Expected::Absent, *b"x").unwrap()).await.map(drop),
-                _ => store.claim(&claim_as(what, TTL, Mode::Shared), Patience::Once).await.map(drop),
-            };
-            assert!(outcome.expect_err(what).to_string().contains("read-only"), "{what}");
-            assert_eq!(server.sql(checksums), before, "{what}");
-        }
+async fn a_read_only_server_serves_no_privileged_user(start: Start) {
+    let server = start(&[]);
+    for what in ["take", "renew", "release", "cell", "read"] {
+        server.sql("SET GLOBAL read_only = OFF");
+        let store = client(&server).await;
+        let holder = take(&store, what, TTL).await;
+        let checksums = "SET GLOBAL read_only = ON; CHECKSUM TABLE fencepost_locks, fencepost_cells";
+        let before = server.sql(checksums);
+        let outcome = match what {
+            "take" => store.claim(&claim("x", TTL), Patience::Once).await.map(drop),
+            "renew" => renewed(&store, &holder).await.map(drop),
+            "release" => store.release(&holder.holding).await.map(drop),
+            "cell" => store.change(&Change::write(name("x"), Expected::Absent, *b"x").unwrap()).await.map(drop),
+            _ => store.claim(&claim_as(what, TTL, Mode::Shared), Patience::Once).await.map(drop),
+        };
+        assert!(outcome.expect_err(what).to_string().contains("read-only"), "{what}");
+        assert_eq!(server.sql(checksums), before, "{what}");
     }
 }
 
@@ -135,33 +134,29 @@ async fn epoch_after_a_write(server: &MysqlServer, lock: &str) -> String {
     server.sql("SELECT version FROM fencepost_cells WHERE name = 'epoch'").remove(0)
 }
 
+on_both_servers!(a_server_in_a_new_container_begins_no_epoch);
+
 /// With a new epoch, a former primary would outrank its successor.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB, MySQL"]
-async fn a_server_in_a_new_container_begins_no_epoch() {
-    for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
-        let [server, recreated] = [(); 2].map(|()| start(&["log_bin=binlog"]));
-        let before = epoch_after_a_write(&server, "x").await;
-        recreated.kill();
-        recreated.restore(&server.back_up()).unwrap();
-        recreated.launch();
-        assert_eq!(epoch_after_a_write(&recreated, "y").await, before);
-    }
+async fn a_server_in_a_new_container_begins_no_epoch(start: Start) {
+    let [server, recreated] = [(); 2].map(|()| start(&["log_bin=binlog"]));
+    let before = epoch_after_a_write(&server, "x").await;
+    recreated.kill();
+    recreated.restore(&server.back_up()).unwrap();
+    recreated.launch();
+    assert_eq!(epoch_after_a_write(&recreated, "y").await, before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB, MySQL"]
-async fn a_clone_with_the_same_host_name_begins_an_epoch() {
-    for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
-        let server = start(&["log_bin=binlog"]);
-        let before = epoch_after_a_write(&server, "x").await;
-        if let Ok(uuid_file) = server.try_sql("SELECT CONCAT(@@datadir, 'auto.cnf') WHERE @@server_uuid <> ''") {
-            server.kill();
-            std::fs::remove_file(&uuid_file[0]).unwrap();
-            server.launch();
-        } else {
-            server.sql("SET GLOBAL server_id = 2");
-        }
-        assert_ne!(epoch_after_a_write(&server, "y").await, before);
+on_both_servers!(a_clone_with_the_same_host_name_begins_an_epoch);
+
+async fn a_clone_with_the_same_host_name_begins_an_epoch(start: Start) {
+    let server = start(&["log_bin=binlog"]);
+    let before = epoch_after_a_write(&server, "x").await;
+    if let Ok(uuid_file) = server.try_sql("SELECT CONCAT(@@datadir, 'auto.cnf') WHERE @@server_uuid <> ''") {
+        server.kill();
+        std::fs::remove_file(&uuid_file[0]).unwrap();
+        server.launch();
+    } else {
+        server.sql("SET GLOBAL server_id = 2");
     }
+    assert_ne!(epoch_after_a_write(&server, "y").await, before);
 }

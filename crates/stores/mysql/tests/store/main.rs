@@ -2,6 +2,25 @@
 //! MySQL's own.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
 
+/// Makes a test for MariaDB and one for MySQL from a function that takes a [`Start`].
+macro_rules! on_both_servers {
+    ($test:ident) => {
+        mod $test {
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs MariaDB"]
+            async fn mariadb() {
+                super::$test(super::MysqlServer::start_with).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs MySQL"]
+            async fn mysql() {
+                super::$test(super::MysqlServer::start_oracle).await;
+            }
+        }
+    };
+}
+
 mod access;
 mod diagnosis;
 mod distance;
@@ -29,6 +48,9 @@ use steps::*;
 
 /// Longer than any hand-over on a loaded machine.
 const SOON: Duration = Duration::from_secs(5);
+/// Starts a server with these settings.
+type Start = fn(&[&str]) -> MysqlServer;
+
 const TTL: Duration = Duration::from_secs(60);
 
 fn config(url: &str) -> MysqlConfig {

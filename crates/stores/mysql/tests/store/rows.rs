@@ -11,15 +11,13 @@ use fencepost_core::{
 
 use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB, MySQL"]
-async fn rows_have_a_format_version_and_are_pruned() {
-    for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
-        let server = start(&[]);
-        let store = client(&server).await;
-        pruning_removes_only_what_is_unused(&server, &store).await;
-        only_a_later_format_is_refused(&server, &store).await;
-    }
+on_both_servers!(rows_have_a_format_version_and_are_pruned);
+
+async fn rows_have_a_format_version_and_are_pruned(start: Start) {
+    let server = start(&[]);
+    let store = client(&server).await;
+    pruning_removes_only_what_is_unused(&server, &store).await;
+    only_a_later_format_is_refused(&server, &store).await;
 }
 
 async fn only_a_later_format_is_refused(server: &MysqlServer, store: &Arc<MysqlStore>) {

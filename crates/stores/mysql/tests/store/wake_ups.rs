@@ -12,15 +12,13 @@ use mysql_async::prelude::Queryable;
 
 use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB, MySQL"]
-async fn w1_waiters_are_woken() {
-    for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
-        let server = start(&[]);
-        the_lock_passes_on_without_a_poll(&server).await;
-        a_waiter_follows_the_claim_before_one_that_has_left(&server).await;
-        no_signal_lock_outlasts_its_claim(&server).await;
-    }
+on_both_servers!(w1_waiters_are_woken);
+
+async fn w1_waiters_are_woken(start: Start) {
+    let server = start(&[]);
+    the_lock_passes_on_without_a_poll(&server).await;
+    a_waiter_follows_the_claim_before_one_that_has_left(&server).await;
+    no_signal_lock_outlasts_its_claim(&server).await;
 }
 
 /// So often that the clients prepare their statements.
@@ -131,26 +129,24 @@ async fn w3_a_waiter_joins_by_one_write_and_only_once() {
     assert_eq!(store.inspect(None).await.unwrap()[0].waiters.len(), 20);
 }
 
+on_both_servers!(c1_a_waiter_leaves_by_one_write);
+
 /// If waiters left more slowly than they joined, the queue would fill with claims that nobody awaits.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB, MySQL"]
-async fn c1_a_waiter_leaves_by_one_write() {
-    for start in [MysqlServer::start_with, MysqlServer::start_oracle] {
-        let server = start(&[]);
-        let store = without_timers(&server).await;
-        take(&store, "x", TTL).await;
-        let waiters: Vec<_> =
-            (0..20).map(|number| claim_as("x", TTL, [Mode::Exclusive, Mode::Shared][number % 2])).collect();
-        for waiter in &waiters {
-            queued(&store, waiter).await;
-        }
-        let before = status(&server, "Com_update");
-        for waiter in waiters[7..].iter().chain(&waiters[..7]) {
-            release(&store, waiter).await;
-        }
-        assert_eq!(status(&server, "Com_update") - before, 20);
-        assert_eq!(server.sql("SELECT owner IS NOT NULL AND others IS NULL FROM fencepost_locks"), ["1"]);
+async fn c1_a_waiter_leaves_by_one_write(start: Start) {
+    let server = start(&[]);
+    let store = without_timers(&server).await;
+    take(&store, "x", TTL).await;
+    let waiters: Vec<_> =
+        (0..20).map(|number| claim_as("x", TTL, [Mode::Exclusive, Mode::Shared][number % 2])).collect();
+    for waiter in &waiters {
+        queued(&store, waiter).await;
     }
+    let before = status(&server, "Com_update");
+    for waiter in waiters[7..].iter().chain(&waiters[..7]) {
+        release(&store, waiter).await;
+    }
+    assert_eq!(status(&server, "Com_update") - before, 20);
+    assert_eq!(server.sql("SELECT owner IS NOT NULL AND others IS NULL FROM fencepost_locks"), ["1"]);
 }
 
 /// Clients of 0.1.1 join a queue in this way, and all clients break a lock.

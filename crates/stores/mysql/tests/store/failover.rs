@@ -11,7 +11,8 @@ use fencepost_core::{
 use fencepost_servers::MysqlServer;
 
 use super::{
-    TTL, claim, claim_as, client, granted, name, open, queue, release, renewed, renewed_again, says, take, within,
+    Start, TTL, claim, claim_as, client, granted, name, open, queue, release, renewed, renewed_again, says, take,
+    within,
 };
 
 fn executed(server: &MysqlServer) -> String {

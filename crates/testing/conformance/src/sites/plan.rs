@@ -156,6 +156,7 @@ fn label(set_up: &SetUp, rule: &Declared, run: Run) -> String {
 const SELECTION: &[&str] = &[
     "o1_claims_at_the_same_moment_get_only_what_is_free",
     "c2_claims_whose_common_reply_is_lost_have_an_unknown_outcome",
+    "o2_of_clients_that_race_for_the_last_permit_at_most_one_gets_it",
     "c1_a_cancelled_waiter_leaves_the_queue",
     "c1_a_late_claim_of_a_live_client_is_released",
     "a_repeated_change_answers_as_the_first",

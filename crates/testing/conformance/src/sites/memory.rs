@@ -67,6 +67,7 @@ impl Site for MemorySite {
 }
 
 /// Checks a rule on a fresh space. The time stands still while a task can run, and then jumps to the next timer.
+#[allow(clippy::disallowed_methods)] // this makes the clock
 pub(super) fn judge_in_virtual_time(rule: &Declared) -> Verdict {
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
     let site = async {

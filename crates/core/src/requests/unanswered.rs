@@ -66,6 +66,17 @@ impl Unanswered {
     }
 }
 
+/// Runs a call. If it leaves at most `harmless` requests without an answer, they do not count.
+pub async fn ignoring_up_to<F: Future + Unpin>(harmless: usize, call: F) -> F::Output {
+    let unanswered = Unanswered::default();
+    let output = unanswered.count(call).await;
+    let count = unanswered.0.into_inner();
+    if count as usize <= harmless {
+        BALANCE.set(BALANCE.get().wrapping_sub(count));
+    }
+    output
+}
+
 #[cfg(test)]
 mod tests {
     use std::pin::pin;

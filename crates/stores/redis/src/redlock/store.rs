@@ -9,12 +9,14 @@ use fencepost_core::{
     diagnosis::Finding,
     error::Error,
     fence::Fence,
+    future::boxed,
     listing::{Page, PageRequest},
     mutex::Mutex,
     name::{LockName, Namespace},
     pruning::Pruning,
     purpose::{Efficiency, TypedStore},
     store::{BoxFuture, LossReporter, Store},
+    unanswered::ignoring_up_to,
 };
 use tokio::task::JoinSet;
 
@@ -106,12 +108,14 @@ impl Store for RedlockStore {
         &self.capabilities
     }
 
+    /// Nearly every round ends before the last answers. Late requests at so few servers leave others a quorum, so the
+    /// client need not repeat its release for them (C1).
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
-        Box::pin(claiming::claim(&self.client, claim, patience))
+        Box::pin(ignoring_up_to(self.client.quorum.spare(), boxed(claiming::claim(&self.client, claim, patience))))
     }
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
-        Box::pin(waiting::turn(&self.client, claim))
+        Box::pin(ignoring_up_to(self.client.quorum.spare(), boxed(waiting::turn(&self.client, claim))))
     }
 
     fn renew<'a>(&'a self, claims: &'a [Arc<Claim>]) -> BoxFuture<'a, Vec<Result<Renewal, Error>>> {

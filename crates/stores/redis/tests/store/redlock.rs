@@ -12,6 +12,7 @@ use fencepost_core::{
     error::{Applied, Error, ErrorKind},
     name::Namespace,
     store::Store,
+    unanswered::Unanswered,
     url::StoreUrl,
 };
 use fencepost_redis::redlock::{RedlockConfig, RedlockStore};
@@ -57,6 +58,21 @@ fn is_granted(claimed: &Result<Claimed, Error>) -> bool {
 
 fn keys(servers: &[RedisServer]) -> Vec<String> {
     servers.iter().map(|server| server.cli(&["KEYS", "*"])).filter(|keys| !keys.is_empty()).collect()
+}
+
+/// The client repeats the releases of claims with unanswered requests, 16 a second. Nearly every round ends before its
+/// last answers. If that counted, a claim that really came late would wait behind a thousand others.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn c1_only_requests_that_could_block_the_lock_count_as_unanswered() {
+    let servers = servers(5);
+    let store = client(&servers).await;
+    for (lock, silent, counts) in [("minority", 2, false), ("majority", 3, true)] {
+        servers[..silent].iter().for_each(RedisServer::freeze);
+        let unanswered = Unanswered::default();
+        let claimed = unanswered.count(store.claim(&claim(lock, LONG), Patience::Once)).await;
+        assert_eq!((is_granted(&claimed), unanswered.take()), (!counts, counts), "{lock}: {claimed:?}");
+    }
 }
 
 /// Reports: <https://github.com/redisson/redisson/issues/1636>, <https://github.com/go-redsync/redsync/issues/140>.

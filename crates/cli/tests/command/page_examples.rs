@@ -126,7 +126,7 @@ commands(yaml.safe_load(sys.stdin))
 "#;
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "needs Debian's servers, systemd"]
 fn the_examples_of_all_pages_work() {
     let mut servers = Servers::default();
     let mut failures = Vec::new();

@@ -12,7 +12,7 @@
 //! counter, but each returns its time and the last fence that it has stored. Rejected: sending the fence only with
 //! renewals and the release, since a lock is often released by another process, which does not know the fence.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, Contention, Grant, Holder},
@@ -24,8 +24,9 @@ use fencepost_core::{
     },
     quorum::{Defeat, Event, Round, Verdict, Vote},
     task,
+    unanswered::ignoring_up_to,
 };
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 
 use super::{
     cleanup::{release_again, release_later},
@@ -49,6 +50,21 @@ pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
 /// The requests without an answer go on in the background, so that the client notices a server that does not answer any
 /// more. A request that had to wait for a connection ends with the round, or it could be sent long after the release.
 pub(super) async fn run<T, F>(
+    client: &QuorumClient,
+    claim: &Claim,
+    ask: impl Fn(Arc<Node>) -> Option<F>,
+    accepts: fn(&T) -> bool,
+) -> (Sent, Verdict, Answers<T>)
+where
+    T: Send + Sync + 'static,
+    F: Future<Output = Result<T, Failure>> + Send + 'static,
+{
+    // Nearly every round ends before the last answers. Late requests at so few servers leave others a quorum, so the
+    // client need not repeat its release for them (C1).
+    ignoring_up_to(client.quorum.spare(), pin!(collect_votes(client, claim, ask, accepts))).await
+}
+
+async fn collect_votes<T, F>(
     client: &QuorumClient,
     claim: &Claim,
     ask: impl Fn(Arc<Node>) -> Option<F>,
@@ -202,7 +218,8 @@ fn send_fence(client: &QuorumClient, claim: &Claim, fence: Fence) {
         let owner = *claim.owner();
         requests.push(async move { node.note_fence(&name, &owner, fence).await });
     }
-    requests.finish_in_background(());
+    // These requests take no lock, so the client need not repeat its release for them.
+    ignoring_up_to(usize::MAX, pin!(async { requests.finish_in_background(()) })).now_or_never();
 }
 
 /// The error of a claim that no quorum decided.

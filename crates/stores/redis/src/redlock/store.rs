@@ -108,8 +108,7 @@ impl Store for RedlockStore {
         &self.capabilities
     }
 
-    /// Nearly every round ends before the last answers. Late requests at so few servers leave others a quorum, so the
-    /// client need not repeat its release for them (C1).
+    /// As in a round, a few requests for a place may stay without an answer.
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
         Box::pin(ignoring_up_to(self.client.quorum.spare(), boxed(claiming::claim(&self.client, claim, patience))))
     }

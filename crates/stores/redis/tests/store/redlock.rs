@@ -66,12 +66,17 @@ fn keys(servers: &[RedisServer]) -> Vec<String> {
 #[ignore = "needs Redis"]
 async fn c1_only_requests_that_could_block_the_lock_count_as_unanswered() {
     let servers = servers(5);
-    let store = client(&servers).await;
-    for (lock, silent, counts) in [("minority", 2, false), ("majority", 3, true)] {
+    let config = RedlockConfig::from_url(StoreUrl::parse(&url(&servers, HEALTHY)).unwrap()).unwrap();
+    let fenced = RedlockStore::open(&config, &Namespace::default()).await.unwrap().with_clock_fences();
+    let stores: [Arc<dyn Store>; 2] = [client(&servers).await, Arc::new(fenced)];
+    for (silent, counts) in [(2, false), (3, true)] {
         servers[..silent].iter().for_each(RedisServer::freeze);
-        let unanswered = Unanswered::default();
-        let claimed = unanswered.count(store.claim(&claim(lock, LONG), Patience::Once)).await;
-        assert_eq!((is_granted(&claimed), unanswered.take()), (!counts, counts), "{lock}: {claimed:?}");
+        for (number, store) in stores.iter().enumerate() {
+            let lock = format!("store {number}, {silent} silent");
+            let unanswered = Unanswered::default();
+            let claimed = unanswered.count(store.claim(&claim(&lock, LONG), Patience::Once)).await;
+            assert_eq!((is_granted(&claimed), unanswered.take()), (!counts, counts), "{lock}: {claimed:?}");
+        }
     }
 }
 

@@ -5,8 +5,8 @@ use fencepost_sim::client::{run, trace};
 
 const SEEDS: u64 = 200;
 /// Seeds that found bugs: a reader in the last step of a move, a release beside a dead waiter's offer, and a waiter
-/// behind two dead clients.
-const REGRESSIONS: [u64; 3] = [2036, 14248, 74315];
+/// behind two dead clients. The last one gave a false alarm, after a release of the wrong lock.
+const REGRESSIONS: [u64; 4] = [2036, 14248, 74315, 20_261_251];
 
 #[test]
 fn the_client_keeps_its_promises_under_faults() {

@@ -166,7 +166,9 @@ impl Monitored {
         if stage != Stage::GivenUp {
             claims.entry(holding.owner).or_insert_with(new);
         }
-        if let Some(claim) = claims.get_mut(&holding.owner).filter(|claim| claim.stage != stage) {
+        // A release of another lock with this owner token gives up nothing (O2).
+        let changes = |claim: &&mut Tracked| claim.stage != stage && claim.key == Key::lock(holding.name());
+        if let Some(claim) = claims.get_mut(&holding.owner).filter(changes) {
             claim.stage = stage;
             claim.since = now;
         }

@@ -14,16 +14,21 @@ fn counter_of(snapshot: &[u8], path: &str) -> usize {
     data + 4 + length + 8 + 4 * 8 + 4
 }
 
-/// Updates the checksum, which comes before the last string of a snapshot.
+/// Updates the checksums, each of which comes before the string "/". From version 3.9 on, a transaction's number and a
+/// second checksum follow the first.
 fn seal(snapshot: &mut [u8]) {
-    let mut a = 1_u64;
-    let mut b = 0_u64;
-    let at = snapshot.len() - 13;
-    for byte in &snapshot[..at] {
-        a = (a + u64::from(*byte)) % 65_521;
-        b = (b + a) % 65_521;
+    for at in [snapshot.len() - 34, snapshot.len() - 13] {
+        if snapshot[at + 8..at + 13] != *b"\0\0\0\x01/" {
+            continue;
+        }
+        let mut a = 1_u64;
+        let mut b = 0_u64;
+        for byte in &snapshot[..at] {
+            a = (a + u64::from(*byte)) % 65_521;
+            b = (b + a) % 65_521;
+        }
+        snapshot[at..at + 8].copy_from_slice(&(b << 16 | a).to_be_bytes());
     }
-    snapshot[at..at + 8].copy_from_slice(&(b << 16 | a).to_be_bytes());
 }
 
 /// Edits the snapshot so that the lock's container has had this many changes, as after years of use.

@@ -7,9 +7,9 @@
 //! # To run one store's suite
 //!
 //! ```text
-//! ./check conformance -- redis::                          # all rules on Redis
-//! ./check conformance -- t1_                              # one rule on every store
-//! cargo run -p fencepost-conformance --bin planted-bugs   # does the suite catch what it should?
+//! ./check conformance -- redis::   # all rules on Redis
+//! ./check conformance -- t1_       # one rule on every store
+//! scripts/planted-bugs             # does the suite catch what it should?
 //! ```
 //!
 //! # To add a store

@@ -99,12 +99,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn f1_a_fence_keeps_its_number_in_each_form() {
+        assert_eq!((u64::from(Fence(7)), i64::from(Fence(7)), &*Fence(7).to_string()), (7, 7, "7"));
+        assert_eq!(Fence::deserialize(de::value::I64Deserializer::<de::value::Error>::new(7)), Ok(Fence(7)));
+    }
+
+    #[test]
     fn f1_no_other_number_is_read_as_a_fence() {
         assert_eq!(serde_json::from_str::<Fence>("7").unwrap(), Fence(7));
         assert_eq!(serde_json::to_string(&Fence(Fence::MAX)).unwrap(), Fence::MAX.to_string());
         assert_eq!(serde_json::from_str::<Fence>("\"7\"").unwrap(), Fence(7));
         for bad in ["0", "9223372036854775808", "-1", "\"0\"", "\"7.0\""] {
-            assert!(serde_json::from_str::<Fence>(bad).is_err(), "{bad}");
+            assert!(
+                serde_json::from_str::<Fence>(bad).unwrap_err().to_string().contains("from 1 to 2^63 - 1"),
+                "{bad}"
+            );
         }
     }
 }

@@ -156,6 +156,15 @@ mod tests {
     }
 
     #[test]
+    fn f1_a_fence_has_its_tick_and_its_owners_tag() {
+        let fence = next(None, NOW_US, tag(1)).unwrap();
+        assert_eq!((tick_of(fence), tag_of(fence)), (NOW_US / 64, 0x0101_0101_0101_0101 % 130_048));
+        assert_eq!(tag(1).get(), tag_of(fence));
+        assert_eq!(from_parts(1, (1 << TAG_BITS) - 1).map(tag_of), Some((1 << TAG_BITS) - 1));
+        assert_eq!([from_parts(1, 1 << TAG_BITS), from_parts(1 << 47, 1)], [None, None]);
+    }
+
+    #[test]
     fn a_rejected_holder_hears_of_the_clocks() {
         let message = doubt(next(None, NOW_US, tag(1)).unwrap());
         assert!(message.contains("clock") && message.ends_with("2027-01-15T08:00:00Z"), "{message}");

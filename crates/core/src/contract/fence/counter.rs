@@ -40,3 +40,22 @@ pub fn from_revision(revision: u64) -> Option<Fence> {
     }
     Some(fence)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f1_the_next_number_is_also_higher_as_a_double() {
+        assert_eq!([0, 41, EXACT_AS_DOUBLE - 1].map(next), [1, 42, EXACT_AS_DOUBLE]);
+        assert_eq!(next(1 << 40), (1 << 40) + 1);
+        for last in [EXACT_AS_DOUBLE, Fence::MAX / 2 + 513, Fence::MAX - 2048] {
+            assert!(next(last) as f64 > last as f64, "{last}");
+        }
+    }
+
+    #[test]
+    fn f1_a_revision_is_its_own_fence() {
+        assert_eq!([0, 7, Fence::MAX + 1].map(from_revision), [None, Fence::new(7), None]);
+    }
+}

@@ -158,6 +158,20 @@ fn a_record_is_released_until_the_store_confirms_it_twice() {
     assert_eq!(CleaningUp::begin(at(0), TTL, false).next(at(10_000)), Errand::Done, "over by itself");
 }
 
+#[test]
+fn a_round_reports_its_verdict_once_it_has_one() {
+    let mut round = round(1);
+    assert_eq!(round.settled(), None);
+    round.on(at(1_001), yes(0));
+    assert_eq!(round.settled(), Some(Verdict::Won { ttl: TTL }));
+}
+
+#[test]
+fn t1_a_larger_drift_shortens_the_grant_by_little_more_than_its_share() {
+    let drift = Drift::percent(11.0).unwrap();
+    assert_eq!([drift.granted(TTL), drift.allowance(TTL)], [8_980, 1_122].map(Duration::from_millis));
+}
+
 fn vote() -> impl Strategy<Value = Vote> {
     prop_oneof![
         3 => (1_000..20_000_u64).prop_map(|ms| Vote::For { ttl: Duration::from_millis(ms) }),

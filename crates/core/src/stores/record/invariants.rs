@@ -81,3 +81,56 @@ fn has_duplicate<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
     let mut seen = BTreeSet::new();
     !items.all(|item| seen.insert(item))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::tests::{at, claim, granted, held},
+        *,
+    };
+    use crate::fence::clock::issued_at;
+
+    const MINUTE: u64 = 60_000;
+
+    #[test]
+    fn f4_only_an_old_record_without_live_claims_is_pruned() {
+        let mut record = held(&claim(Mode::Exclusive), &[&claim(Mode::Exclusive)]);
+        let can_be_pruned = |record: &Record, ms| record.can_be_pruned(at(ms), Duration::ZERO);
+        assert!(!can_be_pruned(&record, MINUTE) && can_be_pruned(&record, MINUTE + 1));
+        assert!(!record.can_be_pruned(at(MINUTE + 1), KEPT_FOR * 2));
+        record.holders[0].expires = at(2 * MINUTE).ms();
+        assert!(!can_be_pruned(&record, 2 * MINUTE - 1) && can_be_pruned(&record, 2 * MINUTE));
+        record.waiters[0].lasts = at(3 * MINUTE).ms();
+        assert!(!can_be_pruned(&record, 3 * MINUTE - 1) && can_be_pruned(&record, 3 * MINUTE));
+    }
+
+    #[test]
+    fn f1_fences_and_times_convert_into_each_other() {
+        let ahead = at(0).fence_after(KEPT_FOR);
+        assert_eq!(at(0).until_fence(ahead), KEPT_FOR);
+        let fence = granted(&mut Record::default(), at(0).with_fences_after(ahead, KEPT_FOR), &claim(Mode::Exclusive));
+        assert_eq!(fence.and_then(issued_at), Some(at(2 * MINUTE).likely));
+    }
+
+    #[test]
+    fn each_broken_invariant_is_named() {
+        let permit = || claim(Mode::Permits { count: 1, of: 2 });
+        let mut before = held(&permit(), &[]);
+        granted(&mut before, at(0), &permit());
+        let after = |change: fn(&mut Record)| {
+            let mut record = before.clone();
+            change(&mut record);
+            assert_eq!(record.violation_since(&record), None, "a damaged record proves nothing");
+            record.violation_since(&before).unwrap_or_default()
+        };
+        assert_eq!(after(|record| record.fence += 1), "");
+        assert_eq!(after(|record| record.fence -= 1), "the fence went back");
+        assert_eq!(after(|record| record.holders[0].mode = Mode::Exclusive), "an exclusive holder is not alone");
+        assert_eq!(after(|record| record.limit = None), "the name is both a lock and a semaphore");
+        assert_eq!(after(|record| record.holders[1].slots = vec![0]), "a slot has two holders");
+        assert_eq!(after(|record| record.holders[1].owner = record.holders[0].owner), "an owner has two entries");
+        let above = after(|record| record.holders[1].fence = (record.fence + 1).try_into().ok());
+        assert_eq!(above, "a holder's fence is above the last one");
+        assert_eq!(held(&claim(Mode::Exclusive), &[]).violation(), None);
+    }
+}

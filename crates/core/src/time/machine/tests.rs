@@ -135,6 +135,43 @@ fn a_grant_that_does_not_expire_is_held_until_its_limit() {
     assert_eq!(lease.on(at(3_000), tick(), 0.0), Action::Lose(LossReason::HeldTooLong));
 }
 
+#[test]
+fn the_holders_own_limit_shortens_the_deadline_but_not_the_grant() {
+    let upkeep = Upkeep { max_hold: Some(Duration::from_secs(3)), ..Upkeep::default() };
+    let limited = LeaseMachine::begin(at(0), &grant(0), upkeep, 0.0).unwrap();
+    assert_eq!([limited.deadline(), limited.hold_until(), limited.expiry()], [3_000, 3_000, 9_898].map(at).map(Some));
+    assert_eq!((limited.ttl(), held(0, 0).hold_until()), (Some(TTL), None));
+}
+
+#[test]
+fn l1_a_loss_after_the_deadline_is_an_expiry() {
+    let reported = |now| held(0, 0).on(at(now), Event::Revoked(LossReason::Deleted), 0.0);
+    assert_eq!([9_897, 9_898].map(reported), [LossReason::Deleted, LossReason::Expired].map(Action::Lose));
+}
+
+#[test]
+fn r1_renewals_and_their_retries_come_at_the_planned_times() {
+    let grant = Grant { ttl: Some(Duration::from_secs(60)), ..grant(0) };
+    let mut lease = LeaseMachine::begin(at(0), &grant, Upkeep::default(), 0.5).unwrap();
+    let mut times = Vec::new();
+    while let Some(now) = lease.wake_at()
+        && lease.on(now, tick(), 0.5) == Action::Renew
+    {
+        times.push(now);
+        lease.on(now, Event::Answered(None), 0.5);
+    }
+    assert_eq!(times, [19_000, 19_750, 21_250, 24_250, 30_250, 37_750, 45_250, 52_750].map(at));
+}
+
+#[test]
+fn r1_a_lease_that_its_holder_renews_asks_for_no_renewal() {
+    let mut lease = LeaseMachine::begin(at(0), &grant(0), Upkeep { manual: true, max_hold: None }, 0.0).unwrap();
+    for event in [Event::Doubted, Event::Answered(None), renewed(0), Event::Tick { ahead: Duration::MAX }] {
+        assert_eq!(lease.on(at(100), event, 0.0), Action::Nothing);
+        assert_eq!(lease.wake_at(), lease.deadline());
+    }
+}
+
 /// What the network does to one renewal.
 #[derive(Clone, Copy, Debug)]
 enum Fate {

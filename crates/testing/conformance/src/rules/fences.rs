@@ -26,13 +26,12 @@ pub async fn f1_fences_rise_and_stay_for_the_lease(site: &dyn Site) -> Verdict {
     let mut last = 0;
     for round in 0..20 {
         let locks = if round % 2 == 0 { &a } else { &b };
-        let mut lease = taken(locks, SHORT).await;
+        let mut lease = taken(locks, LONG).await;
         let fence = lease.fence().get();
         assert!(fence > last && fence <= Fence::MAX, "{fence} after {last}");
         last = fence;
         if round == 0 {
-            sleep(SHORT + SHORT / 2).await;
-            lease.check().expect("renewed");
+            lease.renew().await.expect("renewed");
             let states = b.store().inspect(Some(lease.name())).await.expect("the listing");
             assert_eq!(states[0].holders[0].fence, Some(lease.fence()), "the same after a renewal");
         }

@@ -132,7 +132,7 @@ rules! { $
         c4_missing_rights_are_reported_at_once: Store, Disturbs;
     }
     fences {
-        f1_fences_rise_and_stay_for_the_lease: Store, Slow;
+        f1_fences_rise_and_stay_for_the_lease: Store;
         f1_fences_rise_in_the_order_of_holding: Store, Slow;
         f1_fences_rise_across_processes_and_kills: Load, Disturbs;
         f1_a_store_without_fences_refuses_correctness: Client;

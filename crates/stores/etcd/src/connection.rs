@@ -364,7 +364,9 @@ impl Connection {
 async fn probe(member: MemberChannel) -> Infallible {
     tokio::time::sleep(member.limit.timeout() / 2).await;
     let request = member.request(Default::default());
-    if api::call(member.channel, "/etcdserverpb.Maintenance/Status", request).await.is_ok() {
+    let refusal = api::call(member.channel, "/etcdserverpb.Maintenance/Status", request).await.err();
+    // Some versions show their status only to root. They check for a leader first.
+    if refusal.is_none_or(|refusal| refusal.code() == tonic::Code::PermissionDenied) {
         member.limit.note_connection();
     }
     pending().await

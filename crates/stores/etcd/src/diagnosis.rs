@@ -26,6 +26,8 @@ const FAULTS: [(&str, [Version; 3]); 2] = [
     ("a stalled leader can end leases that are being renewed", [(3, 4, 31), (3, 5, 13), (3, 6, 0)]),
     ("etcd can confirm the renewal of a lease that has just ended", [(3, 4, 38), (3, 5, 23), (3, 6, 5)]),
 ];
+/// For example, etcd 3.5.30 refuses other users, and 3.5.32 answers them again.
+const STATUS_IS_FOR_ROOT: &str = "this etcd shows its status only to the role `root`; run `doctor` as such a user";
 /// From this share of its quota on, a database counts as nearly full.
 const NEARLY_FULL: f64 = 0.9;
 /// The default interval of a leader's heartbeats, in seconds. A leader sends none while it waits for its disk.
@@ -36,13 +38,19 @@ const MAX_METRICS: u64 = 4 << 20;
 const KEYS_TO_SEARCH: i64 = 1000;
 
 pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
-    let status = client.connection.status().await?;
+    let status = match client.connection.status().await {
+        Err(failure) if failure.kind == ErrorKind::PermissionDenied => None,
+        status => Some(status?),
+    };
     let metrics = metrics(client).await;
     let mut findings = vec![servers(client).await];
     let clusters = client.connection.clusters().await;
     findings.extend(unreachable(&clusters));
     findings.extend(several_clusters(&client.connection.members, &clusters));
-    findings.extend([version(&status.version), alarms(&status.errors), space(&status, metrics.as_deref())]);
+    findings.extend(match status {
+        Some(status) => [version(&status.version), alarms(&status.errors), space(&status, metrics.as_deref())],
+        None => ["version", "alarms", "space"].map(|subject| Finding::unseen(subject, STATUS_IS_FOR_ROOT)),
+    });
     findings.push(disk(metrics.as_deref()));
     findings.push(permissions(client).await);
     findings.extend(other_recipe(client).await);

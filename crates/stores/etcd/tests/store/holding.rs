@@ -160,6 +160,9 @@ async fn a_release_that_is_never_confirmed_ends_the_session_and_notifies_all_its
     let root = ["--user", "root:secret"];
     let as_root = |step: &str| cluster.etcdctl(&root.into_iter().chain(step.split(' ')).collect::<Vec<_>>());
     as_root("role grant-permission locks --prefix=true read fencepost/");
+    // Since 3.5.28, etcd keeps no lease alive for a user who cannot write its keys. It then deletes them by itself.
+    sleep(&BootClock, ttl / 30).await; // a renewal would reuse a more recent keep-alive
+    let refuses_keep_alives = renewed(&store, &other).await.is_err();
     // Renews the other lock all the time, as a client would.
     let renewing = tokio::spawn({
         let store = store.clone();
@@ -174,7 +177,8 @@ async fn a_release_that_is_never_confirmed_ends_the_session_and_notifies_all_its
     let error = store.release(&stuck.holding).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
     let (owner, reason) = within(ttl * 2 + SOON * 2, "the other is notified", losses.recv()).await.unwrap();
-    assert_eq!((owner, reason), (other.holding.owner, LossReason::SessionExpired));
+    assert_eq!(owner, other.holding.owner);
+    assert!(reason == LossReason::SessionExpired || refuses_keep_alives && reason == LossReason::Deleted, "{reason:?}");
     renewing.abort();
     eventually(ttl + SOON, "the cluster frees both", async || {
         as_root("get --prefix fencepost/ --keys-only").is_empty()

@@ -24,6 +24,7 @@ impl Proxy {
         let process = Command::new("etcd")
             .args(["grpc-proxy", "start", "--endpoints", &cluster.address(0).to_string()])
             .args(["--listen-addr", &address.to_string()])
+            .args(["--advertise-client-url", &address.to_string()]) // version 3.5 exits if it cannot reach itself there
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()

@@ -84,16 +84,15 @@ fn a_command_that_was_killed_with_all_above_it_counts() {
     assert_eq!(world.run(&["--once-per", "1h"], "a", "true").ended().code, 75);
 }
 
-/// The store is slow, because the test locks the files under which it changes the period's two cells.
+/// The store is slow, because the test locks the files under which it changes its cells.
 #[test]
 fn the_wait_timeout_does_not_cut_off_a_claim_of_the_period() {
     let finished = World::new().shell(
         r#"$FENCEPOST run --once-per 10ms job -- sleep 0.02
-        set -- "${FENCEPOST_STORE#file:}"/fencepost/.cells/.lock-*
-        exec 8<"$1" 9<"$2"
-        flock 8; flock 9
-        (sleep 3; flock --unlock 8; flock --unlock 9) &
-        $FENCEPOST run --wait 2s --once-per 10ms job -- echo ran 8<&- 9<&-"#,
+        for file in "${FENCEPOST_STORE#file:}"/fencepost/.cells/.lock-*; do
+            { flock 9; sleep 3 & } 9<"$file"
+        done
+        $FENCEPOST run --wait 2s --once-per 10ms job -- echo ran"#,
     );
     assert_eq!((finished.code, finished.stdout.as_str()), (0, "ran\n"), "{}", finished.stderr);
 }

@@ -55,10 +55,11 @@ pub async fn the_count_never_exceeds_the_limit(site: &dyn Site) -> Verdict {
                 most.fetch_max(now, Ordering::SeqCst);
                 enter(&slots, lease.slots(), task);
                 // Long enough for the others to come in beside it, until all were once inside at the same time.
-                let mut patience = 100;
-                while most.load(Ordering::SeqCst) < 3 && patience > 0 {
-                    patience -= 1;
+                for _ in 0..100 {
                     tokio::time::sleep(ms(1)).await;
+                    if most.load(Ordering::SeqCst) >= 3 {
+                        break;
+                    }
                 }
                 leave(&slots, lease.slots());
                 inside.fetch_sub(count, Ordering::SeqCst);

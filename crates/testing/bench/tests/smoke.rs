@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fencepost::{Locks, url::StoreUrl};
 use fencepost_bench::{Outcome, Plan, Report, Way, Work};
-use fencepost_servers::{ClusterSet, EtcdCluster, PostgresServer, RedisServer, SentinelSet, ZooKeeperServer};
+use fencepost_servers::{EtcdCluster, PostgresServer, RedisServer, ZooKeeperServer, set_up};
 
 fn small(url: impl Into<String>) -> Plan {
     let total = Duration::from_millis(600);
@@ -66,7 +66,7 @@ async fn a_directory_is_measured_next_to_its_system_calls_and_left_clean() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn redis_is_measured_next_to_its_commands_and_left_clean() {
-    let server = RedisServer::start();
+    let server: RedisServer = set_up::REDIS.start_as(&[]);
     let report = measured(&small(server.url())).await;
     assert_eq!(report.outcomes[1].against.len(), 2, "the connection, and the blocking socket below it");
     assert!(figure(&report, "script calls per hand-over") >= 2.0, "the release and the confirmation");
@@ -80,7 +80,7 @@ async fn redis_is_measured_next_to_its_commands_and_left_clean() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_distance_delays_fencepost_and_the_baseline_alike() {
-    let server = RedisServer::start();
+    let server: RedisServer = set_up::REDIS.start_as(&[]);
     let distance = Duration::from_millis(10);
     let plan = Plan { only: vec![Work::HandOver], distance: Some(distance), ..small(server.url()) };
     let report = fencepost_bench::run(&plan, &mut |_, _| {}).await.unwrap();
@@ -94,9 +94,9 @@ async fn a_distance_delays_fencepost_and_the_baseline_alike() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn followed_masters_are_measured_next_to_their_commands_and_left_clean() {
-    let sentinels = SentinelSet::start();
-    let cluster = ClusterSet::start();
-    for url in [sentinels.url(), cluster.url()] {
+    for set_up in [&set_up::SENTINEL, &set_up::CLUSTER] {
+        let servers = set_up.start(&[]);
+        let url = servers.store_url();
         let report = measured(&small(&url)).await;
         assert_eq!(report.outcomes[1].against.len(), 1, "{url}");
         assert!(figure(&report, "script calls per hand-over") >= 2.0, "{url}: the release and the confirmation");
@@ -109,12 +109,11 @@ async fn followed_masters_are_measured_next_to_their_commands_and_left_clean() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_redlock_is_measured_next_to_the_same_commands_to_all_and_left_clean() {
-    let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
-    let hosts: Vec<_> = servers.iter().map(|server| server.address().to_string()).collect();
-    let url = format!("redlock://{}?restart_guard=0&node_timeout=1s", hosts.join(","));
+    let servers = set_up::REDLOCK.start(&[]);
+    let url = servers.store_url();
     let report = measured(&small(&url)).await;
     assert_eq!(report.outcomes[1].against.len(), 1);
-    assert!(figure(&report, "script calls per hand-over") >= 6.0, "a release and a confirmation at each server");
+    assert!(figure(&report, "script calls per hand-over") >= 10.0, "a release and a confirmation at each server");
     assert_eq!(figure(&report, "leases lost"), 0.0);
     let locks = Locks::open(&url).await.unwrap();
     assert!(locks.store().inspect(None).await.unwrap().is_empty(), "no lock of ours stays");
@@ -123,7 +122,7 @@ async fn a_redlock_is_measured_next_to_the_same_commands_to_all_and_left_clean()
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn etcd_is_measured_next_to_its_requests_and_left_clean() {
-    let cluster = EtcdCluster::start(1);
+    let cluster: EtcdCluster = set_up::ETCD.start_as(&[]);
     let report = measured(&small(cluster.url())).await;
     assert_eq!(report.outcomes[1].against.len(), 2, "bare, and with the conditions of a lock");
     assert_eq!(report.outcomes[4].against.len(), 2, "a round trip, and a confirmed hand-over");
@@ -137,7 +136,7 @@ async fn etcd_is_measured_next_to_its_requests_and_left_clean() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn postgres_is_measured_next_to_its_statements_and_left_clean() {
-    let server = PostgresServer::start_with(&["shared_preload_libraries=pg_stat_statements"]);
+    let server: PostgresServer = set_up::POSTGRES.start_as(&["shared_preload_libraries=pg_stat_statements"]);
     let url = server.url("postgres");
     let config = fencepost_postgres::PostgresConfig::from_url(fencepost::url::StoreUrl::parse(&url).unwrap()).unwrap();
     fencepost_postgres::migrate(&config).await.unwrap();
@@ -158,7 +157,7 @@ async fn postgres_is_measured_next_to_its_statements_and_left_clean() {
 #[tokio::test]
 #[ignore = "needs ZooKeeper"]
 async fn zookeeper_is_measured_next_to_its_requests_and_left_clean() {
-    let server = ZooKeeperServer::start();
+    let server: ZooKeeperServer = set_up::ZOOKEEPER.start_as(&[]);
     // Two heartbeats must fit into a TTL, and a Java server that was just started answers slowly. So it gets some work
     // first, and the leases live longer in a longer run.
     let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
@@ -179,7 +178,7 @@ async fn zookeeper_is_measured_next_to_its_requests_and_left_clean() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn primitives_and_crowds_are_measured_where_the_store_has_them() {
-    let server = RedisServer::start();
+    let server: RedisServer = set_up::REDIS.start_as(&[]);
     let directory = tempfile::tempdir().unwrap();
     for url in [server.url(), format!("file:{}", directory.path().display())] {
         let only = vec![Work::Primitives, Work::Crowds];
@@ -211,7 +210,7 @@ async fn the_form_for_programs_is_stable() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn no_later_task_overtakes_a_waiter() {
-    let server = RedisServer::start();
+    let server: RedisServer = set_up::REDIS.start_as(&[]);
     let directory = tempfile::tempdir().unwrap();
     for url in [server.url(), format!("file:{}", directory.path().display())] {
         let plan = Plan { only: vec![Work::Fairness], ..small(url) };
@@ -226,8 +225,8 @@ async fn no_later_task_overtakes_a_waiter() {
 #[ignore = "needs Redis"]
 async fn transfers_are_measured_with_a_lock_and_without_and_lose_nothing() {
     // Three connections for each worker, and a few more.
-    let redis = RedisServer::start();
-    let postgres = PostgresServer::start_with(&["max_connections=40"]);
+    let redis: RedisServer = set_up::REDIS.start_as(&[]);
+    let postgres: PostgresServer = set_up::POSTGRES.start_as(&["max_connections=40"]);
     let beside = postgres.url("postgres");
     let config = fencepost_postgres::PostgresConfig::from_url(StoreUrl::parse(&beside).unwrap()).unwrap();
     fencepost_postgres::migrate(&config).await.unwrap();
@@ -271,7 +270,7 @@ async fn transfers_are_measured_with_a_lock_and_without_and_lose_nothing() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn work_that_counts_no_commands_needs_no_permission_to_count_them() {
-    let server = RedisServer::start();
+    let server: RedisServer = set_up::REDIS.start_as(&[]);
     server.command(&["ACL", "SETUSER", "default", "-info"]);
     let plan = Plan { only: vec![Work::Alone], total: Duration::from_secs(1), ..Plan::new(server.url()) };
     let report = fencepost_bench::run(&plan, &mut |_, _| {}).await.unwrap();

@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! ./check conformance -- redis::   # all rules on Redis
-//! ./check conformance -- t1_       # one rule on every store
+//! ./check conformance -- o2_       # one rule on every store
 //! scripts/planted-bugs             # does the suite catch what it should?
 //! ```
 //!

@@ -12,7 +12,8 @@ fn every_rule_is_in_the_list() {
     for file in fs::read_dir("src/rules").expect("the folder") {
         let text = fs::read_to_string(file.expect("a file").path()).expect("a file");
         for (name, _) in text.lines().filter_map(|line| line.strip_prefix("pub async fn ")?.split_once('(')) {
-            assert!(list.contains(&format!(" {name}: ")), "add {name} to src/rules/list.rs");
+            let entry = format!("{name}: ");
+            assert!(list.lines().any(|line| line.trim_start().starts_with(&entry)), "add {name} to src/rules/list.rs");
             assert!(names.insert(name.to_owned()), "two rules have the name {name}");
         }
     }

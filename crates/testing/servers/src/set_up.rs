@@ -6,6 +6,9 @@
 //! **A description has what all its users need, and no more.** The suite adds what an administrator does to a record,
 //! and the laboratory adds faults and special hardware. Rejected: those parts here too, since they need the lock
 //! library, which this crate does not know.
+//!
+//! **The laboratory starts some of these servers itself,** because a fault needs a small disk, a clock, a network of its
+//! own or relays between the servers. Its PgBouncer has one connection, so that all clients share it.
 
 mod groups;
 mod servers;
@@ -119,6 +122,8 @@ set_ups! {
         scheme: "redis+sentinel",
         ..REDIS.on("sentinel", "Redis Sentinel", |_| Box::new(SentinelSet::start()))
     };
+    /// The same with fences.
+    SENTINEL_FENCED = SENTINEL.with("sentinel/fenced", "Redis Sentinel, fence=clock", "fence=clock");
     /// Three masters with a replica each.
     CLUSTER = SetUp {
         scheme: "redis+cluster",
@@ -128,6 +133,8 @@ set_ups! {
     CLUSTER_FENCED = CLUSTER.with("cluster/fenced", "Redis Cluster, fence=clock", "fence=clock");
     /// Five independent Redis servers.
     REDLOCK = SetUp::new("redlock", "Redlock", &[tools::REDIS], |_| Box::new(groups::redlock()));
+    /// The same with fences.
+    REDLOCK_FENCED = REDLOCK.with("redlock/fenced", "Redlock, fence=clock", "fence=clock");
 
     /// One PostgreSQL server. It lacks Fencepost's tables, as in all set-ups with PostgreSQL.
     POSTGRES = SetUp::new("postgres", "PostgreSQL", &[tools::POSTGRES], |settings| {

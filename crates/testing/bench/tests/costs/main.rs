@@ -28,7 +28,7 @@ use fencepost::{
     lock::Owner,
     url::StoreUrl,
 };
-use fencepost_servers::{EtcdCluster, MysqlServer, PostgresServer, RedisServer, ZooKeeperServer};
+use fencepost_servers::{EtcdCluster, MysqlServer, PostgresServer, RedisServer, ZooKeeperServer, set_up};
 use futures_util::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 
@@ -63,7 +63,7 @@ struct Limits {
 #[test]
 #[ignore = "needs Redis"]
 fn redis_costs_no_more() {
-    let server = RedisServer::start();
+    let server: RedisServer = set_up::REDIS.start_as(&[]);
     let limits = Limits {
         take_and_release: [2, 720, 35, 3],
         eight_tasks: [2, 4200, 160, 13],
@@ -77,7 +77,7 @@ fn redis_costs_no_more() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn postgres_costs_no_more() {
-    let server = PostgresServer::start();
+    let server: PostgresServer = set_up::POSTGRES.start_as(&[]);
     let url = server.url("postgres");
     migrate(&url);
     let limits = Limits {
@@ -94,7 +94,7 @@ fn postgres_costs_no_more() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn mariadb_costs_no_more() {
-    let server = MysqlServer::start();
+    let server: MysqlServer = set_up::MARIADB.start_as(&[]);
     let limit = [2, 2500, 65, 3]; // each character of the host's name adds 8 bytes
     let _turn = ONE_AT_A_TIME.lock();
     let counter = Counter::default();
@@ -111,7 +111,7 @@ fn mariadb_costs_no_more() {
 #[test]
 #[ignore = "needs etcd"]
 fn etcd_costs_no_more() {
-    let server = EtcdCluster::start(1);
+    let server: EtcdCluster = set_up::ETCD.start_as(&[]);
     let limits = Limits {
         take_and_release: [2, 820, 106, 9],
         eight_tasks: [4, 6200, 560, 20],
@@ -125,7 +125,7 @@ fn etcd_costs_no_more() {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn zookeeper_costs_no_more() {
-    let server = ZooKeeperServer::start();
+    let server: ZooKeeperServer = set_up::ZOOKEEPER.start_as(&[]);
     let limits = Limits {
         take_and_release: [2, 520, 36, 4],
         eight_tasks: [8, 4200, 290, 20],

@@ -5,7 +5,7 @@
 use std::{env, process, process::Command, thread};
 
 use fencepost::Locks;
-use fencepost_servers::{EtcdCluster, MysqlServer, PostgresServer, RedisServer, ZooKeeperServer, eventually};
+use fencepost_servers::{EtcdCluster, MysqlServer, PostgresServer, RedisServer, ZooKeeperServer, eventually, set_up};
 use futures_util::future::join_all;
 
 use crate::{
@@ -26,7 +26,7 @@ struct Limits {
 #[test]
 #[ignore = "needs Redis"]
 fn redis_works_no_more() {
-    let server = RedisServer::start_with(&["--appendfsync", "always"]);
+    let server: RedisServer = set_up::REDIS.start_as(&["--appendfsync", "always"]);
     let flushes = SystemCalls::flushes_of(server.pid().unwrap());
     let commands = || {
         let stats = server.cli(&["INFO", "stats"]);
@@ -40,7 +40,7 @@ fn redis_works_no_more() {
 #[ignore = "needs PostgreSQL"]
 fn postgres_works_no_more() {
     let settings = ["fsync=on", "shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=all"];
-    let server = PostgresServer::start_with(&settings);
+    let server: PostgresServer = set_up::POSTGRES.start_as(&settings);
     let url = server.url("postgres");
     migrate(&url);
     server.sql("postgres", "CREATE EXTENSION pg_stat_statements");
@@ -56,7 +56,7 @@ fn postgres_works_no_more() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn mariadb_works_no_more() {
-    let server = MysqlServer::start_with(&["log_bin=binlog", "binlog_format=ROW", "sync_binlog=1"]);
+    let server: MysqlServer = set_up::MARIADB.start_as(&["log_bin=binlog", "binlog_format=ROW", "sync_binlog=1"]);
     let limits = Limits { take_and_release: [2, 2], eight_tasks: [16, 16] };
     check(&patient(&server.url()), limits, || {
         let rows = server.sql("SHOW GLOBAL STATUS WHERE Variable_name IN ('Binlog_group_commits', 'Questions')");
@@ -67,7 +67,7 @@ fn mariadb_works_no_more() {
 #[test]
 #[ignore = "needs etcd"]
 fn etcd_works_no_more() {
-    let server = EtcdCluster::start(1);
+    let server: EtcdCluster = set_up::ETCD.start_as(&[]);
     let flushes = || read_metric(|| server.metric(0, "etcd_disk_wal_fsync_duration_seconds_count"));
     let limits = Limits { take_and_release: [2, 0], eight_tasks: [2, 0] };
     check(&patient(&server.url()), limits, || [flushes(), 0]);
@@ -76,7 +76,7 @@ fn etcd_works_no_more() {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn zookeeper_works_no_more() {
-    let server = ZooKeeperServer::start_with(&["forceSync=yes".to_owned()]);
+    let server: ZooKeeperServer = set_up::ZOOKEEPER.start_as(&["forceSync=yes"]);
     let flushes = || read_metric(|| server.figure("zk_cnt_fsynctime"));
     let limits = Limits { take_and_release: [2, 0], eight_tasks: [16, 0] };
     check(&patient(&server.url()), limits, || [flushes(), 0]);

@@ -14,8 +14,8 @@ use crate::{
     resource::{self, Ledger},
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, claim_as, client, eventually, fence_of, granted, issues_fences, ms, name,
-        passed, polls, queued, renewed, sleep, store, within,
+        LONG, SOON, acquired, claim, claim_as, client, eventually, fence_of, granted, issues_fences, ms, name, passed,
+        polls, queued, renewed, store, within,
     },
 };
 

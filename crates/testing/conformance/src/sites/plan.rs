@@ -43,28 +43,29 @@ pub fn run_suite() -> ExitCode {
 
     plan.add("redis", &set_up::REDIS, sites::redis, |_| Some(Short));
     plan.add_forced("redis", &set_up::REDIS, sites::redis, &[ClaimPath::Fast, ClaimPath::General]);
-    plan.add("redis_fenced", &set_up::REDIS, sites::redis_fenced, only(REDIS_FENCED));
+    plan.add("redis_fenced", &set_up::REDIS_FENCED, sites::redis_fenced, only(REDIS_FENCED));
     plan.add("redlock", &set_up::REDLOCK, sites::redlock, store_rules);
     plan.add_forced("redlock", &set_up::REDLOCK, sites::redlock, &[ClaimPath::General]);
     plan.add("sentinel", &set_up::SENTINEL, sites::sentinel, selection_or(Extended));
     plan.add("cluster", &set_up::CLUSTER, sites::cluster, selection_or(Extended));
-    plan.add("cluster_fenced", &set_up::CLUSTER, sites::cluster_fenced, only(&["f2_the_fence_comes_with_the_grant"]));
+    let fence = only(&["f2_the_fence_comes_with_the_grant"]);
+    plan.add("cluster_fenced", &set_up::CLUSTER_FENCED, sites::cluster_fenced, fence);
 
     plan.add("postgres", &set_up::POSTGRES, sites::postgres, store_rules);
     plan.add_forced("postgres", &set_up::POSTGRES, sites::postgres, &[ClaimPath::Fast]);
     let sessions = |rule: &Declared| only(SESSIONS)(rule).or(selection_or(Extended)(rule));
-    plan.add("postgres_session", &set_up::POSTGRES, sites::postgres_session, sessions);
+    plan.add("postgres_session", &set_up::POSTGRES_SESSION, sites::postgres_session, sessions);
 
     plan.add("mysql", &set_up::MARIADB, sites::mysql, store_rules);
     plan.add_forced("mysql", &set_up::MARIADB, sites::mysql, &[ClaimPath::Fast, ClaimPath::General]);
-    plan.add("mysql_session", &set_up::MARIADB, sites::mysql_session, only(SESSIONS));
+    plan.add("mysql_session", &set_up::MARIADB_SESSION, sites::mysql_session, only(SESSIONS));
 
     plan.add("etcd", &set_up::ETCD, sites::etcd, store_rules);
     plan.add_forced("etcd", &set_up::ETCD, sites::etcd, &[ClaimPath::Fast, ClaimPath::General]);
     plan.add("zookeeper", &set_up::ZOOKEEPER, sites::zookeeper, store_rules);
     plan.add_forced("zookeeper", &set_up::ZOOKEEPER, sites::zookeeper, &[ClaimPath::Fast]);
 
-    // Deno KV shows the engine's rules for the three stores after MySQL, whose servers are slow.
+    // These servers are slow. MySQL has MariaDB's store, and the last three have Deno KV's engine, so a selection is enough.
     plan.add("denokv", &set_up::DENO_KV, sites::denokv, selection_or(Extended));
     plan.add("oracle_mysql", &set_up::MYSQL, sites::oracle_mysql, selection_or(OnRequest));
     plan.add("kubernetes", &set_up::KUBERNETES, sites::kubernetes, selection_or(OnRequest));
@@ -183,8 +184,11 @@ const SELECTION: &[&str] = &[
     "o2_a_renewal_never_creates",
     "o3_a_release_without_an_answer_is_unknown",
     "readers_hold_together_and_a_writer_alone",
+    "t1_a_deadline_counts_from_before_the_request",
+    "t1_a_renewal_by_hand_moves_the_deadline",
     "t2_expiry_is_judged_by_the_stores_clock",
     "w1_a_waiter_wakes_after_the_runtime_of_an_earlier_call_has_ended",
+    "w3_first_come_first_served",
 ];
 
 /// Clients that move from one memory space to another: the rules that depend on both.

@@ -2,7 +2,10 @@
 
 use std::sync::LazyLock;
 
-use fencepost_servers::STORES;
+use fencepost_servers::{
+    STORES,
+    set_up::{self, SetUp},
+};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
@@ -23,38 +26,36 @@ pub struct Setup {
     steps: [u8; 2],
 }
 
-const CLOCK: &str = "fence=clock";
-const SESSION: &str = "mode=session";
-
 /// All set-ups.
 pub static SETUPS: LazyLock<Vec<Setup>> = LazyLock::new(|| {
-    let described = STORES.iter().map(|store| Setup::of(store.name, &[Described(store)]));
+    let described = STORES.iter().map(|store| Setup::on(Described(store)));
+    let moving = |name| Setup { name, stores: vec![Redis, Postgres], ..Setup::on(Redis).with(&set_up::REDIS_FENCED) };
     let others = [
         Setup::of("memory", &[]),
-        Setup::of("file", &[File]),
-        Setup::of("postgres", &[Postgres]),
-        Setup::of("postgres-session", &[Postgres]).with(SESSION),
-        Setup::of("postgres-standby", &[PostgresStandby]),
-        Setup::of("postgres-synchronous", &[PostgresSynchronous]),
-        Setup::of("pgbouncer", &[PgBouncer]),
-        Setup::of("mysql", &[Mysql]),
-        Setup::of("mysql-session", &[Mysql]).with(SESSION),
-        Setup::of("mysql-semisync", &[MysqlSemisync]),
-        Setup::of("etcd", &[Etcd]),
-        Setup::of("etcd-cluster", &[EtcdCluster]),
-        Setup::of("zookeeper", &[ZooKeeper]).half_with("recipe=curator"),
-        Setup::of("zookeeper-ensemble", &[ZooKeeperEnsemble]),
-        Setup::of("redis", &[Redis]),
-        Setup::of("redis/fenced", &[Redis]).with(CLOCK),
-        Setup::of("sentinel", &[Sentinel]),
-        Setup::of("sentinel/fenced", &[Sentinel]).with(CLOCK),
-        Setup::of("cluster", &[Cluster]),
-        Setup::of("cluster/fenced", &[Cluster]).with(CLOCK),
-        Setup::of("redlock", &[Redlock]),
-        Setup::of("redlock/fenced", &[Redlock]).with(CLOCK),
-        Setup::of("move-1-2", &[Redis, Postgres]).with(CLOCK).in_steps(1, 2),
-        Setup::of("move-2-3", &[Redis, Postgres]).with(CLOCK).in_steps(2, 3),
-        Setup::of("move-3-4", &[Redis, Postgres]).with(CLOCK).in_steps(3, 4),
+        Setup::on(File),
+        Setup::on(Postgres),
+        Setup::on(Postgres).with(&set_up::POSTGRES_SESSION),
+        Setup::on(PostgresStandby),
+        Setup::on(PostgresSynchronous),
+        Setup::on(PgBouncer),
+        Setup::on(Mysql),
+        Setup::on(Mysql).with(&set_up::MARIADB_SESSION),
+        Setup::on(MysqlSemisync),
+        Setup::on(Etcd),
+        Setup::on(EtcdCluster),
+        Setup::on(ZooKeeper).half_with("recipe=curator"),
+        Setup::on(ZooKeeperEnsemble),
+        Setup::on(Redis),
+        Setup::on(Redis).with(&set_up::REDIS_FENCED),
+        Setup::on(Sentinel),
+        Setup::on(Sentinel).with(&set_up::SENTINEL_FENCED),
+        Setup::on(Cluster),
+        Setup::on(Cluster).with(&set_up::CLUSTER_FENCED),
+        Setup::on(Redlock),
+        Setup::on(Redlock).with(&set_up::REDLOCK_FENCED),
+        moving("move-1-2").in_steps(1, 2),
+        moving("move-2-3").in_steps(2, 3),
+        moving("move-3-4").in_steps(3, 4),
         // A mistake, which every storm must find: these clients share no store.
         Setup::of("forgotten-host", &[File, File]).in_steps(1, 4),
     ];
@@ -66,8 +67,13 @@ impl Setup {
         Self { name, stores: stores.to_vec(), options: [None; 2], steps: [1, 1] }
     }
 
-    fn with(self, option: &'static str) -> Self {
-        Self { options: [Some(option); 2], ..self }
+    fn on(store: Topology) -> Self {
+        Self::of(store.word(), &[store])
+    }
+
+    /// The same servers, with the name and the option of `variant`.
+    fn with(self, variant: &SetUp) -> Self {
+        Self { name: variant.name, options: [variant.option; 2], ..self }
     }
 
     fn half_with(self, option: &'static str) -> Self {
@@ -97,7 +103,7 @@ impl Setup {
     }
 
     pub(super) fn has_sessions(&self) -> bool {
-        self.options.contains(&Some(SESSION))
+        self.options.contains(&set_up::POSTGRES_SESSION.option)
     }
 
     /// The URL for the client with this number, from the URLs of the stores.

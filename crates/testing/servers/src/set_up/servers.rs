@@ -90,7 +90,7 @@ macro_rules! servers {
 }
 
 servers!(RedisServer, "redis://{}", |it| [it.address()], named([("redis", it.log())]));
-servers!(MysqlServer, "mysql://root@{}/test", |it| [it.address()], named([("mariadb", it.log())]));
+servers!(MysqlServer, "mysql://root@{}/test", |it| [it.address()], named([("mysql", it.log())]));
 servers!(ZooKeeperServer, "zookeeper://{}", |it| [it.address()], named([("zookeeper", it.log())]));
 servers!(PostgresServer, "postgres://postgres@{}/postgres", |it| [it.address()], named([("postgres", it.log())]));
 servers!(EtcdCluster, "etcd://{}", |it| (0..it.size()).map(|member| it.address(member)), named([("etcd", it.log())]));

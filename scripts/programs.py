@@ -12,11 +12,11 @@ ROOT = Path(__file__).resolve().parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 
 # What tests may need, by the first run that has it. `scripts/install-test-tools` installs the same groups.
-SHORT = {"Redis", "PostgreSQL", "PgBouncer", "MariaDB", "etcd", "ZooKeeper", "Debian's servers"}
-SHORT |= {"Python", "curl", "gcc", "nginx", "openssl", "strace", "systemd", "root", "user namespaces"}
+SHORT_RUN_TOOLS = {"Redis", "PostgreSQL", "PgBouncer", "MariaDB", "etcd", "ZooKeeper", "Debian's servers"}
+SHORT_RUN_TOOLS |= {"Python", "curl", "gcc", "nginx", "openssl", "strace", "systemd", "root", "user namespaces"}
 OTHER_STORES = {"Azurite", "Deno KV", "Kubernetes", "MinIO", "MySQL"}
-REST = {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu", "Prometheus", "SeaweedFS"}
-REST |= {"Redis 8", "Valkey 9", "ZooKeeper 3.9"}
+FULL_RUN_TOOLS = {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu", "Prometheus", "SeaweedFS"}
+FULL_RUN_TOOLS |= {"Redis 8", "Valkey 9", "ZooKeeper 3.9"}
 
 CORES = len(os.sched_getaffinity(0))
 # Most tests wait, for a TTL or a server, so several share a core.
@@ -35,21 +35,21 @@ class Label:
         parts = set(filter(None, text.split("; ")))
         needs = {need for part in parts if part.startswith("needs ") for need in part[6:].split(", ")}
         marks = {part for part in parts if not part.startswith("needs ")}
-        if unknown := (needs - SHORT - OTHER_STORES - REST) | (marks - {"load", "extended", "alone"}):
+        if unknown := (needs - SHORT_RUN_TOOLS - OTHER_STORES - FULL_RUN_TOOLS) | (marks - {"load", "extended", "alone"}):
             sys.exit(f"{test} is ignored for a reason that scripts/run-tests does not know: {', '.join(unknown)}")
         return cls(frozenset(needs), frozenset(marks))
 
     def why_left_out(self, run: str) -> str | None:
-        lacking = self.needs - {"short": SHORT, "other-stores": SHORT | OTHER_STORES}.get(run, self.needs)
+        lacking = self.needs - {"short": SHORT_RUN_TOOLS, "other-stores": SHORT_RUN_TOOLS | OTHER_STORES}.get(run, self.needs)
         if os.geteuid() != 0 and "root" in self.needs:
-            return "need root, also there"
+            return "need root"
         if lacking:
             return f"need {min(lacking)}"
         if run != "all" and "load" in self.marks:
             return "are loads or storms"
         if run != "all" and "extended" in self.marks:
             return "repeat a rule or a scenario on further set-ups"
-        if run == "other-stores" and self.needs <= SHORT:
+        if run == "other-stores" and self.needs <= SHORT_RUN_TOOLS:
             return "are in ./test"
         return None
 
@@ -69,7 +69,10 @@ class Program:
         return {name: Label.read(name, reason) for name, reason in reasons.items()}
 
     def _listed(self, *arguments: str) -> dict[str, str]:
-        lines = re.findall(r"^(?:\[(.*)\] )?(\S+): test$", self._ask("--list", *arguments), re.M)
+        listing = self._ask("--list", *arguments)
+        lines = re.findall(r"^(?:\[(.*)\] )?(\S+): test$", listing, re.M)
+        if len(lines) != listing.count(": test\n"):
+            sys.exit(f"{self.file} lists a test with a space in its name, which this script cannot select")
         return {name: label for label, name in lines}
 
     def _ask(self, *arguments: str) -> str:

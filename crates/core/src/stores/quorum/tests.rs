@@ -38,6 +38,7 @@ fn any_two_quorums_share_a_store() {
         assert_eq!(quorum.objection().is_some(), nodes == 1 || nodes % 2 == 0, "{nodes}");
     }
     assert!(Quorum::of(0).is_none());
+    assert!(Quorum::of(2).and_then(|quorum| quorum.objection()).unwrap().ends_with("use three or five"));
 }
 
 #[test]

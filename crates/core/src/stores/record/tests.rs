@@ -219,7 +219,8 @@ fn l1_a_break_needs_the_fence_that_it_names_and_serves_the_queue() {
     let mut record = held(&holder, &[&waiter]);
     let fence = record.holders[0].fence;
     assert!(matches!(record.force(at(0), Fence::new(1)), Ok(Forced::OtherFence(found)) if found == fence));
-    assert!(matches!(record.force(at(0), fence), Ok(Forced::Broken(_))));
+    let Ok(Forced::Broken(Some(broken))) = record.force(at(1), fence) else { panic!("it is broken") };
+    assert_eq!((broken.owner, broken.expires_in), (Some(*holder.owner()), Some(Duration::from_millis(TTL - 1))));
     assert!(record.holds(waiter.owner()));
     assert!(matches!(record.force(at(0), None), Ok(Forced::Broken(_))));
     assert!(matches!(record.force(at(0), None), Ok(Forced::NotHeld)));

@@ -153,14 +153,10 @@ fn l1_a_loss_after_the_deadline_is_an_expiry() {
 fn r1_renewals_and_their_retries_come_at_the_planned_times() {
     let grant = Grant { ttl: Some(Duration::from_secs(60)), ..grant(0) };
     let mut lease = LeaseMachine::begin(at(0), &grant, Upkeep::default(), 0.5).unwrap();
-    let mut times = Vec::new();
-    while let Some(now) = lease.wake_at()
-        && lease.on(now, tick(), 0.5) == Action::Renew
-    {
-        times.push(now);
+    for now in [19_000, 19_750, 21_250, 24_250, 30_250, 37_750, 45_250, 52_750].map(at) {
+        assert_eq!((lease.wake_at(), lease.on(now, tick(), 0.5)), (Some(now), Action::Renew));
         lease.on(now, Event::Answered(None), 0.5);
     }
-    assert_eq!(times, [19_000, 19_750, 21_250, 24_250, 30_250, 37_750, 45_250, 52_750].map(at));
 }
 
 #[test]

@@ -60,7 +60,7 @@ async fn r1_a_lock_that_others_change_all_the_time_costs_no_other_lease() {
 #[ignore = "needs Deno KV"]
 async fn w1_a_waiter_whose_turn_comes_before_it_has_read_its_answer_wakes() {
     let server = DenoKvServer::start();
-    let store = open(&server.url()).await.unwrap();
+    let (store, network) = far_client(&server).await;
     let other = open(&server.url()).await.unwrap();
     // The client's watch is open already, so it does not look at all locks when the waiter comes.
     take(&other, "y", TTL).await;
@@ -70,10 +70,13 @@ async fn w1_a_waiter_whose_turn_comes_before_it_has_read_its_answer_wakes() {
     let holder = take(&store, "x", TTL).await;
     let waiter = claim("x", TTL);
     let mut claiming = pin!(store.claim(&waiter, Patience::Queue));
+    // So the other client sees the waiter before a poll can read the answer.
+    network.set(Condition::SlowReplies(ms(400)));
     while other.inspect(Some(waiter.name())).await.unwrap()[0].waiters.is_empty() {
         assert!(claiming.as_mut().now_or_never().is_none());
-        tokio::time::sleep(ms(200)).await;
+        tokio::time::sleep(ms(50)).await;
     }
+    network.set(Condition::Fair);
     release(&store, &holder).await;
     assert!(matches!(claiming.await, Ok(Claimed::Queued(_))));
     within(SOON, "the turn comes", store.turn(&waiter)).await.unwrap();

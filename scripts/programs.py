@@ -35,12 +35,16 @@ class Label:
         parts = set(filter(None, text.split("; ")))
         needs = {need for part in parts if part.startswith("needs ") for need in part[6:].split(", ")}
         marks = {part for part in parts if not part.startswith("needs ")}
-        if unknown := (needs - SHORT_RUN_TOOLS - OTHER_STORES - FULL_RUN_TOOLS) | (marks - {"load", "extended", "alone"}):
+        if unknown := (needs - SHORT_RUN_TOOLS - OTHER_STORES - FULL_RUN_TOOLS) | (
+            marks - {"load", "extended", "alone"}
+        ):
             sys.exit(f"{test} is ignored for a reason that scripts/run-tests does not know: {', '.join(unknown)}")
         return cls(frozenset(needs), frozenset(marks))
 
     def why_left_out(self, run: str) -> str | None:
-        lacking = self.needs - {"short": SHORT_RUN_TOOLS, "other-stores": SHORT_RUN_TOOLS | OTHER_STORES}.get(run, self.needs)
+        lacking = self.needs - {"short": SHORT_RUN_TOOLS, "other-stores": SHORT_RUN_TOOLS | OTHER_STORES}.get(
+            run, self.needs
+        )
         if os.geteuid() != 0 and "root" in self.needs:
             return "need root"
         if lacking:

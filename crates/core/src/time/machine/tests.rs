@@ -78,14 +78,12 @@ fn r1_a_look_asks_for_no_renewal() {
 #[test]
 fn r1_a_failed_renewal_is_repeated_soon_and_often() {
     let mut lease = held(0, 0);
-    let mut now = 0;
     let mut tries = 0;
-    while lease.lost().is_none() {
+    for now in (0..10_000).step_by(10) {
         if lease.on(at(now), tick(), 0.5) == Action::Renew {
             tries += 1;
             lease.on(at(now), Event::Answered(None), 0.5);
         }
-        now += 10;
     }
     assert!((5..20).contains(&tries), "{tries} tries in two thirds of the TTL");
     assert_eq!(lease.lost(), Some(LossReason::Expired));

@@ -11,16 +11,23 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 
-# What tests may need, by the first run that has it. `scripts/install-test-tools` installs the same groups.
-SHORT_RUN_TOOLS = {"Redis", "PostgreSQL", "PgBouncer", "MariaDB", "etcd", "ZooKeeper", "Debian's servers"}
-SHORT_RUN_TOOLS |= {"Python", "curl", "gcc", "nginx", "openssl", "strace", "systemd", "root", "user namespaces"}
-OTHER_STORES = {"Azurite", "Deno KV", "Kubernetes", "MinIO", "MySQL"}
-FULL_RUN_TOOLS = {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu", "Prometheus", "SeaweedFS"}
-FULL_RUN_TOOLS |= {"Redis 8", "Valkey 9", "ZooKeeper 3.9"}
+# What the tests of each run may need. `scripts/install-test-tools` installs the same groups.
+TOOLS = {"short": {"Redis", "PostgreSQL", "PgBouncer", "MariaDB", "etcd", "ZooKeeper", "Debian's servers"}}
+TOOLS["short"] |= {"Python", "curl", "gcc", "nginx", "openssl", "strace", "systemd", "root", "user namespaces"}
+TOOLS["other-stores"] = TOOLS["short"] | {"Azurite", "Deno KV", "Kubernetes", "MinIO", "MySQL"}
+TOOLS["all"] = TOOLS["other-stores"] | {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu"}
+TOOLS["all"] |= {"Prometheus", "SeaweedFS", "Redis 8", "Valkey 9", "ZooKeeper 3.9"}
 
-CORES = len(os.sched_getaffinity(0))
-# Most tests wait, for a TTL or a server, so several share a core.
-TESTS_AT_ONCE = int(os.environ.get("FENCEPOST_TESTS_AT_ONCE", 4 * CORES))
+
+def _tests_at_once() -> int:
+    # Most tests wait, for a TTL or a server, so several share a core.
+    number = os.environ.get("FENCEPOST_TESTS_AT_ONCE") or str(4 * len(os.sched_getaffinity(0)))
+    if not number.isdecimal() or int(number) < 1:
+        sys.exit(f"FENCEPOST_TESTS_AT_ONCE is {number!r}: set it to a whole number from 1 on")
+    return int(number)
+
+
+TESTS_AT_ONCE = _tests_at_once()
 
 
 @dataclass(frozen=True)
@@ -35,16 +42,12 @@ class Label:
         parts = set(filter(None, text.split("; ")))
         needs = {need for part in parts if part.startswith("needs ") for need in part[6:].split(", ")}
         marks = {part for part in parts if not part.startswith("needs ")}
-        if unknown := (needs - SHORT_RUN_TOOLS - OTHER_STORES - FULL_RUN_TOOLS) | (
-            marks - {"load", "extended", "alone"}
-        ):
+        if unknown := (needs - TOOLS["all"]) | (marks - {"load", "extended", "alone"}):
             sys.exit(f"{test} is ignored for a reason that scripts/run-tests does not know: {', '.join(unknown)}")
         return cls(frozenset(needs), frozenset(marks))
 
     def why_left_out(self, run: str) -> str | None:
-        lacking = self.needs - {"short": SHORT_RUN_TOOLS, "other-stores": SHORT_RUN_TOOLS | OTHER_STORES}.get(
-            run, self.needs
-        )
+        lacking = self.needs - TOOLS[run]
         if os.geteuid() != 0 and "root" in self.needs:
             return "need root"
         if lacking:
@@ -53,7 +56,7 @@ class Label:
             return "are loads or storms"
         if run != "all" and "extended" in self.marks:
             return "repeat a rule or a scenario on further set-ups"
-        if run == "other-stores" and self.needs <= SHORT_RUN_TOOLS:
+        if run == "other-stores" and self.needs <= TOOLS["short"]:
             return "are in ./test"
         return None
 
@@ -81,6 +84,15 @@ class Program:
 
     def _ask(self, *arguments: str) -> str:
         return subprocess.check_output([self.file, *arguments], cwd=self.folder, text=True)
+
+
+def launch(command: list[str], folder: Path, log: Path, limit: str) -> "subprocess.Popen[bytes]":
+    """Starts a command, which may begin with variables. It ends after `limit`, or with this process."""
+    guards = ["setpriv", "--pdeathsig=TERM", "timeout", "--foreground", "--verbose", limit]
+    guards += ["env", "--default-signal"]  # a shell's background job ignores SIGINT, which some tests send
+    log.unlink(missing_ok=True)  # a child of a killed run may still write to it
+    with log.open("wb") as output:
+        return subprocess.Popen(guards + command, cwd=folder, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 
 
 def use_test_tools() -> None:

@@ -131,5 +131,6 @@ install_packages() {
             ;;
         esac
     done
+    echo "None of these servers runs as a service, now or after a restart."
     return "$outcome"
 }

@@ -37,13 +37,16 @@ async fn cost<T>(cluster: &EtcdCluster, step: impl Future<Output = T>) -> f64 {
 #[ignore = "needs etcd"]
 async fn each_kind_of_claim_costs_the_documented_requests() {
     let cluster = EtcdCluster::start(1);
+    let before = requests(&cluster);
     let store = client(&cluster).await;
+    let other = client(&cluster).await;
+    // A new client reads a key, and then looks for another recipe in the background.
+    eventually(SOON, "both have looked", async || requests(&cluster) - before == 4.0).await;
     let warm_up = take(&store, "warm-up", TTL).await;
     release(&store, &warm_up).await;
     let alone = claim("x", TTL);
     assert_eq!(cost(&cluster, granted(&store, &alone)).await, 1.0, "a lock");
     assert_eq!(cost(&cluster, release(&store, &alone)).await, 1.0, "giving it back");
-    let other = client(&cluster).await;
     let held = take(&other, "y", TTL).await;
     let waiters = [claim("y", TTL), claim("y", TTL)];
     for (waiter, requests) in waiters.iter().zip([2.0, 1.0]) {

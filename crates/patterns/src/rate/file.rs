@@ -78,6 +78,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_call_passes_another_that_has_locked_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let other = file_lock::open_or_create(&directory.path().join(file_lock::file_name("a").unwrap())).unwrap();
+        file_lock::wait_for(&other).unwrap();
+        let rate = Rate::new(1, Duration::from_secs(1), 1).unwrap();
+        let asked = Rates::open(directory.path()).unwrap().ask("a", rate, 1);
+        assert_eq!(asked.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[test]
     fn containers_with_ids_of_their_own_share_a_rate() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rate");

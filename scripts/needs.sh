@@ -127,10 +127,12 @@ install_packages() {
     for package; do
         case $package in
         redis-server | postgresql | pgbouncer | etcd-server | nginx)
-            as_root systemctl disable "${package/etcd-server/etcd}" &>/dev/null || true # there may be no systemd
+            # There may be no systemd.
+            if as_root systemctl disable "${package/etcd-server/etcd}" &>/dev/null; then
+                echo "The service of $package is disabled, and does not start at boot."
+            fi
             ;;
         esac
     done
-    echo "None of these servers runs as a service, now or after a restart."
     return "$outcome"
 }

@@ -67,6 +67,9 @@ impl Supervisor<'_> {
 
 /// Continues this job after the stop key if no shell could continue it, and returns whether it did.
 /// The kernel normally ignores the stop key for such a job, but it takes the guardian for a shell.
+///
+/// If the command ends between the key and this call, the kernel sends HUP to the stopped job, and its script ends.
+/// A guardian in the job's own group would prevent that. But a STOP to the group would then stop the guardian too.
 pub(super) fn undo_stop_key(signal: i32, place: RunsIn) -> bool {
     place == RunsIn::InThisJob
         && signal == Signal::TSTP.as_raw()

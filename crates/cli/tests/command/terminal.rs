@@ -247,17 +247,16 @@ fn the_quit_key_ends_elect_and_leaves_the_key_of_once_free() {
     assert_eq!(world.finish(&["once", "a", "--", "true"]).code, 0, "a kept result would be that of another command");
 }
 
-/// The script leads its session, as under `ssh -t host ./job.sh`.
+/// The script leads its session, as under `ssh -t host ./job.sh`. The command ends only after `fencepost` has continued
+/// the job, because an earlier end makes the kernel hang up the stopped script.
 #[test]
 fn the_stop_key_does_not_freeze_a_script_without_a_shell_above() {
     let world = World::new();
     for first in ["true", "trap \"\" TSTP"] {
-        let script = format!("$FENCEPOST run a -- sh -c '{first}; echo ready; read x'; echo went on");
-        let mut typist = Typist::of(&world, &script);
+        let command = format!("{first}; trap exit CONT; echo ready; while sleep 0.01; do :; done");
+        let mut typist = Typist::of(&world, &format!("$FENCEPOST run a -- sh -c '{command}'; echo went on"));
         typist.sees("ready");
         typist.types("\x1a");
-        typist.sees("^Z");
-        typist.types("hello\n");
         typist.sees("went on");
     }
 }

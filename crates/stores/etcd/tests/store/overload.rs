@@ -1,5 +1,7 @@
 //! Logins are expensive, so a client must not repeat them at a member that is only slow.
 
+use fencepost_servers::SlowDisk;
+
 use super::*;
 
 /// Longer than the time limit of one request.
@@ -34,6 +36,17 @@ async fn a_slow_request_causes_no_new_login() {
         cluster.etcdctl(&["--user=root:secret"].into_iter().chain(step.split(' ')).collect::<Vec<_>>());
     }
     store.inspect(None).await.unwrap();
+}
+
+/// A client asks for the member's status before it waits longer. Newer servers refuse that to all users but root.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, strace"]
+async fn a_user_who_is_not_root_waits_for_a_slow_write() {
+    let (cluster, url) = with_logins(&[]);
+    let store = open(&url).await.unwrap();
+    granted(&store, &claim("quick", TTL)).await;
+    let _disk = SlowDisk::of_log(cluster.pid(0), STALL).unwrap();
+    granted(&store, &claim("slow", TTL)).await;
 }
 
 /// Renewals give up like this when their lease ends.

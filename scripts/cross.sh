@@ -8,14 +8,11 @@ use_cross_rust() {
 
 # use_conda_rust NAME PACKAGE...: installs the packages if necessary, puts them first on the path, and builds in target/NAME.
 use_conda_rust() {
-    local prefix=$TEST_TOOLS/$1 installer
+    local prefix=$TEST_TOOLS/$1
     local packages=("${@:2}")
     if [ "$(cat "$prefix/installed" 2>/dev/null)" != "${packages[*]}" ]; then
-        installer=$(type -p micromamba mamba conda | head -1) || true
-        [ -n "$installer" ] || fail "micromamba is missing: install it as https://mamba.readthedocs.io says, and try again"
         echo "to install from conda-forge into $prefix: ${packages[*]}"
-        rm -rf "$prefix"
-        "$installer" create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${packages[@]}" >/dev/null
+        create_conda_prefix "$prefix" "${packages[@]}"
         echo "${packages[*]}" >"$prefix/installed"
     fi
     export PATH=$prefix/bin:$PATH CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}/$1

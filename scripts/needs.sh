@@ -45,6 +45,18 @@ need_linters() {
     { cargo fmt --version && cargo clippy --version; } &>/dev/null || fail "rustfmt or clippy is missing: run 'rustup component add rustfmt clippy'"
 }
 
+need_conda() {
+    conda_installer=$(type -p micromamba mamba conda | head -1) || true
+    [ -n "$conda_installer" ] || fail "micromamba is missing: install it as https://mamba.readthedocs.io says, and try again"
+}
+
+# create_conda_prefix FOLDER PACKAGE...: replaces the folder with these packages from conda-forge.
+create_conda_prefix() {
+    need_conda
+    rm -rf "$1"
+    "$conda_installer" create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" >/dev/null
+}
+
 # The trials of an installation and of an upgrade take their source from Git.
 need_checkout() {
     command -v git >/dev/null || fail "Git is missing: on Debian, install git"

@@ -391,7 +391,7 @@ impl Connection {
             // it gets the longer limit. An error reply counts as an answer.
             let timeout = self.limit.timeout();
             let ping = cmd("PING");
-            let is_answered = tokio::time::timeout(timeout, connection.send_packed_command(&ping)).await.is_ok();
+            let is_answered = tokio::time::timeout(timeout, ping.exec_async(&mut connection)).await.is_ok();
             if !is_answered {
                 return Err(failure::timeout(timeout).not_applied());
             }

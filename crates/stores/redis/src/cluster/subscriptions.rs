@@ -24,7 +24,11 @@ use std::{
 
 use fencepost_core::{error::ErrorKind, mutex::Mutex, task};
 use futures_util::TryFutureExt;
-use redis::{AsyncConnectionConfig, ProtocolVersion, PushInfo, PushKind, ServerErrorKind, Value, aio::SendError, cmd};
+use redis::{
+    AsyncConnectionConfig, ProtocolVersion, PushInfo, PushKind, ServerErrorKind, Value,
+    aio::{ConnectionLike, SendError},
+    cmd,
+};
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 
 use super::{nodes::Cluster, slots::slot};
@@ -346,7 +350,7 @@ impl PingGuard {
             let known = subscriptions.state.lock().connections.get(&self.address).cloned();
             let Some(mut push) = known.filter(|known| known.number == self.number) else { return };
             // A refusal is an answer too.
-            if push.connection.send_packed_command(&cmd("PING")).await.is_err() {
+            if push.connection.req_packed_command(&cmd("PING")).await.is_err() {
                 return;
             }
         }

@@ -3,7 +3,6 @@
 use std::{
     io,
     pin::{Pin, pin},
-    time::Duration,
 };
 
 use fencepost_core::{
@@ -13,12 +12,8 @@ use fencepost_core::{
     unanswered::OpenRequest,
 };
 use redis::{Cmd, ErrorKind, Pipeline, RedisResult, Value};
-use tokio::time::timeout;
 
-use super::link::{Driver, Link};
-
-/// After this time without an answer, the client checks whether the connection has ended.
-const LOOK_AFTER: Duration = Duration::from_millis(100);
+use super::link::{Driver, LOOK_AFTER, Link};
 
 /// Sends a command, and waits for its answer until `limit` is over or the connection ends.
 pub(crate) async fn answer_within(limit: &AnswerLimit, link: &mut Link, command: &Cmd) -> RedisResult<Value> {
@@ -48,10 +43,6 @@ fn end<T>(request: OpenRequest, answer: RedisResult<T>) -> RedisResult<T> {
 }
 
 /// Waits for the answer to a request on the connection of `driver`.
-///
-/// The `redis` crate passes a request to the task of its connection through a channel. If that task ends at the same moment, the
-/// request stays in the channel. The crate's own timeout would report a silent server, and the client would not repeat the
-/// request. So this function checks whether the task has ended.
 async fn within<T: Send>(
     limit: &AnswerLimit,
     driver: &Driver,
@@ -64,11 +55,8 @@ async fn within<T: Send>(
         limit.note_answer();
         return answer;
     }
-    let rest = if driver.has_ended() {
-        // The task may have sent the answer just before its end.
-        timeout(Duration::ZERO, answer).await.map_err(|_| io::ErrorKind::BrokenPipe)
-    } else {
-        boxed(limit.wait_rest(waited, answer)).await.map_err(|_| io::ErrorKind::TimedOut)
-    };
-    rest.unwrap_or_else(|kind| Err(io::Error::from(kind).into()))
+    if driver.has_ended() {
+        return boxed(driver.answer(answer)).await;
+    }
+    boxed(limit.wait_rest(waited, answer)).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }

@@ -1,10 +1,6 @@
 //! A connection for commands on a stream of our own. The `redis` crate's streams cannot be given a TLS verifier.
 
-use std::{
-    io,
-    ops::{Deref, DerefMut},
-    sync::Arc,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use fencepost_core::{addresses::resolve, task, tls};
 use futures_util::future::select_ok;
@@ -16,9 +12,13 @@ use rustls::ClientConfig;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     task::JoinHandle,
+    time::timeout,
 };
 
 use crate::{config::RedisConfig, os};
+
+/// After this time without an answer, the client checks whether the connection has ended.
+pub(super) const LOOK_AFTER: Duration = Duration::from_millis(100);
 
 /// A connection that ends with its last clone, even if a silent server still owes answers.
 #[derive(Clone, Debug)]
@@ -34,6 +34,20 @@ pub(super) struct Driver(JoinHandle<()>);
 impl Driver {
     pub(super) fn has_ended(&self) -> bool {
         self.0.is_finished()
+    }
+
+    /// Waits for an answer, and fails if this task ends without one.
+    ///
+    /// The `redis` crate passes a request to this task through a channel. If the task ends at the same moment, the request
+    /// stays in the channel. A timeout would report a silent server, and the client would not repeat the request.
+    pub(super) async fn answer<T>(&self, mut answer: impl Future<Output = RedisResult<T>> + Unpin) -> RedisResult<T> {
+        while !self.has_ended() {
+            if let Ok(answer) = timeout(LOOK_AFTER, &mut answer).await {
+                return answer;
+            }
+        }
+        // The task may have sent the answer just before its end.
+        timeout(Duration::ZERO, answer).await.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?
     }
 }
 
@@ -76,7 +90,7 @@ pub(super) async fn open_stream(config: &RedisConfig, tls: Option<Arc<ClientConf
 
 impl ConnectionLike for Link {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
-        self.connection.req_packed_command(command)
+        Box::pin(self.driver.answer(self.connection.req_packed_command(command)))
     }
 
     fn req_packed_commands<'a>(
@@ -85,7 +99,7 @@ impl ConnectionLike for Link {
         offset: usize,
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
-        self.connection.req_packed_commands(pipeline, offset, count)
+        Box::pin(self.driver.answer(self.connection.req_packed_commands(pipeline, offset, count)))
     }
 
     fn get_db(&self) -> i64 {
@@ -93,16 +107,22 @@ impl ConnectionLike for Link {
     }
 }
 
-impl Deref for Link {
-    type Target = MultiplexedConnection;
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn deref(&self) -> &Self::Target {
-        &self.connection
-    }
-}
-
-impl DerefMut for Link {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.connection
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_stays_in_the_channel_of_an_ended_task_fails() {
+        let (stream, _server) = tokio::io::duplex(100);
+        let login = RedisConnectionInfo::default().set_skip_set_lib_name();
+        let settings = AsyncConnectionConfig::new().set_response_timeout(None);
+        // Nobody polls the work, so its channel keeps each request.
+        let (connection, _work) = MultiplexedConnection::new_with_config(&login, stream, settings).await.unwrap();
+        let mut link = Link { connection, driver: Arc::new(Driver(task::spawn(async {}))) };
+        let command = timeout(2 * LOOK_AFTER, redis::cmd("PING").exec_async(&mut link)).await;
+        let pipeline = timeout(2 * LOOK_AFTER, redis::pipe().cmd("PING").exec_async(&mut link)).await;
+        for answer in [command, pipeline] {
+            assert!(answer.expect("it waits on").unwrap_err().is_connection_dropped());
+        }
     }
 }

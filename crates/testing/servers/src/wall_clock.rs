@@ -98,6 +98,7 @@ fn build() -> Result<Library, String> {
     fs::write(&source, include_str!("wall_clock/skew.c")).map_err(|error| error.to_string())?;
     let mut compiler = Command::new("cc");
     compiler.args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source).stdin(Stdio::null());
+    compiler.env("TMPDIR", directory.path()); // an interrupted compiler can leave its files behind
     let output = compiler.output().map_err(|error| format!("no C compiler, install the package gcc: {error}"))?;
     if output.status.success() {
         readable(directory.path(), 0o755)?;

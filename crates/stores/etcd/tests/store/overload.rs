@@ -38,7 +38,7 @@ async fn a_slow_request_causes_no_new_login() {
     store.inspect(None).await.unwrap();
 }
 
-/// A client asks for the member's status before it waits longer. Newer servers refuse that to all users but root.
+/// A client asks for the member's status before it waits longer. Some versions, such as 3.5.30, show it only to root.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcd, strace"]
 async fn a_user_who_is_not_root_waits_for_a_slow_write() {

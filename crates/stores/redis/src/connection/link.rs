@@ -116,13 +116,13 @@ mod tests {
         let (stream, _server) = tokio::io::duplex(100);
         let login = RedisConnectionInfo::default().set_skip_set_lib_name();
         let settings = AsyncConnectionConfig::new().set_response_timeout(None);
-        // Nobody polls the work, so its channel keeps each request.
+        // The test never polls the connection's future, so each request stays in its channel.
         let (connection, _work) = MultiplexedConnection::new_with_config(&login, stream, settings).await.unwrap();
         let mut link = Link { connection, driver: Arc::new(Driver(task::spawn(async {}))) };
         let command = timeout(2 * LOOK_AFTER, redis::cmd("PING").exec_async(&mut link)).await;
         let pipeline = timeout(2 * LOOK_AFTER, redis::pipe().cmd("PING").exec_async(&mut link)).await;
         for answer in [command, pipeline] {
-            assert!(answer.expect("it waits on").unwrap_err().is_connection_dropped());
+            assert!(answer.expect("the request must fail, not hang").unwrap_err().is_connection_dropped());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Proxies that change the meaning of replies, mix them up, or answer by themselves.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use fencepost_core::{
     cells::{Cells, Change, Changed, Expected},
@@ -60,6 +60,8 @@ async fn the_reply_to_another_request_proves_nothing_and_ends_the_connection() {
         ("release", "UPDATE"),
     ] {
         ask(what).await.unwrap();
+        // Within the same millisecond, a repeat can leave the record as it is. The client then sends no change.
+        tokio::time::sleep(Duration::from_millis(2)).await;
         let connections = {
             let mut proxy = proxy.lock();
             proxy.intercept = Some((statement, proxy.last_reply.clone()));
@@ -69,7 +71,7 @@ async fn the_reply_to_another_request_proves_nothing_and_ends_the_connection() {
         proxy.lock().intercept = None;
         store.inspect(None).await.unwrap();
         if outcome != Err(Applied::Unknown) || proxy.lock().connections == connections {
-            believed.push(what);
+            believed.push((what, outcome));
         }
     }
     assert!(believed.is_empty(), "{believed:?}");

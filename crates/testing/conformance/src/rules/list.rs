@@ -37,6 +37,8 @@ pub(crate) enum Mark {
     Disturbs,
     /// It may kill its servers, so it gets its own too.
     Stops,
+    /// It expects exact fences, so it gets its own too. A deletion in any namespace can raise a server's minimum fence.
+    ExactFences,
     /// It cannot run in virtual time, since it has a second runtime or never sleeps.
     RealTime,
     /// It needs a quiet machine.
@@ -53,7 +55,7 @@ impl Declared {
     }
 
     pub(crate) fn shares_servers(&self) -> bool {
-        !self.is(Disturbs) && !self.is(Stops)
+        !self.is(Disturbs) && !self.is(Stops) && !self.is(ExactFences)
     }
 }
 
@@ -138,7 +140,7 @@ rules! { $
         f1_a_store_without_fences_refuses_correctness: Client;
         f1_no_update_is_lost_when_the_resource_checks: Store, Slow;
         f2_the_fence_comes_with_the_grant: Store;
-        f3_readers_never_advance_a_fence: Store;
+        f3_readers_never_advance_a_fence: Store, ExactFences;
         f1_raised_fences_hold_for_all_locks_and_clients: Store, Disturbs;
         f1_successive_fences_differ_as_doubles: Store, Disturbs;
         f4_a_fence_never_goes_back: Store;

@@ -111,7 +111,8 @@ impl Plan {
         paths: &[ClaimPath],
     ) {
         let run = |rule: &Declared| {
-            let is_quick = rule.shares_servers() && !rule.is(Mark::Slow) && !rule.is(Mark::Alone);
+            let is_quick =
+                ![Mark::Disturbs, Mark::Stops, Mark::Slow, Mark::Alone].into_iter().any(|mark| rule.is(mark));
             (rule.subject == Subject::Store).then_some(if is_quick { Short } else { Extended })
         };
         for &path in paths {

@@ -1,4 +1,4 @@
-# Turns a tag such as v0.1.3 into a release of this repository, with the files of ./release and the image.
+# Turns a tag such as v0.1.4 into a release of this repository, with the files of ./release and the image.
 name: Release
 
 on:

@@ -25,14 +25,15 @@ pub struct Config {
     pub plaintext: bool,
     /// How long clients have to end their work when the service stops.
     pub grace: Duration,
-    /// The most clients that are connected at a time. With more, the service answers only probes. A quarter of the files that
-    /// the system lets this process open is a limit too.
+    /// The most clients that are connected at a time. With more, the service grants no further locks. A quarter of the
+    /// files that the system lets this process open is a limit too.
     pub connections: usize,
     /// Names under which browsers may reach the service, beside `localhost` and addresses.
     pub hosts: Vec<String>,
     /// The namespace with which the locks were opened. The live page shows it.
     pub namespace: Option<String>,
     /// Whether the service lists the locks every few seconds while nobody watches, so that it can show earlier changes.
+    /// It never does so on a large store.
     pub remembers_changes: bool,
 }
 

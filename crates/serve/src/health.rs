@@ -35,6 +35,8 @@ pub(crate) async fn healthz() -> &'static str {
 }
 
 /// Whether the service grants locks: the store answers, and the service is not stopping
+///
+/// A full service stays ready, so that renewals and releases reach it. Its answer then begins with `full`.
 #[utoipa::path(get, path = "/readyz", tag = "operate",
     responses(
         (status = 200, description = "It does", content_type = "text/plain", body = String),
@@ -44,6 +46,7 @@ pub(crate) async fn readyz(State(app): State<Arc<App>>) -> Result<&'static str, 
     app.stopping.refuse()?;
     let any = LockName::new("readyz")?;
     match clock::within(&**app.locks.clock(), READY_WITHIN, app.locks.store().inspect(Some(&any))).await {
+        Some(Ok(_)) if app.is_full() => Ok("full: the service only renews and releases locks\n"),
         Some(Ok(_)) => Ok("ok\n"),
         Some(Err(error)) => Err(Problem::new(problem::UNAVAILABLE, error.to_string())),
         None => Err(Problem::new(problem::UNAVAILABLE, "the store did not answer within 2 s")),
@@ -54,8 +57,8 @@ pub(crate) async fn readyz(State(app): State<Arc<App>>) -> Result<&'static str, 
 #[utoipa::path(get, path = "/metrics", tag = "operate",
     responses((status = 200, description = "The metrics", content_type = "text/plain", body = String)))]
 pub(crate) async fn metrics(State(app): State<Arc<App>>, access: Access) -> impl IntoResponse {
-    let text =
-        recorder().map(PrometheusHandle::render).unwrap_or_default() + &jobs::metrics::render(&app, &access).await;
+    let of_locks = recorder().map(PrometheusHandle::render).unwrap_or_default();
+    let text = [of_locks, app.capacity_metrics(), jobs::metrics::render(&app, &access).await].concat();
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }
 

@@ -27,6 +27,7 @@ mod auth;
 mod caller;
 mod cancel;
 mod cancellable;
+mod capacity;
 mod config;
 mod connection;
 mod description;

@@ -29,7 +29,7 @@ pub(crate) struct NamedPath<'a> {
     /// Not decoded.
     pub(crate) name: &'a str,
     /// With its slash, or empty.
-    operation: &'a str,
+    pub(crate) operation: &'a str,
 }
 
 impl<'a> NamedPath<'a> {

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Router, body::Bytes, extract::DefaultBodyLimit, middleware, response::Response, routing::get};
-use http::{HeaderValue, Method, Uri, header};
+use axum::{Router, body::Bytes, extract::DefaultBodyLimit, middleware, routing::get};
+use http::{Method, Uri, header};
 use tower_http::timeout::RequestBodyDeadlineLayer;
 use utoipa_axum::{router::OpenApiRouter, routes};
 
@@ -12,29 +12,12 @@ use crate::{
     cancel, description, elections, force, guard, health, hold,
     input::MAX_BODY,
     jobs, leases, listing, names, once, page,
-    problem::{self, FULL, METHOD, NOT_FOUND, Problem},
+    problem::{self, METHOD, NOT_FOUND, Problem},
     watch,
 };
 
 /// A body must arrive within this time.
 const BODY_WITHIN: Duration = Duration::from_secs(10);
-
-/// The routes for connections beyond the limit. Probes still succeed, since a failed probe would restart the service and end
-/// its locks.
-pub(crate) fn probes(app: Arc<App>) -> Router {
-    let full = async || Problem::new(FULL, "there are too many connections; try again later, or start another service");
-    Router::new()
-        .route("/healthz", get(health::healthz))
-        .route("/readyz", get(health::readyz))
-        .fallback(full)
-        // The next request gets a connection within the limit, if there is room by then.
-        .layer(middleware::map_response(async |mut response: Response| {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-            response
-        }))
-        .layer(middleware::from_fn_with_state(app.clone(), guard::guard))
-        .with_state(app)
-}
 
 /// Advice for status 405. A mistyped operation becomes a part of the name, so the request reaches the lock's page,
 /// which takes only `GET`.

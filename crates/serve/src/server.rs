@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use axum::Router;
+use axum::{Router, middleware};
 use fencepost::{
     Locks, Undecided,
     clock::{self, Moment},
@@ -29,8 +29,9 @@ use tokio_rustls::TlsAcceptor;
 use tower_service::Service as _;
 
 use crate::{
-    app::{App, within_file_limit},
+    app::App,
     auth::Tokens,
+    capacity::{self, within_file_limit},
     config::{Config, Listen, Tls},
     connection::{Listener, Peer, Stream},
     health, names, rewriting, router,
@@ -38,7 +39,8 @@ use crate::{
     tls,
 };
 
-/// This many connections beyond the limit get a response: probes work, and other requests get the problem `full`. Further ones wait.
+/// This many connections beyond the limit get a response: renewals, releases and probes work, and requests for
+/// locks get the problem `full`. Further ones wait.
 const SPARE_CONNECTIONS: usize = 100;
 /// A client has this long to send the head of its first request.
 const HEAD_WITHIN: Duration = Duration::from_secs(10);
@@ -80,9 +82,9 @@ impl Service {
         let (listener, address) = Listener::bind(&config.listen).await?;
         health::recorder();
         let (stop, stopping) = Stopping::channel();
-        let (kept, streams, cancellable, watcher, warnings) = Default::default();
+        let (kept, streams, cancellable, capacity, watcher, warnings) = Default::default();
         let locks = locks.for_efficiency().for_other_processes();
-        let app = App { locks, config, stopping, tokens, kept, streams, cancellable, watcher, warnings };
+        let app = App { locks, config, stopping, tokens, kept, streams, cancellable, capacity, watcher, warnings };
         Ok(Self { app: Arc::new(app), tls: tls.map(Arc::new), listener, address, stop })
     }
 
@@ -128,13 +130,15 @@ impl Service {
         let Self { app, tls, listener, stop, address } = self;
         let clock = app.locks.clock().clone();
         let router = router::router(app.clone());
-        let probes = router::probes(app.clone());
-        let most = within_file_limit(app.config.connections);
+        let when_full =
+            router.clone().layer(middleware::from_fn_with_state(app.clone(), capacity::on_spare_connection));
+        let most = app.max_connections();
         let spare = within_file_limit(2 * SPARE_CONNECTIONS) / 2;
         let mut connections = JoinSet::new();
         let _upkeep = upkeep(app.clone(), tls.clone());
         let mut ends = stop.subscribe();
         loop {
+            app.capacity.set_connections(connections.len());
             let end = *ends.borrow_and_update();
             if end.is_some() && connections.is_empty() && !app.must_wait() {
                 break;
@@ -147,7 +151,8 @@ impl Service {
                 accepted = listener.accept(), if connections.len() < most + spare => match accepted {
                     Ok((stream, peer)) => {
                         let tls = tls.as_ref().map(|files| files.last());
-                        let router = if connections.len() < most { &router } else { &probes };
+                        let router = if connections.len() < most { &router } else { &when_full };
+                        app.capacity.set_connections(connections.len() + 1); // before its request can ask
                         task::spawn_in(&mut connections, serve(app.clone(), router.clone(), stream, tls, peer));
                     }
                     Err(error) => {

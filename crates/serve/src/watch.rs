@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{Json, extract::State, response::IntoResponse};
-use fencepost::{claim::LockState, store::PageRequest};
+use fencepost::claim::LockState;
 use tokio::sync::broadcast;
 
 use crate::{
@@ -40,8 +40,9 @@ pub(crate) async fn who(State(app): State<Arc<App>>, Name(name): Name) -> Result
     ))]
 pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Result<impl IntoResponse, Problem> {
     app.stopping.refuse()?;
-    if !app.watcher.has_listing() {
-        app.locks.store().list(&PageRequest::new(1)).await?; // the client learns why the service cannot list the locks
+    tokio::select! {
+        can_list = app.watcher.can_list(app.locks.clock().now()) => can_list?,
+        _ = app.stopping.begun() => return Err(Problem::stopping()),
     }
     Ok(events::stream_kept_alive(move |client| async move {
         tokio::select! {

@@ -5,6 +5,8 @@
 //! **One task polls the store for all clients.** So the store's load does not grow with the number of people who watch.
 //! Rejected: a subscription in each store, which knows only the locks of its own client.
 
+mod pace;
+
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use fencepost::{
@@ -20,19 +22,15 @@ use serde::Serialize;
 use tokio::sync::broadcast;
 use utoipa::ToSchema;
 
+use self::pace::{MAX_UNWATCHED, Pace, Pause, UNWATCHED_LIMIT};
 use crate::{
     auth::Access,
     config::Config,
+    problem::Problem,
     rewriting::Warnings,
     view::{self, Lock, Party, millis},
 };
 
-/// How often the service polls the store while somebody watches.
-const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How often it polls otherwise, so that later clients can see earlier changes.
-const IDLE_POLL_EVERY: Duration = Duration::from_secs(5);
-/// While nobody watches, the service follows no more locks than this.
-const MAX_UNWATCHED: usize = 1000;
 /// How old the first snapshot of a stream can be.
 const MAX_AGE: Duration = Duration::from_secs(1);
 /// How many changes the service remembers.
@@ -92,14 +90,28 @@ pub(crate) struct Watcher {
     seen: Mutex<Seen>,
     changes: broadcast::Sender<Arc<Event>>,
     new_subscriber: tokio::sync::Notify,
-    /// When the last poll began; `None` if it failed, or left locks out.
-    polled_at: tokio::sync::watch::Sender<Option<Moment>>,
+    polled: tokio::sync::watch::Sender<Polled>,
+}
+
+/// How the last poll ended.
+#[derive(Clone, Debug, Default)]
+enum Polled {
+    /// There was none, or it left locks out.
+    #[default]
+    Unknown,
+    Listed {
+        began: Moment,
+    },
+    Failed {
+        problem: Problem,
+        retry_at: Moment,
+    },
 }
 
 #[derive(Debug, Default)]
 struct Seen {
     states: Vec<LockState>,
-    /// The last poll found too many locks, so the next one has nothing to compare with.
+    /// The service has not followed the changes, so the next poll has nothing to compare with.
     has_gap: bool,
     last: VecDeque<Arc<Event>>,
     /// The time of the first poll after the last interruption.
@@ -109,27 +121,33 @@ struct Seen {
 impl Default for Watcher {
     fn default() -> Self {
         let (changes, _) = broadcast::channel(1024);
-        Self {
-            seen: Mutex::default(),
-            changes,
-            new_subscriber: tokio::sync::Notify::new(),
-            polled_at: Default::default(),
-        }
+        Self { seen: Mutex::default(), changes, new_subscriber: tokio::sync::Notify::new(), polled: Default::default() }
     }
 }
 
 impl Watcher {
-    /// Whether the last poll has listed all locks.
-    pub(crate) fn has_listing(&self) -> bool {
-        self.polled_at.borrow().is_some()
+    /// Fails with the reason why the service cannot list the locks. The caller causes no listing of its own, so pages
+    /// that reconnect do not shorten the pause after a failure.
+    pub(crate) async fn can_list(&self, now: Moment) -> Result<(), Problem> {
+        let _watching = self.changes.subscribe();
+        self.new_subscriber.notify_one();
+        let is_known = |polled: &Polled| match polled {
+            Polled::Unknown => false,
+            Polled::Listed { .. } => true,
+            Polled::Failed { retry_at, .. } => now < *retry_at,
+        };
+        match self.polled.subscribe().wait_for(is_known).await.as_deref() {
+            Ok(Polled::Failed { problem, .. }) => Err(problem.clone()),
+            _ => Ok(()),
+        }
     }
 
     /// Completes when the last poll began at most [`MAX_AGE`] before `now`.
     pub(crate) async fn is_up_to_date(&self, now: Moment) {
         let _watching = self.changes.subscribe();
         self.new_subscriber.notify_one();
-        let is_recent = |at: &Option<Moment>| at.is_some_and(|at| now.since(at) <= MAX_AGE);
-        let _ = self.polled_at.subscribe().wait_for(is_recent).await; // the sender is here
+        let is_recent = |polled: &Polled| matches!(polled, Polled::Listed { began } if now.since(*began) <= MAX_AGE);
+        let _ = self.polled.subscribe().wait_for(is_recent).await; // the sender is here
     }
 
     pub(crate) fn subscribe(
@@ -162,49 +180,75 @@ impl Watcher {
     /// Polls until the future is dropped.
     pub(crate) async fn watch(&self, locks: &Locks<Efficiency>, config: &Config, warnings: &Warnings) {
         let clock = &**locks.clock();
-        let mut took_before = Duration::ZERO;
+        let mut pace = Pace::default();
         loop {
-            if !config.remembers_changes && self.changes.receiver_count() == 0 {
-                self.new_subscriber.notified().await;
+            if !config.remembers_changes {
+                self.until_watched().await;
             }
-            let began = clock.now();
-            let listed = self.poll(locks, warnings).await;
-            let took_now = clock.now().since(began);
-            if let Err(error) = listed {
-                tracing::debug!(%error, "the service cannot list the locks");
-                self.polled_at.send_replace(None);
-                self.seen.lock().since_unix_ms = None;
-                clock::sleep(clock, POLL_EVERY.max(took_now)).await;
-                continue;
-            }
-            let is_complete = !self.seen.lock().has_gap;
-            self.polled_at.send_replace(is_complete.then_some(began));
-            // A slow listing lengthens the pause, so that polls take a tenth of the store's time at most, and a hundredth if nobody
-            // watches. The shorter of two durations counts, so that a single stall changes nothing.
-            let took = took_now.min(std::mem::replace(&mut took_before, took_now));
-            clock::sleep(clock, POLL_EVERY.max(took * 9)).await;
-            if self.changes.receiver_count() == 0 {
-                self.seen.lock().since_unix_ms = None;
-                clock::within(clock, (IDLE_POLL_EVERY - POLL_EVERY).max(took * 91), self.new_subscriber.notified())
-                    .await;
+            let pause = self.poll(locks, warnings, &mut pace).await;
+            clock::sleep(clock, pause.watched).await;
+            if !self.is_watched() {
+                {
+                    let mut seen = self.seen.lock();
+                    seen.since_unix_ms = None;
+                    seen.has_gap |= pause.is_for_large_store();
+                }
+                clock::within(clock, pause.unwatched.saturating_sub(pause.watched), self.until_watched()).await;
             }
         }
     }
 
-    async fn poll(&self, locks: &Locks<Efficiency>, warnings: &Warnings) -> Result<(), Error> {
-        let is_watched = || self.changes.receiver_count() > 0;
-        let page = if is_watched() { None } else { Some(locks.store().list(&PageRequest::new(MAX_UNWATCHED)).await?) };
-        let states = match page {
-            Some(Page { locks, next: None }) => locks,
-            Some(_) if !is_watched() => {
-                self.seen.lock().has_gap = true;
-                return Ok(());
+    fn is_watched(&self) -> bool {
+        self.changes.receiver_count() > 0
+    }
+
+    async fn until_watched(&self) {
+        while !self.is_watched() {
+            self.new_subscriber.notified().await;
+        }
+    }
+
+    /// Lists the locks once, and returns the pause before the next time.
+    async fn poll(&self, locks: &Locks<Efficiency>, warnings: &Warnings, pace: &mut Pace) -> Pause {
+        let clock = &**locks.clock();
+        let began = clock.now();
+        let listed = self.list(locks).await;
+        let took = clock.now().since(began);
+        let (polled, pause) = match listed {
+            Ok(Some(states)) => {
+                let pause = pace.after_listing(took, states.len());
+                warnings.check_listing(&states);
+                self.update(states, clock::wall_unix_ms(clock));
+                (Polled::Listed { began }, pause)
             }
-            _ => locks.store().inspect(None).await?,
+            Ok(None) => {
+                tracing::debug!(target: "fencepost", "the store is large or slow; the service lists its locks only for those who watch");
+                self.seen.lock().has_gap = true;
+                (Polled::Unknown, pace.after_giving_up())
+            }
+            Err(error) => {
+                if !pace.is_failing() {
+                    tracing::warn!(target: "fencepost", "the service cannot list the locks for its page, and tries again with growing pauses: {error}");
+                }
+                self.seen.lock().since_unix_ms = None;
+                let pause = pace.after_failure(took);
+                (Polled::Failed { problem: error.into(), retry_at: clock.now().after(pause.watched) }, pause)
+            }
         };
-        warnings.check_listing(&states);
-        self.update(states, clock::wall_unix_ms(&**locks.clock()));
-        Ok(())
+        self.polled.send_replace(polled);
+        pause
+    }
+
+    /// All locks; `None` if nobody watches, and they are too many or take too long.
+    async fn list(&self, locks: &Locks<Efficiency>) -> Result<Option<Vec<LockState>>, Error> {
+        if self.is_watched() {
+            return locks.store().inspect(None).await.map(Some);
+        }
+        let request = PageRequest::new(MAX_UNWATCHED);
+        match clock::within(&**locks.clock(), UNWATCHED_LIMIT, locks.store().list(&request)).await.transpose()? {
+            Some(Page { locks, next: None }) => Ok(Some(locks)),
+            _ => Ok(None),
+        }
     }
 
     fn update(&self, states: Vec<LockState>, at_unix_ms: u64) {
@@ -212,8 +256,7 @@ impl Watcher {
         let Seen { states: before, last, since_unix_ms, has_gap } = &mut *seen;
         since_unix_ms.get_or_insert(at_unix_ms);
         if std::mem::take(has_gap) {
-            *before = states;
-            return;
+            before.clone_from(&states);
         }
         for (name, change) in watch::changes(before, &states) {
             let (event, who) = match change {

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod cancelling;
+mod capacity;
 mod description;
 mod elections;
 mod fences;

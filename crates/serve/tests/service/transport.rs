@@ -128,18 +128,6 @@ fn waits_for_detached_leases(store: Option<&str>) {
     assert!(began.elapsed() < Duration::from_secs(8), "it ended as soon as nobody held a lock");
 }
 
-/// Otherwise Kubernetes would end the service, and all its locks with it.
-#[test]
-fn probes_get_an_answer_when_there_are_too_many_connections() {
-    let world = World::set_up(None, |config| config.connections = 2);
-    let mut holders = ["a", "b"].map(|name| world.listen("POST", &format!("/v1/locks/{name}/hold")));
-    holders.iter_mut().for_each(|holder| drop(holder.expect("held")));
-    assert_eq!((world.get("/healthz").status, world.get("/readyz").status), (200, 200));
-    assert_eq!(world.post("/v1/locks/c/take", "").problem()["type"], "/problems/full");
-    drop(holders);
-    eventually(|| world.post("/v1/locks/c/take", "").status == 201);
-}
-
 /// The client's host loses its cable: no packet says that the connection is over.
 #[test]
 #[ignore = "needs root"]

@@ -146,3 +146,40 @@ fn c4_a_client_learns_that_the_service_may_not_list_the_locks() {
     thread::sleep(Duration::from_millis(200)); // the refusal is on its way
     assert!(world.get("/v1/events").problem()["detail"].as_str().unwrap().contains("scan"));
 }
+
+/// A service that polls for nobody does so every five seconds.
+#[test]
+#[ignore = "needs Redis"]
+fn a_large_store_is_listed_only_while_somebody_watches() {
+    let server = RedisServer::start();
+    let holder = World::set_up(Some(&server.url()), |config| config.remembers_changes = false);
+    let take = |number| holder.locks.lock(format!("held/{number}")).ttl(Duration::from_secs(600)).acquire();
+    let _leases = holder.runtime.block_on(futures_util::future::try_join_all((0..1001).map(take))).unwrap();
+    assert_eq!(server.calls("scan"), 0);
+    let world = World::on(&server.url());
+    thread::sleep(Duration::from_secs(3));
+    let at_the_start = server.calls("scan");
+    thread::sleep(Duration::from_secs(8));
+    assert_eq!(server.calls("scan"), at_the_start);
+    assert_eq!(world.listen("GET", "/v1/events").expect("snapshot")["locks"].as_array().unwrap().len(), 1001);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn after_a_failed_listing_the_service_backs_off_however_often_pages_reconnect() {
+    let server = RedisServer::start();
+    server.cli(&["ACL", "SETUSER", "default", "-scan"]);
+    let began = Instant::now();
+    let world = World::on(&server.url());
+    while began.elapsed() < Duration::from_secs(4) {
+        assert!(world.get("/v1/events").problem()["detail"].as_str().unwrap().contains("scan"));
+        thread::sleep(Duration::from_millis(100));
+    }
+    let statistics = server.cli(&["INFO", "commandstats"]);
+    let scans = statistics.split("cmdstat_scan:").nth(1).unwrap().split("rejected_calls=").nth(1).unwrap();
+    let refused: u32 = scans.split(',').next().unwrap().parse().unwrap();
+    // The listings begin after 0, 0.5, 1.5, 3.5 and 7.5 s, and then one each 8 to 10 s.
+    assert!(u64::from(refused) <= 4 + began.elapsed().as_secs() / 7, "{refused} listings");
+    server.cli(&["ACL", "SETUSER", "default", "+scan"]);
+    eventually(|| world.try_to_listen("GET", "/v1/events").is_ok());
+}

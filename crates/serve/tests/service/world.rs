@@ -110,11 +110,18 @@ impl World {
 
     /// Sends a request whose answer is a stream of events.
     pub(crate) fn listen(&self, method: &str, path: &str) -> Events {
+        self.try_to_listen(method, path).unwrap()
+    }
+
+    /// The error is the head of an answer that is no stream.
+    pub(crate) fn try_to_listen(&self, method: &str, path: &str) -> Result<Events, String> {
         let mut events = Events(BufReader::new(self.send(method, path, &[], "")));
         let head = events.block();
-        assert!(head.contains(" 200 ") && head.contains("text/event-stream"), "{head}");
+        if !(head.contains(" 200 ") && head.contains("text/event-stream")) {
+            return Err(head);
+        }
         assert!(head.contains("x-accel-buffering: no"), "{head}");
-        events
+        Ok(events)
     }
 
     /// In the first version of HTTP, the end of the connection is the end of the answer.

@@ -1,0 +1,102 @@
+//! Decides how long the service pauses between two listings of the locks.
+//!
+//! # Design
+//!
+//! **The duration of a listing shows whether the store is large.** A listing can read every name that was ever locked, or
+//! the keys of other programs, and no store can count those cheaply. Rejected: no listings at all while nobody watches,
+//! since an operator opens the page after an incident, and wants to see the changes before it.
+
+use std::time::Duration;
+
+/// While nobody watches, the service gives up a listing after this time.
+pub(super) const UNWATCHED_LIMIT: Duration = Duration::from_secs(1);
+/// While nobody watches, the service follows no more locks than this.
+pub(super) const MAX_UNWATCHED: usize = 1000;
+/// The shortest pause while somebody watches.
+const WATCHED: Duration = Duration::from_millis(500);
+/// The shortest pause otherwise.
+const UNWATCHED: Duration = Duration::from_secs(5);
+/// A store is large if two listings in a row take longer than this.
+const QUICK: Duration = Duration::from_millis(100);
+/// While nobody watches a large store, the service checks this rarely whether it is still large.
+const LARGE: Duration = Duration::from_secs(60 * 60);
+/// The pause after quick failures grows up to this, so that a page is live again soon after an outage.
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+
+/// What the earlier listings have shown.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    took_before: Duration,
+    /// How many listings in a row have failed.
+    failures: u32,
+}
+
+/// The time from the end of a listing to the next one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pause {
+    pub(super) watched: Duration,
+    pub(super) unwatched: Duration,
+}
+
+impl Pace {
+    /// Listings take a tenth of the store's time at most, and a hundredth if nobody watches.
+    pub(super) fn after_listing(&mut self, took: Duration, locks: usize) -> Pause {
+        self.failures = 0;
+        // The shorter of two durations counts, so that a single stall changes nothing.
+        let usual = took.min(std::mem::replace(&mut self.took_before, took));
+        let is_large = usual > QUICK || locks > MAX_UNWATCHED;
+        Pause { watched: WATCHED.max(usual * 9), unwatched: if is_large { LARGE } else { UNWATCHED.max(usual * 100) } }
+    }
+
+    /// After a listing that the service gave up, since nobody watched.
+    pub(super) fn after_giving_up(&self) -> Pause {
+        Pause { watched: WATCHED, unwatched: LARGE }
+    }
+
+    /// The pause doubles with each failure. A listing that has timed out can still run in the store.
+    pub(super) fn after_failure(&mut self, took: Duration) -> Pause {
+        let doubled = WATCHED.max(took).saturating_mul(2_u32.saturating_pow(self.failures));
+        self.failures = self.failures.saturating_add(1);
+        let watched = doubled.min(MAX_BACKOFF.max(took * 9));
+        Pause { watched, unwatched: if took > UNWATCHED_LIMIT { LARGE } else { watched * 10 } }
+    }
+
+    /// Whether the last listing has failed.
+    pub(super) fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+}
+
+impl Pause {
+    /// Whether the service lists nothing until somebody watches, and so misses the changes.
+    pub(super) fn is_for_large_store(self) -> bool {
+        self.unwatched == LARGE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAST: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn two_slow_listings_or_many_locks_end_the_listings_for_nobody() {
+        let mut pace = Pace::default();
+        let slow = Duration::from_millis(300);
+        let large = [FAST, slow, FAST, slow, slow, FAST].map(|took| pace.after_listing(took, 1).is_for_large_store());
+        assert_eq!(large, [false, false, false, false, true, false]);
+        assert!(pace.after_listing(FAST, MAX_UNWATCHED + 1).is_for_large_store());
+    }
+
+    #[test]
+    fn the_pause_after_failures_doubles_and_starts_again_after_a_success() {
+        let mut pace = Pace::default();
+        let timeout = Duration::from_secs(5);
+        assert_eq!([timeout; 6].map(|took| pace.after_failure(took).watched.as_secs()), [5, 10, 20, 40, 45, 45]);
+        assert!(pace.after_failure(timeout).is_for_large_store());
+        pace.after_listing(FAST, 0);
+        assert_eq!(pace.after_failure(FAST).watched, WATCHED);
+        assert_eq!((0..100).map(|_| pace.after_failure(FAST).watched).max(), Some(MAX_BACKOFF));
+    }
+}

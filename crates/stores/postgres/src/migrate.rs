@@ -127,11 +127,13 @@ pub(crate) async fn has_current_functions(session: &Session) -> Result<bool, Fai
 
 /// Whether all functions are exactly those of the script, apart from the stamp, and the tables have the column that
 /// these need.
-pub(crate) async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Failure> {
-    // With full names, since the `search_path` is the role's (see `pinned.sql`).
+async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Failure> {
+    // With full names, since the `search_path` is the role's (see `pinned.sql`). Only the source of a stand-in
+    // begins with a comment (see `stand_ins.sql`).
     let ours = "SELECT pg_catalog.count(*) FROM pg_catalog.pg_proc AS f \
                 WHERE f.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace($1)::pg_catalog.oid \
                 AND f.proname::pg_catalog.text OPERATOR(pg_catalog.=) ANY ($3) \
+                AND NOT pg_catalog.starts_with(f.prosrc, '--') \
                 AND pg_catalog.strpos($2, pg_catalog.regexp_replace(f.prosrc, '^\\s*-- Functions of release[ -~]*', '')) \
                 OPERATOR(pg_catalog.>) 0 \
                 AND EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attname OPERATOR(pg_catalog.=) 'table_oid' \

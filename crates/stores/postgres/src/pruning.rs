@@ -1,4 +1,10 @@
 //! Deletes the rows of unused names and ended cells, with the functions in `sql/prune.sql`.
+//!
+//! # Design
+//!
+//! **The functions decide whether pruning is safe.** Each step of `prune_locks` checks that, in every release that has
+//! it. So the client works with the functions of all of them. Rejected: comparing the functions with the client's own,
+//! which refuses those of earlier and of later releases.
 
 use std::time::Duration;
 
@@ -8,7 +14,6 @@ use tokio_postgres::Row;
 use crate::{
     client::Client,
     failure::{self, Failure},
-    migrate::has_our_functions,
     session::Parameter,
     statements::Statement,
 };
@@ -17,12 +22,6 @@ use crate::{
 const MAX_AGE: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
 
 pub(crate) async fn prune(client: &Client, pruning: &Pruning) -> Result<(), Failure> {
-    let session = client.connection.session().await?;
-    // Earlier functions are not safe beside deletions. Each step of `prune_locks` checks that they have not come back.
-    if !client.connection.in_time(has_our_functions(&session, &session.schema)).await? {
-        let failure = Failure::misconfigured("Fencepost's functions in this database are those of another version");
-        return Err(failure.advise("run `fencepost migrate --store URL` first; clients can go on meanwhile"));
-    }
     let age_ms = pruning.older_than.min(MAX_AGE).as_millis() as i64;
     let count_locks = |examined, removed| pruning.count_locks(examined, removed);
     in_steps(client, Statement::PruneLocks, &[&pruning.dry_run, &age_ms], count_locks).await?;
@@ -40,15 +39,18 @@ async fn in_steps(
     while let Some(after) = next {
         let position: [Parameter<'_>; 2] = [&client.namespace.as_str(), &after];
         let rows = client.connection.call(step, &[&position[..], options].concat()).await.map_err(explain)?;
-        let (last, examined, removed) = rows.first().and_then(read_step).ok_or_else(failure::unexpected_answer)?;
-        count(examined.unsigned_abs(), removed.unsigned_abs());
+        let (last, examined, removed) = read_step(&rows)?;
+        count(examined, removed);
         next = last;
     }
     Ok(())
 }
 
-fn read_step(row: &Row) -> Option<(Option<String>, i64, i64)> {
-    Some((row.try_get(0).ok()?, row.try_get(1).ok()?, row.try_get(2).ok()?))
+/// The text in the reply to a step, and how many rows it has examined and removed.
+pub(crate) fn read_step(rows: &[Row]) -> Result<(Option<String>, u64, u64), Failure> {
+    let count = |row: &Row, column| row.try_get(column).ok().map(i64::unsigned_abs);
+    let read = |row: &Row| Some((row.try_get(0).ok()?, count(row, 1_usize)?, count(row, 2)?));
+    rows.first().and_then(read).ok_or_else(failure::unexpected_answer)
 }
 
 fn explain(failure: Failure) -> Failure {

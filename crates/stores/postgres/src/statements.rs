@@ -66,6 +66,9 @@ const STEPS: [&str; VERSION as usize - 1] = [include_str!("sql/from_1.sql")];
 /// Columns that were added to the tables of this version. The functions of earlier programs do not need them.
 const COLUMNS: &str = include_str!("sql/columns.sql");
 
+/// Placeholders for the functions of earlier releases, which their `prune` counts.
+const STAND_INS: &str = include_str!("sql/stand_ins.sql");
+
 /// They replace the functions of an older version.
 pub(crate) const FUNCTIONS: [&str; 11] = [
     include_str!("sql/epoch.sql"),
@@ -285,7 +288,7 @@ pub(crate) fn diagnosis(schema: &str) -> String {
 
 /// Creates the tables and functions, as one script.
 pub(crate) fn schema(schema: &str) -> String {
-    within(schema, &stamped(&[&[TABLES], &FUNCTIONS[..], &[TRIGGERS]].concat().join("\n"), &FUNCTIONS))
+    within(schema, &stamped(&[&[TABLES], &FUNCTIONS[..], &[TRIGGERS, STAND_INS]].concat().join("\n"), &FUNCTIONS))
 }
 
 /// Upgrades the tables and functions of version `from` to this one; `None` if that is impossible. It also replaces the
@@ -297,7 +300,7 @@ pub(crate) fn upgrade(schema: &str, from: i32) -> Option<String> {
     let after = include_str!("sql/after_functions.sql");
     Some(within(
         schema,
-        &stamped(&[&[head, before], steps, &FUNCTIONS, &[after, COLUMNS]].concat().join("\n"), &FUNCTIONS),
+        &stamped(&[&[head, before], steps, &FUNCTIONS, &[STAND_INS, after, COLUMNS]].concat().join("\n"), &FUNCTIONS),
     ))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencepost_core::{listing::PageRequest, pruning::Pruning, store::Store};
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, client, connected, eventually, granted, migrated, open};
+use super::{SOON, TTL, claim, client, config, connected, eventually, granted, migrated, open};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -33,11 +33,34 @@ async fn listing_and_pruning_go_past_many_dead_holders_and_a_locked_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn pruning_refuses_the_functions_of_another_version() {
+async fn pruning_accepts_the_functions_of_another_release_and_refuses_those_without_it() {
     let server = migrated(&[]).await;
+    server.sql("postgres", "INSERT INTO fencepost.locks (namespace, name, fence) VALUES ('fencepost', 'a', 0)");
     server.sql("postgres", "UPDATE pg_proc SET prosrc = prosrc || ' ' WHERE proname = 'take_several'");
-    let refused = client(&server).await.prune(&Pruning::new(Duration::ZERO)).await.unwrap_err();
+    let pruning = Pruning::new(Duration::ZERO);
+    client(&server).await.prune(&pruning).await.unwrap();
+    assert_eq!(pruning.progress().locks, 1);
+
+    server.sql("postgres", "DROP FUNCTION fencepost.prune_locks"); // as in 0.1.1
+    let refused = client(&server).await.prune(&pruning).await.unwrap_err();
     assert!(refused.to_string().contains("fencepost migrate"), "{refused}");
+}
+
+/// `scripts/try-upgrade` runs the released programs themselves.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn each_changed_function_gets_one_stand_in_for_each_release_that_counts_it() {
+    let server = migrated(&[]).await;
+    let stand_ins = || {
+        let count = |source| format!("SELECT count(*) FROM pg_proc WHERE prosrc LIKE '-- {source}%'");
+        ["Several locks", "Functions of"].map(|source| server.value("postgres", &count(source)).parse::<u32>().unwrap())
+    };
+    let at_first = stand_ins();
+    server.sql("postgres", "UPDATE pg_proc SET prosrc = prosrc || ' ' WHERE proname = 'now_us'");
+    server.sql("postgres", include_str!("../../src/sql/stand_ins.sql"));
+    assert_eq!(stand_ins(), at_first.map(|count| count + 1));
+    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
+    assert_eq!(stand_ins(), at_first);
 }
 
 /// The `migrate` of an earlier program commits after pruning has checked the functions.

@@ -4,10 +4,14 @@
 #[cfg(all(target_os = "linux", not(fencepost_portable)))]
 mod linux;
 #[cfg(all(target_os = "linux", not(fencepost_portable)))]
+pub use linux::names_from;
+#[cfg(all(target_os = "linux", not(fencepost_portable)))]
 pub(crate) use linux::*;
 
 #[cfg(not(all(target_os = "linux", not(fencepost_portable))))]
 mod portable;
+#[cfg(not(all(target_os = "linux", not(fencepost_portable))))]
+pub use portable::names_from;
 #[cfg(not(all(target_os = "linux", not(fencepost_portable))))]
 pub(crate) use portable::*;
 

@@ -4,6 +4,7 @@ pub mod answer_limit;
 pub mod batcher;
 pub mod batches;
 pub mod claim_path;
+pub mod cleanup;
 pub mod direct_grant;
 pub mod hot_locks;
 pub mod known_queue;

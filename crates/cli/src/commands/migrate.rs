@@ -22,8 +22,8 @@ pub(crate) fn migrate(global: &Global, args: &Migrate) -> Ending {
     runtime::run(global, async {
         let mut url = database::url(global, args.print)?;
         if args.print {
-            // The script needs no connection, and a typed configuration has no place for a revocation list.
-            url.translate(&[("crl sslcrl sslcrldir", Meaning::Ignored)])?;
+            // The script needs no connection, and a typed configuration has no place for these options.
+            url.translate(&[("cleanup crl sslcrl sslcrldir", Meaning::Ignored)])?;
             let config = PostgresConfig::from_url(url)?;
             let script = match args.from {
                 None => fencepost_postgres::script(&config),

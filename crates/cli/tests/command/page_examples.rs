@@ -78,7 +78,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("DENO_KV_ACCESS_TOKEN", "needs a server of Deno KV, which Debian does not have"),
     ("deno run", "needs Deno; crates/stores/denokv/tests/store/recipe.rs runs the program"),
     (
-        "GRANT SELECT, INSERT, UPDATE ON shop.",
+        "GRANT SELECT, INSERT, UPDATE, DELETE ON shop.",
         "crates/stores/mysql/tests/store/access.rs reads these lines from the page",
     ),
     ("ACL SETUSER", "crates/stores/redis/tests/store/documented_permissions.rs reads these lines from the page"),

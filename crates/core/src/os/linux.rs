@@ -1,9 +1,18 @@
-//! What only Linux has: timers that count a suspend, namespaces, and descriptors for processes.
+//! What only Linux has: timers that count a suspend, namespaces, descriptors for processes, and positions in a
+//! directory that outlast a process.
 
-use std::{fs, os::fd::OwnedFd};
+use std::{
+    ffi::{OsStr, OsString},
+    fs,
+    io::{self, Seek, SeekFrom},
+    mem::MaybeUninit,
+    os::{fd::OwnedFd, unix::ffi::OsStrExt},
+    path::Path,
+};
 
 use rustix::{
     event::{PollFd, PollFlags, poll},
+    fs::RawDir,
     io::Errno,
     process::{Pid, PidfdFlags, pidfd_open},
     time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec},
@@ -81,4 +90,27 @@ pub(crate) fn life(pid: u32, start: &str) -> Life {
     let has_ended = poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&at_once)) == Ok(1);
     let is_another = start_of(pid).is_some_and(|found| found != start);
     if has_ended || is_another { Life::Ended } else { Life::Runs(process) }
+}
+
+/// Up to `most` names in a directory from a position on, and the position after them. Zero is the start, and follows
+/// the end.
+///
+/// # Errors
+/// If the directory cannot be read.
+pub fn names_from(directory: &Path, position: u64, most: usize) -> io::Result<(Vec<OsString>, u64)> {
+    let mut directory = fs::File::open(directory)?;
+    // If the position is of another file system, this can fail, and the names are the first ones.
+    let _ = directory.seek(SeekFrom::Start(position));
+    let mut buffer = [MaybeUninit::uninit(); 8192];
+    let mut entries = RawDir::new(&directory, &mut buffer);
+    let mut names = Vec::new();
+    while let Some(entry) = entries.next() {
+        let entry = entry?;
+        let name = OsStr::from_bytes(entry.file_name().to_bytes());
+        names.extend((name != "." && name != "..").then(|| name.to_owned()));
+        if names.len() == most {
+            return Ok((names, entry.next_entry_cookie()));
+        }
+    }
+    Ok((names, 0))
 }

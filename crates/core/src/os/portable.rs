@@ -1,5 +1,7 @@
 //! Other systems than Linux: alarms use a condition variable, and no process can prove the end of another.
 
+use std::{ffi::OsString, fs, io, path::Path};
+
 use crate::{clock::Moment, process::Life};
 
 /// No kernel timer counts a suspend here.
@@ -29,4 +31,16 @@ pub(crate) fn describe_process() -> Option<String> {
 
 pub(crate) fn life(_pid: u32, _start: &str) -> Life {
     Life::Unknown
+}
+
+/// Up to `most` names in a directory from a position on, and the position after them. Zero is the start, and follows
+/// the end. The position is a count here, so the call reads past all earlier names.
+///
+/// # Errors
+/// If the directory cannot be read.
+pub fn names_from(directory: &Path, position: u64, most: usize) -> io::Result<(Vec<OsString>, u64)> {
+    let entries = fs::read_dir(directory)?.skip(usize::try_from(position).unwrap_or(usize::MAX)).take(most);
+    let names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let next = if names.len() == most { position + most as u64 } else { 0 };
+    Ok((names, next))
 }

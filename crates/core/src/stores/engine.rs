@@ -169,7 +169,11 @@ impl<B: Backend> Store for Engine<B> {
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
-        Self::during(Operation::Open, None, async { self.client.open()?.diagnose().await })
+        Self::during(Operation::Open, None, async {
+            let mut findings = self.client.open()?.diagnose().await?;
+            findings.push(listing::leftovers(&self.client).await);
+            Ok(findings)
+        })
     }
 
     fn report_losses(&self, to: LossReporter) {

@@ -20,7 +20,6 @@ use std::{
 };
 
 use fencepost_core::{
-    backoff::jitter,
     cells::{Cell, Change, Changed, Version},
     clock::{self, BootClock, Clock, wall_unix_ms},
     error::{Error, ErrorKind, Operation},
@@ -41,9 +40,7 @@ use crate::{
 
 /// The number of lock files. The cells that share one form a *stripe*, and are changed one after another.
 const STRIPES: u8 = 64;
-/// One change in this many also removes the expired cells of its stripe, which reads the whole directory.
-const SWEEP_ONE_IN: f64 = 64.0;
-const SUFFIX: &str = ".cell";
+pub(crate) const SUFFIX: &str = ".cell";
 /// The longest wait for a stripe's lock. A change holds it only while it writes to the disk, so a longer wait means
 /// that the other process was stopped.
 const LOCKED_WITHIN: Duration = Duration::from_secs(5);
@@ -234,7 +231,7 @@ fn make_change(directory: &Directory, change: &Change) -> Result<Changed, Failur
     let cell_file = CellFile::of(&cells, &change.key);
     let stripe = Stripe::lock(&cells, cell_file.stripe, directory)?;
     if fix_permissions(&stripe.file, directory) {
-        sweep(&cells, cell_file.stripe, &stripe, directory); // the stripe's cells were made with the same umask
+        fix_stripe(&cells, cell_file.stripe, directory); // its cells were made with the same umask
     }
     let found = cell_file.read(&directory.boot)?;
     if let Some(outcome) = change.answer_without_writing(found.as_ref()) {
@@ -250,9 +247,6 @@ fn make_change(directory: &Directory, change: &Change) -> Result<Changed, Failur
             let expires = change.ttl.map(|ttl| Expiry::after(ttl.get(), directory.boot));
             let written = CellRecord { by: change.by, version, expires, name: cell_file.name.as_str(), value };
             replace(&cells, &cell_file, &written.bytes(), directory)?;
-            if jitter() < 1.0 / SWEEP_ONE_IN {
-                sweep(&cells, cell_file.stripe, &stripe, directory);
-            }
             Ok(Changed::Done(Version(version)))
         }
         None => {
@@ -289,20 +283,12 @@ fn fix_permissions(file: impl AsFd, directory: &Directory) -> bool {
     mode.is_ok_and(|mode| mode != directory.file_mode) && rustix::fs::fchmod(&file, directory.file_mode).is_ok()
 }
 
-/// Removes the expired cells of one stripe. Otherwise they would pile up if a program uses each name only once. After
-/// an error, the next sweep tries again.
-fn sweep(cells: &Path, number: u8, _locked: &Stripe, directory: &Directory) {
-    let Ok(entries) = fs::read_dir(cells) else { return };
-    for entry in entries.flatten() {
-        let ours = |encoded: &[u8]| stripe_of(encoded) == number;
-        if !entry.file_name().as_encoded_bytes().strip_suffix(SUFFIX.as_bytes()).is_some_and(ours) {
-            continue;
-        }
-        let Ok(Some(file)) = files::open_to_read(&entry.path()) else { continue };
-        fix_permissions(&file, directory);
-        let Ok(bytes) = content(file) else { continue };
-        if CellRecord::parse(&bytes).is_some_and(|written| written.cell(&directory.boot).is_none()) {
-            let _ = fs::remove_file(entry.path());
+/// Fixes the permissions of all cells of one stripe.
+fn fix_stripe(cells: &Path, stripe: u8, directory: &Directory) {
+    let paths = fs::read_dir(cells).into_iter().flatten().flatten().map(|entry| entry.path());
+    for path in paths.filter(|path| pruning::stripe_at(path) == Some(stripe)) {
+        if let Ok(Some(file)) = files::open_to_read(&path) {
+            fix_permissions(&file, directory);
         }
     }
 }
@@ -328,7 +314,7 @@ fn ensure_directory(directory: &Directory) -> Result<PathBuf, Failure> {
     Ok(cells)
 }
 
-fn cells_of(directory: &Path) -> PathBuf {
+pub(crate) fn cells_of(directory: &Path) -> PathBuf {
     directory.join(".cells")
 }
 
@@ -377,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sweep_removes_expired_cells_and_nothing_else() {
+    async fn only_the_files_of_expired_cells_are_removed() {
         let base = tempfile::tempdir().unwrap();
         let (site, directory) = open(base.path());
         let cells = site.path.join(".cells");
@@ -390,9 +376,8 @@ mod tests {
         while read(&site, &brief).unwrap().is_some() {
             clock::sleep(&BootClock, Ttl::MIN).await;
         }
-        for number in 0..STRIPES {
-            let stripe = Stripe::lock(&cells, number, &directory).unwrap();
-            sweep(&cells, number, &stripe, &directory);
+        for entry in fs::read_dir(&cells).unwrap() {
+            pruning::remove_if_expired(&directory, &entry.unwrap().path()).unwrap();
         }
         assert!(!CellFile::of(&cells, &brief).path.exists(), "it has expired");
         assert!(read(&site, &lasting).unwrap().is_some());

@@ -7,6 +7,7 @@ use std::{
 
 use fencepost_core::{
     claim::Claim,
+    cleanup::Cleanup,
     clock::{Clock, wall_unix_ms},
     name::LockName,
     particulars::Particulars,
@@ -28,6 +29,7 @@ pub(crate) struct Client {
     pub(crate) directory: Arc<Directory>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) claims: Arc<Claims>,
+    pub(crate) cleanup: Cleanup,
     details: Particulars,
     /// Lets the tasks of this client take seats one after the other, see [`turn`](Self::turn).
     turns: [Mutex<()>; 16],
@@ -37,7 +39,8 @@ impl Client {
     pub(crate) fn new(directory: Directory, clock: Arc<dyn Clock>, claims: Arc<Claims>) -> Arc<Self> {
         let directory = Arc::new(directory);
         let details = Particulars::default();
-        Arc::new(Self { directory, clock, claims, details, turns: Default::default() })
+        let cleanup = Cleanup::new(directory.clone(), clock.clone());
+        Arc::new(Self { directory, clock, claims, cleanup, details, turns: Default::default() })
     }
 
     pub(crate) fn paths(&self, name: &LockName) -> LockPaths {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use fencepost_core::{
+    cleanup,
     error::{Error, ErrorKind, Operation},
     name::Namespace,
     url::{StoreUrl, settings::fences_follow_clock},
@@ -16,6 +17,7 @@ pub struct DirectoryConfig {
     pub(crate) path: PathBuf,
     pub(crate) network: bool,
     pub(crate) by_clock: bool,
+    pub(crate) cleans_up: bool,
 }
 
 impl DirectoryConfig {
@@ -26,7 +28,7 @@ impl DirectoryConfig {
 
     /// The directory at `path`, which is made when it is missing.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), network: false, by_clock: false }
+        Self { path: path.into(), network: false, by_clock: false, cleans_up: true }
     }
 
     /// Accepts a network file system. Exclusion and fences hold only between processes of one host then, and only
@@ -43,7 +45,13 @@ impl DirectoryConfig {
         self
     }
 
-    /// Reads `file:/path` and `file:///path`, with the options `network=yes` and `fence=clock`.
+    /// Whether the client removes expired cells, and the files of names that are unused for 30 days. By default it does.
+    pub fn cleanup(mut self, cleans_up: bool) -> Self {
+        self.cleans_up = cleans_up;
+        self
+    }
+
+    /// Reads `file:/path` and `file:///path`, with the options `network=yes`, `fence=clock` and `cleanup=no`.
     pub(crate) fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         let refuse = |message: String, advice: String| {
             let error = Error::new(ErrorKind::InvalidInput, Operation::Open, message);
@@ -55,13 +63,14 @@ impl DirectoryConfig {
         }
         let config = Self::new(url.path())
             .on_network(url.take_switch("network")?.unwrap_or(false))
+            .cleanup(cleanup::take_option(&mut url)?)
             .fences_follow_clock(fences_follow_clock(&mut url)?);
         if !config.path.is_absolute() {
             let message =
                 format!("{url} has a relative path, which could lead to a different directory in each process");
             return refuse(message, "write the absolute path, as in file:/var/lib/app/locks".to_owned());
         }
-        url.finish("network, fence")?;
+        url.finish("network, fence, cleanup")?;
         Ok(config)
     }
 }

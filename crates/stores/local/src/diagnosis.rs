@@ -9,6 +9,7 @@ use fencepost_core::{
 use rustix::{fs::Access, io::Errno};
 
 use crate::{
+    cleanup,
     directory::{FIX_THE_LINK, Site, broken_link, file_mode_in, shared_with},
     failure::Failure,
     file_system::FileSystem,
@@ -37,6 +38,7 @@ pub(crate) fn of(site: &Site) -> Vec<Finding> {
     let own = sharing(&site.path);
     findings.extend(above.clone().filter(Finding::is_problem).or(own).or(above));
     findings.extend(os::cleaners(&resolved(&site.path, &existing), site.by_clock));
+    findings.push(cleanup::leftovers(site));
     findings
 }
 

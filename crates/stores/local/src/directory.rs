@@ -34,6 +34,7 @@ pub(crate) struct Site {
     pub(crate) base: PathBuf,
     network: bool,
     pub(crate) by_clock: bool,
+    pub(crate) cleans_up: bool,
     pub(crate) path: PathBuf,
     pub(crate) boot: BootId,
 }
@@ -44,11 +45,11 @@ impl Site {
         // The working directory can change.
         config.path = std::path::absolute(&config.path).map_err(|error| failed("finding", &config.path, &error))?;
         let path = config.directory_of(namespace);
-        let DirectoryConfig { path: base, network, by_clock } = config;
+        let DirectoryConfig { path: base, network, by_clock, cleans_up } = config;
         if is_directory(&base)? && !network {
             refuse_network(&base)?;
         }
-        Ok(Self { base, network, by_clock, path, boot: boot_id()? })
+        Ok(Self { base, network, by_clock, cleans_up, path, boot: boot_id()? })
     }
 
     /// Whether the directory has been used. Opening it then creates no files.
@@ -82,7 +83,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// Opens the directory, and makes it where it is missing.
     pub(crate) fn open(site: &Site) -> Result<Self, Error> {
-        let Site { base, network, by_clock, path, boot } = site;
+        let Site { base, network, by_clock, path, boot, .. } = site;
         let path = path.clone();
         let boot = *boot;
         let by_clock = *by_clock;

@@ -47,6 +47,7 @@
 mod cells;
 mod claiming;
 mod claims;
+mod cleanup;
 mod client;
 mod config;
 mod diagnosis;

@@ -19,6 +19,7 @@
 
 use std::{
     fs,
+    hash::{DefaultHasher, Hasher},
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
@@ -45,7 +46,7 @@ use crate::{
 };
 
 /// The time between the two checks of a file.
-const GRACE: Duration = Duration::from_millis(500);
+pub(crate) const GRACE: Duration = Duration::from_millis(500);
 /// How many files wait for their second check together.
 const BATCH: usize = 20_000;
 
@@ -54,10 +55,9 @@ pub(crate) async fn prune(directory: &Arc<Directory>, pruning: &Pruning) -> Resu
     let mut batch = Vec::new();
     for file in lock_files(&directory.path).map_err(error)? {
         let file = file.map_err(error)?;
-        let content = pass.open_unused(&file).map(|unused| unused.map(|(_, content)| content));
-        let content = pass.unless_skipped(content)?;
-        pruning.count_locks(1, (pruning.dry_run && content.is_some()).into());
-        batch.extend(content.filter(|_| !pruning.dry_run).map(|content| (file, content)));
+        let checksum = pass.unless_skipped(UnusedLock::open(&file, pruning.older_than))?.map(|lock| lock.checksum);
+        pruning.count_locks(1, (pruning.dry_run && checksum.is_some()).into());
+        batch.extend(checksum.filter(|_| !pruning.dry_run).map(|checksum| (file, checksum)));
         if batch.len() == BATCH {
             pass.remove_all(std::mem::take(&mut batch)).await?;
         }
@@ -67,7 +67,10 @@ pub(crate) async fn prune(directory: &Arc<Directory>, pruning: &Pruning) -> Resu
         pass.remove_all(batch).await?;
     }
     if !pruning.dry_run {
-        pass.remove_orphans().await.map_err(error)?;
+        for entry in files::entries(&directory.path).map_err(error)? {
+            remove_if_orphan(directory, &entry.map_err(error)?.path());
+            consume_budget().await;
+        }
     }
     if let Some((first, count)) = pass.skipped {
         tracing::warn!("pruning skipped {count} of the lock files; the first reason: {first}");
@@ -82,80 +85,13 @@ struct Pass<'a> {
     skipped: Option<(Error, u64)>,
 }
 
-/// A lock's file with a shared `flock`. Nobody can take the lock until this is dropped.
-struct Pinned(LockFile);
-
-impl Drop for Pinned {
-    fn drop(&mut self) {
-        self.0.unlock();
-    }
-}
-
 impl Pass<'_> {
-    /// Opens and pins the file of an unused lock. `None` if the lock is in use, or was used recently.
-    fn open_unused(&self, path: &Path) -> Result<Option<(Pinned, Content)>, Failure> {
-        let seats = sibling(path, SEATS_SUFFIX);
-        // The seats' directory counts too, because only the first reader writes to the lock's file.
-        if self.is_recent(path) || self.is_recent(&seats) {
-            return Ok(None);
-        }
-        let Some(lock) = LockFile::open_to_read(path)? else { return Ok(None) };
-        let pinned = match rustix::fs::flock(&lock.file, FlockOperation::NonBlockingLockShared) {
-            Ok(()) => Pinned(lock),
-            Err(Errno::WOULDBLOCK) => return Ok(None),
-            Err(errno) => return Err(Failure::system("looking at", path)(errno)),
-        };
-        if anyone_in(&seats, queue::is_alive)? || anyone_in(&sibling(path, QUEUE_SUFFIX), queue::is_alive)? {
-            return Ok(None);
-        }
-        let page = pinned.0.page(path)?;
-        let name = if record::is_new(&page) { "" } else { record::name_in(path, &page)? };
-        Ok(Some((pinned, record::read(path, &page, name)?)))
-    }
-
-    fn is_recent(&self, path: &Path) -> bool {
-        let modified = fs::symlink_metadata(path).and_then(|found| found.modified());
-        let now = UNIX_EPOCH + Duration::from_millis(wall_unix_ms(&BootClock));
-        modified.is_ok_and(|modified| now.duration_since(modified).unwrap_or_default() < self.pruning.older_than)
-    }
-
-    async fn remove_all(&mut self, batch: Vec<(PathBuf, Content)>) -> Result<(), Error> {
+    async fn remove_all(&mut self, batch: Vec<(PathBuf, u64)>) -> Result<(), Error> {
         clock::sleep(&BootClock, GRACE).await;
-        for (path, before) in batch {
-            let removed = retry(self.directory, || self.remove(&path, &before)).await;
+        for (path, checksum) in batch {
+            let removed =
+                retry(self.directory, || remove(self.directory, &path, self.pruning.older_than, checksum)).await;
             self.pruning.count_locks(0, self.unless_skipped(removed)?.into());
-            consume_budget().await;
-        }
-        Ok(())
-    }
-
-    fn remove(&self, path: &Path, before: &Content) -> Result<bool, Failure> {
-        let Some((pinned, _)) = self.open_unused(path)?.filter(|(_, now)| now == before) else { return Ok(false) };
-        let range_file = self.directory.range_file.lock()?;
-        // After somebody has restored an old range file, only this file knows its fences.
-        if let Content::Used { last, .. } = before
-            && !range_file.is_above(last.range_end)?
-        {
-            return Err(range_file.behind());
-        }
-        lockfile::remove(&range_file, path, pinned.0.identity(path)?.inode)?;
-        Ok(true)
-    }
-
-    /// Removes the directories for seats and tickets whose lock has no file. A directory that stays does no harm.
-    async fn remove_orphans(&self) -> Result<(), Failure> {
-        for entry in files::entries(&self.directory.path)? {
-            let entry = entry?;
-            let path = entry.path();
-            let is_ours = [SEATS_SUFFIX, QUEUE_SUFFIX].iter().any(|suffix| sibling(&path, suffix) == path);
-            if is_ours
-                && !sibling(&path, LOCK_SUFFIX).exists()
-                // A client that locks the seats checks afterwards that their directory is in place.
-                && let Ok(_locked) = SeatsLock::at(self.directory, path.clone())
-                && let Ok(false) = anyone_in(&path, queue::lives)
-            {
-                let _ = fs::remove_dir(&path);
-            }
             consume_budget().await;
         }
         Ok(())
@@ -171,6 +107,83 @@ impl Pass<'_> {
             outcome => outcome,
         }
     }
+}
+
+/// The file of a lock that nobody uses.
+pub(crate) struct UnusedLock {
+    pinned: Pinned,
+    content: Content,
+    /// Of all bytes of the file.
+    pub(crate) checksum: u64,
+}
+
+/// A lock's file with a shared `flock`. Nobody can take the lock until this is dropped.
+struct Pinned(LockFile);
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        self.0.unlock();
+    }
+}
+
+impl UnusedLock {
+    /// Opens and pins the file. `None` if the lock is in use, or was used within `age`.
+    pub(crate) fn open(path: &Path, age: Duration) -> Result<Option<Self>, Failure> {
+        let seats = sibling(path, SEATS_SUFFIX);
+        // The seats' directory counts too, because only the first reader writes to the lock's file.
+        if is_recent(path, age) || is_recent(&seats, age) {
+            return Ok(None);
+        }
+        let Some(lock) = LockFile::open_to_read(path)? else { return Ok(None) };
+        let pinned = match rustix::fs::flock(&lock.file, FlockOperation::NonBlockingLockShared) {
+            Ok(()) => Pinned(lock),
+            Err(Errno::WOULDBLOCK) => return Ok(None),
+            Err(errno) => return Err(Failure::system("looking at", path)(errno)),
+        };
+        if anyone_in(&seats, queue::is_alive)? || anyone_in(&sibling(path, QUEUE_SUFFIX), queue::is_alive)? {
+            return Ok(None);
+        }
+        let page = pinned.0.page(path)?;
+        let name = if record::is_new(&page) { "" } else { record::name_in(path, &page)? };
+        let content = record::read(path, &page, name)?;
+        // Another build may hash differently. The file then stays until the next pass.
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&page);
+        Ok(Some(Self { pinned, content, checksum: hasher.finish() }))
+    }
+}
+
+/// Removes the file of a lock that is still unused, and has the `checksum` that it had at least [`GRACE`] ago.
+pub(crate) fn remove(directory: &Directory, path: &Path, age: Duration, checksum: u64) -> Result<bool, Failure> {
+    let Some(lock) = UnusedLock::open(path, age)?.filter(|lock| lock.checksum == checksum) else { return Ok(false) };
+    let range_file = directory.range_file.lock()?;
+    // After somebody has restored an old range file, only this file knows its fences.
+    if let Content::Used { last, .. } = &lock.content
+        && !range_file.is_above(last.range_end)?
+    {
+        return Err(range_file.behind());
+    }
+    lockfile::remove(&range_file, path, lock.pinned.0.identity(path)?.inode)?;
+    Ok(true)
+}
+
+/// Removes a directory for seats or tickets whose lock has no file. A directory that stays does no harm.
+pub(crate) fn remove_if_orphan(directory: &Directory, path: &Path) {
+    let is_ours = [SEATS_SUFFIX, QUEUE_SUFFIX].iter().any(|suffix| sibling(path, suffix) == path);
+    if is_ours
+        && !sibling(path, LOCK_SUFFIX).exists()
+        // A client that locks the seats checks afterwards that their directory is in place.
+        && let Ok(_locked) = SeatsLock::at(directory, path.to_owned())
+        && let Ok(false) = anyone_in(path, queue::lives)
+    {
+        let _ = fs::remove_dir(path);
+    }
+}
+
+fn is_recent(path: &Path, age: Duration) -> bool {
+    let modified = fs::symlink_metadata(path).and_then(|found| found.modified());
+    let now = UNIX_EPOCH + Duration::from_millis(wall_unix_ms(&BootClock));
+    modified.is_ok_and(|modified| now.duration_since(modified).unwrap_or_default() < age)
 }
 
 /// Whether a directory has a seat or ticket whose owner lives, or a file that is not ours.

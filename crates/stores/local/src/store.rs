@@ -98,7 +98,11 @@ impl DirectoryStore {
         }
         let directory = Directory::open(&self.site)?;
         // If two calls come at once, the second one closes what it has opened.
-        Ok(self.client.get_or_init(|| Client::new(directory, self.clock.clone(), self.claims.clone())))
+        let client = Client::new(directory, self.clock.clone(), self.claims.clone());
+        if !self.site.cleans_up {
+            client.cleanup.disable();
+        }
+        Ok(self.client.get_or_init(|| client))
     }
 }
 
@@ -112,7 +116,11 @@ impl Store for DirectoryStore {
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
-        Box::pin(async move { claiming::claim(self.client()?, claim, patience).await })
+        Box::pin(async move {
+            let client = self.client()?;
+            client.cleanup.note_claim(claim);
+            claiming::claim(client, claim, patience).await
+        })
     }
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
@@ -208,7 +216,12 @@ impl Store for DirectoryStore {
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { self.claims.close() })
+        Box::pin(async {
+            self.claims.close();
+            if let Some(client) = self.client.get() {
+                client.cleanup.close().await;
+            }
+        })
     }
 }
 
@@ -222,7 +235,11 @@ impl Cells for DirectoryStore {
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
-        Box::pin(async { cells::change(&self.client()?.directory, change).await })
+        Box::pin(async {
+            let client = self.client()?;
+            client.cleanup.note_change(&change.key);
+            cells::change(&client.directory, change).await
+        })
     }
 
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {

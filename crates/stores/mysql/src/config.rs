@@ -5,6 +5,7 @@ mod dialect;
 use std::{fmt, path::PathBuf, time::Duration};
 
 use fencepost_core::{
+    cleanup,
     error::Error,
     secret::Secret,
     secured::Secured,
@@ -19,7 +20,7 @@ use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
 const DEFAULT_PORT: u16 = 3306;
 
 const KNOWN: &str =
-    "mode, user, password_file, socket, timeout, connect_timeout, sslmode, ca, cert, key, crl and tls_verify";
+    "mode, cleanup, user, password_file, socket, timeout, connect_timeout, sslmode, ca, cert, key, crl and tls_verify";
 
 /// For how long a grant lasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,7 +87,10 @@ impl MysqlConfig {
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not known.
-    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
+    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
+        if !cleanup::take_option(&mut url)? {
+            tracing::warn!("a `MysqlConfig` has no place for `cleanup=no`; call `disable_cleanup` on the store");
+        }
         Self::read(url)?.into_config()
     }
 
@@ -97,6 +101,8 @@ impl MysqlConfig {
 
     pub(crate) fn read(mut url: StoreUrl) -> Result<SecuredConfig, Error> {
         dialect::translate(&mut url)?;
+        // Only removes the option. It is no setting of the connection, but the URLs that `fence-table` gets have it too.
+        cleanup::take_option(&mut url)?;
         let hosts = url.hosts().iter().map(|host| host_and_port(host, DEFAULT_PORT));
         let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
         let database = url.path().trim_start_matches('/').to_owned();

@@ -27,6 +27,7 @@
 mod bare;
 mod cells;
 mod claiming;
+mod cleanup;
 mod client;
 mod config;
 mod connection;
@@ -60,6 +61,7 @@ mod watcher;
 use std::sync::Arc;
 
 use fencepost_core::{
+    cleanup::take_option,
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
@@ -80,8 +82,13 @@ pub const SESSION_SCHEME: Scheme = Scheme { names: &[], capabilities: session_ca
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let config = MysqlConfig::read(opening.url)?;
+        let mut url = opening.url;
+        let cleans_up = take_option(&mut url)?;
+        let config = MysqlConfig::read(url)?;
         let store = MysqlStore::open_secured(&config, &opening.namespace, opening.clock).await?;
+        if !cleans_up {
+            store.disable_cleanup();
+        }
         Ok(config.diagnosed(Arc::new(store)))
     })
 }

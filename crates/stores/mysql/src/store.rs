@@ -6,6 +6,7 @@ use fencepost_core::{
     capabilities::{Capabilities, FenceSource, FreedOnDeath},
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    cleanup::Cleanup,
     clock::{BootClock, Clock},
     diagnosis::Finding,
     engine,
@@ -21,7 +22,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    cells, claiming,
+    cells, claiming, cleanup,
     client::Client,
     config::{Mode, MysqlConfig, SecuredConfig},
     diagnosis,
@@ -35,6 +36,7 @@ use crate::{
 pub struct MysqlStore {
     client: Arc<Client>,
     capabilities: Capabilities,
+    cleanup: Cleanup,
 }
 
 /// The capabilities of MySQL.
@@ -85,6 +87,11 @@ impl MysqlStore {
         Self::open_secured(&config.secured(), namespace, clock).await
     }
 
+    /// Keeps this client from removing expired cells and the rows of unused names, as `cleanup=no` in a URL does.
+    pub fn disable_cleanup(&self) {
+        self.cleanup.disable();
+    }
+
     pub(crate) async fn open_secured(
         config: &SecuredConfig,
         namespace: &Namespace,
@@ -96,7 +103,8 @@ impl MysqlStore {
             task::spawn(listener::listen(client.clone(), liveness));
         }
         let capabilities = if config.mode == Mode::Session { session_capabilities() } else { capabilities() };
-        Ok(Self { client, capabilities })
+        let cleanup = Cleanup::new(client.clone(), client.clock.clone());
+        Ok(Self { client, capabilities, cleanup })
     }
 }
 
@@ -106,6 +114,7 @@ impl Store for MysqlStore {
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
+        self.cleanup.note_claim(claim);
         Box::pin(claiming::claim(&self.client, claim, patience))
     }
 
@@ -174,7 +183,11 @@ impl Store for MysqlStore {
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
-        Box::pin(diagnosis::diagnose(&self.client))
+        Box::pin(async {
+            let mut findings = diagnosis::diagnose(&self.client).await?;
+            findings.push(cleanup::leftovers(&self.client, &self.cleanup).await);
+            Ok(findings)
+        })
     }
 
     fn report_losses(&self, to: LossReporter) {
@@ -182,7 +195,10 @@ impl Store for MysqlStore {
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { self.client.close() })
+        Box::pin(async {
+            self.cleanup.close().await;
+            self.client.close();
+        })
     }
 }
 
@@ -196,6 +212,7 @@ impl Cells for MysqlStore {
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
+        self.cleanup.note_change(&change.key);
         Box::pin(cells::change(&self.client, change))
     }
 

@@ -10,6 +10,7 @@ use std::{fmt, time::Duration};
 
 use fencepost_core::{
     claim::Claimant,
+    cleanup,
     error::Error,
     secret::Secret,
     secured::Secured,
@@ -26,7 +27,7 @@ use self::{
 };
 use crate::tls::Tls;
 
-const KNOWN: &str = "mode, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, timeout, \
+const KNOWN: &str = "mode, cleanup, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, timeout, \
     connect_timeout, sslmode, ca, cert, key, crl, tls_verify, and what libpq calls them";
 
 /// For how long a grant lasts.
@@ -90,7 +91,10 @@ impl PostgresConfig {
     /// # Errors
     /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
     /// option.
-    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
+    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
+        if !cleanup::take_option(&mut url)? {
+            tracing::warn!("a `PostgresConfig` has no place for `cleanup=no`; call `disable_cleanup` on the store");
+        }
         let names_crl = ["crl", "sslcrl", "sslcrldir"].iter().any(|option| url.option(option).is_some());
         let mut secured = Self::read(url)?;
         if !names_crl && secured.policy.take().is_some_and(|tls| !tls.crls.is_empty()) {
@@ -111,9 +115,10 @@ impl PostgresConfig {
         dialect::translate(&mut url)?;
         let mut settings = Settings::new(url, environment)?;
         let url = &mut settings.url;
-        // Only removes the option `fence`. It is no setting of the connection, but the URLs that `migrate` gets have it
-        // too.
+        // Only removes the options `fence` and `cleanup`. They are no settings of the connection, but the URLs that
+        // `migrate` gets have them too.
         fences_follow_clock(url)?;
+        cleanup::take_option(url)?;
         let mode = match url.take("mode").as_deref() {
             None | Some("lease") => Mode::Lease,
             Some("session") => Mode::Session,

@@ -35,6 +35,7 @@ mod batch;
 mod cells;
 mod claiming;
 mod claims;
+mod cleanup;
 mod client;
 mod config;
 mod connection;
@@ -65,6 +66,7 @@ mod wire;
 use std::sync::Arc;
 
 use fencepost_core::{
+    cleanup::take_option,
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
@@ -95,9 +97,13 @@ fn open(opening: Opening, mode: Option<Mode>) -> BoxFuture<'static, Result<Arc<d
     Box::pin(async move {
         let mut url = opening.url;
         let by_clock = fences_follow_clock(&mut url)?;
+        let cleans_up = take_option(&mut url)?;
         let mut config = PostgresConfig::read(url)?;
         config.config.mode = mode.unwrap_or(config.mode);
         let store = PostgresStore::open_secured(&config, &opening.namespace, opening.clock).await?;
+        if !cleans_up {
+            store.disable_cleanup();
+        }
         if by_clock {
             store.make_fences_follow_clock().await?;
         }

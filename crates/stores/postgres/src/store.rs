@@ -6,6 +6,7 @@ use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    cleanup::Cleanup,
     clock::{BootClock, Clock},
     diagnosis::Finding,
     error::{Error, Operation},
@@ -18,7 +19,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    cells, claiming,
+    cells, claiming, cleanup,
     client::{Client, Messages},
     config::{PostgresConfig, SecuredConfig},
     diagnosis,
@@ -36,6 +37,7 @@ use crate::{
 pub struct PostgresStore {
     client: Arc<Client>,
     capabilities: Capabilities,
+    cleanup: Cleanup,
 }
 
 /// The capabilities of the store with leases, the default mode.
@@ -98,6 +100,11 @@ impl PostgresStore {
         Self::open_secured(&config.secured(), namespace, clock).await
     }
 
+    /// Keeps this client from removing expired cells and the rows of unused names, as `cleanup=no` in a URL does.
+    pub fn disable_cleanup(&self) {
+        self.cleanup.disable();
+    }
+
     pub(crate) async fn open_secured(
         config: &SecuredConfig,
         namespace: &Namespace,
@@ -105,7 +112,8 @@ impl PostgresStore {
     ) -> Result<Self, Error> {
         let client = Client::new(config, namespace, clock)?;
         let capabilities = if client.in_session { session_capabilities() } else { capabilities() };
-        let store = Self { client, capabilities }; // after an error, dropping it ends the background work
+        let cleanup = Cleanup::new(client.clone(), client.clock.clone());
+        let store = Self { client, capabilities, cleanup }; // after an error, dropping it ends the background work
         store.connect().await.map_err(|failure| failure.error(Operation::Open, None))?;
         Ok(store)
     }
@@ -166,6 +174,7 @@ impl Store for PostgresStore {
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
+        self.cleanup.note_claim(claim);
         Box::pin(claiming::claim(&self.client, claim, patience))
     }
 
@@ -229,7 +238,11 @@ impl Store for PostgresStore {
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
-        Box::pin(diagnosis::diagnose(&self.client))
+        Box::pin(async {
+            let mut findings = diagnosis::diagnose(&self.client).await?;
+            findings.push(cleanup::leftovers(&self.client, &self.cleanup).await);
+            Ok(findings)
+        })
     }
 
     fn report_losses(&self, to: LossReporter) {
@@ -237,7 +250,10 @@ impl Store for PostgresStore {
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { self.client.close() })
+        Box::pin(async {
+            self.cleanup.close().await;
+            self.client.close();
+        })
     }
 }
 
@@ -251,6 +267,7 @@ impl Cells for PostgresStore {
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
+        self.cleanup.note_change(&change.key);
         Box::pin(cells::change(&self.client, change))
     }
 

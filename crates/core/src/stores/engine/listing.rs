@@ -10,7 +10,9 @@ use super::{
 };
 use crate::{
     claim::LockState,
+    cleanup::{self, Examined, Leftovers, Removal, UNUSED_FOR},
     clock::Sent,
+    diagnosis::Finding,
     error::{Error, ErrorKind, Operation},
     listing::{FirstNames, Page, PageRequest},
     name::LockName,
@@ -20,6 +22,8 @@ use crate::{
 
 /// Requests at the same time. More would hold up renewals.
 const AT_ONCE: usize = 4;
+/// If a list has no values, the finding about leftovers reads so many of each kind.
+const SAMPLED_READS: usize = 40;
 
 /// A key of a list, with its value if the server has sent it.
 struct Item<V> {
@@ -82,12 +86,53 @@ pub(super) async fn prune<B: Backend>(client: &Client<B>, pruning: &Pruning) -> 
     for kind in [Kind::Lock, Kind::Cell] {
         let mut scan = Some(Scan { kind, prefix: String::new(), after: None, cursor: None });
         while let Some(items) = advance(client, &mut scan).await? {
-            let mut items = items.into_iter();
-            while items.len() > 0 {
-                let some: Vec<_> = items.by_ref().take(AT_ONCE).map(|item| prune_one(client, pruning, item)).collect();
-                try_join_all(some).await?;
-            }
+            prune_all(client, pruning, items).await?;
         }
+    }
+    Ok(())
+}
+
+pub(super) async fn leftovers<B: Backend>(client: &Client<B>) -> Finding {
+    let mut samples = [Examined::default(); 2];
+    for kind in [Kind::Lock, Kind::Cell] {
+        match sample(client, kind).await {
+            Ok(sample) => samples[kind as usize] = sample,
+            Err(error) => return Finding::unseen(cleanup::CHECK, error.to_string()),
+        }
+    }
+    let [locks, cells] = samples;
+    let finding = Leftovers { locks, cells }.finding(Removal::Manual);
+    if finding.is_problem() && !client.limits.deletes {
+        return finding
+            .change("`prune` refuses this server, so delete old keys with its own tools while no client runs");
+    }
+    finding
+}
+
+/// A dry run over the first keys of a list.
+async fn sample<B: Backend>(client: &Client<B>, kind: Kind) -> Result<Examined, Error> {
+    let mut scan = Some(Scan { kind, prefix: String::new(), after: None, cursor: None });
+    let mut items = advance(client, &mut scan).await?.unwrap_or_default();
+    let listed = items.len();
+    if items.iter().any(|item| item.entry.is_none()) {
+        items.truncate(SAMPLED_READS);
+    }
+    let has_more = scan.is_some() || items.len() < listed;
+    let pruning = Pruning::new(UNUSED_FOR).dry_run();
+    prune_all(client, &pruning, items).await?;
+    let counts = pruning.progress();
+    Ok(Examined { records: counts.examined, removed: counts.locks + counts.cells, has_more })
+}
+
+async fn prune_all<B: Backend>(
+    client: &Client<B>,
+    pruning: &Pruning,
+    items: Vec<Item<B::Version>>,
+) -> Result<(), Error> {
+    let mut items = items.into_iter();
+    while items.len() > 0 {
+        let some: Vec<_> = items.by_ref().take(AT_ONCE).map(|item| prune_one(client, pruning, item)).collect();
+        try_join_all(some).await?;
     }
     Ok(())
 }

@@ -22,6 +22,7 @@ macro_rules! on_both_servers {
 }
 
 mod access;
+mod cleanup;
 mod diagnosis;
 mod distance;
 mod failover;

@@ -7,7 +7,7 @@
 -- absent    the slots of standbys that are not connected
 -- awaited   all that stream and that a commit can wait for, subscribers and backups too
 -- missing   the permissions that a role needs for locks and does not have
--- executes  whether it may call the functions that $1 names; only an administrator needs those that prune
+-- executes  whether it may call the functions that $1 names; locks need none of those that prune
 -- unlogged  whether a crash empties one of the tables
 -- keyless   whether one of them lacks its primary key
 -- filtered  whether row-level security can hide rows from this role
@@ -68,7 +68,8 @@ SELECT pg_catalog.json_build_object(
         SELECT FROM pg_catalog.pg_proc AS f JOIN pg_catalog.pg_class AS c ON c.relnamespace OPERATOR(pg_catalog.=) f.pronamespace
         WHERE c.oid OPERATOR(pg_catalog.=) 'fencepost.state'::pg_catalog.regclass::pg_catalog.oid
         AND f.proname::pg_catalog.text OPERATOR(pg_catalog.=) ANY ($1)
-        AND f.proname OPERATOR(pg_catalog.<>) ALL ('{tidy,prune_locks,prune_cells,is_unused}'::pg_catalog.name[])
+        AND f.proname OPERATOR(pg_catalog.<>) ALL ('{tidy,prune_locks,prune_cells,is_unused,clean_up,prune_some_locks,prune_some_cells}'
+            ::pg_catalog.name[])
         AND NOT pg_catalog.has_function_privilege(f.oid, 'EXECUTE')
     ),
     'unlogged', EXISTS (SELECT FROM tables AS t WHERE t.relpersistence OPERATOR(pg_catalog.=) 'u'),

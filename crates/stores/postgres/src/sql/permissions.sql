@@ -1,7 +1,7 @@
 -- A role that uses locks needs
 --     GRANT USAGE ON SCHEMA fencepost TO role;
 --     GRANT SELECT, UPDATE ON fencepost.state TO role;
---     GRANT SELECT, INSERT, UPDATE ON fencepost.locks, fencepost.cells TO role;
+--     GRANT SELECT, INSERT, UPDATE, DELETE ON fencepost.locks, fencepost.cells TO role;
 --     GRANT SELECT, INSERT, UPDATE, DELETE ON fencepost.claims TO role;
 -- and one that only lists them (`ls`, `who`)
 --     GRANT USAGE ON SCHEMA fencepost TO role;

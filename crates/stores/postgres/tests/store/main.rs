@@ -4,6 +4,7 @@
 
 mod batches;
 mod cells;
+mod cleanup;
 mod connections;
 mod dead_holders;
 mod deposed;

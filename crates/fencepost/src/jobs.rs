@@ -31,12 +31,15 @@
 mod detached;
 mod forgotten;
 mod health;
+mod order;
 mod recording;
+mod successes;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use fencepost_core::{
     claim::{Claimant, Holder},
+    clock::wall_unix_ms,
     error::{Error, ErrorKind, Operation},
     fence::Fence,
     name::LockName,
@@ -60,8 +63,6 @@ use crate::{
 pub const MAX_JOBS: usize = 1000;
 /// How many runs of each job the store keeps, beside the last success and older runs that are still running.
 pub const MAX_RUNS: usize = 20;
-/// The most older runs that the store keeps because they are still running. They fit into a cell, with room to spare.
-const MAX_OLD_RUNS: usize = 400;
 
 /// How many jobs a listing reads at a time.
 const READS_AT_ONCE: usize = 16;
@@ -86,6 +87,9 @@ pub struct Job {
     /// The time zone of the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
+    /// How late a run of the schedule may start, if the job has [its own limit](crate::once::Scheduled::allowed_delay).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_delay_ms: Option<u64>,
     /// The last runs and all older ones that are running, the newest first. Empty if the job never ran.
     pub runs: Vec<Run>,
     /// The last run that succeeded, however long ago.
@@ -100,7 +104,7 @@ pub struct Run {
     pub by: Claimant,
     /// When it started.
     pub started_unix_ms: u64,
-    /// When it ended; `None` while it runs, and if it has vanished.
+    /// When it ended; `None` while it runs, and usually if it has vanished.
     pub ended_unix_ms: Option<u64>,
     /// How it ended.
     pub outcome: Outcome,
@@ -117,6 +121,9 @@ pub struct Run {
     /// Why it was stopped, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The last lines of its stderr, if it has failed and [kept them](Recording::with_stderr).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stderr: Option<String>,
     /// The rest of its maximum hold time at its start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     max_hold_ms: Option<u64>,
@@ -171,17 +178,17 @@ impl Jobs {
     /// Safe: it only reads.
     pub async fn get(&self, name: &str) -> Result<Job, Error> {
         let name = LockName::new(name)?;
-        let job = self.read(&name).await?;
-        if job.runs.iter().all(|run| run.outcome != Outcome::Running) {
-            return Ok(job);
-        }
-        let gone = self.without_lock(&name, &job.runs).await?;
-        // A run may have ended normally between the two requests.
         let mut job = self.read(&name).await?;
-        for run in job.runs.iter_mut().filter(|run| run.outcome == Outcome::Running && gone.contains(&run.id)) {
-            run.outcome = Outcome::Vanished;
+        if job.runs.iter().any(|run| run.outcome == Outcome::Running) {
+            let gone = self.without_lock(&name, &job.runs).await?;
+            // A run may have ended normally between the two requests.
+            job = self.read(&name).await?;
+            for run in job.runs.iter_mut().filter(|run| run.outcome == Outcome::Running && gone.contains(&run.id)) {
+                run.outcome = Outcome::Vanished;
+            }
+            job.retain_old(|run| run.outcome != Outcome::Vanished);
         }
-        job.retain_old(|run| run.outcome != Outcome::Vanished);
+        self.show_successes(&name, &mut job).await?;
         Ok(job)
     }
 
@@ -212,18 +219,22 @@ impl Jobs {
     /// Adds a run, or replaces its earlier state.
     async fn save(&self, name: &LockName, timing: &Timing, run: &Run) -> Result<(), Error> {
         self.register(name).await?;
-        let mut old_runs = Vec::new();
+        let mut saved = Job::default();
         let add = |job: Option<Job>| {
             let mut job = job.unwrap_or_else(|| Job::new(name));
             timing.apply_to(&mut job);
-            job.add(run);
-            old_runs = job.runs.iter().skip(MAX_RUNS).cloned().collect();
+            job.add(run, wall_unix_ms(&*self.client.clock));
+            saved.clone_from(&job);
             Edit::Write(job)
         };
         self.record(name)?.while_closing().update(add).await?.settled("the record of the job")?;
-        // Clean up only at the start of a run. At its end, the caller waits for this function.
-        if run.outcome == Outcome::Running && !old_runs.is_empty() {
-            let _ = self.drop_vanished(name, &old_runs).await; // the next run tries again
+        // After an error below, the next run tries again.
+        if run.outcome != Outcome::Running {
+            // Not at the start, whose save a quick run cancels.
+            let _ = self.store_successes(name, saved, run).await;
+        } else if let Some(old_runs @ [_, ..]) = saved.runs.get(MAX_RUNS..) {
+            // Not at the end, where the caller waits for this function.
+            let _ = self.drop_vanished(name, old_runs).await;
         }
         Ok(())
     }
@@ -287,41 +298,9 @@ impl Job {
     fn new(name: &LockName) -> Self {
         Self { name: name.to_string(), ..Self::default() }
     }
-
-    fn add(&mut self, run: &Run) {
-        match self.runs.iter_mut().find(|known| known.id == run.id) {
-            Some(known) => known.clone_from(run),
-            None => {
-                // A paused holder writes its first record after those of its successors.
-                let later = self.runs.iter().take_while(|known| known.follows(run)).count();
-                self.runs.insert(later, run.clone());
-            }
-        }
-        // The end of a long run stays until the next record, so that somebody can see it.
-        self.retain_old(|old| old.outcome == Outcome::Running || old.id == run.id);
-        // Beyond the limit, the oldest runs stay: they are the ones that may hang.
-        let excess = self.runs.len().saturating_sub(MAX_RUNS + MAX_OLD_RUNS);
-        if excess > 0 {
-            self.runs.drain(MAX_RUNS..MAX_RUNS + excess);
-        }
-        if run.outcome == Outcome::Succeeded && !self.last_success.as_ref().is_some_and(|last| last.follows(run)) {
-            self.last_success = Some(run.clone());
-        }
-    }
-
-    /// Filters the runs behind the newest [`MAX_RUNS`].
-    fn retain_old(&mut self, keep: impl Fn(&Run) -> bool) {
-        let old = self.runs.split_off(MAX_RUNS.min(self.runs.len()));
-        self.runs.extend(old.into_iter().filter(keep));
-    }
 }
 
 impl Run {
-    /// Whether this run is later than `other`. Fences and clocks must agree on that, so that one wrong clock cannot hide all later runs.
-    fn follows(&self, other: &Self) -> bool {
-        self.fence > other.fence && self.started_unix_ms > other.started_unix_ms
-    }
-
     fn is_among(&self, holders: &[Holder]) -> bool {
         holders.iter().map(GrantId::of_holder).any(|id| id == self.grant || id == GrantId::of_process(&self.by))
     }
@@ -337,40 +316,5 @@ impl Outcome {
             Self::LeaseLost => "lease_lost",
             Self::Vanished => "vanished",
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_late_record_stands_behind_later_runs_and_a_slow_clock_does_not() {
-        let mut job = Job::default();
-        let mut add = |id: u32, started_unix_ms| {
-            let by = Claimant::default();
-            let fence = Fence::new(id.into());
-            let grant = GrantId::of_process(&by);
-            let outcome = Outcome::Succeeded;
-            job.add(&Run {
-                by,
-                started_unix_ms,
-                ended_unix_ms: None,
-                outcome,
-                exit_code: None,
-                fence,
-                tick_unix_ms: None,
-                attempt: None,
-                reason: None,
-                max_hold_ms: None,
-                is_untimed: false,
-                id,
-                grant,
-            });
-            (job.runs[0].id, job.last_success.as_ref().map(|run| run.id))
-        };
-        add(2, 200);
-        assert_eq!(add(1, 100), (2, Some(2)));
-        assert_eq!(add(3, 50), (3, Some(3)));
     }
 }

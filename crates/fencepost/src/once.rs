@@ -44,6 +44,7 @@
 //! **If the result cannot be stored, the cell records that the work is done.** Otherwise the next client would do it
 //! again. Rejected: an error before the work, since the length of the result is not known then.
 
+mod dialect;
 mod job;
 mod ledger;
 mod outcome;
@@ -54,6 +55,7 @@ mod scheduled;
 mod scheduled_call;
 mod tick;
 mod tick_turn;
+mod timer;
 mod zone;
 
 use std::{future::Future, time::Duration};
@@ -79,6 +81,7 @@ pub use scheduled::{DEFAULT_RETRY_PAUSE, MAX_ATTEMPTS, Scheduled, TickOutcome};
 pub use scheduled_call::{ScheduledCall, TickBegun};
 pub use tick::Tick;
 pub use tick_turn::TickTurn;
+pub use timer::{DueRun, LatestTick, Timer};
 
 use self::record::{Record, ResultCell, keep_detached};
 use crate::{

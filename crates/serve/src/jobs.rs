@@ -29,6 +29,8 @@ pub(crate) struct Job {
     schedule: Option<String>,
     /// The time zone of the schedule.
     time_zone: Option<String>,
+    /// How late a run may start, if the job has its own limit.
+    allowed_delay_ms: Option<u64>,
     /// When its next run is due, in milliseconds since 1970. That can be in the past.
     next_due_unix_ms: Option<u64>,
     /// Any of `failed`, `overdue` and `too_long`.
@@ -52,6 +54,8 @@ pub(crate) struct Run {
     ended_unix_ms: Option<u64>,
     /// Why it was stopped.
     reason: Option<String>,
+    /// The last lines of its stderr, if it has failed and kept them.
+    stderr: Option<String>,
     /// The tick of the schedule that it belongs to, in milliseconds since 1970.
     tick_unix_ms: Option<u64>,
     /// Which run of that tick it is, from 1.
@@ -92,6 +96,7 @@ impl Job {
             period_ms: job.period_ms,
             schedule: job.schedule,
             time_zone: job.time_zone,
+            allowed_delay_ms: job.allowed_delay_ms,
             runs: job.runs.into_iter().map(Run::from).collect(),
             last_success: job.last_success.map(Run::from),
         }
@@ -106,6 +111,7 @@ impl From<jobs::Run> for Run {
             started_unix_ms: run.started_unix_ms,
             ended_unix_ms: run.ended_unix_ms,
             reason: run.reason,
+            stderr: run.stderr,
             tick_unix_ms: run.tick_unix_ms,
             attempt: run.attempt,
             exit_code: run.exit_code,

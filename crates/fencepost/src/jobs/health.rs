@@ -5,8 +5,6 @@ use super::{Job, Outcome, Run};
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-/// How late the run of a tick may start, unless that is more than half the time to the next tick.
-const GRACE_MS: u64 = 5 * MINUTE_MS;
 /// A start further in the future comes from a wrong clock, which must not silence the check until then.
 const MAX_AHEAD_MS: u64 = HOUR_MS;
 /// A run without a maximum hold time may take this many times as long as the longest recorded success.
@@ -32,7 +30,7 @@ pub struct Health<'a> {
 pub enum Problem<'a> {
     /// This run is the last one that is over. It did not succeed, and no later attempt at its tick is running.
     Failed(&'a Run),
-    /// No run has started within 5 minutes of a tick, or within one and a half periods.
+    /// No run has started within the allowed delay of a tick, by default 5 minutes, or within one and a half periods.
     Overdue,
     /// This run has outlasted the job's interval or its own maximum hold time. Without the latter, the limit is three times
     /// the longest recorded success and at least an hour, or a day before the first success.
@@ -71,7 +69,7 @@ impl Job {
         let last = runs.clone().next().map_or(0, Run::began);
         if let Some(schedule) = self.parsed_schedule() {
             let due = schedule.next_tick(last)?;
-            let grace = schedule.next_tick(due).map_or(GRACE_MS, |next| GRACE_MS.min(next.saturating_sub(due) / 2));
+            let grace = self.allowed_delay_ms.unwrap_or_else(|| schedule.usual_delay_ms(due));
             return Some((due, due.saturating_add(grace)));
         }
         let period = self.period_ms?;
@@ -161,7 +159,8 @@ mod tests {
         let job = on_weekdays(&[run("succeeded", FRIDAY - 500, json!({"tick_unix_ms": FRIDAY}))]);
         let monday = FRIDAY + 3 * DAY_MS;
         assert_eq!(job.health(FRIDAY + DAY_MS).next_due_unix_ms, Some(monday));
-        assert_begins(&job, "overdue", monday + GRACE_MS);
+        assert_begins(&job, "overdue", monday + 5 * MINUTE_MS);
+        assert_begins(&Job { allowed_delay_ms: Some(HOUR_MS), ..job }, "overdue", monday + HOUR_MS);
     }
 
     #[test]

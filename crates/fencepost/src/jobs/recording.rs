@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
-    clock::{self, wall_unix_ms},
+    clock::{self, Clock, wall_unix_ms},
     fence::Fence,
     name::LockName,
 };
@@ -16,35 +16,49 @@ use crate::{client::Client, lease::LeaseWatcher, once::Schedule};
 pub(super) const SAVE_WITHIN: Duration = Duration::from_secs(5);
 /// Enough for a break with the longest reason.
 const MAX_REASON_CHARS: usize = 1000;
+/// How long a success waits for the record of its start.
+const START_WITHIN: Duration = Duration::from_secs(2);
+const MAX_STDERR_LINES: usize = 20;
+const MAX_STDERR_BYTES: usize = 2048;
 
 /// A run that has started. Made by [`Lease::record_run`](crate::Lease::record_run). If you drop it, the run has failed.
 #[derive(Debug)]
 #[must_use = "without `finish`, the run counts as failed"]
 pub struct Recording {
     end: oneshot::Sender<End>,
+    /// Closes when the client has tried to save the start.
+    start_saved: oneshot::Receiver<()>,
     /// Closes when the task that writes has ended.
     saved: oneshot::Receiver<()>,
-    reason: Option<String>,
+    notes: Notes,
 }
 
-/// An outcome, an exit code and a reason.
-type End = (Outcome, Option<u8>, Option<String>);
+/// What the end of a run says beside its outcome.
+#[derive(Debug, Default)]
+struct Notes {
+    exit_code: Option<u8>,
+    reason: Option<String>,
+    stderr: Option<String>,
+}
+
+type End = (Outcome, Notes);
 
 /// When a job is meant to run.
 #[derive(Debug)]
 pub(crate) enum Timing {
     Unknown,
     Period(Duration),
-    Tick { schedule: Schedule, tick_unix_ms: u64, attempt: u32 },
+    Tick { schedule: Schedule, allowed_delay: Option<Duration>, tick_unix_ms: u64, attempt: u32 },
 }
 
 impl Timing {
     pub(super) fn apply_to(&self, job: &mut Job) {
-        (job.period_ms, job.schedule, job.time_zone) = match self {
+        let millis = |span: Duration| span.as_millis().try_into().unwrap_or(u64::MAX);
+        (job.period_ms, job.schedule, job.time_zone, job.allowed_delay_ms) = match self {
             Self::Unknown => return,
-            Self::Period(period) => (period.as_millis().try_into().ok(), None, None),
-            Self::Tick { schedule, .. } => {
-                (None, Some(schedule.expression().into()), Some(schedule.time_zone().into()))
+            Self::Period(period) => (Some(millis(*period)), None, None, None),
+            Self::Tick { schedule, allowed_delay, .. } => {
+                (None, Some(schedule.expression().into()), Some(schedule.time_zone().into()), allowed_delay.map(millis))
             }
         };
     }
@@ -66,6 +80,7 @@ impl Run {
             tick_unix_ms,
             attempt,
             reason: None,
+            stderr: None,
             max_hold_ms: lease.hold_left().and_then(|left| left.as_millis().try_into().ok()),
             is_untimed: matches!(timing, Timing::Unknown),
             id: fastrand::u32(..),
@@ -85,20 +100,34 @@ impl Recording {
         let run = Run::start(client, &lease, fence, &timing);
         let jobs = Jobs { client: client.clone() };
         let (end, ended) = oneshot::channel();
+        let (saving_start, start_saved) = oneshot::channel();
         let (saving, saved) = oneshot::channel();
         client.cleaner.run(async move {
-            if let Err(cause) = record(&jobs, &name, &timing, &lease, run, ended).await {
+            if let Err(cause) = record(&jobs, &name, &timing, &lease, run, saving_start, ended).await {
                 tracing::warn!("cannot record this run of {name:?}: {cause}");
             }
             drop(saving);
         });
-        Self { end, saved, reason: None }
+        Self { end, start_saved, saved, notes: Notes::default() }
     }
 
     /// Says why the run was stopped, for [`finish`](Self::finish); the record keeps 1,000 characters. For a lost lease, the
     /// default is the cause of the loss.
-    pub fn because(self, reason: Option<&str>) -> Self {
-        Self { reason: reason.map(str::to_owned), ..self }
+    pub fn because(mut self, reason: Option<&str>) -> Self {
+        self.notes.reason = reason.map(str::to_owned);
+        self
+    }
+
+    /// Keeps the end of the run's stderr, unless it succeeds: 20 lines, of 2 KiB in all. Every client of the store can read
+    /// them. A job keeps them for five runs.
+    pub fn with_stderr(mut self, stderr: &str) -> Self {
+        self.notes.stderr = last_lines(stderr);
+        self
+    }
+
+    /// Waits briefly until the history has the start, so that the run shows even if its end is never saved.
+    pub(crate) async fn await_start(&mut self, clock: &dyn Clock) {
+        clock::within(clock, START_WITHIN, &mut self.start_saved).await;
     }
 
     /// Records the end of the run. Call it before you release the lock. It waits up to 5 s for the store, and logs a
@@ -107,9 +136,19 @@ impl Recording {
     /// # Cancel safety
     /// Safe: after the first poll, the client writes the record in the background.
     pub async fn finish(self, outcome: Outcome, exit_code: Option<u8>) {
-        let _ = self.end.send((outcome, exit_code, self.reason)); // the client may be closed
+        let _ = self.end.send((outcome, Notes { exit_code, ..self.notes })); // the client may be closed
         let _ = self.saved.await;
     }
+}
+
+/// Replaces control characters, which JSON would make six times as long.
+fn last_lines(text: &str) -> Option<String> {
+    let plain = |line: &str| line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}");
+    let lines = text.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
+    let mut lines: Vec<_> = lines.rev().take(MAX_STDERR_LINES).map(plain).collect();
+    lines.reverse();
+    let text = lines.join("\n");
+    (text.len().saturating_sub(MAX_STDERR_BYTES)..text.len()).find_map(|start| text.get(start..)).map(str::to_owned)
 }
 
 async fn record(
@@ -118,6 +157,7 @@ async fn record(
     timing: &Timing,
     lease: &LeaseWatcher,
     run: Run,
+    saving_start: oneshot::Sender<()>,
     ended: oneshot::Receiver<End>,
 ) -> Result<(), String> {
     let clock = &*jobs.client.clock;
@@ -126,19 +166,23 @@ async fn record(
         if let Err(error) = jobs.save(name, timing, &run).await {
             tracing::debug!(%error, "the start of a run is not recorded");
         }
+        drop(saving_start);
         std::future::pending().await
     };
-    let (outcome, exit_code, reason) = tokio::select! {
+    let (outcome, Notes { exit_code, reason, stderr }) = tokio::select! {
         biased;
-        end = ended => end.unwrap_or((Outcome::Failed, None, None)),
-        _ = jobs.client.closed() => (Outcome::LeaseLost, None, Some("the program closed its client".into())),
+        end = ended => end.unwrap_or((Outcome::Failed, Notes::default())),
+        _ = jobs.client.closed() => {
+            (Outcome::LeaseLost, Notes { reason: Some("the program closed its client".into()), ..Notes::default() })
+        }
         never = save_start => never,
     };
     let ended_unix_ms = Some(wall_unix_ms(clock).max(run.started_unix_ms));
     let save_end = async {
         let reason = if reason.is_none() && outcome == Outcome::LeaseLost { lease.why_lost().await } else { reason };
         let reason = reason.map(|reason| reason.chars().take(MAX_REASON_CHARS).collect());
-        jobs.save(name, timing, &Run { outcome, exit_code, ended_unix_ms, reason, ..run }).await
+        let stderr = stderr.filter(|_| outcome != Outcome::Succeeded);
+        jobs.save(name, timing, &Run { outcome, exit_code, ended_unix_ms, reason, stderr, ..run }).await
     };
     match clock::within(clock, SAVE_WITHIN, save_end).await {
         Some(saved) => saved.map_err(|error| error.to_string()),

@@ -180,7 +180,13 @@ impl Ledger {
         self.ticks.iter().find(|entry| entry.tick_unix_ms == tick_unix_ms)
     }
 
-    /// Describes another host's clock or schedule that differs from this one's.
+    /// When the attempt under `grant` ended, if it has succeeded.
+    pub(crate) fn success_of(&self, grant: GrantId) -> Option<u64> {
+        let end = self.ticks.iter().find(|entry| entry.grant == grant)?.end?;
+        end.succeeded.then_some(end.at_unix_ms)
+    }
+
+    /// Describes another host's clock, schedule or zone rules, if they differ from this one's.
     pub(super) fn disagreement(&self, name: &LockName, ours: &Schedule, now_unix_ms: u64) -> Option<String> {
         let highest = self.ticks.first()?;
         if highest.tick_unix_ms > now_unix_ms + USUAL_SKEW_MS {
@@ -192,13 +198,20 @@ impl Ledger {
                 instant(now_unix_ms)
             ));
         }
-        let Entry { by, schedule, time_zone, .. } = highest;
-        (!ours.agrees_with(schedule, time_zone, now_unix_ms)).then(|| {
-            format!(
+        let Entry { by, schedule, time_zone, tick_unix_ms, .. } = highest;
+        if !ours.agrees_with(schedule, time_zone, now_unix_ms) {
+            return Some(format!(
                 "{by} ran {name:?} on the schedule {schedule:?} in {time_zone:?}, but this call has {:?} in {:?}; the \
                  job runs at the ticks of both until all hosts have the same schedule and time zone",
                 ours.expression(),
                 ours.time_zone()
+            ));
+        }
+        (ours.latest_tick(*tick_unix_ms) != Some(*tick_unix_ms)).then(|| {
+            format!(
+                "{by} ran {name:?} for the tick {}, which is no tick here: the hosts have different rules for the time \
+                 zone {time_zone:?}, so the job can run twice; update tzdata and Fencepost on all of them",
+                instant(*tick_unix_ms)
             )
         })
     }

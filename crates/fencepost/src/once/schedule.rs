@@ -1,18 +1,28 @@
 //! The calendar of a job: a cron expression in a time zone.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use croner::{
     Cron, CronError,
     parser::{CronParser, FixedTimeRule},
 };
-use fencepost_core::error::{Error, ErrorKind, Operation};
+use fencepost_core::{
+    clock::instant,
+    error::{Error, ErrorKind, Operation},
+};
 
-use super::zone::Zone;
+use super::{
+    dialect::{self, FIELDS, Field},
+    zone::{Zone, Zoned},
+};
 
 const MAX_EXPRESSION_BYTES: usize = 512;
 /// How early a timer may fire, in milliseconds.
 const MAX_EARLY_MS: u64 = 10_000;
+/// How late the run of a tick may start by default, unless that is more than half the time to the next tick.
+const USUAL_DELAY_MS: u64 = 5 * 60_000;
+/// By default, a shorter delay is not worth a warning, however close the ticks are.
+const MIN_LATENESS_MS: u64 = 30_000;
 /// The start of 2000, in milliseconds since 1970. Each possible day has come since then.
 const LONG_AGO_MS: u64 = 946_684_800_000;
 
@@ -20,6 +30,7 @@ const LONG_AGO_MS: u64 = 946_684_800_000;
 ///
 /// The fields are those of [crontab(5)](https://man7.org/linux/man-pages/man5/crontab.5.html): minute, hour, day of the month,
 /// month and day of the week. With six fields, the first is the second. `@daily` and the like work too.
+/// Several expressions with `;` between them have the ticks of all. `CRON_TZ=ZONE` before the first one overrides the zone.
 ///
 /// When the clocks change, a fixed time of day has one tick: right after a skipped hour, and in the first pass of a repeated
 /// one. If the minute or the hour begins with `*`, the ticks follow the clock as it is.
@@ -36,18 +47,19 @@ const LONG_AGO_MS: u64 = 946_684_800_000;
 #[derive(Clone)]
 pub struct Schedule {
     expression: String,
-    cron: Arc<Cron>,
+    /// One for each of its expressions.
+    crons: Arc<[Cron]>,
     zone: Zone,
 }
 
 impl Schedule {
-    /// A schedule in a zone such as `Europe/Berlin` or `UTC`. The host needs no time zone database.
+    /// A schedule in a zone such as `Europe/Berlin`, `UTC` or `+08:00`. The host needs no time zone database.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] if the zone is unknown, or if the expression is not valid, never matches or has more than
     /// 512 bytes.
     pub fn new(expression: &str, time_zone: &str) -> Result<Self, Error> {
-        Self::in_zone(expression, Zone::named(time_zone))
+        Self::in_zone(expression, || Zone::named(time_zone))
     }
 
     /// A schedule in this host's zone: that of `CRON_TZ`, `TZ` or `/etc/localtime`, and otherwise UTC.
@@ -55,29 +67,29 @@ impl Schedule {
     /// # Errors
     /// As for [`new`](Schedule::new). On Windows, one of the variables must be set.
     pub fn local(expression: &str) -> Result<Self, Error> {
-        Self::in_zone(expression, Zone::local())
+        Self::in_zone(expression, Zone::local)
     }
 
-    fn in_zone(expression: &str, zone: Result<Zone, String>) -> Result<Self, Error> {
-        if expression.len() > MAX_EXPRESSION_BYTES {
-            return Err(invalid(format!(
-                "the schedule has {} bytes; the limit is {MAX_EXPRESSION_BYTES}",
-                expression.len()
-            )));
+    pub(super) fn in_zone(text: &str, default_zone: impl FnOnce() -> Result<Zone, String>) -> Result<Self, Error> {
+        if text.len() > MAX_EXPRESSION_BYTES {
+            return Err(invalid(format!("the schedule has {} bytes; the limit is {MAX_EXPRESSION_BYTES}", text.len())));
         }
-        let fields: Vec<_> = expression.split_whitespace().collect();
-        let expression = fields.join(" ");
-        let cron = parse(&fields).map_err(|why| {
-            invalid(format!("the schedule {expression:?} is not valid: {why}"))
-                .advise("write minute, hour, day of the month, month and day of the week, such as '0 3 * * *'")
-        })?;
+        let (zone, text) = dialect::split_zone(text);
+        let (expressions, crons): (Vec<_>, Vec<_>) = text.split(';').map(read).collect::<Result<_, _>>()?;
+        let zone = zone.map_or_else(default_zone, Zone::named);
         let zone = zone.map_err(|why| invalid(why).advise("name a time zone such as Europe/Berlin or UTC"))?;
-        let schedule = Self { expression, cron: Arc::new(cron), zone };
-        if schedule.next_tick(LONG_AGO_MS).is_none() {
-            let message = format!("the schedule {:?} never matches", schedule.expression);
+        if let Some(place) = crons.iter().position(|cron| next_of(cron, &zone, LONG_AGO_MS).is_none()) {
+            let message = format!("the schedule {:?} never matches", expressions[place]);
             return Err(invalid(message).advise("name a day that its months have"));
         }
-        Ok(schedule)
+        let expression = expressions.join("; ");
+        // Other clients must be able to read what this one stores.
+        if expression.len() > MAX_EXPRESSION_BYTES {
+            return Err(invalid(format!(
+                "in its standard form, the schedule passes the limit of {MAX_EXPRESSION_BYTES} bytes"
+            )));
+        }
+        Ok(Self { expression, crons: crons.into(), zone })
     }
 
     /// The cron expression.
@@ -92,14 +104,51 @@ impl Schedule {
 
     /// The last tick at or before an instant. Both are milliseconds since 1970. `None` outside the years 1970 to 4999.
     pub fn latest_tick(&self, unix_ms: u64) -> Option<u64> {
-        let tick = self.cron.find_previous_occurrence(&self.zone.at(seconds(unix_ms))?, true).ok()?;
-        u64::try_from(tick.unix_seconds()).ok()?.checked_mul(1000)
+        let now = self.zone.at(seconds(unix_ms))?;
+        self.crons.iter().filter_map(|cron| millis(&cron.find_previous_occurrence(&now, true).ok()?)).max()
     }
 
     /// The first tick after an instant. Both are milliseconds since 1970. `None` outside the years 1970 to 4999.
     pub fn next_tick(&self, unix_ms: u64) -> Option<u64> {
-        let tick = self.cron.find_next_occurrence(&self.zone.at(seconds(unix_ms))?, false).ok()?;
-        u64::try_from(tick.unix_seconds()).ok()?.checked_mul(1000)
+        self.crons.iter().filter_map(|cron| next_of(cron, &self.zone, unix_ms)).min()
+    }
+
+    /// What its author may not expect around this instant, for people: Spring or Quartz would read it differently, or this
+    /// host and this program have different rules for its time zone.
+    pub fn warnings(&self, unix_ms: u64) -> Vec<String> {
+        let by_dialect = self.expression.split("; ").filter_map(|expression| {
+            Some(format!("check the schedule {expression:?}: {}", dialect::difference(expression)?))
+        });
+        let ticks = |schedule: &Self| (schedule.latest_tick(unix_ms), schedule.next_tick(unix_ms));
+        let other = self.zone.with_other_rules().map(|zone| Self { zone, ..self.clone() });
+        let by_rules = other.filter(|other| ticks(other) != ticks(self)).map(|_| {
+            format!(
+                "this host's time zone database and that of Fencepost give the schedule {self} different ticks, so a run \
+                 can be skipped or doubled; update tzdata and Fencepost on all hosts"
+            )
+        });
+        by_dialect.chain(by_rules).collect()
+    }
+
+    /// Describes a call at this instant if it is far from its tick. The timer then has another schedule or zone, or
+    /// somebody calls by hand. `allowed_delay` is [the job's](super::Scheduled::allowed_delay).
+    pub fn lateness(&self, unix_ms: u64, allowed_delay: Option<Duration>) -> Option<String> {
+        let tick = self.tick_of_call(unix_ms)?;
+        let usual = || Duration::from_millis(self.usual_delay_ms(tick).max(MIN_LATENESS_MS));
+        (Duration::from_millis(unix_ms.saturating_sub(tick)) > allowed_delay.unwrap_or_else(usual)).then(|| {
+            format!(
+                "this call at {} is far from its tick {} of the schedule {self}; if a timer has made it, give both the \
+                 same schedule and time zone, or set an allowed delay",
+                instant(unix_ms),
+                instant(tick)
+            )
+        })
+    }
+
+    /// How late the run of a tick may start, unless the job has its own limit.
+    pub(crate) fn usual_delay_ms(&self, tick_unix_ms: u64) -> u64 {
+        self.next_tick(tick_unix_ms)
+            .map_or(USUAL_DELAY_MS, |next| USUAL_DELAY_MS.min(next.saturating_sub(tick_unix_ms) / 2))
     }
 
     /// The tick that a call belongs to: the latest one, or the next if the timer is only slightly early.
@@ -113,11 +162,26 @@ impl Schedule {
     /// Whether a schedule in the store has the same meaning at this time, however it is spelled.
     pub(super) fn agrees_with(&self, expression: &str, time_zone: &str, unix_ms: u64) -> bool {
         let has_the_same_ticks = |other: Self| {
-            self.cron.pattern == other.cron.pattern && self.zone.agrees_with(&other.zone, seconds(unix_ms))
+            let is_within =
+                |some: &[Cron], all: &[Cron]| some.iter().all(|one| all.iter().any(|any| any.pattern == one.pattern));
+            is_within(&self.crons, &other.crons)
+                && is_within(&other.crons, &self.crons)
+                && self.zone.agrees_with(&other.zone, seconds(unix_ms))
         };
         (expression, time_zone) == (self.expression(), self.time_zone())
             || Self::new(expression, time_zone).is_ok_and(has_the_same_ticks)
     }
+}
+
+/// Reads one expression, and returns it in a form that all releases read.
+fn read(expression: &str) -> Result<(String, Cron), Error> {
+    let fields: Vec<_> = expression.split_whitespace().collect();
+    let standard = |fields: &[&str]| Ok((fields.join(" "), parse(fields)?));
+    let translated = |_: String| standard(&Vec::from_iter(dialect::translate(&fields)?.iter().map(String::as_str)));
+    standard(&fields).or_else(translated).map_err(|why: String| {
+        invalid(format!("the schedule {:?} is not valid: {why}", fields.join(" ")))
+            .advise("write minute, hour, day of the month, month and day of the week, such as '0 3 * * *'")
+    })
 }
 
 /// Vixie cron takes each field that begins with `*` for a wildcard, also `*/2`: see `DOM_STAR` in its `entry.c`.
@@ -145,22 +209,24 @@ fn parse(fields: &[&str]) -> Result<Cron, String> {
 
 /// Names the first field that is wrong by itself. The parser's own messages do not.
 fn blame(fields: &[&str]) -> Option<String> {
-    const FIELDS: [(&str, &str); 6] = [
-        ("second", "0 to 59"),
-        ("minute", "0 to 59"),
-        ("hour", "0 to 23"),
-        ("day of the month", "1 to 31"),
-        ("month", "1 to 12, or JAN to DEC"),
-        ("day of the week", "0 to 7, or SUN to SAT"),
-    ];
     let parser = CronParser::builder().sloppy_ranges(true).build();
     fields.iter().zip(FIELDS.len() - fields.len()..).find_map(|(field, place)| {
         let mut alone = ["*"; 6];
         alone[place] = field;
-        let (name, values) = FIELDS[place];
+        let Field { name, values, .. } = FIELDS[place];
         let is_wrong = parser.parse(&alone.join(" ")).is_err();
-        is_wrong.then(|| format!("the {name} is {field:?}, but takes {values}, with lists, rising ranges and steps"))
+        is_wrong.then(|| {
+            format!("the {name} is {field:?}, but takes {values}, with lists, ranges, and steps in rising ranges")
+        })
     })
+}
+
+fn next_of(cron: &Cron, zone: &Zone, unix_ms: u64) -> Option<u64> {
+    millis(&cron.find_next_occurrence(&zone.at(seconds(unix_ms))?, false).ok()?)
+}
+
+fn millis(tick: &Zoned<'_>) -> Option<u64> {
+    u64::try_from(tick.unix_seconds()).ok()?.checked_mul(1000)
 }
 
 fn seconds(unix_ms: u64) -> i64 {

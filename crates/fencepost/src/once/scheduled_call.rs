@@ -39,6 +39,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ScheduledCall {
     terms: Terms,
     tick_unix_ms: u64,
+    called_unix_ms: u64,
     warning: OnceLock<String>,
     /// Measures [`CLAIM_TIMEOUT`].
     claim_clock: Arc<dyn Clock>,
@@ -76,7 +77,8 @@ struct Pause {
 
 impl ScheduledCall {
     pub(super) fn new(terms: Terms, tick_unix_ms: u64) -> Self {
-        Self { claim_clock: terms.client.clock.clone(), terms, tick_unix_ms, warning: OnceLock::new() }
+        let called_unix_ms = wall_unix_ms(&*terms.client.clock);
+        Self { claim_clock: terms.client.clock.clone(), terms, tick_unix_ms, called_unix_ms, warning: OnceLock::new() }
     }
 
     /// The tick that this call belongs to, in milliseconds since 1970.
@@ -89,6 +91,25 @@ impl ScheduledCall {
         self.warning.get().map(String::as_str)
     }
 
+    /// Logs a warning if the call does no work for a reason that its caller may not expect: it is far from its tick, or its
+    /// wait timeout keeps it from taking over.
+    #[doc(hidden)] // for the Python package
+    pub fn warn_if_unexpected<P, H>(&self, begun: &TickBegun<P, H>) {
+        let Terms { name, schedule, allowed_delay, attempts, wait, .. } = &self.terms;
+        match begun {
+            TickBegun::Skipped(_) => {
+                if let Some(lateness) = schedule.lateness(self.called_unix_ms, *allowed_delay) {
+                    tracing::warn!("{name:?} is skipped: {lateness}");
+                }
+            }
+            TickBegun::Busy { tick_has_begun: true, .. } if *attempts > 1 && wait.is_some() => tracing::warn!(
+                "the wait timeout is over while another host runs {name:?}, so this call cannot take over if that run \
+                 fails; remove the timeout, or make it longer than a run"
+            ),
+            _ => {}
+        }
+    }
+
     /// Measures the short wait after a busy lock in real time. The Python package needs that, since the clock of its
     /// users' tests stands still.
     #[doc(hidden)]
@@ -97,7 +118,7 @@ impl ScheduledCall {
     }
 
     /// Waits for the job's lock while the tick may need a run, and claims the next attempt. After a failed or vanished
-    /// attempt, it first holds the lock for the retry pause. If it loses the lease before it returns, it queues again.
+    /// attempt, it first holds the lock for the retry pause. If it loses the lease or the store before it returns, it queues again.
     ///
     /// `acquire` takes the lock with the job's name, within the wait timeout that it gets. If the lock stays busy, the call
     /// waits up to 3 s more to see whether the holder begins the tick.
@@ -138,7 +159,7 @@ impl ScheduledCall {
                     let _ = pending.abandon().await; // the tick needs no run, so its attempts do not matter
                     return Ok(TickBegun::Skipped(skipped));
                 }
-                Err(error) if is_accidental_loss(&error) && !is_last_try => pending.abandon().await?,
+                Err(error) if is_worth_another_try(&error) && !is_last_try => pending.abandon().await?,
                 Err(error) => return Err(error),
             }
             is_last_try = limit.left_after(clock.now().since(began)) == Wait::Once;
@@ -283,7 +304,11 @@ impl ScheduledCall {
     }
 }
 
+fn is_worth_another_try(error: &Error) -> bool {
+    is_accidental_loss(error) || error.kind() == ErrorKind::Unavailable && error.retry() == Retry::Later
+}
+
 /// Whether a lease was lost for another reason than the caller's own limit or end.
-fn is_accidental_loss(error: &Error) -> bool {
+pub(super) fn is_accidental_loss(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Lost(reason) if !matches!(reason, LossReason::HeldTooLong | LossReason::Closed))
 }

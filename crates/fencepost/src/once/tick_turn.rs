@@ -63,7 +63,8 @@ impl TickTurn {
         client.cleaner.before_release(name, finish).await
     }
 
-    /// Like [`finish`](Self::finish), and ends the run's record too. If it cannot store a success, it logs a warning.
+    /// Like [`finish`](Self::finish), and ends the run's record too. If the store does not confirm a success, it logs a
+    /// warning, and the run counts as vanished: another attempt may succeed.
     ///
     /// # Errors
     /// [`ErrorKind::Lost`] if the run has succeeded after another one has taken over.
@@ -74,15 +75,23 @@ impl TickTurn {
         self,
         outcome: Outcome,
         exit_code: Option<u8>,
-        recording: Recording,
+        mut recording: Recording,
     ) -> Result<(), Error> {
+        if outcome == Outcome::Succeeded {
+            recording.await_start(&*self.terms.client.clock).await;
+        }
         match self.finish(outcome).await {
             Err(error) if outcome != Outcome::Succeeded => tracing::debug!(%error, "the failed run counts as vanished"),
             Err(error) if matches!(error.kind(), ErrorKind::Lost(_)) => {
                 recording.finish(Outcome::LeaseLost, exit_code).await;
                 return Err(error);
             }
-            Err(error) => tracing::warn!("{error}; the work is done, but another attempt may repeat it"),
+            Err(error) => {
+                tracing::warn!("{error}; the work is done, but another attempt may repeat it");
+                let reason = "the work was done, but the store did not confirm the success";
+                recording.because(Some(reason)).finish(Outcome::Vanished, exit_code).await;
+                return Ok(());
+            }
             Ok(()) => {}
         }
         recording.finish(outcome, exit_code).await;
@@ -118,7 +127,13 @@ impl TickTurn {
     }
 
     fn timing(&self) -> Timing {
-        Timing::Tick { schedule: self.terms.schedule.clone(), tick_unix_ms: self.tick_unix_ms, attempt: self.attempt }
+        let Self { terms, tick_unix_ms, attempt, .. } = self;
+        Timing::Tick {
+            schedule: terms.schedule.clone(),
+            allowed_delay: terms.allowed_delay,
+            tick_unix_ms: *tick_unix_ms,
+            attempt: *attempt,
+        }
     }
 }
 

@@ -77,6 +77,45 @@ fn each_minute_around_a_change_of_the_clocks_lies_between_two_successive_ticks()
 }
 
 #[test]
+fn several_expressions_have_the_ticks_of_all() {
+    assert_eq!(ticks("0 12 * * *;30 17 * * *; 0 12 1 * *", "UTC", 1), ["01-01T12:00", "01-01T17:30", "01-02T12:00"]);
+}
+
+#[test]
+fn forms_of_other_timers_with_one_meaning_are_accepted() {
+    assert_eq!(
+        ticks("0 0 * * fri-mon", "UTC", 1),
+        ["01-02T00:00", "01-03T00:00", "01-04T00:00", "01-05T00:00", "01-09T00:00"]
+    );
+    assert_eq!(ticks("0 23-1 * * *", "UTC", 1), ["01-01T00:00", "01-01T01:00", "01-01T23:00"]);
+    assert_eq!(ticks("CRON_TZ=Asia/Tokyo 0 3 * * *", "UTC", 1), ["01-01T18:00"]);
+    assert_eq!([ticks("0 3 * * *", "+08:00", 1), ticks("0 3 * * *", "-03:30", 1)], [["01-01T19:00"], ["01-01T06:30"]]);
+    for (foreign, standard) in [
+        ("0 3 * January,sept monday-Thurs", "0 3 * Jan,sep mon-Thu"),
+        ("0 3 28-3 nov-feb 6-0", "0 3 28-31,1-3 nov-DEC,JAN-feb 6-SAT,SUN-0"),
+        ("0 3 1-7 * +monday", "0 3 1-7 * +mon"),
+        ("0 3 * * 7-2", "0 3 * * SUN-2"),
+        ("0 0 12 ? * MON#1 *", "0 0 12 ? * MON#1"),
+    ] {
+        assert_eq!(Schedule::new(foreign, "UTC").unwrap().expression(), standard);
+    }
+}
+
+#[test]
+fn an_expression_that_spring_or_quartz_reads_differently_keeps_its_meaning_and_warns() {
+    let warnings = |expression| Schedule::new(expression, "UTC").unwrap().warnings(NEW_YEAR_2026_MS).concat();
+    assert_eq!(ticks("0 0 9 1-7 * MON", "UTC", 1), ["01-01T09:00", "01-02T09:00"]);
+    assert!(warnings("0 0 9 1-7 * MON").contains("in Spring both must; for both, write +MON"));
+    assert_eq!(ticks("0 0 9 1-7 * +MON", "UTC", 1), ["01-05T09:00", "02-02T09:00"]);
+    assert!(warnings("@daily; 0 0 9 ? * 2-6").contains("Quartz counts Sunday as 1"));
+    for plain in
+        ["0 9 1-7 * MON", "0 0 9 1-7 * +MON", "0 0 9 ? * MON#1", "0 0 9 * * 1-5", "0 0 9 ? * 0-4", "0 0 9 1 * ?"]
+    {
+        assert_eq!(warnings(plain), "", "{plain}");
+    }
+}
+
+#[test]
 fn a_bad_schedule_says_what_is_wrong() {
     for (expression, zone, message) in [
         ("", "UTC", "it needs 5 fields, and has 0"),
@@ -87,6 +126,18 @@ fn a_bad_schedule_says_what_is_wrong() {
         ("0 3 * * é\u{1b}", "UTC", "the day of the week is \"é\\u{1b}\""),
         ("@reboot", "UTC", "the names are @hourly"),
         ("0 0 30 2 *", "UTC", "never matches"),
+        ("@daily; 0 0 30 2 *", "UTC", "\"0 0 30 2 *\" never matches"),
+        ("@daily;", "UTC", "it needs 5 fields, and has 0"),
+        ("0 22-2/2 * * *", "UTC", "steps in rising ranges"),
+        ("0 25-2 * * *", "UTC", "the hour is \"25-2\""),
+        ("0 3 * * mondays", "UTC", "the day of the week is \"mondays\""),
+        ("@every 5m", "UTC", "such as '*/5 * * * *'"),
+        ("*-*-* 03:00", "UTC", "systemd's OnCalendar"),
+        ("0 12 * * ? *", "UTC", "AWS puts the year last"),
+        ("0 0 12 ? * 2-6 *", "UTC", "Quartz counts Sunday as 1"),
+        ("0 0 12 * * ? 2030", "UTC", "Quartz's year; remove it"),
+        ("@daily", "GMT+08:00", "write +02:00"),
+        ("@daily", "/usr/share/zoneinfo/UTC", "is unknown"),
         (&"1,".repeat(300), "UTC", "the limit is 512"),
         ("@daily", "Europe/Berln", "the time zone \"Europe/Berln\" is unknown"),
         ("@daily", "UTC+2", "is unknown"),

@@ -1,5 +1,8 @@
 //! Work that is done once for each tick of a schedule. The clock starts at 01:00 on a day in 1970.
 
+mod records;
+mod timer;
+
 use std::{
     future::{pending, ready},
     sync::{
@@ -300,6 +303,16 @@ async fn store_successes(locks: &Locks<Correctness>, hours: impl Iterator<Item =
     let json = format!(r#"{{"ticks":[{}]}}"#, Vec::from_iter(hours.map(entry)).join(","));
     let change = Change::write(LockName::new("ticks/report").unwrap(), Expected::Absent, json.as_bytes()).unwrap();
     locks.store().cells().unwrap().change(&change).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_stored_tick_that_is_no_tick_here_shows_other_zone_rules() {
+    let (locks, _clock) = open("rules").await;
+    let entry = r#"{"tick_unix_ms":1800000,"attempt":1,"schedule":"0 * * * *","time_zone":"UTC","by":{"host":"h","pid":7,"user":"u"},"grant":5}"#;
+    let json = format!(r#"{{"ticks":[{entry}]}}"#);
+    let change = Change::write(LockName::new("ticks/report").unwrap(), Expected::Absent, json.as_bytes()).unwrap();
+    locks.store().cells().unwrap().change(&change).await.unwrap();
+    assert!(warning(&locks, hourly(&locks)).await.unwrap().contains("different rules for the time zone"));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use fencepost::{
     clock::wall_unix_ms,
     jobs::Outcome,
     lock::{AnyMode, Owner},
-    once::{DEFAULT_RETRY_PAUSE, MAX_ATTEMPTS, Schedule, Scheduled, TickBegun, TickTurn},
+    once::{DEFAULT_RETRY_PAUSE, LatestTick, MAX_ATTEMPTS, Schedule, Scheduled, TickBegun, TickTurn},
 };
 use fencepost_core::presence::Presence;
 use http::StatusCode;
@@ -31,7 +31,7 @@ use crate::{
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BeginTick {
-    /// The timer's cron expression.
+    /// The timer's cron expression, or several with `;` between them.
     #[schema(example = "0 3 * * *", max_length = 512)]
     schedule: String,
     /// The time zone of the schedule. The default is UTC.
@@ -42,6 +42,8 @@ pub(crate) struct BeginTick {
     attempts: Option<u32>,
     /// The time between two runs of a tick. It counts for `max_hold`. The default is 10s.
     retry_pause: Option<Span>,
+    /// How late a run may start before the job counts as overdue. The default is 5m, or half the time between two ticks.
+    allowed_delay: Option<Span>,
     /// How long the lease lasts without a renewal: 10 ms to 365 days. The default is 30s.
     ttl: Option<Span>,
     /// How long to wait for the lock while the tick may need a run. The default is until the next tick.
@@ -70,7 +72,7 @@ struct Verdict {
     /// The reason, for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,
-    /// A warning that another host's schedule, time zone or clock differs. Log it.
+    /// A warning about the schedule, or that another host's schedule, time zone or clock differs. Log it.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
 }
@@ -127,11 +129,26 @@ pub(crate) struct NextTick {
     tick_unix_ms: u64,
     /// The time until then, by the service's clock.
     remaining_ms: u64,
+    /// Whether the latest tick has begun, has no success and has attempts left. If so, call `begin` now.
+    joinable: bool,
+    /// If the latest tick may still become joinable: ask again after this time, which is below `remaining_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recheck_ms: Option<u64>,
+    /// The latest tick, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    latest_tick_unix_ms: Option<u64>,
+    /// The time since then, by the service's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elapsed_ms: Option<u64>,
+    /// A warning about the schedule. Log it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 /// Ask when to call `begin`
 ///
-/// For clients without a timer that reads schedules. It checks the fields as `begin` does, and changes nothing.
+/// For clients without a timer that reads schedules. It checks the fields as `begin` does, and changes nothing. It also
+/// answers while the store is unreachable.
 #[utoipa::path(post, path = "/v1/jobs/{name}/next", tag = "once", request_body = BeginTick,
     params(Named),
     responses(
@@ -144,11 +161,27 @@ pub(crate) async fn next_tick(
     Body(begin): Body<BeginTick>,
 ) -> Result<Json<NextTick>, Problem> {
     let schedule = begin.schedule()?;
-    begin.job(&app, &name, schedule.clone())?;
+    let job = begin.job(&app, &name, schedule.clone())?;
     input::ttl(begin.ttl)?;
+    let state = job.latest_tick().await;
     let now = wall_unix_ms(&**app.locks.clock());
     let tick = schedule.next_tick(now).ok_or_else(|| Problem::field("schedule", "it has no further tick"))?;
-    Ok(Json(NextTick { tick_unix_ms: tick, remaining_ms: tick.saturating_sub(now) }))
+    let remaining_ms = tick.saturating_sub(now);
+    let recheck_ms = if let LatestTick::Undecided(pause) = state { Some(pause.as_millis() as u64) } else { None };
+    let latest = schedule.latest_tick(now);
+    Ok(Json(NextTick {
+        tick_unix_ms: tick,
+        remaining_ms,
+        joinable: state == LatestTick::Joinable,
+        recheck_ms: recheck_ms.filter(|recheck_ms| *recheck_ms < remaining_ms),
+        latest_tick_unix_ms: latest,
+        elapsed_ms: latest.map(|latest| now.saturating_sub(latest)),
+        warning: in_one_text(schedule.warnings(now)),
+    }))
+}
+
+fn in_one_text(warnings: impl IntoIterator<Item = String>) -> Option<String> {
+    warnings.into_iter().reduce(|all, next| format!("{all}. {next}"))
 }
 
 /// Begin the run of a schedule's latest tick
@@ -177,7 +210,9 @@ pub(crate) async fn begin_tick(
     let verdict = Verdict {
         tick_unix_ms: call.tick_unix_ms(),
         next_tick_unix_ms: schedule.next_tick(call.tick_unix_ms()),
-        warning: call.warning().map(str::to_owned),
+        warning: in_one_text(
+            call.warning().map(str::to_owned).into_iter().chain(schedule.warnings(call.tick_unix_ms())),
+        ),
         ..Verdict::default()
     };
     match begun {
@@ -270,6 +305,7 @@ impl BeginTick {
         }
         let pause = self.retry_pause.map_or(DEFAULT_RETRY_PAUSE, Duration::from);
         let job = app.locks.on_schedule(name.as_str(), schedule)?.attempts(attempts).retry_pause(pause);
+        let job = self.allowed_delay.map(Duration::from).into_iter().fold(job, Scheduled::allowed_delay);
         let job = self.wait.into_iter().fold(job, |job, wait| job.wait(Duration::from(wait)));
         Ok(input::max_hold(self.max_hold)?.into_iter().fold(job, Scheduled::max_hold))
     }

@@ -25,6 +25,7 @@ function factsOf(run) {
 function drawRun(run) {
   const facts = make("span", "", written(factsOf(run)));
   if (run.reason) facts.append(make("small", "", written(run.reason)));
+  if (run.stderr) facts.append(make("pre", "stderr", ...run.stderr.split("\n").flatMap((line) => [written(line.replaceAll("\t", "    ")), "\n"])));
   return make("li", "", make("time", "", moment(run.started_unix_ms)), " ", make("b", run.outcome, outcomeOf(run)), " ", facts);
 }
 
@@ -53,7 +54,8 @@ function drawLastRun({ runs, last_success }) {
   const age = span(since(run.started_unix_ms));
   const when = run.outcome === "running" ? ` for ${age}` : ` ${span(since(run.ended_unix_ms ?? run.started_unix_ms))} ago`;
   const success = last_success ? `last success ${span(since(last_success.ended_unix_ms))} ago` : "no success yet";
-  const more = run.outcome === "succeeded" ? [`took ${span(durationOf(run))} on ${run.host}`] : [run.reason, success];
+  const cause = run.reason ?? run.stderr?.split("\n").at(-1).trim().slice(0, 200);
+  const more = run.outcome === "succeeded" ? [`took ${span(durationOf(run))} on ${run.host}`] : [`on ${run.host}`, cause, success];
   const lines = more.filter(Boolean).map((line) => make("small", "", written(line)));
   return make("span", "last", make("b", run.outcome, outcomeOf(run)), when, ...lines);
 }

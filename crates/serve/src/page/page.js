@@ -61,7 +61,8 @@ async function listen(path, onEvent) {
       const events = (text + value).split("\n\n");
       text = events.pop();
       for (const event of events) {
-        const field = (name) => event.match(new RegExp(`^${name}: ?(.*)$`, "m"))?.[1];
+        // A regular expression would also end a line at U+2028, which JSON leaves as it is.
+        const field = (name) => event.split("\n").find((line) => line.startsWith(`${name}:`))?.slice(name.length + 1).trim();
         if (field("event")) onEvent(field("event"), JSON.parse(field("data")));
       }
     }

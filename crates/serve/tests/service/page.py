@@ -100,6 +100,9 @@ def live(page):
     waiting[0].close()
     yield from page.shows("ci-2 no longer holds backup", "#changes")
     yield from fits(page, "locks")
+    pasted = hold("pasted", "one\u2028two", "held")
+    yield from page.shows("one\ufffdtwo got pasted", "#changes")
+    pasted.close()
     waiting[1].close()
     evil.close()
 
@@ -131,6 +134,7 @@ def jobs(page):
     page.for_the_manual("jobs.png", 460)
     page.value("document.querySelector('[data-name=nightly-report] summary').click()")
     yield from page.shows("exit code 3 · cron@<b>db</b>", "#jobs")
+    yield from page.shows("<i>no paper</i>", "[data-name=nightly-report] .stderr")
     yield from fits(page, "jobs")
     page.press("/", 191, "/")
     page.type("sync")

@@ -86,6 +86,7 @@ fn record_jobs(world: &World) -> Lease<Efficiency> {
             json!({"by": {"host": host, "pid": 7, "user": "cron"}, "id": day, "outcome": outcome, "exit_code": exit_code,
                 "grant": if letter == 'r' { grant } else { 0 },
                 "reason": (letter == 'l').then_some("the time limit --max-hold is over"),
+                "stderr": (letter == 'f').then_some("printing\n<i>no paper</i>"),
                 "started_unix_ms": started, "ended_unix_ms": exit_code.map(|_| started + minutes * 60_000)})
         };
         let runs: Vec<_> = (0..).zip(outcomes.chars()).map(run).collect();

@@ -32,6 +32,26 @@ fn a_client_without_a_timer_learns_the_next_tick_and_takes_nothing() {
 }
 
 #[test]
+fn a_starting_client_learns_whether_to_join_the_latest_tick() {
+    let world = World::new();
+    let body = daily(json!({ "attempts": 3, "retry_pause": "0s", "allowed_delay": "1h" }));
+    let ask = |operation| world.post(&format!("/v1/jobs/ci/report/{operation}"), &body);
+    let missed = ask("next").json();
+    assert_eq!((&missed["joinable"], &missed["recheck_ms"]), (&json!(false), &Value::Null));
+    assert!((12 * 3_600_000..=14 * 3_600_000).contains(&missed["elapsed_ms"].as_u64().unwrap()), "{missed}");
+    for (outcome, is_joinable) in [("failed", true), ("succeeded", false)] {
+        let begun = ask("begin");
+        assert_eq!(begun.json()["tick_unix_ms"], missed["latest_tick_unix_ms"]);
+        assert_eq!(ask("next").json()["joinable"], true);
+        finish(&world, &begun, outcome);
+        assert_eq!(ask("next").json()["joinable"], is_joinable);
+    }
+    assert_eq!(world.get("/v1/jobs/ci/report").json()["allowed_delay_ms"], 3_600_000);
+    let spring = world.post("/v1/jobs/a/next", &json!({ "schedule": "@daily; 0 0 9 1-7 * MON" }).to_string()).json();
+    assert!(spring["warning"].as_str().unwrap().contains("in Spring"), "{spring}");
+}
+
+#[test]
 fn one_client_runs_the_tick_and_the_others_learn_why_they_do_not() {
     let world = World::new();
     let body = daily(json!({ "client": "web-1" }));

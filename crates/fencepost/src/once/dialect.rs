@@ -1,0 +1,136 @@
+//! Schedules as other timers write them: what has one meaning, what needs a cure, and what they read differently.
+
+/// A field of an expression.
+pub(super) struct Field {
+    pub(super) name: &'static str,
+    /// The values that it takes, for people.
+    pub(super) values: &'static str,
+    first: u8,
+    last: u8,
+    /// The names of its values, from the first one on.
+    names: &'static [&'static str],
+}
+
+const MONTHS: &[&str] = &[
+    "JANUARY",
+    "FEBRUARY",
+    "MARCH",
+    "APRIL",
+    "MAY",
+    "JUNE",
+    "JULY",
+    "AUGUST",
+    "SEPTEMBER",
+    "OCTOBER",
+    "NOVEMBER",
+    "DECEMBER",
+];
+const WEEKDAYS: &[&str] = &["SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY"];
+
+pub(super) const FIELDS: [Field; 6] = [
+    Field { name: "second", values: "0 to 59", first: 0, last: 59, names: &[] },
+    Field { name: "minute", values: "0 to 59", first: 0, last: 59, names: &[] },
+    Field { name: "hour", values: "0 to 23", first: 0, last: 23, names: &[] },
+    Field { name: "day of the month", values: "1 to 31", first: 1, last: 31, names: &[] },
+    Field { name: "month", values: "1 to 12, or JAN to DEC", first: 1, last: 12, names: MONTHS },
+    Field { name: "day of the week", values: "0 to 7, or SUN to SAT", first: 0, last: 6, names: WEEKDAYS },
+];
+
+const QUARTZ_WEEKDAYS: &str =
+    "Quartz counts Sunday as 1, and Fencepost as 0; write the days of the week as names, such as MON-FRI";
+
+/// Takes `CRON_TZ=ZONE` or `TZ=ZONE` off the front, where Go's cron library has it.
+pub(super) fn split_zone(expression: &str) -> (Option<&str>, &str) {
+    let rest = ["CRON_TZ=", "TZ="].iter().find_map(|prefix| expression.trim_start().strip_prefix(prefix));
+    match rest.and_then(|rest| rest.split_once(char::is_whitespace)) {
+        Some((zone, rest)) => (Some(zone), rest),
+        None => (None, expression),
+    }
+}
+
+/// Rewrites an expression that the parser has refused into one that every release reads. The error names the dialect and
+/// the cure.
+pub(super) fn translate(fields: &[&str]) -> Result<Vec<String>, String> {
+    let is_systemd = |field: &&str| field.contains(':') || ["hourly", "daily", "weekly", "monthly"].contains(field);
+    let fields = match fields {
+        ["@every", ..] => {
+            Err("`@every` counts from each host's own start; write ticks that all hosts share, such as '*/5 * * * *'")
+        }
+        [_] | [_, _] | [_, _, _] | [_, _, _, _] if fields.iter().any(is_systemd) => {
+            Err("that is the form of systemd's OnCalendar; docs/schedules.md translates it")
+        }
+        [_, _, "?", _, _, _] | [_, _, _, _, "?", _] => {
+            Err("AWS puts the year last; remove that field, and write the days of the week as names")
+        }
+        [_, _, _, _, _, weekday, "*"] if has_numbers(weekday) => Err(QUARTZ_WEEKDAYS),
+        [six @ .., "*"] if six.len() == 6 => Ok(six),
+        [_, _, _, _, _, _, year] if year.starts_with("20") => Err("the seventh field is Quartz's year; remove it"),
+        _ => Ok(fields),
+    }?;
+    Ok(match fields.len() {
+        count @ (5 | 6) => fields.iter().zip(&FIELDS[6 - count..]).map(|(text, field)| field.translate(text)).collect(),
+        _ => fields.iter().map(ToString::to_string).collect(),
+    })
+}
+
+/// Says how Spring or Quartz would read a valid expression differently. Their expressions have six fields.
+pub(super) fn difference(expression: &str) -> Option<String> {
+    let [_, _, _, day, _, weekday] = expression.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let has_zero = weekday.split([',', '-']).any(|number| number == "0");
+    if day == "?" && has_numbers(weekday) && !has_zero {
+        return Some(QUARTZ_WEEKDAYS.to_owned());
+    }
+    (!day.starts_with(['*', '?']) && !weekday.starts_with(['*', '?', '+'])).then(|| {
+        format!(
+            "it has a tick if either day field matches, but in Spring both must; for both, write +{weekday}, and for \
+             either, write two expressions with `;` between them"
+        )
+    })
+}
+
+/// Whether the field names a day of the week by its number. The number of a step, or after `#`, is none.
+fn has_numbers(weekday: &str) -> bool {
+    weekday
+        .split(',')
+        .filter_map(|item| item.split(['/', '#']).next())
+        .any(|days| days.contains(|c: char| c.is_ascii_digit()))
+}
+
+impl Field {
+    /// Shortens names, and splits ranges that wrap around. Timers disagree on the steps of such a range, so those stay wrong.
+    fn translate(&self, text: &str) -> String {
+        let (plus, text) = text.strip_prefix('+').map_or(("", text), |rest| ("+", rest));
+        let items = text.split(',').map(|item| {
+            let item: String = item.split_inclusive(['-', '/', '#']).map(|part| self.shorten(part)).collect();
+            let Some((from, to)) = item.split_once('-') else { return item };
+            match (self.value(from), self.value(to)) {
+                // Only Sunday has a second number.
+                (Some(7), Some(..7)) if self.names == WEEKDAYS => format!("SUN-{to}"),
+                (Some(start), Some(end)) if end < start && (self.first..=self.last).contains(&start) => {
+                    format!("{from}-{},{}-{to}", self.spell(self.last), self.spell(self.first))
+                }
+                _ => item,
+            }
+        });
+        plus.to_owned() + &items.collect::<Vec<_>>().join(",")
+    }
+
+    /// `part` can end with a separator.
+    fn shorten(&self, part: &str) -> String {
+        let word = part.trim_end_matches(['-', '/', '#']);
+        if self.place_of(word).is_some() { [&word[..3], &part[word.len()..]].concat() } else { part.to_owned() }
+    }
+
+    fn value(&self, word: &str) -> Option<u8> {
+        word.parse().ok().or_else(|| Some(self.first + self.place_of(word)?))
+    }
+
+    fn place_of(&self, word: &str) -> Option<u8> {
+        let word = word.to_ascii_uppercase();
+        (0..).zip(self.names).find(|(_, name)| word.len() >= 3 && name.starts_with(&word)).map(|(place, _)| place)
+    }
+
+    fn spell(&self, value: u8) -> String {
+        self.names.get(usize::from(value - self.first)).map_or_else(|| value.to_string(), |name| name[..3].to_owned())
+    }
+}

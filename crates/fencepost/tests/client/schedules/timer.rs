@@ -1,0 +1,130 @@
+//! Jobs that time themselves. The clock starts at 01:00 on a day in 1970.
+
+use std::{
+    future::pending,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use fencepost::{Correctness, Error, ErrorKind, clock::ManualClock, once::Scheduled};
+use tokio::task::JoinHandle;
+
+use super::{HOUR, SECOND, begin, hourly, job, open};
+use crate::faults::{Call, Fate, Faulty, pass, settle};
+
+/// A process that runs the job. Dropping it is a deployment.
+struct Host {
+    /// The minute of each tick since 01:00, and the attempt.
+    runs: Arc<Mutex<Vec<(u64, u32)>>>,
+    task: JoinHandle<Error>,
+}
+
+#[derive(Clone, Copy)]
+enum Work {
+    Succeeds,
+    Fails,
+    Hangs,
+}
+
+impl Host {
+    async fn start(job: &Scheduled<Correctness>, work: Work) -> Self {
+        let runs = Arc::<Mutex<Vec<_>>>::default();
+        let (job, noted) = (job.clone(), runs.clone());
+        let task = tokio::spawn(async move {
+            let run = job.run_forever(async move |_, turn| {
+                noted.lock().unwrap().push((turn.tick_unix_ms() / 60_000 - 60, turn.attempt()));
+                match work {
+                    Work::Succeeds => Ok(()),
+                    Work::Fails => Err("no paper"),
+                    Work::Hangs => pending().await,
+                }
+            });
+            run.await.unwrap_err()
+        });
+        settle().await;
+        Self { runs, task }
+    }
+
+    async fn runs(&self) -> Vec<(u64, u32)> {
+        settle().await;
+        self.runs.lock().unwrap().clone()
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+#[tokio::test]
+async fn hosts_run_each_tick_after_their_start_once_and_no_earlier_one() {
+    let (locks, clock) = open("timer-once").await;
+    clock.advance(SECOND);
+    let hosts =
+        [Host::start(&hourly(&locks), Work::Succeeds).await, Host::start(&hourly(&locks), Work::Succeeds).await];
+    for _ in 0..3 {
+        clock.advance(HOUR);
+        settle().await;
+    }
+    let mut runs = [hosts[0].runs().await, hosts[1].runs().await].concat();
+    runs.sort_unstable();
+    assert_eq!(runs, [(60, 1), (120, 1), (180, 1)]);
+}
+
+#[tokio::test]
+async fn a_starting_host_joins_a_tick_that_has_begun_and_has_attempts_left() {
+    let (locks, clock) = open("timer-joins").await;
+    let job = hourly(&locks).attempts(3).retry_pause(Duration::ZERO);
+    let mut host = Host::start(&job, Work::Hangs).await;
+    clock.advance(HOUR);
+    for attempt in 1..=3 {
+        assert_eq!(host.runs().await, [(60, attempt)]);
+        host = Host::start(&job, Work::Hangs).await;
+    }
+    pass(&clock, 5 * SECOND).await;
+    assert_eq!(host.runs().await, []);
+}
+
+#[tokio::test]
+async fn a_starting_host_joins_a_tick_that_an_older_host_begins_a_moment_later() {
+    let (locks, clock) = open("timer-later").await;
+    let job = hourly(&locks).attempts(2).retry_pause(Duration::ZERO);
+    let host = Host::start(&job, Work::Succeeds).await;
+    pass(&clock, 3 * SECOND).await;
+    drop(begin(&locks, &job).await);
+    pass(&clock, 3 * SECOND).await;
+    assert_eq!(host.runs().await, [(0, 2)]);
+}
+
+#[tokio::test]
+async fn a_single_host_makes_all_attempts_and_goes_on_until_its_client_closes() {
+    let (locks, clock) = open("timer-alone").await;
+    let mut host = Host::start(&hourly(&locks).attempts(2).retry_pause(SECOND).wait(Duration::ZERO), Work::Fails).await;
+    for _ in 0..2 {
+        clock.advance(HOUR);
+        pass(&clock, 3 * SECOND).await;
+    }
+    assert_eq!(host.runs().await, [(60, 1), (60, 2), (120, 1), (120, 2)]);
+    locks.close().await;
+    assert_eq!((&mut host.task).await.unwrap().kind(), ErrorKind::Closed);
+}
+
+#[tokio::test]
+async fn after_an_outage_a_host_runs_the_latest_tick() {
+    static IS_DOWN: AtomicBool = AtomicBool::new(true);
+    let clock = ManualClock::new();
+    let store = Faulty::new("timer-outage", Arc::new(clock.clone()), |call| match call {
+        Call::Read | Call::Change(_) | Call::Changed if IS_DOWN.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let host = Host::start(&job(&locks, "* * * * *", "UTC"), Work::Succeeds).await;
+    pass(&clock, 145 * SECOND).await;
+    IS_DOWN.store(false, Relaxed);
+    pass(&clock, 15 * SECOND).await;
+    assert_eq!(host.runs().await, [(2, 1)]);
+}

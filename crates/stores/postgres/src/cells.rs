@@ -69,6 +69,7 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
 }
 
 pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<Version>) -> Result<(), Error> {
+    let _messages = waiting::keep_listening(client);
     let listening = client.cells.listen(mark(client, key));
     loop {
         let notified = listening.rung(); // before the read, so that no change is missed (W1)
@@ -87,7 +88,7 @@ pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<V
 
 /// Subscribes to messages about cells, and returns whether they come.
 async fn receives_messages(client: &Arc<Client>) -> Result<bool, Failure> {
-    // Otherwise each read of the cell would first wait for a connection that the server refuses.
+    // Otherwise each read of the cell would first wait for a subscription that fails.
     if matches!(*client.messages.borrow(), Messages::Disconnected(Some(_))) {
         return Ok(false);
     }

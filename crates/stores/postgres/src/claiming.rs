@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fencepost_core::{
     batcher::Batched,
     claim::{Claim, Claimed, Contention, Grant, Mode, Patience, Want},
-    clock::{self, Sent},
+    clock::Sent,
     error::{Applied, Error, ErrorKind, Operation},
     future::boxed,
     name::LockName,
@@ -29,8 +29,8 @@ use crate::{
 /// removes the waiter again unless the server queues it. If that reply was lost, the release that follows removes the
 /// place (C1).
 ///
-/// A free lock needs no connection for messages, and a waiter joins the queue before that connection exists. The server
-/// counts the waiter as alive meanwhile, and the listener announces it as soon as it has connected.
+/// A free lock needs no messages, and a waiter joins the queue before the client listens. The server counts the waiter
+/// as alive meanwhile, and the listener announces it as soon as it has subscribed.
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     if patience == Patience::Once {
         return request(client, claim, patience, false).await;
@@ -56,9 +56,10 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
     let wake = client.claims.add_waiter(*queued.owner(), queued.name());
     loop {
         let awaited = client.claims.awaited_by(queued.owner());
-        match awaited.as_ref().and_then(|awaited| several::repeat_every(client, queued, awaited)) {
-            None => wake.notified().await,
-            Some(span) => _ = clock::within(&*client.clock, span, wake.notified()).await,
+        tokio::select! {
+            biased;
+            () = wake.notified() => {}
+            never = several::keep_earlier_locks(client, queued, awaited.as_ref()) => never,
         }
         // The waiter was handed the lock, or its place is in doubt. A claim confirms the lock (T1), or finds or takes a
         // place.
@@ -76,6 +77,7 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
 }
 
 async fn request(client: &Arc<Client>, claim: &Claim, patience: Patience, announced: bool) -> Result<Claimed, Error> {
+    let _listening = client.in_session.then(|| waiting::keep_listening(client));
     let session = if client.in_session { Some(session(client).await.map_err(of(claim))?) } else { None };
     let counted_from = Sent::now(&*client.clock);
     // The repeated claim of a holder must not cost its grant.
@@ -186,8 +188,8 @@ fn hold(client: &Arc<Client>, session: Option<&Arc<Session>>, claim: &Claim, gra
     if grant.fence.is_none() && claim.holding.wants()[0].mode != Mode::Shared {
         return Err(failure::unexpected_answer()); // only a reader has none, if nobody has written under the lock yet
     }
-    client.claims.remove_waiter(claim.owner());
     client.claims.add_grant(&claim.holding);
+    client.claims.remove_waiter(claim.owner());
     waiting::listen_if_it_lasts(client);
     let is_current = |session| client.session().is_some_and(|current| Arc::ptr_eq(&current, session));
     if session.is_some_and(|session| !is_current(session)) {

@@ -41,8 +41,7 @@ struct State {
     /// The grants. After a gap in the messages, the listener checks each of them for a loss (L4).
     held: BTreeMap<Owner, Holding>,
     waiters: BTreeMap<Owner, Waiter>,
-    /// Queued waiters whose channel the store does not know, because the connection for messages came after their
-    /// claim.
+    /// Queued waiters whose channel the store does not know, because the client began to listen after their claim.
     unannounced: BTreeSet<Owner>,
     /// How many places this client has in the queue of each lock.
     awaited: HashMap<LockName, usize>,
@@ -157,6 +156,12 @@ impl Claims {
 
     pub(crate) fn holds(&self, owner: &Owner) -> bool {
         self.state.lock().held.contains_key(owner)
+    }
+
+    /// Whether the client has neither a grant nor a waiter.
+    pub(crate) fn is_empty(&self) -> bool {
+        let state = self.state.lock();
+        state.held.is_empty() && state.waiters.is_empty()
     }
 
     pub(crate) fn holds_anything(&self) -> bool {

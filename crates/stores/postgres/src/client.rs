@@ -33,8 +33,10 @@ use crate::{
     connection::Connection,
     failure::{self, Failure},
     session::{Parameter, Session},
+    several::Extensions,
     statements::Statement,
     uncollected::Uncollected,
+    waiting::Demand,
 };
 
 /// With `mode=session`, a holder trusts its grant for this long after the last reply on the session. With the timeouts
@@ -54,26 +56,26 @@ const RENEWING: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
-    /// Carries the renewals if other statements can delay them on `connection`.
-    pub(crate) second_connection: Connection,
+    /// Carries the renewals while a locked row delays them on `connection`.
+    pub(crate) second_connection: Arc<Connection>,
     pub(crate) batcher: Batcher<BatchSender>,
     choice: PathChoice,
     pub(crate) renewing: RenewalLimit,
     pub(crate) namespace: Namespace,
-    /// Grants last as long as the connection for messages.
+    /// Grants last as long as the connection.
     pub(crate) in_session: bool,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) claims: Claims,
     pub(crate) uncollected: Uncollected,
+    pub(crate) extensions: Extensions,
     /// The tasks that wait for a change of a cell.
     pub(crate) cells: Bells,
     pub(crate) details: Particulars,
     pub(crate) messages: watch::Sender<Messages>,
-    pub(crate) home: Home,
-    /// The task that listens for messages was started.
-    pub(crate) listens: AtomicBool,
-    /// The listener was started, or a timer will start it if the client still holds a lock then.
-    pub(crate) listens_soon: AtomicBool,
+    pub(crate) home: Arc<Home>,
+    pub(crate) demand: Demand,
+    /// The listener has found a pooler.
+    pub(crate) polls: AtomicBool,
     /// Names this client's channel.
     number: AtomicI32,
     pub(crate) losses: Losses,
@@ -83,7 +85,7 @@ pub(crate) struct Client {
 /// Whether this client gets messages.
 #[derive(Clone, Debug)]
 pub(crate) enum Messages {
-    /// The session for messages is not open. The failure is the reason, if the client knows one.
+    /// The client does not listen. The failure is the reason, if the client knows one.
     Disconnected(Option<Failure>),
     /// Messages arrive on this session.
     Received(Arc<Session>),
@@ -104,13 +106,15 @@ impl Messages {
 impl Client {
     pub(crate) fn new(
         config: &SecuredConfig,
+        idle_timeout: Option<Duration>,
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        let connection = Arc::new(Connection::new(config, clock.clone())?);
+        let connection = Connection::closing_after(config, idle_timeout, clock.clone())?;
         let sender = BatchSender { connection: connection.clone(), namespace: namespace.clone() };
         Ok(Arc::new(Self {
-            second_connection: connection.another(),
+            second_connection: connection.spare(),
+            home: connection.home.clone(),
             connection,
             choice: PathChoice::of_new_client(),
             batcher: Batcher::start((config.mode != Mode::Session).then(|| Arc::new(sender))),
@@ -118,14 +122,14 @@ impl Client {
             namespace: namespace.clone(),
             in_session: config.mode == Mode::Session,
             uncollected: Uncollected::default(),
+            extensions: Extensions::default(),
             claims: Claims::new(clock.clone()),
             clock,
             cells: Bells::default(),
             details: Particulars::default(),
             messages: watch::Sender::new(Messages::Disconnected(None)),
-            home: Home::here(),
-            listens: AtomicBool::new(false),
-            listens_soon: AtomicBool::new(false),
+            demand: Demand::default(),
+            polls: AtomicBool::new(false),
             number: AtomicI32::new(random_number()),
             losses: Losses::default(),
             wake_ups: WakeUps::default(),
@@ -134,7 +138,7 @@ impl Client {
 
     /// The channel for messages to this client; `None` while it polls instead.
     pub(crate) fn number(&self) -> Option<i32> {
-        (!matches!(*self.messages.borrow(), Messages::Dropped)).then(|| self.number.load(Relaxed))
+        (!self.polls.load(Relaxed)).then(|| self.number.load(Relaxed))
     }
 
     pub(crate) fn set_number(&self, number: i32) {

@@ -27,8 +27,11 @@ use self::{
 };
 use crate::tls::Tls;
 
-const KNOWN: &str = "mode, cleanup, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, timeout, \
-    connect_timeout, sslmode, ca, cert, key, crl, tls_verify, and what libpq calls them";
+const KNOWN: &str = "mode, cleanup, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, \
+    timeout, connect_timeout, idle_timeout, sslmode, ca, cert, key, crl, tls_verify, and what libpq calls them";
+
+/// After so long without a statement, a client closes its connection.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// For how long a grant lasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,7 +89,8 @@ impl PostgresConfig {
     /// options. Like libpq, it takes missing settings from a service file, the environment and a password file.
     ///
     /// A config has no place for `fence=clock`: call
-    /// [`make_fences_follow_clock`](crate::PostgresStore::make_fences_follow_clock) on the store.
+    /// [`make_fences_follow_clock`](crate::PostgresStore::make_fences_follow_clock) on the store. It has none for
+    /// `idle_timeout` either: open the store by its URL to change that.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
@@ -181,6 +185,17 @@ fn connect_timeout(text: &str) -> Result<Option<Duration>, Error> {
         invalid("the URL option `connect_timeout` must be a number of seconds, or a time span such as 2s or 150ms")
     })?;
     Ok(Some(span.min(MAX_TIMEOUT)).filter(|span| !span.is_zero()))
+}
+
+/// Removes the option `idle_timeout`; `None` keeps the connection. Rails and postgres.js have the same option, where a
+/// bare number is in seconds and zero means never. No value of another client may keep a URL from opening.
+pub(crate) fn idle_timeout(url: &mut StoreUrl) -> Option<Duration> {
+    let Some(text) = url.take("idle_timeout") else { return Some(IDLE_TIMEOUT) };
+    let span = text.parse().ok().map(Duration::from_secs).or_else(|| parse_span(&text)).unwrap_or_else(|| {
+        tracing::warn!("the URL option `idle_timeout` is no time span such as 90s, so the client uses the default");
+        IDLE_TIMEOUT
+    });
+    Some(span.min(MAX_TIMEOUT)).filter(|span| !span.is_zero())
 }
 
 fn checked_schema(schema: String) -> Result<String, Error> {
@@ -345,6 +360,14 @@ mod tests {
         }
         let undecided = read_with("postgres://bob@h/db?sslmode=prefer", &[("PGSSLMODE", "verify-full")]).unwrap();
         assert_eq!(undecided.tls, Some(Tls::default()));
+    }
+
+    #[test]
+    fn every_idle_timeout_of_other_clients_is_taken() {
+        for (value, seconds) in [("90s", Some(90)), ("20", Some(20)), ("0", None), ("nil", Some(300))] {
+            let mut url = StoreUrl::parse(&format!("postgres://h?idle_timeout={value}")).unwrap();
+            assert_eq!(idle_timeout(&mut url), seconds.map(Duration::from_secs), "{value}");
+        }
     }
 
     #[test]

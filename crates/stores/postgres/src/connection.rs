@@ -1,45 +1,56 @@
 //! The connection to the server that takes writes: finds the server, and connects again after a failure.
 
+mod idle;
+
 use std::{
     pin::pin,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use fencepost_core::{
-    clock::Clock,
+    clock::{Clock, Moment},
     error::{Applied, Error, ErrorKind},
     files::Files,
     future::{boxed, erased},
+    mutex::Mutex,
     primary::{Primary, Session as _},
     secret,
+    task::Home,
     tls::Policy,
     unanswered::OpenRequest,
 };
 use rustls::ClientConfig;
-use tokio::{sync::mpsc, time::timeout};
+use tokio::time::timeout;
 use tokio_postgres::Row;
 
+use self::idle::Idle;
 use crate::{
     abandoned::AbandonedSessions,
     config::{Host, SecuredConfig},
     failure::{self, Cause, Failure},
     primaries::{Primaries, Probe},
     record::one_value,
+    room::Room,
     schemas::Schemas,
-    session::{Message, PATH, Parameter, Session},
+    session::{PATH, Parameter, Session},
     statements::{Statement, VERSION},
 };
 
 /// After so many timeouts in a row, the client gives the connection up: a firewall that forgot it drops packets
 /// silently.
 const TIMEOUTS_IN_A_ROW: u32 = 2;
+/// For how long renewals avoid a connection after a locked row, and a spare connection stays open without work.
+const SPARE_LASTS: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Connection {
+    me: Weak<Self>,
+    /// Runs the sessions, since a caller's runtime can end or stand still.
+    pub(crate) home: Arc<Home>,
     config: SecuredConfig,
     tls: Option<Arc<Files<ClientConfig>>>,
     primary: Primary<Session>,
@@ -50,27 +61,51 @@ pub(crate) struct Connection {
     pub(crate) abandoned: AbandonedSessions,
     /// Fences follow the server's clock.
     by_clock: AtomicBool,
-    met_a_locked_row: AtomicBool,
+    met_a_locked_row: Mutex<Option<Moment>>,
+    /// The client can do without this connection, and must keep nobody else out with it.
+    is_spare: bool,
+    idle: Idle,
 }
 
 impl Connection {
-    pub(crate) fn new(config: &SecuredConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
-        config.check()?;
-        let tls = config.policy.as_ref().map(Policy::follow).transpose()?;
-        Ok(Self::with(config, tls.map(Arc::new), clock))
+    /// The connection opens at its first use.
+    pub(crate) fn new(config: &SecuredConfig, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
+        Self::closing_after(config, None, clock)
     }
 
-    /// Another connection to the same servers. It opens at its first use.
-    pub(crate) fn another(&self) -> Self {
-        Self {
+    /// Like [`new`](Self::new), but it closes after `idle_timeout` without a use, until the next one.
+    pub(crate) fn closing_after(
+        config: &SecuredConfig,
+        idle_timeout: Option<Duration>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>, Error> {
+        config.check()?;
+        let tls = config.policy.as_ref().map(Policy::follow).transpose()?.map(Arc::new);
+        let home = Arc::new(Home::here());
+        Ok(Arc::new_cyclic(|me| Self::with(me, home, config, tls, idle_timeout, clock)))
+    }
+
+    /// Another connection to the same servers. It opens only if the server has room, and closes soon after its last use.
+    pub(crate) fn spare(&self) -> Arc<Self> {
+        Arc::new_cyclic(|me| Self {
             primaries: self.primaries.clone(),
             compared_schemas: true.into(),
-            ..Self::with(&self.config, self.tls.clone(), self.clock.clone())
-        }
+            is_spare: true,
+            ..Self::with(me, self.home.clone(), &self.config, self.tls.clone(), Some(SPARE_LASTS), self.clock.clone())
+        })
     }
 
-    fn with(config: &SecuredConfig, tls: Option<Arc<Files<ClientConfig>>>, clock: Arc<dyn Clock>) -> Self {
+    fn with(
+        me: &Weak<Self>,
+        home: Arc<Home>,
+        config: &SecuredConfig,
+        tls: Option<Arc<Files<ClientConfig>>>,
+        idle_timeout: Option<Duration>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         Self {
+            me: me.clone(),
+            home,
             config: config.clone(),
             tls,
             primary: Primary::new(clock.clone()),
@@ -79,15 +114,15 @@ impl Connection {
             compared_schemas: AtomicBool::new(false),
             abandoned: AbandonedSessions::default(),
             by_clock: AtomicBool::new(false),
-            met_a_locked_row: AtomicBool::new(false),
+            met_a_locked_row: Mutex::default(),
+            is_spare: false,
+            idle: Idle::new(idle_timeout),
         }
     }
 
-    /// Whether other statements can delay a renewal: behind a pooler, or once a statement has timed out on a locked
-    /// row.
+    /// Whether a statement has lately timed out on a locked row. The next one may do so too, and delay a renewal.
     pub(crate) fn can_delay_renewals(&self) -> bool {
-        self.met_a_locked_row.load(Relaxed)
-            || matches!(self.primary.current(), Ok(Some(session)) if session.is_pooled())
+        self.met_a_locked_row.lock().is_some_and(|at| self.clock.now().since(at) < self.config.timeout + SPARE_LASTS)
     }
 
     /// Sends a statement. If the connection breaks, it sends the statement once more on a new one, so that the restart
@@ -144,15 +179,15 @@ impl Connection {
         }
     }
 
-    /// Whether other clients consider a session for messages dead, although it still works. That has two causes. A
+    /// Whether other clients consider a listening session dead, although it still works. That has two causes. A
     /// restore has replaced the tables, so the session's advisory lock has the old table's number. Or its server is
     /// read-only, and another one takes writes.
-    pub(crate) async fn is_left_behind(&self, session: &Session) -> bool {
-        let Ok(rows) = self.in_time(session.query(Statement::SessionStatus, &[])).await else { return false };
+    pub(crate) async fn is_left_behind(&self, session: &Arc<Session>) -> Result<bool, Failure> {
+        let rows = self.send(session, Statement::SessionStatus, &[]).await?;
         let is_true = |column| rows.first().is_some_and(|row| matches!(row.try_get(column), Ok(true)));
         let read_only = is_true(0);
         let restored = is_true(1);
-        restored || read_only && self.primary.took_writes() && self.another_takes_writes().await
+        Ok(restored || read_only && self.primary.took_writes() && self.another_takes_writes().await)
     }
 
     /// Fails if the server has become read-only and another one takes writes. The next call goes there.
@@ -192,7 +227,21 @@ impl Connection {
     }
 
     fn forget(&self, session: &Arc<Session>) {
-        self.primary.forget(session, |session| self.abandoned.add(session));
+        if !session.carries_grants.load(Relaxed) {
+            self.primary.forget(session, |session| {
+                session.give_up();
+                self.abandoned.add(session);
+            });
+        }
+    }
+
+    /// Gives a session up, also if grants depend on it. They end with it, so it needs no copies of releases.
+    pub(crate) fn give_up(&self, session: &Arc<Session>) {
+        if session.carries_grants.load(Relaxed) {
+            self.primary.forget(session, |session| session.give_up());
+        } else {
+            self.forget(session);
+        }
     }
 
     /// Sends a statement on this session, with the time limit for an answer.
@@ -214,7 +263,7 @@ impl Connection {
                 false
             }
             Ok(Err(failure)) if failure.cause == Cause::Locked => {
-                self.met_a_locked_row.store(true, Relaxed);
+                *self.met_a_locked_row.lock() = Some(self.clock.now());
                 false
             }
             // The primary may be a standby now, or somebody replaced the functions. The next connection checks both.
@@ -244,16 +293,10 @@ impl Connection {
         answer.unwrap_or_else(|_| Err(failure::no_answer("PostgreSQL")))
     }
 
-    /// Opens another session, which receives messages.
-    pub(crate) async fn messages(&self, to: mpsc::UnboundedSender<Message>) -> Result<Session, Failure> {
-        self.primary.current()?; // fails if the store is closed
-        self.connect(Some(to)).await.map_err(|failure| self.primary.in_context(failure))
-    }
-
     /// Opens another session, to a database that may have no tables of ours yet. Names are looked up in the role's own
     /// `search_path`, for the user's own tables.
     pub(crate) async fn unversioned(&self) -> Result<Session, Failure> {
-        self.dial(None, None).await
+        self.dial(None).await
     }
 
     /// The limit for the answer to one statement.
@@ -271,11 +314,36 @@ impl Connection {
 
     /// The current session, or a new one.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
-        self.primary.session(|| boxed(self.connect(None))).await
+        let now = self.clock.now();
+        match self.primary.current()? {
+            Some(session) if !self.is_in_doubt(&session, now) => {
+                self.idle.note_use(now);
+                Ok(session)
+            }
+            _ => boxed(self.tested_or_new_session()).await,
+        }
     }
 
-    async fn connect(&self, messages: Option<mpsc::UnboundedSender<Message>>) -> Result<Session, Failure> {
-        let mut session = self.dial(Some(PATH), messages).await?;
+    /// The current session, if there is one.
+    pub(crate) fn current(&self) -> Option<Arc<Session>> {
+        self.primary.current().ok().flatten()
+    }
+
+    async fn tested_or_new_session(&self) -> Result<Arc<Session>, Failure> {
+        let me = self.me.upgrade().ok_or_else(Failure::closed)?;
+        let work = async move {
+            me.test_if_in_doubt().await;
+            me.primary.session(|| boxed(me.connect())).await
+        };
+        self.home.apart(work).await.unwrap_or_else(|| Err(failure::broken().not_applied()))
+    }
+
+    async fn connect(&self) -> Result<Session, Failure> {
+        let mut session = self.dial(Some(PATH)).await?;
+        // Behind a pooler, the connection costs the server nothing.
+        if self.is_spare && !session.is_pooled() && self.in_time(Room::read(&session)).await?.is_scarce() {
+            return Err(Failure::unavailable("PostgreSQL has no room for a second connection"));
+        }
         let rows = self.in_time(self.version(&session)).await.map_err(Failure::not_applied)?;
         let row = rows.first().ok_or_else(failure::without_state)?;
         let versions = row.try_get(0).ok().zip(row.try_get(1).ok());
@@ -286,6 +354,7 @@ impl Connection {
         if self.by_clock.load(Relaxed) {
             self.follow_clock(&session).await?;
         }
+        self.close_when_idle();
         Ok(session)
     }
 
@@ -301,17 +370,12 @@ impl Connection {
         }
     }
 
-    async fn dial(
-        &self,
-        path: Option<&str>,
-        messages: Option<mpsc::UnboundedSender<Message>>,
-    ) -> Result<Session, Failure> {
+    async fn dial(&self, path: Option<&str>) -> Result<Session, Failure> {
         let probes = &OnceLock::new();
-        let messages = &messages;
         let connect = |place: usize, limit| async move {
             let probes = probes.get_or_init(|| self.probe_all_but(place));
             let host = &self.config.hosts[place];
-            let session = self.dial_host(host, path, messages.clone(), limit).await?;
+            let session = self.dial_host(host, path, limit).await?;
             self.primaries.admit(&host.to_string(), &session, probes, &*self.clock).await?;
             Ok(session)
         };
@@ -321,23 +385,17 @@ impl Connection {
     fn probe_all_but(&self, first: usize) -> Vec<Arc<Probe>> {
         let until = self.clock.now().after(self.config.connect_timeout / 10);
         let probe = |place: usize| {
-            let other = self.another();
+            let other = self.spare();
             let connect = async move { other.visit(&other.hosts()[place]).await };
             self.primaries.probe(self.hosts()[place].to_string(), until, connect)
         };
         (0..self.hosts().len()).filter(|place| *place != first).map(probe).collect()
     }
 
-    async fn dial_host(
-        &self,
-        host: &Host,
-        path: Option<&str>,
-        messages: Option<mpsc::UnboundedSender<Message>>,
-        limit: Duration,
-    ) -> Result<Session, Failure> {
+    async fn dial_host(&self, host: &Host, path: Option<&str>, limit: Duration) -> Result<Session, Failure> {
         let tls = self.tls.as_deref().map(Files::newest);
         let attempt = |password| {
-            let dialled = Session::connect(&self.config, host, password, tls.as_deref(), path, messages.clone(), limit);
+            let dialled = Session::connect(&self.config, host, password, tls.as_deref(), path, limit);
             async move { timeout(limit, dialled).await.unwrap_or_else(|_| Err(failure::no_answer(&host.to_string()))) }
         };
         secret::log_in(self.config.secret.as_ref(), attempt).await
@@ -349,7 +407,7 @@ impl Connection {
 
     /// Opens another session to this host, even if it is a former primary.
     pub(crate) async fn visit(&self, host: &Host) -> Result<Session, Failure> {
-        self.dial_host(host, None, None, self.config.connect_timeout).await
+        self.dial_host(host, None, self.config.connect_timeout).await
     }
 }
 

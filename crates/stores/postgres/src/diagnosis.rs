@@ -17,6 +17,7 @@ use crate::{
     failure::{self, Cause, Failure},
     migrate::has_current_functions,
     record::one_value,
+    room::Room,
     schemas::Schemas,
     stamp::older_functions,
     statements::{self, VERSION},
@@ -57,6 +58,7 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     let mut findings = vec![server.disk(), server.standbys()];
     findings.push(diagnosis::clocks(server.now_ms, before..=after).shown_by("server-clock-jumps"));
     findings.push(if session.is_pooled() { pooler() } else { Finding::ok("pooler", "none") });
+    findings.push(connection.in_time(Room::read(&session)).await.map_err(failed)?.finding());
     findings.push(server.time_limits(session.is_pooled(), connection.timeout()));
     findings.push(server.isolation(session.is_pooled()));
     let is_current = connection.in_time(has_current_functions(&session)).await.map_err(failed)?;

@@ -9,7 +9,7 @@
 //!   a lock that is busy or has waiters, a statement of its own follows.
 //! - *Busy lock*: one statement that writes nothing.
 //! - *Several locks*: one statement if all are free, and one more for each wait. They have one fence and one release.
-//! - *Order*: first come, first served, across processes. A waiter whose connection for messages is down at the release
+//! - *Order*: first come, first served, across processes. A waiter whose connection is down at the release
 //!   is passed over, and keeps its place for ten seconds. The new holder confirms a hand-over within a second, and
 //!   25 ms for each waiter that is served with it, or the lock passes on. A paused waiter at the head costs that time,
 //!   and up to two seconds until the others notice.
@@ -22,7 +22,8 @@
 //!   jumps back, a lease lasts for at most one TTL from the next check of it; that of a reader or a permit for two.
 //! - *Fences* are counted from an epoch, which rises with each promotion of a standby and each restore of a dump. So
 //!   they go on rising even if the new server lacks the last grants.
-//! - *Connections*: one for statements; one for messages, made for the first waiter or a lock held for 300 ms.
+//! - *Connections*: one, for statements and messages. A client that holds, awaits and watches nothing sends nothing, and
+//!   closes it after five minutes.
 //!
 //! Locks inside your own transaction are in [`transaction`]; tables of your own that check fences in [`fenced`].
 //!
@@ -51,6 +52,7 @@ mod pruning;
 mod record;
 mod release;
 mod renewal;
+mod room;
 mod schemas;
 mod session;
 mod several;
@@ -98,9 +100,10 @@ fn open(opening: Opening, mode: Option<Mode>) -> BoxFuture<'static, Result<Arc<d
         let mut url = opening.url;
         let by_clock = fences_follow_clock(&mut url)?;
         let cleans_up = take_option(&mut url)?;
+        let idle_timeout = config::idle_timeout(&mut url);
         let mut config = PostgresConfig::read(url)?;
         config.config.mode = mode.unwrap_or(config.mode);
-        let store = PostgresStore::open_secured(&config, &opening.namespace, opening.clock).await?;
+        let store = PostgresStore::open_secured(&config, idle_timeout, &opening.namespace, opening.clock).await?;
         if !cleans_up {
             store.disable_cleanup();
         }

@@ -22,24 +22,45 @@ use tokio_postgres::{
 
 use crate::{
     failure::{self, Failure},
+    statements::Statement,
     wire::{Parameter, QueryError, Reply, Wire, has_tag},
 };
 
-/// Turns `synchronous_commit = off` into `on`, and lets the warning of an unconfirmed commit through. As a subquery it
-/// runs before the function, which turns the wait off again for a waiter.
-const DURABLE: &str = "(SELECT pg_catalog.concat(pg_catalog.set_config('client_min_messages', 'warning', true), \
+/// Turns `synchronous_commit = off` into `on`, and lets the warning of an unconfirmed commit through. These run in a
+/// subquery, and so before the function, which turns the wait off again for a waiter.
+const DURABLE: &str = "pg_catalog.set_config('client_min_messages', 'warning', true), \
     pg_catalog.set_config('synchronous_commit', \
-    pg_catalog.replace(pg_catalog.current_setting('synchronous_commit'), 'off', 'on'), true))) IS NOT NULL";
+    pg_catalog.replace(pg_catalog.current_setting('synchronous_commit'), 'off', 'on'), true)";
 
-/// The queue of one connection. Its task ends after this is dropped.
+/// The queues of one connection. Its task ends after this is dropped.
 #[derive(Debug)]
-pub(crate) struct Pooled(mpsc::UnboundedSender<(Request, IfCancelled, oneshot::Sender<Reply>)>);
+pub(crate) struct Pooled {
+    renewals: Queue,
+    others: Queue,
+    row_wait_ms: u128,
+}
 
-/// Whether to send a statement whose caller was cancelled while it was still queued.
+type Queue = mpsc::UnboundedSender<(Request, Handling, oneshot::Sender<Reply>)>;
+
+/// How the queue treats a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IfCancelled {
-    Skip,
-    Send,
+pub(crate) enum Handling {
+    /// It is skipped if its caller was cancelled while it was still queued.
+    Usual,
+    /// It is sent in any case. Nobody waits for the copy of a release on an abandoned session.
+    Release,
+    /// It passes the other statements (R1).
+    Renewal,
+}
+
+impl Handling {
+    pub(crate) fn of(statement: Statement) -> Self {
+        match statement {
+            Statement::Release | Statement::ReleaseAny | Statement::ReleaseSeveral => Self::Release,
+            Statement::Renew => Self::Renewal,
+            _ => Self::Usual,
+        }
+    }
 }
 
 enum Request {
@@ -48,13 +69,20 @@ enum Request {
 }
 
 impl Pooled {
-    pub(crate) fn start(wire: Arc<Wire>) -> Self {
-        let (queue, mut requests) = mpsc::unbounded_channel();
-        let pooled = Self(queue);
+    pub(crate) fn start(wire: Arc<Wire>, row_wait_ms: u128) -> Self {
+        let (renewals, mut first) = mpsc::unbounded_channel();
+        let (others, mut later) = mpsc::unbounded_channel();
+        let pooled = Self { renewals, others, row_wait_ms };
         task::spawn(async move {
             let mut sender = Sender { wire, server_started: None };
-            while let Some((request, if_cancelled, caller)) = requests.recv().await {
-                if !caller.is_closed() || if_cancelled == IfCancelled::Send {
+            loop {
+                let (request, handling, caller) = tokio::select! {
+                    biased;
+                    Some(next) = first.recv() => next,
+                    Some(next) = later.recv() => next,
+                    else => return,
+                };
+                if !caller.is_closed() || handling == Handling::Release {
                     // The caller may have left meanwhile.
                     let _ = caller.send(sender.send(request).await);
                 }
@@ -64,32 +92,36 @@ impl Pooled {
     }
 
     /// Never prepares the statement, since the pooler could send the parts to different servers.
-    pub(crate) async fn query(&self, text: &str, with: &[(Parameter<'_>, Type)], if_cancelled: IfCancelled) -> Reply {
+    pub(crate) async fn query(&self, text: &str, with: &[(Parameter<'_>, Type)], handling: Handling) -> Reply {
         let encoded = with.iter().map(|(value, of)| (Encoded::new(*value, of), of.clone())).collect();
-        self.enqueue(Request::Query(with_header(text, with.len()), encoded), if_cancelled).await
+        self.enqueue(Request::Query(with_header(text, with.len(), self.row_wait_ms), encoded), handling).await
     }
 
     pub(crate) async fn script(&self, text: &str) -> Result<(), QueryError> {
-        self.enqueue(Request::Script(text.to_owned()), IfCancelled::Skip).await.map(drop)
+        self.enqueue(Request::Script(text.to_owned()), Handling::Usual).await.map(drop)
     }
 
-    async fn enqueue(&self, request: Request, if_cancelled: IfCancelled) -> Reply {
+    async fn enqueue(&self, request: Request, handling: Handling) -> Reply {
         let (caller, reply) = oneshot::channel();
+        let queue = if handling == Handling::Renewal { &self.renewals } else { &self.others };
         // Both channels fail only if the task's runtime ends.
-        let _ = self.0.send((request, if_cancelled, caller));
+        let _ = queue.send((request, handling, caller));
         reply.await.unwrap_or_else(|_| Err(QueryError::Ended(failure::broken())))
     }
 }
 
 /// Wraps a statement, so that its reply begins with a header row. The first step has `LIMIT 0`, so it yields the header
 /// and does not run the statement. Each row ends with three more columns: whether the row is the statement's, when the
-/// server started, and the tag.
-fn with_header(text: &str, parameters: usize) -> String {
+/// server started, and the tag. Unless the role has a `lock_timeout`, a locked row stops the queue for `row_wait_ms`.
+fn with_header(text: &str, parameters: usize, row_wait_ms: u128) -> String {
     let tag = parameters + 1;
     format!(
         "WITH request AS ({text}\n) SELECT reply.*, pg_catalog.pg_postmaster_start_time(), ${tag} \
          FROM (VALUES (0), (NULL)) AS step (most) \
-         LEFT JOIN LATERAL (SELECT *, true FROM request LIMIT step.most) AS reply ON true WHERE {DURABLE}"
+         LEFT JOIN LATERAL (SELECT *, true FROM request LIMIT step.most) AS reply ON true \
+         WHERE (SELECT pg_catalog.concat({DURABLE}, \
+         CASE WHEN pg_catalog.current_setting('lock_timeout') OPERATOR(pg_catalog.=) '0' \
+         THEN pg_catalog.set_config('lock_timeout', '{row_wait_ms}', true) END)) IS NOT NULL"
     )
 }
 

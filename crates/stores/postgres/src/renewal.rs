@@ -2,10 +2,10 @@
 //!
 //! # Design
 //!
-//! **A renewal skips a row that another transaction has locked.** So a forgotten transaction stops no other lease.
-//! Claims and releases wait for such a row, so renewals move to a second connection once one of them has timed out.
-//! Rejected: opening that connection from the start, since each connection costs the server a process. Behind a pooler
-//! it costs none, so renewals use it from the start there.
+//! **A renewal waits only briefly for a row that another transaction has locked.** So a forgotten transaction stops no
+//! other lease. Claims and releases wait longer for such a row, so renewals move to a second connection for a while
+//! after one of them has timed out. Rejected: opening that connection from the start, since the server and a pooler
+//! both allow only so many.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,7 +47,7 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renew
         [&client.namespace.as_str(), &names, &owners, &ttls, &client.number(), &client.in_session];
     let counted_from = Sent::now(&*client.clock);
     let avoids_claims = !client.in_session && client.connection.can_delay_renewals();
-    // The server may refuse a second connection. Renewals then stay on the first one.
+    // The server may have no room for a second connection. Renewals then stay on the first one.
     let answer = if avoids_claims && client.second_connection.session().await.is_ok() {
         client.second_connection.call(Statement::Renew, &with).await
     } else {

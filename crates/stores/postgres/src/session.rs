@@ -15,17 +15,17 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, SystemTime},
 };
 
 use fencepost_core::{
     addresses::first_to_answer, answer_limit::AnswerLimit, backoff::Backoff, error::ErrorKind, future::boxed,
-    owner::Owner, store::BoxFuture, tls::Policy,
+    mutex::Mutex, owner::Owner, store::BoxFuture, tls::Policy,
 };
 use rustls::ClientConfig;
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::{OnceCell, SetOnce};
 use tokio_postgres::{
     Config, NoTls, Row, Socket,
     config::SslMode,
@@ -40,7 +40,7 @@ use crate::{
     config::{Host, SecuredConfig},
     failure::{self, Failure},
     os,
-    pooled::{IfCancelled, Pooled},
+    pooled::{Handling, Pooled},
     statements::{self, STATEMENTS, Statement},
     tls::or_plain,
     wire::{QueryError, Reply, Wire, tagged},
@@ -76,8 +76,14 @@ pub(crate) struct Session {
     /// How many answers in a row did not come in time.
     pub(crate) timeouts: AtomicU32,
     pub(crate) limit: AnswerLimit,
-    /// Set once the session receives messages about cells.
-    listens_for_cells: OnceCell<()>,
+    /// The client's number, once the session holds its advisory lock.
+    pub(crate) number: OnceLock<i32>,
+    /// Grants of `mode=session` may depend on it, so only the listener gives it up.
+    pub(crate) carries_grants: AtomicBool,
+    /// The client sends its statements on another session from now on.
+    pub(crate) given_up: SetOnce<()>,
+    /// Set while the session receives messages about cells.
+    listens_for_cells: Mutex<Arc<OnceCell<()>>>,
 }
 
 /// Distinguishes a primary from other servers, including those that it has replaced.
@@ -107,21 +113,19 @@ impl Session {
         password: Option<String>,
         tls: Option<&'a ClientConfig>,
         path: Option<&'a str>,
-        messages: Option<mpsc::UnboundedSender<Message>>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
             let random = Owner::random().map_err(|_| Failure::closed())?;
             let mark = random.to_string();
-            let messages = &messages;
             let password = password.as_deref();
             let dial = |mut settings: Config| async move {
                 if let Some(password) = password {
                     settings.password(password);
                 }
-                let plain = dial(&settings, NoTls, random, messages.clone());
+                let plain = dial(&settings, NoTls, random);
                 let Some(tls) = tls.cloned().map(MakeRustlsConnect::new) else { return plain.await };
-                match dial(&settings, tls, random, messages.clone()).await {
+                match dial(&settings, tls, random).await {
                     Err(error) if settings.get_ssl_mode() == SslMode::Prefer => or_plain(error, plain).await,
                     outcome => outcome,
                 }
@@ -150,16 +154,19 @@ impl Session {
                 prepared: std::array::from_fn(|_| Prepared::default()),
                 timeouts: AtomicU32::new(0),
                 limit: AnswerLimit::new(config.timeout),
-                listens_for_cells: OnceCell::new(),
+                number: OnceLock::new(),
+                carries_grants: AtomicBool::new(false),
+                given_up: SetOnce::new(),
+                listens_for_cells: Mutex::default(),
             };
-            session.check_server(&mark, &host.to_string()).await.map_err(Failure::not_applied)?;
+            session.check_server(config, &mark, &host.to_string()).await.map_err(Failure::not_applied)?;
             session.limit.note_connection();
             Ok(session)
         })
     }
 
     /// Checks which server answers, and overrides settings of the role that would break locks.
-    async fn check_server(&mut self, mark: &str, address: &str) -> Result<(), Failure> {
+    async fn check_server(&mut self, config: &SecuredConfig, mark: &str, address: &str) -> Result<(), Failure> {
         // All names are qualified, since the role's own `search_path` applies behind a pooler.
         const SERVER_FACTS: &str = "SELECT pg_catalog.version(), pg_catalog.current_setting('server_version_num'), \
             pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only'), \
@@ -179,7 +186,7 @@ impl Session {
         }
         self.read_only = column(3)?.as_deref() == Some("on");
         let is_pooled = column(4)?.as_deref() != Some(mark);
-        self.queue = is_pooled.then(|| Pooled::start(self.wire.clone()));
+        self.queue = is_pooled.then(|| Pooled::start(self.wire.clone(), row_wait_ms(config)));
         let may_ask = row.try_get(5).unwrap_or(false);
         let identify = async { if may_ask { self.identify().await } else { Ok(None) } };
         self.server = tokio::try_join!(identify, self.override_settings(address))?.0;
@@ -273,10 +280,7 @@ impl Session {
         let typed: Vec<(Parameter<'_>, Type)> = with.iter().copied().zip(statement.types().iter().cloned()).collect();
         let text = prepared.text.get_or_init(|| statement.text(&self.schema));
         if let Some(queue) = &self.queue {
-            // Nobody waits for the copy of a release on an abandoned session.
-            let is_release =
-                matches!(statement, Statement::Release | Statement::ReleaseAny | Statement::ReleaseSeveral);
-            return queue.query(text, &typed, if is_release { IfCancelled::Send } else { IfCancelled::Skip }).await;
+            return queue.query(text, &typed, Handling::of(statement)).await;
         }
         let text = tagged(text, typed.len());
         let unprepared = self.wire.query(&text, &typed);
@@ -299,7 +303,7 @@ impl Session {
     /// Sends one `SELECT` that is never prepared.
     pub(crate) async fn query_text(&self, text: &str, with: &[(Parameter<'_>, Type)]) -> Result<Vec<Row>, Failure> {
         match &self.queue {
-            Some(queue) => Ok(queue.query(text, with, IfCancelled::Skip).await?),
+            Some(queue) => Ok(queue.query(text, with, Handling::Usual).await?),
             None => Ok(self.wire.query(&tagged(text, with.len()), with).await?),
         }
     }
@@ -312,7 +316,19 @@ impl Session {
     /// Subscribes this session to messages about cells, unless it has done so.
     pub(crate) async fn listen_for_cells(&self) -> Result<(), Failure> {
         let subscribe = async || self.script(&statements::listen_for_cells(&self.schema)).await;
-        self.listens_for_cells.get_or_try_init(subscribe).await.copied()
+        let subscription = self.listens_for_cells.lock().clone();
+        subscription.get_or_try_init(subscribe).await.copied()
+    }
+
+    /// Ends all subscriptions. The server wakes the process of each listening session for every `NOTIFY`.
+    pub(crate) async fn unlisten(&self) -> Result<(), Failure> {
+        let had_cells = std::mem::take(&mut *self.listens_for_cells.lock()).initialized();
+        let cells = if had_cells { statements::unlock_cells(&self.schema) } else { String::new() };
+        self.script(&format!("UNLISTEN *; {cells}")).await
+    }
+
+    pub(crate) fn give_up(&self) {
+        let _ = self.given_up.set(()); // fails if it is set already
     }
 }
 
@@ -330,16 +346,11 @@ impl fencepost_core::primary::Session for Session {
     }
 }
 
-async fn dial<T>(
-    settings: &Config,
-    tls: T,
-    random: Owner,
-    messages: Option<mpsc::UnboundedSender<Message>>,
-) -> Result<Arc<Wire>, tokio_postgres::Error>
+async fn dial<T>(settings: &Config, tls: T, random: Owner) -> Result<Arc<Wire>, tokio_postgres::Error>
 where
     T: MakeTlsConnect<Socket, Stream: Send + 'static, TlsConnect: Send + TlsConnect<Socket, Future: Send>> + Send,
 {
-    Ok(Wire::start(boxed(settings.connect(tls)).await?, random, messages))
+    Ok(Wire::start(boxed(settings.connect(tls)).await?, random))
 }
 
 pub(crate) fn settings(
@@ -372,10 +383,9 @@ pub(crate) fn settings(
         settings.hostaddr(address);
     }
     if let Some((mark, path)) = ours {
-        // The role's own settings must not end our statements, or make them wait for ever. A statement waits for a row
-        // for less time than the client waits for its answer. The plan always uses the primary key, also if the table
-        // was small when the server made it.
-        let wait = config.timeout.as_millis() * 3 / 4;
+        // The role's own settings must not end our statements, or make them wait for ever. The plan always uses the
+        // primary key, also if the table was small when the server made it.
+        let wait = row_wait_ms(config);
         let path = path.map(|path| format!(" -c search_path={path}")).unwrap_or_default();
         settings.options(format!(
             "-c fencepost.connection={mark} -c client_min_messages=warning -c statement_timeout=0 -c lock_timeout={wait} \
@@ -385,6 +395,11 @@ pub(crate) fn settings(
         ));
     }
     settings
+}
+
+/// A statement waits for a row for less time than the client waits for its answer.
+fn row_wait_ms(config: &SecuredConfig) -> u128 {
+    config.timeout.as_millis() * 3 / 4
 }
 
 /// Shows the client to administrators in `pg_stat_activity`. The server cuts it off after 63 bytes.

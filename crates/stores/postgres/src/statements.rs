@@ -96,8 +96,10 @@ pub(crate) enum Statement {
     FollowClock,
     /// Raises the epoch to a number, unless it is higher already.
     RaiseFences,
-    /// Takes the advisory lock that shows that a client's connection for messages lives.
+    /// Takes the advisory lock that shows that a client's connection lives.
     TakeSessionLock,
+    /// Whether the server lists that lock for this connection.
+    HasSessionLock,
     /// Whether the server is read-only, and whether a restore has replaced the tables since `TakeSessionLock`.
     SessionStatus,
     IsReadOnly,
@@ -197,6 +199,12 @@ impl Statement {
                  FROM CAST('fencepost.locks'::pg_catalog.regclass AS integer) AS locks",
                 &[INT],
             ),
+            Self::HasSessionLock => (
+                "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' \
+                 AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND granted \
+                 AND objid OPERATOR(pg_catalog.=) $1::pg_catalog.oid)",
+                &[INT],
+            ),
             Self::SessionStatus => (
                 "SELECT pg_catalog.current_setting('transaction_read_only')::boolean, \
                         pg_catalog.current_setting('fencepost_session.locks')::integer \
@@ -279,6 +287,11 @@ pub(crate) fn listen_for_cells(schema: &str) -> String {
         "SELECT pg_catalog.pg_advisory_lock_shared('fencepost.locks'::pg_catalog.regclass::integer, 0); \
          LISTEN fencepost_cells",
     )
+}
+
+/// Undoes [`listen_for_cells`], apart from its `LISTEN`.
+pub(crate) fn unlock_cells(schema: &str) -> String {
+    within(schema, "SELECT pg_catalog.pg_advisory_unlock_shared('fencepost.locks'::pg_catalog.regclass::integer, 0)")
 }
 
 /// Reads the settings that matter for locks. Its parameter is [`functions`].

@@ -1,6 +1,6 @@
 //! Opens the store, and dispatches its operations.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
@@ -21,7 +21,7 @@ use fencepost_core::{
 use crate::{
     cells, claiming, cleanup,
     client::{Client, Messages},
-    config::{PostgresConfig, SecuredConfig},
+    config::{IDLE_TIMEOUT, PostgresConfig, SecuredConfig},
     diagnosis,
     failure::{self, Failure, STORE},
     listing, pruning,
@@ -97,7 +97,7 @@ impl PostgresStore {
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
-        Self::open_secured(&config.secured(), namespace, clock).await
+        Self::open_secured(&config.secured(), Some(IDLE_TIMEOUT), namespace, clock).await
     }
 
     /// Keeps this client from removing expired cells and the rows of unused names, as `cleanup=no` in a URL does.
@@ -107,10 +107,11 @@ impl PostgresStore {
 
     pub(crate) async fn open_secured(
         config: &SecuredConfig,
+        idle_timeout: Option<Duration>,
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
-        let client = Client::new(config, namespace, clock)?;
+        let client = Client::new(config, idle_timeout, namespace, clock)?;
         let capabilities = if client.in_session { session_capabilities() } else { capabilities() };
         let cleanup = Cleanup::new(client.clone(), client.clock.clone());
         let store = Self { client, capabilities, cleanup }; // after an error, dropping it ends the background work
@@ -139,9 +140,9 @@ impl PostgresStore {
         if self.client.in_session && !session.read_only { self.begin_session().await } else { Ok(()) }
     }
 
-    /// Opens the session on which grants depend, and checks its advisory lock. That lock must belong to this session,
-    /// and exclude others.
+    /// Lets grants depend on the session, and checks that the server has really given it its advisory lock.
     async fn begin_session(&self) -> Result<(), Failure> {
+        let _listening = waiting::keep_listening(&self.client);
         let session = match waiting::messages(&self.client).await? {
             Messages::Dropped => {
                 let message = "the connection goes through a pooler, which shares sessions, so that a session cannot hold \
@@ -152,17 +153,11 @@ impl PostgresStore {
             }
             messages => messages.session().cloned().ok_or_else(failure::session_ended)?,
         };
-        let connection = &self.client.connection;
-        let live = Statement::TakeSessionLock;
         let number = self.client.number().unwrap_or_default();
-        let other = connection.session().await?;
-        let taken: bool = one_value(&connection.in_time(other.query(live, &[&number])).await?)?;
-        if !taken {
+        if one_value(&self.client.connection.send(&session, Statement::HasSessionLock, &[&number]).await?)? {
             return Ok(());
         }
-        // The lock is also free if the session has just ended. Then this statement fails.
-        connection.send(&session, live, &[&number]).await?;
-        let message = "this database granted an advisory lock that another connection already holds";
+        let message = "this database granted an advisory lock that the connection does not hold";
         Err(Failure::misconfigured(message)
             .advise("use `mode=lease`, because this is not PostgreSQL or a proxy changes the statements"))
     }
@@ -191,7 +186,10 @@ impl Store for PostgresStore {
     }
 
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {
-        self.client.claims.remove(&claim.holding);
+        // The grant of a session still needs this client's connection.
+        if !self.client.in_session {
+            self.client.claims.remove(&claim.holding);
+        }
         Box::pin(std::future::ready(Ok(None)))
     }
 

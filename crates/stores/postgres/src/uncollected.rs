@@ -58,6 +58,10 @@ impl Uncollected {
         self.0.lock().remove(&key(holding));
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// Takes over the claims that the listener must release now. Those of earlier sessions have ended with them.
     pub(crate) fn take_over(&self, session: &Arc<Session>, now: Moment) -> Vec<Holding> {
         let mut overdue = Vec::new();

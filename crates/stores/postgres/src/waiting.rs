@@ -1,12 +1,16 @@
-//! How waiters learn that it is their turn, and holders that they lost the lock. Each client has one task and one
-//! connection for messages, for any number of locks (W2).
+//! How waiters learn that it is their turn, and holders that they lost the lock. Each client has one task for messages,
+//! for any number of locks (W2).
 //!
 //! A release hands the lock to the first waiter in the same transaction, and sends it a message. A lost message costs
 //! at most [`CHECK_EVERY`]: the task checks all claims that often, and passes on locks whose leases have ended.
 //!
 //! # Design
 //!
-//! **An advisory lock shows which clients listen.** Each connection for messages holds one, and a release tries that
+//! **Messages come on the connection for statements.** The server delivers them between two statements, and a waiter
+//! must confirm its turn on that connection anyway. Rejected: a connection of their own. It halves the number of
+//! clients that a server admits, and after a restart it competes with the connections that renew leases.
+//!
+//! **An advisory lock shows which clients listen.** A connection takes one when it first listens. A release tries that
 //! lock to find out whether a waiter can be reached; if not, it passes the waiter over. Rejected: heartbeats in a
 //! table, with a write every few seconds for each waiting client; `pg_stat_activity`, which copies the state of every
 //! session.
@@ -29,50 +33,21 @@
 //! builds, and where `lock_timeout` can report a timeout for a lock that was granted.
 
 mod checks;
+mod demand;
 mod listener;
+mod subscription;
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
+pub(crate) use self::{
+    demand::{Demand, keep_listening, listen, listen_if_it_lasts},
+    listener::{CHECK_EVERY, POLL_EVERY, pooler},
 };
-
-pub(crate) use self::listener::{CHECK_EVERY, POLL_EVERY, pooler};
 use crate::{
     client::{Client, Messages},
     failure::Failure,
 };
 
-/// The client opens no connection for messages for a lock that it holds for less than this time.
-const WORTH_LISTENING: Duration = Duration::from_millis(300);
-
-/// Starts to listen for messages, unless the client does so already.
-pub(crate) fn listen(client: &Arc<Client>) {
-    client.listens_soon.store(true, Relaxed);
-    if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
-        client.home.spawn(listener::run(client.clone()));
-    }
-}
-
-/// Starts to listen if the client still holds a lock after [`WORTH_LISTENING`].
-pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
-    if client.listens_soon.swap(true, Relaxed) {
-        return;
-    }
-    let home = &client.home;
-    let client = client.clone();
-    home.spawn(async move {
-        client.sleep(WORTH_LISTENING).await;
-        // First, so that a new grant is either seen below or starts another timer.
-        client.listens_soon.store(false, Relaxed);
-        if client.claims.holds_anything() {
-            listen(&client);
-        }
-    });
-}
-
-/// Starts to listen, and waits until the client gets messages or knows that it will get none.
-pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> {
-    listen(client);
+/// Waits until the client gets messages or knows that it will get none. The caller [keeps](keep_listening) it listening.
+pub(crate) async fn messages(client: &Client) -> Result<Messages, Failure> {
     let mut messages = client.messages.subscribe();
     let known = messages.wait_for(|messages| !matches!(messages, Messages::Disconnected(_)));
     let known = tokio::select! {

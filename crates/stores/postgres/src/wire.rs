@@ -17,7 +17,7 @@ use std::{
 use fencepost_core::{owner::Owner, task};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::mpsc,
+    sync::{Mutex, mpsc},
     task::JoinHandle,
 };
 use tokio_postgres::{
@@ -60,23 +60,22 @@ pub(crate) struct Wire {
     ended: AtomicBool,
     next_tag: AtomicI64,
     unconfirmed: Arc<AtomicU64>,
+    /// The listener reads them. They end with the connection.
+    pub(crate) messages: Mutex<mpsc::UnboundedReceiver<Message>>,
 }
 
 impl Wire {
     /// Drives the connection in the background. The tags start at a part of `random`.
-    pub(crate) fn start<S, T>(
-        (client, connection): (Client, Connection<S, T>),
-        random: Owner,
-        messages: Option<mpsc::UnboundedSender<Message>>,
-    ) -> Arc<Self>
+    pub(crate) fn start<S, T>((client, connection): (Client, Connection<S, T>), random: Owner) -> Arc<Self>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let unconfirmed = Arc::<AtomicU64>::default();
-        let driver = task::spawn(drive(connection, unconfirmed.clone(), messages));
+        let (to, messages) = mpsc::unbounded_channel();
+        let driver = task::spawn(drive(connection, unconfirmed.clone(), to));
         let next_tag = tag_from(random).into();
-        Arc::new(Self { client, driver, ended: false.into(), next_tag, unconfirmed })
+        Arc::new(Self { client, driver, ended: false.into(), next_tag, unconfirmed, messages: Mutex::new(messages) })
     }
 
     /// Sends a statement whose text is [`tagged`].
@@ -174,7 +173,7 @@ pub(crate) fn has_tag(row: &Row, tag: i64) -> bool {
 async fn drive<S, T>(
     mut connection: Connection<S, T>,
     unconfirmed: Arc<AtomicU64>,
-    messages: Option<mpsc::UnboundedSender<Message>>,
+    messages: mpsc::UnboundedSender<Message>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
     T: AsyncRead + AsyncWrite + Unpin,
@@ -187,10 +186,7 @@ async fn drive<S, T>(
                 unconfirmed.fetch_add(1, Relaxed);
             }
             Ok(AsyncMessage::Notification(notification)) => {
-                if let Some(messages) = &messages {
-                    // It fails if the listener has gone, and then the session ends too.
-                    let _ = messages.send(notification);
-                }
+                let _ = messages.send(notification); // fails if the session was dropped
             }
             Ok(_) => {}
             Err(error) => {

@@ -1,5 +1,8 @@
 -- Extends each grant that still has its owner and has not expired. A renewal never creates a grant.
--- It skips a row that another transaction has locked, so that this row does not delay the other renewals (R1).
+--
+-- It waits for a row that another transaction has locked, since many waiters that come and go can keep the row locked at
+-- all times. It waits only briefly, and after one such wait in vain for no other row, so that a forgotten transaction
+-- does not delay the other renewals (R1).
 --
 -- The function only checks the grants of a session: they are lost if the session has ended or was replaced. The client
 -- asks on the session's own connection, so the answer also shows that the session is alive. A client with leases does
@@ -17,6 +20,7 @@ DECLARE
     answer  text;
     l       fencepost.locks;
     c       fencepost.claims;
+    waits   boolean := true;
 BEGIN
     FOR i IN 1 .. cardinality(a_names) LOOP
         IF a_in_session THEN
@@ -35,6 +39,12 @@ BEGIN
         SELECT * INTO l FROM fencepost.locks AS k
         WHERE k.namespace = a_namespace AND k.name = a_names[i] AND k.owner = a_owners[i]
         FOR NO KEY UPDATE SKIP LOCKED;
+        IF l.name IS NULL AND waits AND EXISTS (
+            SELECT FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = a_names[i] AND k.owner = a_owners[i]
+        ) THEN
+            l := fencepost.row_of_holder(a_namespace, a_names[i], a_owners[i]);
+            waits := l.name IS NOT NULL;
+        END IF;
         IF l.session IS NOT NULL THEN
             answer := CASE WHEN fencepost.is_held_alone(l) THEN 'renewed' ELSE 'ended' END;
         ELSIF l.expires_at > clock_timestamp() THEN
@@ -43,7 +53,7 @@ BEGIN
                 expires_at = clock_timestamp() + a_ttls[i] * interval '1 millisecond'
             WHERE k.namespace = a_namespace AND k.name = a_names[i] AND k.owner = a_owners[i];
             answer := 'renewed';
-        ELSIF FOUND THEN
+        ELSIF l.name IS NOT NULL THEN
             answer := 'expired';
         ELSE
             answer := fencepost.renew_shared(a_namespace, a_names[i], a_owners[i], a_ttls[i], a_client);
@@ -60,6 +70,20 @@ BEGIN
         END IF;
     END IF;
     RETURN answers;
+END $$;
+
+-- Locks the row of a lock that this owner holds. Null if one transaction keeps it locked for longer than a slow flush.
+-- The limit is below the default `deadlock_timeout`, so that no claim fails if the two wait for each other's rows.
+CREATE OR REPLACE FUNCTION fencepost.row_of_holder(a_namespace text, a_name text, a_owner bytea) RETURNS fencepost.locks
+LANGUAGE plpgsql SET lock_timeout = '250ms' AS $$
+DECLARE
+    l fencepost.locks;
+BEGIN
+    SELECT * INTO l FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = a_name AND k.owner = a_owner
+    FOR NO KEY UPDATE;
+    RETURN l;
+EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+    RETURN NULL;
 END $$;
 
 -- Like `renew`, for one reader or holder of permits. It also finds out why a grant is missing.
@@ -284,6 +308,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     c fencepost.claims;
 BEGIN
+    PERFORM set_config('synchronous_commit', 'off', true); -- as for the place itself
     FOR c IN
         SELECT q.* FROM fencepost.claims AS q JOIN unnest(a_names, a_owners) AS w (name, owner) USING (name, owner)
         WHERE q.namespace = a_namespace

@@ -28,15 +28,16 @@ DECLARE
     issued  bigint;
     nth     integer;
     usual   text := current_setting('synchronous_commit');
-    is_repeat   boolean;
+    has_offer   boolean;
     first_left  integer;
     left_behind text;
 BEGIN
     IF granted IS NOT NULL THEN
         RETURN granted;
     END IF;
-    is_repeat := EXISTS (SELECT FROM fencepost.locks AS k
-                         WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner = a_owner);
+    has_offer := EXISTS (SELECT FROM fencepost.locks AS k
+                         WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner = a_owner
+                           AND k.expires_at <= k.since + least(k.ttl, 1000) * interval '1 millisecond');
     FOR i IN 1 .. cardinality(a_names) LOOP
         answer := fencepost.take(a_namespace, a_names[i], a_owner, a_ttl, a_claimant, a_client, 'queue', a_hears, a_in_session);
         outcome := answer ->> 'outcome';
@@ -64,8 +65,9 @@ BEGIN
     LOOP
         PERFORM fencepost.give_back(a_namespace, left_behind, a_owner);
     END LOOP;
-    -- Joining a queue turns off the wait for the disk. But the release that made the offer waits for this flush.
-    IF is_repeat THEN
+    -- Joining a queue turns off the wait for the disk. But the release that made the offer waits for this flush. No
+    -- other repeat flushes, since the awaited row stays locked meanwhile, and its holder must renew (R1).
+    IF has_offer THEN
         usual := set_config('synchronous_commit', usual, true);
     END IF;
     RETURN answer || jsonb_build_object('nth', nth);

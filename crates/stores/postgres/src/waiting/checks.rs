@@ -54,8 +54,10 @@ pub(super) async fn check_waiters(client: &Client, session: &Arc<Session>, check
     let waiters = client.claims.queued();
     if waiters.is_empty() {
         claims.behind_a_session.store(false, Relaxed);
-        // Shows that the connection works.
-        return read_states(client, session, &[]).await.map(|_| ());
+        if check == Check::Fallback {
+            read_states(client, session, &[]).await?; // shows that the connection works
+        }
+        return Ok(());
     }
     let mut behind_a_session = false;
     for some in waiters.chunks(CHUNK) {

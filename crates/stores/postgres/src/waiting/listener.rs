@@ -13,17 +13,16 @@ use fencepost_core::{
     error::ErrorKind,
     primary::Session as _,
 };
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::task::JoinSet;
 
-use super::checks::{
-    CHUNK, Check, OWNER_PREFIX, announce, check_holders, check_waiters, pass_on_ended, release_uncollected,
+use super::{
+    checks::{CHUNK, Check, OWNER_PREFIX, announce, check_holders, check_waiters, pass_on_ended, release_uncollected},
+    subscription::subscribe,
 };
 use crate::{
-    client::{Client, Messages, SESSION_LASTS, random_number},
+    client::{Client, Messages, SESSION_LASTS},
     failure::{self, Failure},
-    record::one_value,
     session::{Message, Session},
-    statements::Statement,
 };
 
 /// How often the task checks whether a message was lost.
@@ -33,16 +32,6 @@ pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(2);
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(200);
 /// Waiters ignore an outage as short as this.
 const SHORT_OUTAGE: Duration = Duration::from_secs(2);
-/// The delay before the first check of a waiter that has no connection for messages.
-const FIRST_CHECK: Duration = Duration::from_micros(500);
-
-/// Runs until the store is closed, whatever it awaits.
-pub(super) async fn run(client: Arc<Client>) {
-    tokio::select! {
-        () = client.claims.closed.wait() => disconnected(&client),
-        never = listen(&client) => never,
-    }
-}
 
 /// The finding that a pooler makes waiters poll.
 pub(crate) fn pooler() -> Finding {
@@ -51,20 +40,26 @@ pub(crate) fn pooler() -> Finding {
         .change("connect directly to PostgreSQL to wake them at once")
 }
 
-async fn listen(client: &Arc<Client>) {
+/// Receives messages, or polls if none can come.
+pub(super) async fn listen(client: &Arc<Client>) -> ! {
     let mut outage = Outage::none();
     loop {
-        let (to, messages) = mpsc::unbounded_channel();
-        let ended = match while_polling_waiters(client, connect(client, to)).await {
+        let ended = match subscribe(client).await {
             Ok(Some(session)) => {
-                let session = Arc::new(session);
+                client.polls.store(false, Relaxed);
+                session.carries_grants.store(client.in_session, Relaxed);
                 client.messages.send_replace(Messages::Received(session.clone()));
-                let ended = receive(client, &session, messages, &mut outage).await;
+                let ended = receive(client, &session, &mut outage).await;
+                client.connection.give_up(&session);
                 disconnected(client);
                 ended
             }
             Ok(None) => {
-                tracing::warn!("{}", pooler());
+                if !client.polls.swap(true, Relaxed) {
+                    tracing::warn!("{}", pooler());
+                    // The store may still count a waiter as reachable by messages. Its next claim corrects that.
+                    client.claims.wake_queued();
+                }
                 client.messages.send_replace(Messages::Dropped);
                 poll(client).await
             }
@@ -75,12 +70,15 @@ async fn listen(client: &Arc<Client>) {
             client.messages.send_replace(Messages::Disconnected(Some(failure)));
         }
         let pause = outage.pause(client);
-        while_polling_waiters(client, client.sleep(pause)).await;
+        tokio::select! {
+            () = client.sleep(pause) => {}
+            never = poll_waiters(client) => never,
+        }
     }
 }
 
-/// Notes that the connection for messages has ended. With `mode=session`, all grants are lost with it.
-fn disconnected(client: &Client) {
+/// Notes that the connection has ended. With `mode=session`, all grants are lost with it.
+pub(super) fn disconnected(client: &Client) {
     client.messages.send_replace(Messages::Disconnected(None));
     client.cells.ring_all(); // the tasks read their cells, and subscribe on the next connection
     if client.in_session {
@@ -117,67 +115,26 @@ impl Outage {
     }
 }
 
-/// Checks the waiters while there is no connection for messages. So none misses a lock that is handed over in these
-/// milliseconds, or while the server has no room for another connection.
-async fn while_polling_waiters<T>(client: &Arc<Client>, work: impl Future<Output = T>) -> T {
-    let checking = async {
-        let mut passing_on = JoinSet::new();
-        let mut backoff = Backoff::new(FIRST_CHECK, POLL_EVERY);
-        loop {
-            pause(client, &mut passing_on, backoff.pause()).await;
-            if client.claims.queued().is_empty() {
-                continue;
-            }
-            if let Ok(session) = client.connection.session().await
-                && let Err(failure) = check_waiters(client, &session, Check::Poll).await
-            {
-                tracing::debug!(?failure, "a check of the waiters failed");
-            }
-        }
-    };
-    tokio::select! {
-        done = work => done,
-        never = checking => never,
-    }
-}
-
-/// Listens on the client's own channel; `None` behind a pooler. The session's advisory lock shows to releases that the
-/// channel has a listener.
-async fn connect(client: &Client, to: mpsc::UnboundedSender<Message>) -> Result<Option<Session>, Failure> {
-    let connection = &client.connection;
-    let session = connection.messages(to).await?;
-    if session.is_pooled() {
-        return Ok(None);
-    }
-    let mut number = client.number().unwrap_or_else(random_number);
+/// Checks the waiters while the client cannot listen, so that none misses its turn.
+async fn poll_waiters(client: &Arc<Client>) -> ! {
+    let mut passing_on = JoinSet::new();
     loop {
-        if client.in_session {
-            // A new one each time, so that no grant of a former session counts as held again. The server writes it, so
-            // that this can wait for other transactions and for a standby.
-            number = one_value(&connection.in_time(session.query(Statement::SessionNumber, &[])).await?)?;
+        if !client.claims.queued().is_empty()
+            && let Ok(session) = client.connection.session().await
+            && let Err(failure) = check_waiters(client, &session, Check::Poll).await
+        {
+            tracing::debug!(?failure, "a check of the waiters failed");
         }
-        if one_value(&connection.in_time(session.query(Statement::TakeSessionLock, &[&number])).await?)? {
-            let listen = format!("SET fencepost_session.client = {number}; LISTEN fencepost_{number}");
-            connection.in_time(session.script(&listen)).await?;
-            client.set_number(number);
-            return Ok(Some(session));
-        }
-        // Another client has this number. Or this client still has it, on a connection whose end the server has not
-        // noticed yet.
-        number = random_number();
+        pause(client, &mut passing_on, POLL_EVERY).await;
     }
 }
 
 /// Receives messages until the connection breaks. The regular check uses the same connection, and so shows whether it
 /// still works. A message does not wait for the check, since a check of thousands of waiters can take longer than a
 /// waiter has to confirm a hand-over.
-async fn receive(
-    client: &Arc<Client>,
-    session: &Arc<Session>,
-    mut messages: mpsc::UnboundedReceiver<Message>,
-    outage: &mut Outage,
-) -> Result<(), Failure> {
+async fn receive(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outage) -> Result<(), Failure> {
     let reading = async {
+        let mut messages = session.wire.messages.lock().await;
         while let Some(message) = messages.recv().await {
             read_message(client, &message);
         }
@@ -186,6 +143,7 @@ async fn receive(
         biased;
         failure = keep_checking(client, session, outage) => Err(failure),
         () = reading => Ok(()),
+        () = session.given_up.wait() => Ok(()),
     }
 }
 
@@ -199,7 +157,7 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
     client.claims.announce_all_again();
     loop {
         if check_session_at <= client.clock.now() {
-            if client.connection.is_left_behind(session).await {
+            if client.connection.is_left_behind(session).await.unwrap_or(false) {
                 return failure::session_ended();
             }
             release_uncollected(client, session).await;
@@ -207,7 +165,10 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
         }
         if pauses_until <= client.clock.now() {
             match check(client, session, &mut checked_at).await {
-                Ok(true) => *outage = Outage::none(),
+                Ok(true) => {
+                    client.connection.note_use();
+                    *outage = Outage::none();
+                }
                 Ok(false) => {}
                 Err(failure) if keeps_session(client, session, &failure, checked_at.unwrap_or(began)) => {
                     tracing::debug!(?failure, "a regular check failed");
@@ -272,29 +233,31 @@ async fn check(client: &Client, session: &Arc<Session>, checked_at: &mut Option<
 
 /// Whether the client keeps a session after a failed check. If the server cancelled the statement, or it waited too
 /// long for another transaction, the connection is not broken; and its end would lose the grants that depend on it.
-/// So the client keeps such a session after timeouts too, for as long as its grants last without a check.
+/// So the client keeps such a session after timeouts too, for as long as its grants last without a check. With
+/// leases, the connection itself decides when it gives a session up.
 fn keeps_session(client: &Client, session: &Session, failure: &Failure, checked_at: Moment) -> bool {
-    let holds = client.in_session && client.claims.holds_anything();
+    let holds = client.claims.holds_anything();
     let grants_last = holds && client.clock.now() < checked_at.after(SESSION_LASTS);
-    !session.is_closed()
-        && (grants_last || session.timeouts.load(Relaxed) == 0)
-        && (holds || failure.kind == ErrorKind::Unavailable)
+    let may_recover =
+        (grants_last || session.timeouts.load(Relaxed) == 0) && (holds || failure.kind == ErrorKind::Unavailable);
+    !session.is_closed() && (!client.in_session || may_recover)
 }
 
 fn check_every(client: &Client) -> Duration {
     if client.claims.behind_a_session.load(Relaxed) { POLL_EVERY } else { CHECK_EVERY }
 }
 
-/// Polls in place of messages, until the store is closed.
+/// Polls in place of messages.
 async fn poll(client: &Arc<Client>) -> ! {
     let mut passing_on = JoinSet::new();
     let mut unchecked = Vec::new();
     let mut announce_at = Moment::default();
-    // The store may still count a waiter as reachable by messages. Its next claim corrects that.
-    client.claims.wake_queued();
     let mut outage = Outage::none();
     loop {
         let checked = async {
+            if client.claims.is_empty() {
+                return Ok(());
+            }
             let session = client.connection.session().await?;
             let is_due = announce_at <= client.clock.now();
             if is_due && announce(client, &session, &client.claims.queued()).await.is_ok() {

@@ -11,7 +11,10 @@ use fencepost_core::{
 use fencepost_postgres::PostgresStore;
 use fencepost_servers::{PgBouncer, PostgresServer};
 
-use super::{SOON, TTL, claim, client, eventually, granted, migrated, ms, name, now, open, queued, within};
+use super::{
+    SOON, TTL, claim, client, eventually, granted, migrated, ms, name, now, open, queued, role_that_cannot_listen,
+    within,
+};
 
 fn cells(store: &Arc<PostgresStore>) -> &dyn Cells {
     store.cells().unwrap()
@@ -70,7 +73,7 @@ async fn w2_a_change_wakes_all_waiters_on_one_connection() {
     }
     assert!(quick > 2, "{quick} of 5 changes came by message");
     let connections = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'fencepost %'";
-    assert_eq!(server.value("postgres", connections), "3", "two statements, one for messages");
+    assert_eq!(server.value("postgres", connections), "2", "one for each client");
 }
 
 /// A wait for a cell continues after its connection for messages has ended.
@@ -119,7 +122,7 @@ async fn cells_and_locks_share_one_connection_for_messages_and_poll_behind_a_poo
     let seen = written(&a, write(Expected::Absent, b"1")).await;
     let task = waiting(&server, &a, seen).await;
     let connections = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'fencepost %'";
-    assert_eq!(server.value("postgres", connections), "2");
+    assert_eq!(server.value("postgres", connections), "1");
     let pooler = PgBouncer::before(server.address(), 2, &[]);
     let pooled = open(&pooler.url("postgres")).await.unwrap();
     let asking = tokio::spawn({
@@ -162,8 +165,7 @@ async fn no_version_comes_twice_although_a_cell_was_forgotten() {
 #[ignore = "needs PostgreSQL"]
 async fn closing_ends_a_wait_for_a_change_while_messages_cannot_come() {
     let server = migrated(&[]).await;
-    let store = open(&format!("{}?connect_timeout=60s", server.url("postgres"))).await.unwrap();
-    server.demand("host all all 127.0.0.1/32 reject");
+    let store = open(&format!("{}?connect_timeout=60s", role_that_cannot_listen(&server))).await.unwrap();
     let waiting = tokio::spawn({
         let store = store.clone();
         async move { store.cells().unwrap().changed(&name("cell"), None).await }
@@ -177,14 +179,13 @@ async fn closing_ends_a_wait_for_a_change_while_messages_cannot_come() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn w1_a_client_without_a_second_connection_polls_a_cell() {
+async fn w1_a_client_that_cannot_listen_polls_a_cell() {
     let server = migrated(&[]).await;
-    let store = open(&format!("{}?connect_timeout=2s", server.url("postgres"))).await.unwrap();
+    let store = open(&format!("{}?connect_timeout=2s", role_that_cannot_listen(&server))).await.unwrap();
     let cells = store.cells().unwrap();
     let key = name("cell");
     let change = Change::write(key.clone(), Expected::Absent, &b"new"[..]).unwrap();
     cells.change(&change).await.unwrap();
-    server.demand("host all all 127.0.0.1/32 reject");
-    cells.changed(&key, None).await.unwrap(); // the client learns that it gets no connection
+    cells.changed(&key, None).await.unwrap(); // the client learns that it gets no messages
     within(ms(1500), "it polls at once", cells.changed(&key, None)).await.unwrap();
 }

@@ -18,7 +18,6 @@ use tokio_postgres::{AsyncMessage, NoTls};
 
 use super::{SOON, TTL, claim, client, eventually, granted, migrated, name, open, queued, within};
 
-/// Checks both the connection for statements and the one on which grants of `mode=session` depend.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn our_sessions_notice_a_vanished_client_and_show_who_holds() {

@@ -12,14 +12,8 @@ use futures_util::future::join_all;
 
 use super::{SOON, TTL, claim, client, eventually, granted, migrated, ms, open, queued, renewed, take, within};
 
-/// The server's processes for our connections for statements.
-const STATEMENTS: &str = "SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'fencepost %' \
-                          AND pid NOT IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory')";
-
-/// The server's process whose last statement was a claim. [`STATEMENTS`] also finds a holder's connection for messages,
-/// until that has taken its advisory lock.
-const CLAIMED_LAST: &str =
-    "SELECT pid FROM pg_stat_activity WHERE query LIKE '%fencepost.take(%' AND pid <> pg_backend_pid()";
+/// The server's process of our only client.
+const PROCESS: &str = "SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'fencepost %'";
 
 /// The server's process for our statements is stopped. After two timeouts, the client gives the connection up and opens
 /// a new one.
@@ -28,8 +22,7 @@ const CLAIMED_LAST: &str =
 async fn c2_a_stopped_backend_costs_two_time_limits() {
     let server = migrated(&[]).await;
     let store = open(&format!("{}?timeout=300ms", server.url("postgres"))).await.unwrap();
-    granted(&store, &claim("warm-up", TTL)).await;
-    let pid = server.value("postgres", CLAIMED_LAST);
+    let pid = server.value("postgres", PROCESS);
     let signal = |name: &str| assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
     signal("-STOP");
     let wanted = claim("x", TTL);
@@ -53,7 +46,7 @@ async fn o3_a_release_that_a_read_only_server_has_refused_is_not_applied_later()
     let network = Network::before(server.address()).await.unwrap();
     let store = open(&format!("postgres://postgres@{}/postgres?timeout=30s", network.address)).await.unwrap();
     let holder = take(&store, "x", TTL * 10).await;
-    let session = server.value("postgres", CLAIMED_LAST);
+    let session = server.value("postgres", PROCESS);
     let set_read_only = |value: &str| {
         server.sql("postgres", &format!("ALTER SYSTEM SET default_transaction_read_only = {value}"));
         server.sql("postgres", "SELECT pg_reload_conf()");
@@ -155,11 +148,6 @@ async fn carried_out_unanswered(server: &PostgresServer, mode: &str, operation: 
     store.release(&warm_up.holding).await.unwrap();
     if operation != Operation::Claim {
         granted(&store, &wanted).await;
-    }
-    if mode == "session" && operation == Operation::Release {
-        // The release goes to the session first, and then to the connection for statements. This ends the latter
-        // beforehand.
-        server.sql("postgres", &format!("SELECT pg_terminate_backend(pid) FROM ({STATEMENTS}) AS ours"));
     }
     let row = format!("SELECT coalesce(max(xmin::text), '') FROM fencepost.locks WHERE name = '{}'", wanted.name());
     let before = server.value("postgres", &row);

@@ -6,6 +6,7 @@ mod batches;
 mod cells;
 mod cleanup;
 mod connections;
+mod crowded_holders;
 mod dead_holders;
 mod deposed;
 mod diagnosis;
@@ -13,6 +14,7 @@ mod failover;
 mod faults;
 mod fenced;
 mod flushes;
+mod guest;
 mod holding;
 mod hot_locks;
 mod managed;
@@ -71,6 +73,16 @@ async fn client(server: &PostgresServer) -> Arc<PostgresStore> {
 /// listen after 300 ms.
 fn until_waiters_listen(server: &PostgresServer) {
     server.wait_for("SELECT count(*) > 0 AND count(*) = count(client) FROM fencepost.claims WHERE NOT holds");
+}
+
+/// Adds the role `app`, which may not take the advisory lock of a listener. Returns its URL.
+fn role_that_cannot_listen(server: &PostgresServer) -> String {
+    server.sql(
+        "postgres",
+        "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA fencepost TO app; GRANT ALL ON ALL TABLES IN SCHEMA fencepost TO app; \
+         REVOKE EXECUTE ON FUNCTION pg_try_advisory_lock(integer, integer) FROM PUBLIC",
+    );
+    format!("postgres://app@{}/postgres", server.address())
 }
 
 /// A connection that is not the store's.

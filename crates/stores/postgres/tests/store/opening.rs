@@ -12,7 +12,7 @@ use fencepost_core::{
 use fencepost_postgres::{Migrated, PostgresStore, fenced::FencedTable, migrate};
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, claim_as, config, connected, granted, migrated, ms, open, within};
+use super::{SOON, TTL, claim, claim_as, config, connected, granted, migrated, open, within};
 
 async fn refused(url: &str) -> Error {
     let error = within(SOON, "an answer at once", open(url)).await.expect_err("it must be refused");
@@ -391,7 +391,7 @@ async fn no_free_connection_is_unavailable() {
     };
     assert_eq!((error.kind(), error.retry()), (ErrorKind::Unavailable, Retry::Later), "{error}");
     assert!(error.to_string().contains("max_connections"), "{error}");
-    // A waiter that finds no connection for messages still has its place, and polls.
+    // A waiter needs no further connection.
     let holder = claim("x", TTL);
     let waiter = claim("x", TTL);
     granted(&stores[0], &holder).await;
@@ -401,17 +401,8 @@ async fn no_free_connection_is_unavailable() {
         let waiter = waiter.clone();
         async move { store.turn(&waiter).await }
     });
-    tokio::time::sleep(ms(2500)).await; // longer than the outage that waiters ignore
     stores[0].release(&holder.holding).await.unwrap();
     within(SOON * 2, "its turn comes", turn).await.unwrap().unwrap();
-    drop(stores);
-    let ours = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'fencepost %'";
-    super::eventually(SOON, "there is room again", async || server.value("postgres", ours) == "0").await;
-    // `mode=session` needs a second connection, and reports the same error for it.
-    let _others = [open(&url).await.unwrap(), open(&url).await.unwrap(), open(&url).await.unwrap()];
-    let error = within(SOON * 2, "a bounded time", open(&format!("{url}?mode=session"))).await.unwrap_err();
-    assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
-    assert!(error.to_string().contains("max_connections"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -274,17 +274,17 @@ async fn checks_that_keep_failing_are_made_with_pauses() {
     assert!(made < 20, "{made} connections");
 }
 
-/// A thousand locks need two connections and one advisory lock.
+/// A thousand locks need one connection and one advisory lock.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn a_thousand_held_locks_share_the_connections() {
+async fn a_thousand_held_locks_share_one_connection() {
     let server = migrated(&[]).await;
     let store = session(&server).await;
     for number in 0..1000 {
         granted(&store, &claim(&format!("{number}"), TTL)).await;
     }
     let connections = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'fencepost %'";
-    assert_eq!(server.value("postgres", connections), "2");
+    assert_eq!(server.value("postgres", connections), "1");
     assert_eq!(server.value("postgres", "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"), "1");
     assert_eq!(store.inspect(None).await.unwrap().len(), 1000);
 }

@@ -3,21 +3,19 @@
 use super::*;
 
 /// The release reads a waiter that has no channel yet. Before it commits, the waiter's client announces its channel,
-/// and sees that the lock is still held.
+/// and sees that the lock is still held. Until then, a missing permission keeps that client from listening.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn w1_a_waiter_that_is_announced_during_the_release_gets_the_message() {
     let server = migrated(&[]).await;
     server.sql(
         "postgres",
-        "CREATE ROLE app LOGIN CONNECTION LIMIT 1 IN ROLE postgres; \
-         CREATE FUNCTION public.pause() RETURNS trigger LANGUAGE plpgsql AS \
+        "CREATE FUNCTION public.pause() RETURNS trigger LANGUAGE plpgsql AS \
          $$ BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END $$; \
          CREATE TRIGGER pause BEFORE DELETE ON fencepost.claims EXECUTE FUNCTION public.pause()",
     );
-    let url = |role| format!("postgres://{role}@{}/postgres?timeout=30s", server.address());
-    let holding = open(&url("postgres")).await.unwrap();
-    let waiting = open(&url("app")).await.unwrap();
+    let holding = open(&format!("{}?timeout=30s", server.url("postgres"))).await.unwrap();
+    let waiting = open(&format!("{}?timeout=30s", role_that_cannot_listen(&server))).await.unwrap();
     let missed = MissedWakeUps::default();
     missed.watch(&waiting);
     let holder = take(&holding, "x", TTL).await;
@@ -27,7 +25,7 @@ async fn w1_a_waiter_that_is_announced_during_the_release_gets_the_message() {
     pause.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
     let releasing = tokio::spawn(async move { release(&holding, &holder).await });
     server.wait_for("SELECT count(*) = 1 FROM pg_locks WHERE NOT granted");
-    server.sql("postgres", "ALTER ROLE app CONNECTION LIMIT -1");
+    server.sql("postgres", "GRANT EXECUTE ON FUNCTION pg_try_advisory_lock(integer, integer) TO app");
     server.wait_for(
         "SELECT client IS NOT NULL OR (SELECT count(*) = 2 FROM pg_locks WHERE NOT granted) FROM fencepost.claims",
     );

@@ -1,0 +1,122 @@
+//! What happens to a connection that nobody uses: the client closes it, and tests it before it uses it again.
+//!
+//! # Design
+//!
+//! **An idle client sends no heartbeat.** So a proxy can drop the connection without notice, and the first statement
+//! after a pause would get no answer. A test before that statement costs one round trip. Rejected: sending the statement
+//! itself with a short time limit, since its outcome would then be unknown.
+
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use fencepost_core::{
+    clock::{Clock, Moment},
+    mutex::Mutex,
+    task,
+};
+use tokio::{task::JoinHandle, time::timeout};
+
+use super::Connection;
+use crate::session::Session;
+
+/// The client tests a connection that was silent for so long. Proxies drop connections after half a minute or more.
+const TEST_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Idle {
+    /// `None` keeps the connection.
+    timeout: Option<Duration>,
+    used_at: AtomicU64,
+    /// The task that tests the connection holds this lock.
+    testing: tokio::sync::Mutex<()>,
+    closer: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Idle {
+    pub(super) fn new(timeout: Option<Duration>) -> Self {
+        Self { timeout, used_at: AtomicU64::new(0), testing: tokio::sync::Mutex::default(), closer: Mutex::default() }
+    }
+
+    fn used_at(&self) -> Moment {
+        Moment::from_nanos(self.used_at.load(Relaxed))
+    }
+
+    pub(super) fn note_use(&self, now: Moment) {
+        self.used_at.store(now.as_nanos(), Relaxed);
+    }
+
+    fn set_closer(&self, closer: Option<JoinHandle<()>>) {
+        std::mem::replace(&mut *self.closer.lock(), closer).inspect(|former| former.abort());
+    }
+}
+
+impl Drop for Idle {
+    fn drop(&mut self) {
+        self.set_closer(None);
+    }
+}
+
+impl Connection {
+    /// Notes that the connection works, for a caller that keeps its session between statements.
+    pub(crate) fn note_use(&self) {
+        self.idle.note_use(self.clock.now());
+    }
+
+    /// Whether the session must be tested. The time counts from the last statement's time limit, so that a statement in
+    /// flight is no silence. The listener watches a session on which grants depend.
+    pub(super) fn is_in_doubt(&self, session: &Session, now: Moment) -> bool {
+        now.since(self.idle.used_at()) > self.config.timeout + TEST_AFTER && !session.carries_grants.load(Relaxed)
+    }
+
+    /// Gives the current session up if it is in doubt, and does not answer soon. Concurrent callers share one test.
+    pub(super) async fn test_if_in_doubt(&self) {
+        let _testing = self.idle.testing.lock().await;
+        let Some(session) = self.current().filter(|session| self.is_in_doubt(session, self.clock.now())) else {
+            return;
+        };
+        if let Ok(Ok(())) = timeout(self.config.timeout / 3, session.script("")).await {
+            self.note_use();
+        } else if session.timeouts.load(Relaxed) > 0 {
+            self.forget(&session); // the server may still work on a claim there
+        } else {
+            session.wire.end();
+        }
+    }
+
+    /// Starts the timer that closes a new session.
+    pub(super) fn close_when_idle(&self) {
+        self.note_use();
+        if let Some(after) = self.idle.timeout {
+            self.idle.set_closer(Some(task::spawn(close_after(after, self.me.clone(), self.clock.clone()))));
+        }
+    }
+
+    /// Returns when to look again; `None` if the session has ended.
+    fn close_if_idle(&self, after: Duration) -> Option<Moment> {
+        let session = self.current()?;
+        let now = self.clock.now();
+        let due = self.idle.used_at().after(after);
+        if now < due {
+            return Some(due);
+        }
+        // One reference is this one, and one is the connection's. Any other belongs to a statement or the listener.
+        if Arc::strong_count(&session) > 2 {
+            return Some(now.after(after));
+        }
+        self.primary.forget(&session, |session| session.give_up());
+        None
+    }
+}
+
+async fn close_after(after: Duration, connection: Weak<Connection>, clock: Arc<dyn Clock>) {
+    let mut next = Some(clock.now().after(after));
+    while let Some(at) = next {
+        clock.sleep_until(at).await;
+        next = connection.upgrade().and_then(|connection| connection.close_if_idle(after));
+    }
+}

@@ -6,6 +6,7 @@ pub mod barriers;
 pub mod batching;
 pub mod cancellation;
 pub mod cells;
+pub mod crowded_holders;
 pub mod elections;
 pub mod errors;
 pub mod fences;

@@ -1,6 +1,6 @@
 //! Where a store under test lives, and what can be done to it from outside.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use fencepost::registry;
 use fencepost_core::{
@@ -91,6 +91,12 @@ pub trait Site: Opens + Send + Sync + 'static {
     /// The server behind it.
     fn server(&self) -> Verdict<&dyn Server> {
         Err(DoesNotApply("there is no server"))
+    }
+
+    /// Makes each flush of the store's log take so much longer, at least until the result is dropped.
+    fn delay_flushes(&self, delay: Duration) -> Verdict<Box<dyn Any>> {
+        let _ = delay;
+        Err(DoesNotApply("the site does not say how to delay flushes"))
     }
 
     /// URLs that the store must refuse for lack of permissions.

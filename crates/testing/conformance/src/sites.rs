@@ -13,6 +13,7 @@ mod objects;
 mod plan;
 mod postgres;
 mod redis;
+mod slow_flushes;
 mod tenancy;
 mod zookeeper;
 

@@ -39,6 +39,8 @@ pub(crate) enum Mark {
     Stops,
     /// It expects exact fences, so it gets its own too. A deletion in any namespace can raise a server's minimum fence.
     ExactFences,
+    /// It delays flushes. Where a site can do that, it starts servers of its own.
+    SlowFlushes,
     /// It cannot run in virtual time, since it has a second runtime or never sleeps.
     RealTime,
     /// It needs a quiet machine.
@@ -110,6 +112,10 @@ rules! { $
         t2_a_cell_expires_by_the_stores_clock: Store, Slow;
         w1_a_change_of_a_cell_is_told: Store;
         a_cell_holds_as_much_as_it_says: Store;
+    }
+    crowded_holders {
+        r1_waiters_cost_no_holder_its_lease: Store, Slow, SlowFlushes;
+        r1_hundreds_of_waiters_cost_no_holder_its_lease: Load, Disturbs, SlowFlushes;
     }
     elections {
         everybody_hears_who_leads: Store;

@@ -1,12 +1,12 @@
 //! The site of every store that has servers. Its set-up describes the servers, and [`Hosted`] adds the administrator.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{any::Any, net::SocketAddr, time::Duration};
 
 use fencepost::{registry, url::StoreUrl};
 use fencepost_core::{capabilities::Capabilities, name::Namespace, store::BoxFuture};
 use fencepost_servers::{Network, set_up::Servers};
 
-use super::Tenancy;
+use super::{Tenancy, slow_flushes};
 use crate::{
     rules::{self, list::Mark},
     site::{self, Server, Site, Tampering, Verdict},
@@ -92,6 +92,11 @@ impl<H: Hosted> Site for H {
     fn server(&self) -> Verdict<&dyn Server> {
         assert!(rules::running().is_none_or(|rule| rule.is(Mark::Stops)), "mark this rule with `Stops`");
         Ok(self)
+    }
+
+    fn delay_flushes(&self, delay: Duration) -> Verdict<Box<dyn Any>> {
+        let servers: &H::Servers = self.tenancy();
+        slow_flushes::delay(self.tenancy().set_up, servers, delay)
     }
 
     fn forbidden_url(&self) -> Verdict<String> {

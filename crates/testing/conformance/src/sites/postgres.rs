@@ -70,7 +70,7 @@ impl Hosted for PostgresSite {
                 let listening = "classid = 'fencepost.locks'::regclass AND objsubid = 2 AND database = \
                                      (SELECT oid FROM pg_database WHERE datname = current_database())";
                 let cut = format!("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE {listening}");
-                // A waiter has its place before its connection for messages is there.
+                // A waiter has its place before its client listens.
                 while self.sql(&cut).is_empty() {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }

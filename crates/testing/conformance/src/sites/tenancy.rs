@@ -15,6 +15,7 @@ use fencepost_servers::{
     set_up::{Entrance, Servers, SetUp},
 };
 
+use super::slow_flushes;
 use crate::rules;
 
 /// How the namespaces on shared servers begin.
@@ -43,12 +44,13 @@ impl<T: Servers> Tenancy<T> {
     /// On the shared servers, unless the running rule has declared that it disturbs them. `prepare` gets new servers.
     pub(super) async fn of(set_up: &'static SetUp, shared: &Shared<T>, prepare: impl FnOnce(&T)) -> Self {
         static TENANTS: AtomicU32 = AtomicU32::new(0);
+        let settings = slow_flushes::settings(set_up);
         let start = || {
-            let servers = set_up.start_as(&[]);
+            let servers = set_up.start_as(settings.unwrap_or_default());
             prepare(&servers);
             servers
         };
-        if !rules::runs_one_that_keeps_to_its_namespace() {
+        if settings.is_some() || !rules::runs_one_that_keeps_to_its_namespace() {
             return Self::alone(set_up, start()).await;
         }
         let servers = shared.get(start);

@@ -109,7 +109,8 @@ fn fenced(args: &FenceTable) -> Ending {
         }
         Change::Strict => {
             "rejects writes with an older fence or without one from now on; call \
-                           fencepost_add_fence(LOCK, FENCE) in each transaction"
+                           fencepost_add_fence(LOCK, FENCE) in each transaction, and run this again after each \
+                           change of the table's schema"
         }
         Change::Removal => {
             "is not strict any more; a table that was strict now has no check at all, even if it had one before \

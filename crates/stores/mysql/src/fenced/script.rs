@@ -4,9 +4,19 @@ use fencepost_core::fence::pattern::LockPattern;
 
 use super::schema::{quoted, text};
 
-/// The body of temporary triggers that reject all writes while the installation replaces the real triggers. They protect the
-/// table if the connection ends meanwhile.
-const UNFINISHED: &str = "SIGNAL SQLSTATE '45FP4' SET MESSAGE_TEXT = 'an installation was interrupted; run fencepost fence-table --strict again'";
+/// The endings of the triggers' names, in the order of `strict_triggers.sql`. The trigger that gives new rows a lock comes
+/// last, since those of 0.1.2 would change a row's fence without its lock.
+const TRIGGERS: [&str; 5] = ["update", "delete", "updated", "inserted", "insert"];
+
+/// The further ending of the copy that stands in for a trigger while the installation replaces it.
+const COPY: &str = "_2";
+
+/// An interrupted installation of 0.1.3 leaves these triggers, which reject all writes.
+const LEFT_BY_0_1_3: [&str; 3] = ["no_insert", "no_update", "no_delete"];
+
+/// Declares the lowest and the highest hash of a lock. The server pads a short value with zero bytes.
+const BOUNDS: &str =
+    "DECLARE unnamed BINARY(32) DEFAULT X'00'; DECLARE advancers BINARY(32) DEFAULT REPEAT(X'FF', 32);";
 
 /// Rejects a fence without a name in a table that declares its locks. It may be another lock's, and lock the right one out.
 const UNNAMED: &str = "SIGNAL SQLSTATE '45FP5' SET MESSAGE_TEXT = 'the fence names no lock, and this table demands one; CALL fencepost_add_fence(LOCK, FENCE), or upgrade the client'";
@@ -22,9 +32,38 @@ pub(super) struct Script<'a> {
 }
 
 impl Script<'_> {
-    pub(super) fn statements(&self) -> Vec<String> {
-        let scripts = [include_str!("../sql/strict_procedures.sql"), &self.tables(), &self.triggers()];
-        scripts.iter().flat_map(|script| script.split_terminator(" //\n")).map(|part| part.trim().to_owned()).collect()
+    /// The statements that add the routines, columns and tables.
+    pub(super) fn preparation(&self) -> Vec<String> {
+        [include_str!("../sql/strict_procedures.sql"), &self.tables()].into_iter().flat_map(statements).collect()
+    }
+
+    /// The statements that add the triggers or replace them. After each one, the table still checks all writes.
+    pub(super) fn replacement(&self) -> Vec<String> {
+        // Another installation could drop the copies while this one relies on them.
+        let mut all = vec![format!("DO GET_LOCK('{}', 60)", self.prefix)];
+        all.extend(statements(&self.triggers("IF NOT EXISTS ", COPY)));
+        for (name, create) in TRIGGERS.iter().zip(statements(&self.triggers("", ""))) {
+            all.extend([self.drop_trigger(name), create]);
+        }
+        all.push(format!("DROP TRIGGER IF EXISTS {}", quoted(self.basic_trigger)));
+        all.extend(self.drop_temporary_triggers());
+        all.push(format!("DO RELEASE_LOCK('{}')", self.prefix));
+        all
+    }
+
+    pub(super) fn removal(&self) -> Vec<String> {
+        let prefix = &self.prefix;
+        let tables = format!("DROP TABLE IF EXISTS `{prefix}_guard`, `{prefix}_deleted`, `{prefix}_former`");
+        self.drop_temporary_triggers().chain(TRIGGERS.map(|name| self.drop_trigger(name))).chain([tables]).collect()
+    }
+
+    fn drop_temporary_triggers(&self) -> impl Iterator<Item = String> {
+        let copies = TRIGGERS.map(|name| self.drop_trigger(&format!("{name}{COPY}")));
+        copies.into_iter().chain(LEFT_BY_0_1_3.map(|name| self.drop_trigger(name)))
+    }
+
+    fn drop_trigger(&self, name: &str) -> String {
+        format!("DROP TRIGGER IF EXISTS `{}_{name}`", self.prefix)
     }
 
     fn tables(&self) -> String {
@@ -43,7 +82,7 @@ impl Script<'_> {
         )
     }
 
-    fn triggers(&self) -> String {
+    fn triggers(&self, if_missing: &str, ending: &str) -> String {
         format!(
             include_str!("../sql/strict_triggers.sql"),
             table = quoted(self.table),
@@ -54,12 +93,14 @@ impl Script<'_> {
             old_lock = self.lock_of("OLD"),
             new_lock = self.lock_of("NEW"),
             prefix = self.prefix,
-            basic_trigger = quoted(self.basic_trigger),
-            unfinished = UNFINISHED,
+            if_missing = if_missing,
+            ending = ending,
+            keeping = "@fencepost_advancing OR kept AND owner <=> chosen",
             unnamed = UNNAMED,
             declared_fence = fence_of("declared"),
             check_row = self.check_row().trim_end(),
             take_tombstone = self.take_tombstone().trim_end(),
+            move_row = self.move_row().trim_end(),
         )
     }
 
@@ -71,7 +112,7 @@ impl Script<'_> {
             owner_fence = fence_of("owner"),
             unnamed = UNNAMED,
             chosen_fence = fence_of("chosen"),
-            change_lock = self.change_lock("OLD").trim_end(),
+            earlier_fences = self.earlier_fences("OLD").trim_end(),
         )
     }
 
@@ -81,15 +122,28 @@ impl Script<'_> {
             column = quoted(self.column),
             copies = self.copies(),
             new_key = self.key_of("NEW"),
+            new_lock = self.lock_of("NEW"),
             prefix = self.prefix,
-            owner_fence = fence_of("owner"),
-            change_lock = self.change_lock("NEW").trim_end(),
+            earlier_fences = self.earlier_fences("NEW").trim_end(),
         )
     }
 
-    fn change_lock(&self, row: &str) -> String {
+    fn move_row(&self) -> String {
         format!(
-            include_str!("../sql/strict_change_lock.sql"),
+            include_str!("../sql/strict_move.sql"),
+            bounds = BOUNDS,
+            column = quoted(self.column),
+            copies = self.copies(),
+            old_key = self.key_of("OLD"),
+            new_key = self.key_of("NEW"),
+            prefix = self.prefix,
+        )
+    }
+
+    fn earlier_fences(&self, row: &str) -> String {
+        format!(
+            include_str!("../sql/strict_earlier_fences.sql"),
+            bounds = BOUNDS,
             copies = self.copies(),
             key = self.key_of(row),
             prefix = self.prefix
@@ -115,6 +169,10 @@ impl Script<'_> {
     fn list(&self, part: impl Fn(String, usize) -> String) -> String {
         self.key.iter().zip(1..).map(|(name, place)| part(quoted(name), place)).collect::<Vec<_>>().join(", ")
     }
+}
+
+fn statements(script: &str) -> Vec<String> {
+    script.split_terminator(" //\n").map(|part| part.trim().to_owned()).collect()
 }
 
 /// An expression for a column as a part of a lock's name. Binary strings need not be UTF-8, so they become hexadecimal.

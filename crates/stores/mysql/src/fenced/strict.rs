@@ -15,17 +15,20 @@
 //! **A row keeps a fence for each lock that has written it**, as on PostgreSQL. Its current lock is in an invisible column.
 //! Rejected: a second table, which would need an upsert and a locking read for each row.
 //!
+//! **A copy stands in for each trigger while the installation replaces it.** So no write goes unchecked or fails, also if
+//! the connection ends. Rejected: relying on `LOCK TABLES`, which needs a further permission and ends with the connection.
+//!
 //! **`fencepost_set_fence` and `fencepost_bypass_fence` are never replaced**, since that would drop their grants.
 
 use fencepost_core::{
     clock::BootClock,
-    error::{Error, Operation},
+    error::{Error, ErrorKind, Operation},
     fence::pattern::LockPattern,
     url::StoreUrl,
 };
 
 use super::{
-    schema::{limit_waits, named, text},
+    schema::{limit_waits, named, quoted, text},
     script::Script,
 };
 use crate::{config::MysqlConfig, connection::Connection, failure::Failure, receipt::column};
@@ -74,27 +77,15 @@ impl StrictTable {
     /// The SQL that adds the columns, the triggers and what they need. Run it on one connection. It can be run again, and
     /// upgrades an older table.
     pub fn install_statements(&self) -> Vec<String> {
-        let script = Script {
-            table: &self.table,
-            column: &self.column,
-            key: if self.key.is_empty() { vec!["id"] } else { self.key.iter().map(String::as_str).collect() },
-            lock: self.lock.as_ref(),
-            prefix: self.prefix(),
-            basic_trigger: &self.basic_trigger,
-        };
-        script.statements()
+        let script = self.script();
+        [script.preparation(), script.replacement()].concat()
     }
 
     /// The SQL that removes the triggers and the fences of deleted rows. The columns stay. It can be run again.
     ///
     /// The table then accepts stale writes: the basic trigger, which the installation has replaced, does not come back.
     pub fn removal_statements(&self) -> Vec<String> {
-        let prefix = self.prefix();
-        ["updated", "inserted", "delete", "update", "insert", "no_delete", "no_update", "no_insert"]
-            .into_iter()
-            .map(|trigger| format!("DROP TRIGGER IF EXISTS `{prefix}_{trigger}`"))
-            .chain([format!("DROP TABLE IF EXISTS `{prefix}_guard`, `{prefix}_deleted`, `{prefix}_former`")])
-            .collect()
+        self.script().removal()
     }
 
     /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names.
@@ -104,13 +95,21 @@ impl StrictTable {
     /// triggers cannot check all writes to it.
     ///
     /// # Cancel safety
-    /// The table may reject all writes until you do it again.
+    /// The table may have old and new triggers, and checks its writes at least as before. Do it again.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
         let config = &MysqlConfig::read(url.clone())?;
         let connection = Connection::new(config, BootClock::shared())?;
         let installed = async {
             let key = if self.key.is_empty() { self.primary_key(&connection).await? } else { self.key.clone() };
-            run(&connection, config, Self { key, ..self.clone() }.install_statements()).await
+            let table = Self { key, ..self.clone() };
+            run(&connection, config, table.script().preparation()).await?;
+            // With this lock, the installation waits for open transactions once, and not for each trigger.
+            match connection.call_once(format!("LOCK TABLES {} WRITE", quoted(&self.table))).await {
+                Err(failure) if failure.kind != ErrorKind::PermissionDenied => return Err(failure),
+                _ => {}
+            }
+            let statements = [table.script().replacement(), vec!["UNLOCK TABLES".to_owned()]].concat();
+            run(&connection, config, statements).await
         };
         installed.await.map_err(|failure| url.redact(failure.error(Operation::Update, None)))
     }
@@ -136,6 +135,17 @@ impl StrictTable {
             text(&self.table)
         );
         connection.call(query).await?.rows.iter().map(|row| column(row, 0)).collect()
+    }
+
+    fn script(&self) -> Script<'_> {
+        Script {
+            table: &self.table,
+            column: &self.column,
+            key: if self.key.is_empty() { vec!["id"] } else { self.key.iter().map(String::as_str).collect() },
+            lock: self.lock.as_ref(),
+            prefix: self.prefix(),
+            basic_trigger: &self.basic_trigger,
+        }
     }
 
     /// The start of the names of this table's triggers and tables. It needs no escaping, and leaves room for an ending.

@@ -6,11 +6,33 @@ CREATE TABLE IF NOT EXISTS fencepost_probe (
     PERIOD FOR SYSTEM_TIME (began, ended) */
 ) ENGINE = InnoDB /*M! WITH SYSTEM VERSIONING */ //
 
+CREATE /*M! OR REPLACE */ PROCEDURE /*!80029 IF NOT EXISTS */ fencepost_check_fence(seen BIGINT)
+BEGIN
+    -- Only the triggers of 0.1.2 call this procedure, before and after each row. It reads the transaction once for each
+    -- statement, as `fencepost_read_fence` does. It must be in place before the next procedure is replaced.
+    DECLARE id BIGINT UNSIGNED DEFAULT @fencepost_transaction;
+    DECLARE message VARCHAR(128);
+    IF NOT (@fencepost_checked_at <=> @@timestamp OR @fencepost_read_at <=> @@timestamp) THEN
+        CALL fencepost_transaction(id);
+    END IF;
+    IF (id = @fencepost_transaction) IS NOT TRUE THEN
+        SIGNAL SQLSTATE '45FP3' SET MESSAGE_TEXT =
+            'no fence is set: CALL fencepost_set_fence(FENCE) after BEGIN; a table of 0.1.2 takes only one lock';
+    END IF;
+    SELECT NULLIF(@@timestamp, FLOOR(@@timestamp)) INTO @fencepost_checked_at;
+    IF CAST(@fencepost_fence AS SIGNED) < seen THEN
+        SET message = CONCAT('the fence ', @fencepost_fence, ' is stale: this row has seen ', seen);
+        SIGNAL SQLSTATE '45FP2' SET MESSAGE_TEXT = message;
+    END IF;
+END //
+
 CREATE /*M! OR REPLACE */ PROCEDURE /*!80029 IF NOT EXISTS */ fencepost_transaction(OUT id BIGINT UNSIGNED)
 BEGIN
     -- Returns a number that changes when the connection's transaction ends, or null outside a transaction.
     -- Only MySQL runs the first part, and only MariaDB the second. MariaDB shows the id of a transaction only in the rows
     -- that it writes to a versioned table. The rollback leaves nothing in that table, the binary log or the registry.
+    -- If the calling statement fails later, MariaDB undoes only what it wrote after that rollback. So triggers must call
+    -- this procedure only before the statement's first row.
     /*!80029 SET id = (
         SELECT event_id FROM performance_schema.events_transactions_current
         WHERE thread_id = PS_CURRENT_THREAD_ID() AND state = 'ACTIVE' AND autocommit = 'NO'

@@ -75,6 +75,12 @@ BEGIN
         ) ENGINE = InnoDB SELECT {key_as_copies} FROM {table} LIMIT 0;
         ALTER TABLE `{prefix}_deleted` ADD COLUMN lock_name VARBINARY(512);
     END IF;
+    IF NOT EXISTS (
+        SELECT 1 FROM information_schema.columns
+        WHERE table_schema = DATABASE() AND table_name = '{prefix}_deleted' AND column_name = 'advanced'
+    ) THEN
+        ALTER TABLE `{prefix}_deleted` ADD COLUMN advanced BOOLEAN NOT NULL DEFAULT FALSE;
+    END IF;
 
     -- TRUNCATE runs no triggers, but the foreign key of an empty table stops it.
     CREATE TABLE IF NOT EXISTS `{prefix}_guard` LIKE `{prefix}_deleted`;

@@ -1,5 +1,11 @@
 //! Tables that check every write against the fence of its transaction.
 
+#[path = "../../../postgres/tests/store/strict/games.rs"]
+mod games;
+mod installing;
+#[path = "../../../postgres/tests/store/strict/model.rs"]
+mod model;
+
 use fencepost_core::url::StoreUrl;
 use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE, WRONG_LOCK, fence_table_url};
 use fencepost_servers::MysqlServer;
@@ -8,6 +14,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use super::stories;
 
 const ACCEPTED: &str = "accepted";
+const GAMES: usize = 60;
 /// A double cannot tell these two apart.
 const NEW: i64 = 1 << 62;
 const OLD: i64 = NEW - 1;
@@ -30,8 +37,40 @@ async fn strict_tables_on_mariadb() {
 async fn strict_tables_on_mysql() {
     let server = MysqlServer::start_oracle(&["performance_schema=ON"]);
     keeps_all_promises(&server).await;
+    play_games(&server, GAMES / 4).await;
     server.sql("UPDATE performance_schema.setup_instruments SET enabled = 'NO' WHERE name = 'transaction'");
     assert!(install(&server, "orders").await.unwrap_err().contains("performance_schema"));
+}
+
+#[tokio::test]
+#[ignore = "needs MariaDB"]
+async fn random_writes_end_as_in_the_model() {
+    play_games(&MysqlServer::start(), GAMES).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MariaDB; load"]
+async fn many_random_writes_end_as_in_the_model() {
+    play_games(&MysqlServer::start(), 20 * GAMES).await;
+}
+
+async fn play_games(server: &MysqlServer, count: usize) {
+    let client = &mut connect(server, "root").await;
+    for (name, declares_locks, count) in [("plain", false, count), ("declared", true, count / 4)] {
+        client.query_drop(format!("CREATE TABLE {name} {}", games::COLUMNS)).await.unwrap();
+        let table = FencedTable::new(name).unwrap().strict();
+        let table = if declares_locks { table.lock(games::DECLARED_LOCK).unwrap() } else { table };
+        for statement in table.install_statements() {
+            client.query_drop(statement).await.unwrap();
+        }
+        let accepts = async |sql: &str| {
+            let state = outcome(client, &format!("BEGIN; {sql}")).await;
+            client.query_drop("COMMIT").await.unwrap();
+            assert!([ACCEPTED, STALE_FENCE, WRONG_LOCK].contains(&&*state), "{state}: {sql}");
+            state == ACCEPTED
+        };
+        games::play(&games::Table { name, declares_locks, call: "CALL" }, count, accepts).await;
+    }
 }
 
 async fn keeps_all_promises(server: &MysqlServer) {
@@ -44,7 +83,9 @@ async fn keeps_all_promises(server: &MysqlServer) {
     fence_table_url(url.clone(), &table).await.unwrap();
     install(server, "orders").await.unwrap();
     server.sql(&format!("DELIMITER //\n{} //", table.strict().install_statements().join(" //\n")));
-    server.sql("GRANT EXECUTE ON PROCEDURE fencepost_set_fence TO app");
+    for routine in ["set_fence", "advance", "add_fence"] {
+        server.sql(&format!("GRANT EXECUTE ON PROCEDURE fencepost_{routine} TO app"));
+    }
 
     every_kind_of_write_needs_the_newest_fence(server).await;
     a_fence_lasts_as_long_as_its_transaction(server).await;
@@ -52,6 +93,8 @@ async fn keeps_all_promises(server: &MysqlServer) {
     fenced_transactions_do_not_wait_for_each_other(server).await;
     a_stale_insert_sees_a_delete_after_its_snapshot(server).await;
     an_upgraded_table_keeps_the_fences_of_different_locks_apart(server).await;
+    installing::an_upgrade_keeps_the_records_of_0_1_3(server).await;
+    installing::the_table_checks_its_writes_after_each_step(server).await;
     keys_compare_as_in_the_table(server).await;
     tables_with_unchecked_writes_are_refused(server).await;
 
@@ -149,11 +192,14 @@ async fn a_fence_outlasts_savepoints_and_errors(server: &MysqlServer) {
 
 async fn fenced_transactions_do_not_wait_for_each_other(server: &MysqlServer) {
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
-        let mut clients = [connect(server, "app").await, connect(server, "app").await];
-        for (client, id) in clients.iter_mut().zip([1, 3]) {
+        let mut clients = [connect(server, "app").await, connect(server, "app").await, connect(server, "app").await];
+        for (client, id) in clients.iter_mut().zip([3, 1, 4]) {
             let work = format!(
                 "SET TRANSACTION ISOLATION LEVEL {level}; BEGIN; CALL fencepost_set_fence({NEW}); \
-                 UPDATE orders SET total = 1 WHERE id = {id}; INSERT INTO orders (id) VALUES (10{id})"
+                 UPDATE orders SET total = 1 WHERE id = {id}; INSERT INTO orders (id) VALUES (10{id}); \
+                 CALL fencepost_advance('a', {NEW}); UPDATE orders SET id = 20{id} WHERE id = 10{id}; \
+                 CALL fencepost_add_fence('a', {NEW}); CALL fencepost_add_fence('b', {NEW}); \
+                 INSERT INTO orders (id) VALUES (10{id}); UPDATE orders SET id = 30{id} WHERE id = 20{id}"
             );
             assert_eq!(outcome(client, &work).await, ACCEPTED, "{level}");
         }
@@ -170,7 +216,7 @@ async fn an_upgraded_table_keeps_the_fences_of_different_locks_apart(server: &My
     server.sql("GRANT SELECT, INSERT, UPDATE, DELETE ON old.* TO app");
     grant("set_fence");
     grant("bypass_fence");
-    play(server, stories::BEFORE_THE_UPGRADE).await;
+    play(server, "old", stories::BEFORE_THE_UPGRADE).await;
 
     let items = FencedTable::new("items").unwrap().strict();
     let error = items.clone().lock("{nothing}").unwrap().install(url.clone()).await.unwrap_err();
@@ -178,23 +224,16 @@ async fn an_upgraded_table_keeps_the_fences_of_different_locks_apart(server: &My
     items.lock(stories::ITEMS_LOCK).unwrap().install(url.clone()).await.unwrap();
     grant("advance");
     grant("add_fence");
-    play(server, stories::BESIDE_A_NEWER_TABLE).await;
+    play(server, "old", stories::BESIDE_A_NEWER_TABLE).await;
 
-    // The connection ends while a trigger is missing.
-    let accounts = FencedTable::new("accounts").unwrap().strict();
-    let mut part = accounts.install_statements();
-    part.truncate(part.iter().position(|sql| sql.starts_with("CREATE TRIGGER `fencepost_accounts_update`")).unwrap());
-    server.sql(&format!("USE old;\nDELIMITER //\n{} //", part.join(" //\n")));
-    assert!(server.try_sql("UPDATE old.accounts SET balance = 9").unwrap_err().contains("interrupted"));
-
-    accounts.install(url).await.unwrap();
-    play(server, stories::AFTER_THE_UPGRADE).await;
+    FencedTable::new("accounts").unwrap().strict().install(url).await.unwrap();
+    play(server, "old", stories::AFTER_THE_UPGRADE).await;
     assert_eq!(server.sql("SELECT * FROM old.accounts WHERE id = 1"), ["1\t3\t200"]);
 }
 
-async fn play(server: &MysqlServer, story: &'static str) {
+async fn play(server: &MysqlServer, database: &str, story: &'static str) {
     let client = &mut connect(server, "app").await;
-    client.query_drop("USE old").await.unwrap();
+    client.query_drop(format!("USE {database}")).await.unwrap();
     for step in stories::steps(story, "CALL", |text| format!("'{}'", text.replace('\\', r"\\").replace('\'', "''"))) {
         let state = outcome(client, &format!("BEGIN; {}", step.statements.join(";"))).await;
         client.query_drop("COMMIT").await.unwrap();

@@ -8,6 +8,13 @@
 //! **A row keeps a fence for each lock that has written it.** So a write under the wrong lock cannot lock the right one out.
 //! Rejected: binding a row to its first lock for good, since the first one can be the wrong one, or only the one that
 //! created the row. Only a [declared lock](StrictTable::lock) tells the table which is right.
+//!
+//! **A fence without a name counts as a fence of every lock**, since it can be that of any. One fence does not count against
+//! it: that of an earlier lock which never advanced or deleted the row. Rejected: counting that one too, since the lock that
+//! has created a row would then shut out the holders of the row's own lock.
+//!
+//! **The triggers of a move between partitions pass notes in a setting**, one for each depth of triggers. PostgreSQL does not
+//! tell them that a delete and an insert belong together. Rejected: a list of the moved rows, whose cost is quadratic.
 
 use fencepost_core::{
     clock::BootClock,
@@ -17,7 +24,7 @@ use fencepost_core::{
 };
 use tokio_postgres::Transaction;
 
-use crate::{config::PostgresConfig, connection::Connection};
+use crate::{config::PostgresConfig, connection::Connection, failure::Failure, session::Session};
 
 /// The SQLSTATE by which a strict table rejects a write of a transaction without a fence, and `TRUNCATE`.
 pub const NO_FENCE: &str = "FP010";
@@ -54,7 +61,11 @@ impl StrictTable {
             old_lock = literal(&self.lock_of("OLD")),
             new_lock = literal(&self.lock_of("NEW")),
             functions = include_str!("../sql/strict_functions.sql"),
-            trigger = include_str!("../sql/strict_trigger.sql"),
+            trigger = format_args!(
+                include_str!("../sql/strict_trigger.sql"),
+                earlier_fences = include_str!("../sql/strict_earlier_fences.sql"),
+            ),
+            warnings = self.find_warnings(),
         ))]
     }
 
@@ -65,7 +76,8 @@ impl StrictTable {
         vec![block(&format!(include_str!("../sql/strict_table_removal.sql"), table = literal(&self.table)))]
     }
 
-    /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names.
+    /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names. It logs a warning if
+    /// the triggers cannot protect this kind of table completely.
     ///
     /// # Errors
     /// As for [`PostgresStore::open`](crate::PostgresStore::open). The kind is `Misconfigured` if the table is missing,
@@ -74,7 +86,14 @@ impl StrictTable {
     /// # Cancel safety
     /// Safe: the server does all of it or nothing.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
-        run(url, &self.install_statements()).await
+        let warnings = run(&url, |session| async move {
+            session.script(&self.install_statements().join(";\n")).await?;
+            session.query_text(&self.find_warnings(), &[]).await
+        });
+        for warning in warnings.await?.iter().filter_map(|row| row.try_get::<_, &str>(0).ok()) {
+            tracing::warn!("{}: {warning}", self.table);
+        }
+        Ok(())
     }
 
     /// Runs the [`removal_statements`](Self::removal_statements) in the database that `url` names.
@@ -85,7 +104,12 @@ impl StrictTable {
     /// # Cancel safety
     /// Safe: the server does all of it or nothing.
     pub async fn remove(&self, url: StoreUrl) -> Result<(), Error> {
-        run(url, &self.removal_statements()).await
+        run(&url, |session| async move { session.script(&self.removal_statements().join(";\n")).await }).await
+    }
+
+    fn find_warnings(&self) -> String {
+        let old_lock = literal(&self.lock_of("OLD"));
+        format!(include_str!("../sql/strict_warnings.sql"), table = literal(&self.table), old_lock = old_lock)
     }
 
     /// An expression for the declared lock of a row. It is null if there is none, or if one of its columns is null.
@@ -112,10 +136,13 @@ pub async fn set_fence(transaction: &Transaction<'_>, fence: Fence) -> Result<()
         .await
 }
 
-async fn run(url: StoreUrl, statements: &[String]) -> Result<(), Error> {
+async fn run<T, F>(url: &StoreUrl, work: impl FnOnce(Session) -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
     let config = &PostgresConfig::read(url.clone())?;
     let connection = Connection::new(config, BootClock::shared())?;
-    let ran = async { connection.unversioned().await?.script(&statements.join(";\n")).await };
+    let ran = async { work(connection.unversioned().await?).await };
     ran.await.map_err(|failure| url.redact(failure.error(Operation::Update, None)))
 }
 

@@ -7,8 +7,10 @@ DECLARE
     installed  text;
     tombstones text;
     former     text;
+    moves      text;
     key        record;
     member     record;
+    warning    text;
 BEGIN
     IF target IS NULL THEN
         RAISE invalid_table_definition USING MESSAGE = format('there is no table %s', {table}),
@@ -29,12 +31,21 @@ BEGIN
             HINT = 'run `fencepost fence-table --strict --remove` on that table, and then fence both';
     END IF;
 
+    -- The trigger has a fixed search_path. There, a plain `=` would miss the operator of a type such as citext.
     SELECT string_agg(format('%I', attname), ', ' ORDER BY place) AS names,
            string_agg(format('OLD.%I', attname), ', ' ORDER BY place) AS old_values,
            string_agg(format('NEW.%I', attname), ', ' ORDER BY place) AS new_values,
-           string_agg(format('key_%s', place), ', ' ORDER BY place) AS copies
+           string_agg(format('key_%s', place), ', ' ORDER BY place) AS copies,
+           string_agg(format('key_%s %s OLD.%I', place, equals, attname), ' AND ') AS is_old,
+           string_agg(format('key_%1$s %2$s origin.key_%1$s', place, equals), ' AND ') AS is_origin
     INTO key
-    FROM pg_constraint, unnest(conkey) WITH ORDINALITY AS part (number, place), pg_attribute
+    FROM pg_constraint JOIN pg_index ON indexrelid = conindid, unnest(conkey) WITH ORDINALITY AS part (number, place),
+        pg_attribute, coalesce((
+            SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname)
+            FROM pg_opclass JOIN pg_amop ON (amopfamily, amoplefttype, amoprighttype) = (opcfamily, opcintype, opcintype)
+            JOIN pg_operator ON pg_operator.oid = amopopr
+            WHERE pg_opclass.oid = indclass[place - 1] AND amopstrategy = 3 -- equality in a B-tree
+        ), '=') AS equals
     WHERE conrelid = target AND contype = 'p' AND attrelid = target AND attnum = number;
     IF key.names IS NULL THEN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: it has no primary key', target),
@@ -78,12 +89,16 @@ BEGIN
             HINT = 'name the lock by columns that stay the same, such as the key';
     END IF;
 
+    -- The triggers of a table with partitions use one setting for each depth of triggers. Their names start with this.
+    moves := (SELECT format('fencepost.move_%s_', md5(tombstones)) FROM pg_class WHERE oid = target AND relkind = 'p');
+
 {functions}
     -- The function runs as its owner, so writers need no permissions on the tombstones.
     EXECUTE format(
         'CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql '
         'SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L', tombstones, format($body$
-{trigger}    $body$, fence, tombstones, key.copies, key.old_values, key.new_values, former, {old_lock}, {new_lock}));
+{trigger}    $body$, fence, tombstones, key.copies, key.old_values, key.new_values, former, {old_lock}, {new_lock},
+        key.is_old, key.is_origin, moves));
     -- A plan that was made for an empty table would scan all tombstones for each row.
     -- The cost of a scan that cannot be avoided would then start the JIT compiler.
     EXECUTE format('ALTER FUNCTION %s() SET enable_seqscan = off SET jit = off', tombstones);
@@ -119,5 +134,19 @@ BEGIN
             CREATE TRIGGER fencepost_before BEFORE %3$s ON %1$s FOR EACH ROW EXECUTE FUNCTION %2$s();
             CREATE TRIGGER fencepost_after AFTER %3$s ON %1$s FOR EACH ROW EXECUTE FUNCTION %2$s()',
             member.id, tombstones, 'INSERT OR UPDATE OR DELETE');
+    END LOOP;
+    -- PostgreSQL evaluates the condition directly after it has inserted the row. The name makes this trigger run first.
+    IF moves IS NOT NULL THEN
+        EXECUTE format($create$
+            DROP TRIGGER IF EXISTS fencepost_a_move ON %1$s;
+            CREATE TRIGGER fencepost_a_move AFTER INSERT ON %1$s FOR EACH ROW
+            WHEN (current_setting(%3$L || pg_trigger_depth() + 1, true) = 'arriving')
+            EXECUTE FUNCTION %2$s('move')
+        $create$, target, tombstones, moves);
+    END IF;
+
+    FOR warning IN
+{warnings}    LOOP
+        RAISE WARNING '%: %', target, warning;
     END LOOP;
 END

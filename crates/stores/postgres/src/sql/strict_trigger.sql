@@ -1,22 +1,25 @@
 -- Checks a write to a strict table. Before the write, it chooses the lease and puts its fence into the row.
--- After the write, it also records which lock has the row.
+-- After the write, it records which lock has the row, and checks a new key against its tombstone.
 -- The installation fills in: 1 the fence column, 2 the tombstones, 3 their key, 4 and 5 the old and the new key,
--- 6 the fences of former locks, 7 and 8 the declared lock of the old and the new row.
+-- 6 the earlier fences, 7 and 8 the declared lock of the old and the new row, 9 and 10 the conditions for the records of
+-- the old key and of `origin`, 11 the start of the settings' names for a table with partitions, or else null.
 DECLARE
     head      text;    -- the first line of the setting `fencepost.fence`
     leases    text;    -- the other lines of the setting; empty for a fence without a lock
     advancing boolean;
     declared  text;
-    chosen    text;    -- the lock under which the row is written
-    stated    bigint;  -- its fence; null while the transaction bypasses the check
+    chosen    text;    -- the lock that has the row after the write
+    stated    bigint;  -- the fence of the write; null while the transaction bypasses the check
     owner     text;    -- the lock of the fence that the row has seen, if that is known
     seen      bigint;
     kept      boolean; -- whether that lock has advanced the row, and not only written it
-    recording boolean; -- whether an update changes `owner` or `kept`
-    earlier   bigint;
-    place     tid;
+    keeping   boolean; -- the same after the write
+    recorded  text;    -- the lock in the row's record, which does not count once the fence is reset
+    recording boolean; -- whether an update changes that record
     moved     boolean := TG_WHEN = 'AFTER' AND TG_OP = 'UPDATE' AND record_image_ne(ROW(%4$s), ROW(%5$s));
-    step      text;
+    origin    record;  -- the tombstone at the old key of a row that has moved
+    note      text;    -- from the previous trigger of a move between partitions
+    place     tid;
 BEGIN
     IF TG_WHEN = 'AFTER' AND TG_OP = 'UPDATE' AND NOT moved
         AND current_setting('fencepost.recording', true) IS DISTINCT FROM 'on' THEN
@@ -56,100 +59,128 @@ BEGIN
 
     IF TG_OP <> 'INSERT' THEN
         seen := OLD.%1$I;
+        declared := %7$s;
+        IF TG_WHEN = 'AFTER' OR head NOT LIKE '%%:bypass' THEN
+            SELECT lock, advanced INTO recorded, kept FROM %2$s WHERE %9$s AND deleted_at IS NULL;
+        END IF;
+        owner := CASE WHEN seen > 0 THEN recorded END;
+        chosen := coalesce(declared,
+            CASE WHEN NOT advancing AND (kept OR strpos(leases, E'\n' || owner || E'\t') > 0) THEN owner END);
+    ELSE
+        declared := %8$s;
+        -- The insert may generate the key, and then nobody can hold its lock. So a new row can have any lock.
+        -- A generated column or another trigger can give the row its declared lock after it has got its fence.
+        IF strpos(leases || E'\n',
+            E'\n' || declared || E'\t' || CASE TG_WHEN WHEN 'AFTER' THEN NEW.%1$I || E'\n' ELSE '' END) > 0
+        THEN
+            chosen := declared;
+        END IF;
     END IF;
+
+    -- PostgreSQL moves a row to another partition by a delete and an insert. It runs their triggers one after the other,
+    -- first those before the write, and later those after it. Each one leaves a note for the next in a setting:
+    -- the row's fence, `arriving`, the place of the tombstone, and `from` with that place.
+    IF %11$L IS NOT NULL AND TG_OP = 'INSERT' THEN
+        note := current_setting(%11$L || pg_trigger_depth(), true);
+        IF TG_WHEN = 'BEFORE' AND note = NEW.%1$I::text THEN
+            PERFORM set_config(%11$L || pg_trigger_depth(), 'arriving', true);
+            RETURN NEW; -- the update has chosen its fence
+        ELSIF TG_NARGS > 0 THEN -- the trigger `fencepost_a_move`, which runs only for rows that were `arriving`
+            PERFORM set_config(%11$L || pg_trigger_depth(), 'from ' || note, true);
+            RETURN NULL;
+        ELSIF note LIKE 'from (%%' THEN
+            SELECT * INTO origin FROM %2$s WHERE ctid = substr(note, 6)::tid;
+            moved := FOUND;
+            owner := origin.lock;
+            kept := origin.advanced;
+            chosen := coalesce(owner, chosen);
+        END IF;
+        note := set_config(%11$L || pg_trigger_depth(), '', true);
+    END IF;
+
     IF leases = '' THEN
         stated := nullif(split_part(head, ':', 2), 'bypass');
+        chosen := owner;
         -- A fence without a name may be that of another lock, and would then lock the declared one out.
-        declared := CASE WHEN TG_OP = 'INSERT' THEN %8$s ELSE %7$s END;
         IF stated IS NOT NULL AND declared IS NOT NULL THEN
             RAISE EXCEPTION 'this row of %% belongs to the lock %%, and the fence names no lock', TG_TABLE_NAME, declared
                 USING ERRCODE = 'FP011', HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE), or upgrade the client.';
         END IF;
     ELSE
-        IF TG_OP = 'INSERT' THEN
-            -- The insert may generate the key, and then nobody can hold its lock. So a new row can have any lock.
-            declared := CASE WHEN strpos(leases, E'\n' || %8$s || E'\t') > 0 THEN %8$s END;
-        ELSE
-            declared := %7$s;
-            IF seen > 0 THEN
-                SELECT lock, advanced INTO owner, kept FROM %2$s WHERE (%3$s) = (%4$s) AND deleted_at IS NULL;
-            END IF;
-        END IF;
-        chosen := coalesce(declared,
-            CASE WHEN NOT advancing AND (kept OR strpos(leases, E'\n' || owner || E'\t') > 0) THEN owner END,
-            substr(split_part(leases, E'\t', 1), 2));
+        chosen := coalesce(chosen, substr(split_part(leases, E'\t', 1), 2));
         stated := nullif(split_part(split_part(leases, E'\n' || chosen || E'\t', 2), E'\n', 1), '');
         IF stated IS NULL THEN
             RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, chosen USING ERRCODE = 'FP011',
                 HINT = 'hold that lock too, and add its fence. If the row has passed to your lock, advance it first.';
-        ELSIF TG_OP = 'UPDATE' AND (owner = chosen AND (kept OR NOT advancing)) IS NOT TRUE THEN
-            recording := set_config('fencepost.recording', 'on', true);
         END IF;
     END IF;
+    keeping := advancing OR (kept AND owner = chosen) IS TRUE;
+    IF TG_OP = 'UPDATE' AND stated IS NOT NULL AND (recorded IS DISTINCT FROM chosen OR keeping <> kept) THEN
+        recording := set_config('fencepost.recording', 'on', true);
+    END IF;
 
-    -- A change of the key leaves one row and enters another.
-    FOREACH step IN ARRAY CASE WHEN moved THEN ARRAY['DELETE', 'INSERT'] ELSE ARRAY[TG_OP] END LOOP
-        IF step = 'INSERT' AND TG_WHEN = 'AFTER' THEN
-            -- This check runs after the write, because only then has the insert waited for a concurrent delete of its key.
-            -- Unlike a query, an upsert cannot miss a tombstone that is newer than the transaction's snapshot.
-            INSERT INTO %2$s AS tombstone VALUES (%5$s, 0, NULL, chosen, advancing OR kept) ON CONFLICT (%3$s)
-            DO UPDATE SET fence = tombstone.fence RETURNING fence, lock, ctid INTO seen, owner, place;
-            IF chosen IS NULL THEN
-                DELETE FROM %2$s WHERE ctid = place;
-            ELSIF seen > 0 OR owner IS DISTINCT FROM chosen THEN
-                UPDATE %2$s SET fence = 0, deleted_at = NULL, lock = chosen, advanced = advancing OR kept
-                WHERE ctid = place;
+    IF TG_WHEN = 'AFTER' THEN
+        IF TG_OP = 'UPDATE' AND NOT moved THEN
+            -- Another trigger can update a new row before this one has checked the tombstone, which must then stay.
+            IF recording THEN
+                INSERT INTO %2$s AS entry VALUES (%4$s, 0, NULL, chosen, keeping) ON CONFLICT (%3$s)
+                DO UPDATE SET fence = 0, deleted_at = NULL, lock = chosen, advanced = keeping
+                WHERE entry.deleted_at IS NULL OR pg_trigger_depth() = 1;
             END IF;
-            -- The transaction can hold the tombstone's lock beside the chosen one.
-            earlier := nullif(split_part(split_part(leases, E'\n' || owner || E'\t', 2), E'\n', 1), '');
-            IF earlier < seen THEN
-                chosen := owner;
-                stated := earlier;
-            END IF;
+            RETURN NULL;
         END IF;
 
-        -- The fences of two locks cannot be compared. So the row keeps the fence of each lock that it leaves.
-        IF owner <> chosen THEN
-            EXIT WHEN TG_WHEN = 'BEFORE';
-            IF step = 'INSERT' THEN
-                INSERT INTO %6$s AS former VALUES (%5$s, owner, seen) ON CONFLICT (%3$s, lock)
-                DO UPDATE SET fence = greatest(former.fence, excluded.fence), left_at = now();
-                seen := (SELECT fence FROM %6$s WHERE (%3$s) = (%5$s) AND lock = chosen);
-            ELSE
-                INSERT INTO %6$s AS former VALUES (%4$s, owner, seen) ON CONFLICT (%3$s, lock)
-                DO UPDATE SET fence = greatest(former.fence, excluded.fence), left_at = now();
-                seen := (SELECT fence FROM %6$s WHERE (%3$s) = (%4$s) AND lock = chosen);
-                -- This lease had the row before another lock wrote it, so the data that its holder has read is out of date.
-                IF stated = seen AND NOT advancing AND declared IS NULL THEN
-                    RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, owner USING ERRCODE = 'FP011',
-                        HINT = 'that lock has written the row since yours did. Protect each row with one lock.';
+        -- A change of the key is a delete and an insert, but the row takes its lock and its earlier fences along.
+        IF TG_OP <> 'INSERT' THEN
+            INSERT INTO %2$s AS tombstone VALUES (%4$s, coalesce(stated, seen), now(), chosen, keeping)
+            ON CONFLICT (%3$s) DO UPDATE
+            SET fence = greatest(tombstone.fence, excluded.fence), deleted_at = now(), lock = chosen, advanced = keeping
+            RETURNING *, ctid INTO origin;
+            IF TG_OP = 'DELETE' THEN
+                IF %11$L IS NOT NULL THEN
+                    note := set_config(%11$L || pg_trigger_depth(), origin.ctid::text, true);
                 END IF;
-                kept := false;
+                RETURN NULL;
             END IF;
+            declared := %8$s;
+        END IF;
+        IF moved THEN
+            INSERT INTO %6$s AS former SELECT %5$s, lock, fence, left_at FROM %6$s WHERE %10$s ON CONFLICT (%3$s, lock)
+            DO UPDATE SET fence = greatest(former.fence, excluded.fence), left_at = now();
         END IF;
 
-        IF stated < seen THEN
-            RAISE EXCEPTION 'the fence %% is stale: this row of %% has seen %%', stated, TG_TABLE_NAME, seen
-                USING ERRCODE = 'FP002', DETAIL = seen::text,
-                HINT = 'stop the work that the lock protects. If the lock has not passed on, '
-                    'the row has the fence of another lock or store: reset it.';
+        -- This check runs after the write, because only then has the insert waited for a concurrent delete of its key.
+        -- Unlike a query, an upsert cannot miss a tombstone that is newer than the transaction's snapshot.
+        INSERT INTO %2$s AS tombstone VALUES (%5$s, 0, NULL, chosen, keeping) ON CONFLICT (%3$s)
+        DO UPDATE SET fence = tombstone.fence RETURNING fence, lock, advanced, ctid INTO seen, owner, kept, place;
+        IF chosen IS NULL THEN
+            DELETE FROM %2$s WHERE ctid = place;
+        ELSIF seen > 0 OR owner IS DISTINCT FROM chosen OR kept IS DISTINCT FROM keeping THEN
+            UPDATE %2$s SET fence = 0, deleted_at = NULL, lock = chosen, advanced = keeping WHERE ctid = place;
         END IF;
-
-        IF TG_WHEN = 'BEFORE' THEN
-            EXIT;
-        ELSIF step = 'DELETE' THEN
-            INSERT INTO %2$s AS tombstone VALUES (%4$s, coalesce(stated, OLD.%1$I), now(), chosen) ON CONFLICT (%3$s)
-            DO UPDATE SET fence = greatest(tombstone.fence, excluded.fence), deleted_at = now(),
-                lock = coalesce(chosen, tombstone.lock);
-        ELSIF step = 'UPDATE' AND recording THEN
-            INSERT INTO %2$s VALUES (%4$s, 0, NULL, chosen, advancing) ON CONFLICT (%3$s)
-            DO UPDATE SET fence = 0, deleted_at = NULL, lock = chosen, advanced = advancing;
-        END IF;
-    END LOOP;
-
-    IF TG_OP = 'DELETE' THEN
-        RETURN OLD;
+        OLD := NEW; -- the rest checks the key of `OLD`
     END IF;
-    NEW.%1$I := coalesce(stated, NEW.%1$I);
-    RETURN NEW;
+
+    -- Usually, the fence of the row or the tombstone is the only one that matters.
+    IF seen > 0 AND stated IS NOT NULL AND (
+        owner IS DISTINCT FROM chosen
+        OR leases = '' AND owner IS NOT NULL
+        OR CASE WHEN kept THEN TG_WHEN = 'AFTER' ELSE head LIKE '%%:several:%%' END
+    ) THEN
+{earlier_fences}    END IF;
+
+    IF stated < seen THEN
+        RAISE EXCEPTION 'the fence %% is stale: this row of %% has seen %%', stated, TG_TABLE_NAME, seen
+            USING ERRCODE = 'FP002', DETAIL = seen::text,
+            HINT = 'stop the work that the lock protects. If the lock has not passed on, '
+                'the row has the fence of another lock or store: reset it.';
+    END IF;
+
+    IF TG_OP <> 'DELETE' THEN
+        NEW.%1$I := coalesce(stated, NEW.%1$I);
+        RETURN NEW;
+    ELSIF %11$L IS NOT NULL THEN
+        note := set_config(%11$L || pg_trigger_depth(), coalesce(stated, OLD.%1$I)::text, true);
+    END IF;
+    RETURN OLD;
 END

@@ -95,6 +95,58 @@ pub(crate) const AFTER_THE_UPGRADE: &str = r"
     write 주문'\%s$$/2=1     | UPDATE items SET parent = 1 WHERE id = 1 | accepted
     write 주문'\%s$$/1=200   | DELETE FROM items WHERE id = 1 | accepted";
 
+/// On `accounts` as 0.1.3 has installed it. It leaves each kind of record.
+pub(crate) const UNDER_0_1_3: &str = "
+    advance a=200      | 1; 2; 3 | accepted
+    advance b=5        | 2 | accepted
+    write a=200        | DELETE FROM accounts WHERE id = 3 | accepted
+    write c=100        | INSERT INTO accounts (id) VALUES (9), (10), (11) | accepted
+    unnamed 50         | 4; DELETE FROM accounts WHERE id = 5 | accepted";
+
+pub(crate) const AFTER_0_1_3: &str = "
+    # All records count as before.
+    write a=199        | 1 | stale
+    write b=5          | 1 | wrong lock
+    advance a=199      | 2 | stale
+    write b=5          | 2 | accepted
+    write a=199        | INSERT INTO accounts (id) VALUES (3) | stale
+    write c=99         | 9 | stale
+    advance d=49       | 4 | stale
+    write d=49         | INSERT INTO accounts (id) VALUES (5) | stale
+
+    # A fence without a name binds the row's own lock, also if another lock has created the row.
+    unnamed 105        | 9 | accepted
+    advance d=104      | 9 | stale
+    write c=300        | 9 | accepted
+    advance d=104      | 9 | stale
+    advance d=105      | 9 | accepted
+
+    # The fence of the creator does not bind such a fence, but that of a lock that has advanced the row does.
+    advance e=2        | 10 | accepted
+    unnamed 3          | 10 | accepted
+    write e=2          | 10 | stale
+    advance a=200      | 11 | accepted
+    advance e=3        | 11 | accepted
+    unnamed 199        | 11 | stale
+
+    # A fence without a name binds only the lease under which the row is written.
+    write e=3 d=105    | 9; 10 | accepted
+
+    # A row that another lock has created again still rejects the old holder.
+    write a=201        | DELETE FROM accounts WHERE id = 1 | accepted
+    write c=100        | INSERT INTO accounts (id) VALUES (1) | accepted
+    write c=100 a=200  | 1 | stale
+    unnamed 200        | 1 | stale
+
+    # A row takes the fences of its earlier locks to its new key.
+    write b=5          | UPDATE accounts SET id = 20 WHERE id = 2 | accepted
+    advance a=199      | 20 | stale
+
+    # A reset row forgets its lock.
+    bypass             | UPDATE accounts SET fence = 0 WHERE id = 20 | accepted
+    unnamed 300        | 20 | accepted
+    advance f=299      | 20 | stale";
+
 pub(crate) struct Step {
     pub(crate) line: &'static str,
     /// With the calls that set the fences, and without `BEGIN` and `COMMIT`.

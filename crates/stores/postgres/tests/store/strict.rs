@@ -1,5 +1,9 @@
 //! Tables that check every write against the fence of its transaction.
 
+mod games;
+mod kinds;
+mod model;
+
 use fencepost_core::{error::ErrorKind, fence::Fence, url::StoreUrl};
 use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK, fence_table, set_fence};
 use fencepost_servers::{PgBouncer, PostgresServer};
@@ -8,6 +12,7 @@ use tokio_postgres::Client;
 use super::{config, connected, stories};
 
 const ACCEPTED: &str = "accepted";
+const GAMES: usize = 60;
 const ORDERS: &str = "CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1, 0), (2, 0)";
 
 /// A server on which the table `orders` of `schema` has become strict, and a connection to it.
@@ -67,6 +72,41 @@ async fn every_kind_of_write_needs_the_newest_fence() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn random_writes_end_as_in_the_model() {
+    play_games(GAMES).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL; load"]
+async fn many_random_writes_end_as_in_the_model() {
+    play_games(20 * GAMES).await;
+}
+
+async fn play_games(count: usize) {
+    let server = PostgresServer::start();
+    let client = connected(&server.url("postgres")).await;
+    let partitions = "PARTITION BY HASH (id); \
+        CREATE TABLE even PARTITION OF split FOR VALUES WITH (MODULUS 2, REMAINDER 0); \
+        CREATE TABLE odd PARTITION OF split FOR VALUES WITH (MODULUS 2, REMAINDER 1)";
+    for (name, declares_locks, count) in
+        [("plain", false, count), ("split", false, count), ("declared", true, count / 4)]
+    {
+        let rest = if name == "split" { partitions } else { "" };
+        client.batch_execute(&format!("CREATE TABLE {name} {} {rest}", games::COLUMNS)).await.unwrap();
+        let table = FencedTable::new(name).unwrap().strict();
+        let table = if declares_locks { table.lock(games::DECLARED_LOCK).unwrap() } else { table };
+        client.batch_execute(&table.install_statements().join(";")).await.unwrap();
+        let accepts = async |sql: &str| {
+            let state = outcome(&client, sql).await;
+            assert!([ACCEPTED, STALE_FENCE, WRONG_LOCK].contains(&&*state), "{state}: {sql}");
+            state == ACCEPTED
+        };
+        games::play(&games::Table { name, declares_locks, call: "SELECT" }, count, accepts).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_upgraded_table_keeps_the_fences_of_different_locks_apart() {
     let server = PostgresServer::start();
     let url = StoreUrl::parse(&server.url("postgres")).unwrap();
@@ -90,6 +130,24 @@ async fn an_upgraded_table_keeps_the_fences_of_different_locks_apart() {
     FencedTable::new("accounts").unwrap().strict().install(url).await.unwrap();
     play(&client, stories::AFTER_THE_UPGRADE).await;
     assert_eq!(client.query_one("SELECT * FROM accounts LIMIT 1", &[]).await.unwrap().len(), 3);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_upgrade_keeps_the_records_of_0_1_3() {
+    let server = PostgresServer::start();
+    let old = include_str!("strict_0_1_3.sql");
+    server.sql("postgres", &format!("{}; {old}", stories::TABLES));
+    let client = connected(&server.url("postgres")).await;
+    play(&client, stories::UNDER_0_1_3).await;
+    let tables = ["accounts", "fencepost_deleted_accounts", "fencepost_former_accounts"];
+    let records = || tables.map(|table| server.sql("postgres", &format!("TABLE {table} ORDER BY 1, 2")));
+    let before = records();
+
+    let url = StoreUrl::parse(&server.url("postgres")).unwrap();
+    FencedTable::new("accounts").unwrap().strict().install(url).await.unwrap();
+    assert_eq!(records(), before);
+    play(&client, stories::AFTER_0_1_3).await;
 }
 
 #[tokio::test]

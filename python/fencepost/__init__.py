@@ -17,7 +17,19 @@ from fencepost._decorators import current_lease
 from fencepost._options import Span
 from fencepost._process import opens
 from fencepost._scheduled import Tick, current_tick
-from fencepost.errors import Busy, Denied, Error, Invalid, LockWarning, Lost, NoResult, Stale, Unavailable, Unsupported
+from fencepost.errors import (
+    Busy,
+    Denied,
+    Error,
+    Invalid,
+    LockWarning,
+    Lost,
+    MissingRow,
+    NoResult,
+    Stale,
+    Unavailable,
+    Unsupported,
+)
 from fencepost.locks import Cell, Election, Lease, Lock, Locks
 from fencepost.states import Holder, Leader, LockState, Waiter
 
@@ -38,6 +50,7 @@ __all__ = [
     "LockWarning",
     "Locks",
     "Lost",
+    "MissingRow",
     "NoResult",
     "Stale",
     "Tick",

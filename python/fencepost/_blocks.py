@@ -3,8 +3,11 @@
 1. The holder advances the fences of the named rows, in a transaction of its own. In the transaction of the work, a
    holder that is paused after its read would keep the rows locked, and the next holder could not work.
 2. The block reads and writes.
-3. Before the commit, the holder updates the named rows again. So the triggers also check the rows that the block has
-   only read, and no newer holder can advance them until the commit.
+3. Before the commit, the holder locks the named rows, and checks that nobody else has written them. So it also checks
+   the rows that the block has only read, and no newer holder can advance them until the commit.
+
+Step 3 is a query. Rejected: a second update, which runs the user's triggers again; a trigger that freezes paid invoices
+would then reject each payment. Only if somebody else has written a row, the table judges an update, which is undone.
 """
 
 from __future__ import annotations
@@ -16,74 +19,71 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Union
 
-from fencepost import _native
-from fencepost._calls import run
+from fencepost import _codes, _native
+from fencepost._codes import has_code, is_rejection
+from fencepost._keys import Keys, proof_of_writer
 from fencepost._leases import BaseLease
-from fencepost._tables import Database, Keys, has_code
-from fencepost.errors import Error, Invalid, Lost, Stale
+from fencepost._tables import Database, failed_transaction
+from fencepost.errors import Error, Invalid, Lost, MissingRow, Stale
 from fencepost.states import LockState
 
 Leases = Union[BaseLease, Mapping[Any, Any]]
 """One lease, or a dictionary from leases to their rows."""
 
-_MYSQL_SIGNAL = 1644
-_NO_FENCE = "FP010"
-_WRONG_LOCK = "FP011"
-_DELETED_AT_COMMIT = "FP012"
-# The server refuses a row that has changed since the snapshot, before any trigger runs: PostgreSQL, then MariaDB.
-_CHANGED_SINCE_SNAPSHOT = ("40001", 1020)
-_DEADLOCK = ("40P01", 1213)
 _ADVANCE_TRIES = 5
 # The statement can begin with comments.
 _COMMIT = re.compile(r"(?:\s|/\*[^*]*(?:\*(?!/)[^*]*)*\*/|(?:--|#)[^\n]*\n)*COMMIT\b", re.IGNORECASE)
 _REPEAT = "the transaction is rolled back; acquire the lock again and repeat the work"
+_STALE = (_native.STALE_SQLSTATE, r"the fence \d+ is stale")
+_WRONG_LOCK = (_codes.WRONG_LOCK, "belongs to the lock")
 
 
 @dataclass
-class _Part:
+class Part:
     """A query of the user, and the lock that protects its rows."""
 
     lock: str
     rows: Any
     keys: list[Keys] = field(default_factory=list)
+    transactions: list[int] = field(default_factory=list)
+    """On PostgreSQL, the ids of the block's transactions so far."""
+
+    def proof(self, database: Database) -> str:
+        """Return a condition for a row that this block has written last."""
+        return proof_of_writer(database, self.lock, self.transactions)
 
 
 class Block:
     """One `fenced` block. Its caller begins and ends the transactions."""
 
-    def __init__(
-        self,
-        lease: Leases,
-        rows: Sequence[Any],
-        column: str,
-        missing_ok: bool,
-        wait: Callable[[_native.Call], Any] = run,
-    ) -> None:
+    highest_fence = 0
+    """The highest fence that a block of this process has used. A `MemoryStore` resets and reads it."""
+
+    has_committed = False
+    """Whether the block has committed by itself. From then on, no error may ask the user to repeat the work."""
+
+    def __init__(self, lease: Leases, rows: Sequence[Any], column: str, missing_ok: bool) -> None:
         self._column = column
         self._missing_ok = missing_ok
-        self._wait = wait
         self._leases: dict[str, BaseLease] = {}
-        self._fences: dict[str, int] = {}
-        self._parts: list[_Part] = []
+        self.fences: dict[str, int] = {}
+        self.parts: list[Part] = []
         self._databases: list[Database] = []
         self._is_checked = False
+        self._failure: Exception | None = None
         rows = [some for some in rows if some is not None]
         if isinstance(lease, Mapping) and rows:
             raise Invalid("the dictionary names the rows of each lease; pass no further rows")
         for held, named in lease.items() if isinstance(lease, Mapping) else [(lease, rows)]:
             self._add(held, _listed(named))
-        if not self._parts:
+        if not self.parts:
             raise Invalid("name the rows that the block reads")
+        Block.highest_fence = max(Block.highest_fence, *self.fences.values())
 
     @property
     def rows(self) -> list[Any]:
         """The queries of the user."""
-        return [part.rows for part in self._parts]
-
-    @property
-    def keys(self) -> list[Keys]:
-        """The rows that `advance` has found."""
-        return [keys for part in self._parts for keys in part.keys]
+        return [part.rows for part in self.parts]
 
     def _add(self, lease: BaseLease, rows: list[Any]) -> None:
         if not isinstance(lease, BaseLease):
@@ -100,10 +100,10 @@ class Block:
         for lock in [*by_lock, *sorted(fences)]:
             if lock not in fences:
                 raise Invalid(f"the lease does not hold {lock!r}; its locks are {', '.join(lease.names)}")
-            if self._fences.setdefault(lock, fences[lock]) != fences[lock]:
+            if self.fences.setdefault(lock, fences[lock]) != fences[lock]:
                 raise Invalid(f"two leases have different fences of {lock!r}; pass only the current one", lock=lock)
             self._leases[lock] = lease
-        self._parts += [_Part(lock, some) for lock, named in by_lock.items() for some in _listed(named)]
+        self.parts += [Part(lock, some) for lock, named in by_lock.items() for some in _listed(named)]
 
     def advance(self, transaction: Callable[[], contextlib.AbstractContextManager[Sequence[Database]]]) -> None:
         """Shut older holders out. `transaction()` begins a transaction and yields a connection for each query."""
@@ -112,67 +112,153 @@ class Block:
                 with transaction() as databases:
                     return self._advance(databases)
             except Exception as error:
+                if self._lacks_fences(error):
+                    raise _not_strict("a named table") from error
                 # The last writes of an older holder must not make the present one fail.
-                if not (tries_left and has_code(error, *_CHANGED_SINCE_SNAPSHOT, *_DEADLOCK)):
+                if not (tries_left and has_code(error, *_codes.CHANGED_SINCE_SNAPSHOT, *_codes.DEADLOCK)):
                     raise
 
     def _advance(self, databases: Sequence[Database]) -> None:
+        self._databases = list(databases)
         # In one order for all holders, so that two of them do not deadlock.
-        for part, database in sorted(zip(self._parts, databases), key=lambda pair: pair[0].lock):
-            fence = self._fences[part.lock]
-            database.set_fences("advance", {part.lock: fence})
-            found, exists = database.find(part.rows, self._column)
-            part.keys = []
-            for keys in found:
-                fences = keys.touch(database)
-                if not database.is_sqlite and any(seen != fence for seen in fences):
+        for part, database in sorted(zip(self.parts, databases), key=lambda pair: pair[0].lock):
+            fence = self.fences[part.lock]
+            part.keys, exists = database.touch(part.rows, self._column, "advance", {part.lock: fence})
+            part.transactions = [database.transaction]
+            for keys in part.keys:
+                if not database.is_sqlite and any(seen != fence for seen in keys.fences):
                     raise _not_strict(keys.table)
-                part.keys.append(keys._replace(size=len(fences)))
-            if not (self._missing_ok or (exists and any(keys.size for keys in part.keys))):
-                raise Invalid(
+            if not (self._missing_ok or exists):
+                raise MissingRow(
                     f"a named row of the lock {part.lock!r} does not exist, so an older holder could still insert it; "
                     "the block has not run; name a row that exists, or set `missing_ok=True` and create it with a "
-                    "plain INSERT, never an upsert"
+                    "plain INSERT, never an upsert",
+                    lock=part.lock,
                 )
+
+    def _lacks_fences(self, error: Exception) -> bool:
+        """Return whether the fence column or MySQL's procedure does not exist."""
+        if not has_code(error, *_codes.UNKNOWN_COLUMN, _codes.MYSQL_DOES_NOT_EXIST):
+            return False
+        message = str(error.__cause__ or error).partition("\n")[0]  # further lines repeat the statement
+        return bool(re.search(rf"\b({re.escape(self._column)}|fencepost_set_fence)\b", message))
 
     def begin(self, databases: Sequence[Database]) -> None:
         """Set the fences in the transaction of the work."""
         self._databases = list(databases)
         self._is_checked = False
         for database in dict.fromkeys(databases):
-            database.set_fences("write", self._fences)
+            database.set_fences("write", self.fences)
             database.mark_transaction()
+        for part, database in zip(self.parts, databases):
+            part.transactions.append(database.transaction)
 
-    def check(self, flush: Callable[[], object] = bool) -> None:
+    def check(self, flush: Callable[[], object] | None = None) -> None:
         """Raise unless the transaction may commit now. `flush` sends the writes that an ORM has kept back."""
         self._is_checked = False
-        for database in dict.fromkeys(self._databases):
-            database.check_transaction()
-            database.set_fences("write", self._fences)  # the block may have bypassed them
-        flush()
-        deleted, unfenced = [], []
-        for part, database in zip(self._parts, self._databases):
-            if any([_recheck(database, keys) < keys.size for keys in part.keys]):  # noqa: C419 - it must check all
-                deleted.append(part.lock)
-            if self._missing_ok:
-                found, _ = database.find(part.rows, self._column)
-                for keys in found:
-                    _recheck(database, keys)
-            # A newer holder of several locks may have inserted the row with the fence of another one.
-            if database.is_sqlite or self._missing_ok:
-                unfenced.append(part.lock)
-        # No trigger runs for a row that is gone. If the store still has the lease, no newer holder has deleted it.
-        if lock := self._ended(deleted):
-            raise _changed(lock)
-        self._check_leases()
-        if lock := self._ended(unfenced):
-            raise Lost(f"the store has ended the lease of {lock}; {_REPEAT}", lock=lock)
+        if self._failure:
+            raise self._failure  # the block has swallowed it
+        try:
+            if flush or self._missing_ok or not all(map(self._is_intact, self.parts, self._databases)):
+                self._examine(flush)
+            self._check_leases()
+        except Exception as error:
+            if isinstance(error, Error):
+                raise self.fail(error) from error.__cause__
+            if has_code(error, _codes.IN_FAILED_TRANSACTION):
+                raise self.fail(failed_transaction()) from error
+            self._failure = error
+            raise
         self._is_checked = True
 
     def check_before(self, statement: object) -> None:
         """Check the transaction if the block is about to send a COMMIT statement."""
         if isinstance(statement, str) and _COMMIT.match(statement):
             self.check()
+            self.has_committed = True
+
+    def fail(self, error: Error) -> Error:
+        """Note that the block cannot commit, and return the error for its user."""
+        if self.has_committed and not error.applied:
+            kind = Lost if isinstance(error, Stale) else type(error)  # `Stale` promises that nothing was written
+            cause = str(error).partition("; ")[0]
+            state = "what the block has committed stays, so do not run it again; only what followed is rolled back"
+            error = kind(f"{cause}; {state}", lock=error.lock, applied=True)
+        self._failure = error
+        return error
+
+    def _is_intact(self, part: Part, database: Database) -> bool:
+        """Lock the rows, and return whether that query proves both the rows and the transaction to be the block's."""
+        if not (database.is_postgres and all(keys.shape.shows_writer for keys in part.keys)):
+            return False
+        for keys in part.keys:
+            rows = keys.lock(database, part.proof(database), f"txid_current() = {database.marked:d}")
+            if self._count_own(part, rows) < len(keys.fences):
+                return False
+        return True
+
+    def _examine(self, flush: Callable[[], object] | None) -> None:
+        for database in dict.fromkeys(self._databases):
+            self.has_committed |= database.check_transaction()
+            if flush:
+                database.set_fences("write", self.fences)  # the block may have bypassed them
+        if flush:
+            flush()
+        changed, unfenced, unproven = [], [], []
+        for part, database in zip(self.parts, self._databases):
+            for keys in part.keys:
+                if not self._recheck(part, keys, database):
+                    changed.append(part.lock)
+                elif not keys.shape.shows_writer:
+                    unproven.append(part.lock)
+            if self._missing_ok:  # only a row can show that its table is strict
+                for keys in database.touch(part.rows, self._column, "write", self.fences)[0]:
+                    if not (database.is_sqlite or all(keys.fences)):
+                        raise _not_strict(keys.table)
+            # A newer holder of several locks may have inserted the row with the fence of another one.
+            if database.is_sqlite or self._missing_ok:
+                unfenced.append(part.lock)
+        # If the store still has the lease, no newer holder has deleted or changed the rows.
+        if lock := self._ended(changed):
+            raise _changed(lock)
+        self._check_leases()
+        # Unproven rows have the right fence, which is enough while the store is unreachable.
+        if lock := self._ended(unfenced) or self._known_to_be_lost(unproven):
+            raise Lost(f"the store has ended the lease of {lock}; {_REPEAT}", lock=lock)
+
+    def _recheck(self, part: Part, keys: Keys, database: Database) -> bool:
+        """Lock the rows, and raise if the table rejects the fence. Return False if only the store can tell."""
+        size = len(keys.fences)
+        if database.is_sqlite:
+            keys.touch(database, keys.shape)  # it has no fences, and only a write waits for other writers
+            return len(keys.fences) == size
+        rows = keys.lock(database, part.proof(database))
+        own = self._count_own(part, rows)
+        if own >= size:
+            return keys.shape.is_lockable
+        if own < len(rows) and not self._is_accepted(keys, database):
+            if any((seen or 0) > self.fences[part.lock] and seen not in self.fences.values() for seen, _ in rows):
+                raise Stale(f"a named row of {keys.table} has a newer fence; {_REPEAT}", lock=part.lock)
+            return False
+        return len(rows) >= size and keys.shape.shows_writer
+
+    def _count_own(self, part: Part, rows: Sequence[Sequence[Any]]) -> int:
+        return sum(seen == self.fences[part.lock] and (proof is None or bool(proof)) for seen, proof in rows)
+
+    def _is_accepted(self, keys: Keys, database: Database) -> bool:
+        """Let the table judge an update, and undo it. Return False if another error has come before its verdict."""
+        database.set_fences("write", self.fences)  # the block may have bypassed them
+        database.execute("SAVEPOINT fencepost_judged")
+        try:
+            keys.update(database, returning=False)
+            is_accepted = True
+        except Exception as error:
+            is_final = has_code(error, *_codes.CHANGED_SINCE_SNAPSHOT, *_codes.DEADLOCK)
+            if is_final or is_rejection(error, *_STALE) or is_rejection(error, *_WRONG_LOCK):
+                raise
+            is_accepted = False
+        database.execute("ROLLBACK TO SAVEPOINT fencepost_judged")
+        return is_accepted
 
     @contextlib.contextmanager
     def explaining(self, is_row_gone: Callable[[Exception], bool] = lambda _: False) -> Iterator[None]:
@@ -180,32 +266,39 @@ class Block:
         self._check_leases()
         try:
             yield
+        except Error as error:
+            if error is self._failure and self.has_committed and not error.applied:
+                raise self.fail(error) from error
+            raise
         except Exception as error:
             # After the check, the error can be that of a hook that runs after the commit.
-            if isinstance(error, Error) or self._is_checked:
-                raise
-            if _is_rejection(error, _native.STALE_SQLSTATE, r"the fence \d+ is stale"):
-                raise self._stale(error) from error
-            if _is_rejection(error, _WRONG_LOCK, "belongs to the lock"):
-                raise Invalid(
-                    f"{_first_line(error, 'this row')}; the transaction is rolled back; "
-                    "hold that lock too, and name the row under it"
-                ) from error
-            if len(self._fences) > 1 and _is_rejection(error, _NO_FENCE, "no fence is set"):
-                raise Invalid(
-                    "a table of Fencepost 0.1.2 cannot check several locks, so nothing is written; "
-                    "upgrade it: run `fencepost fence-table --strict` or its migration again; "
-                    "if it is upgraded, the block has caught an error that ended its transaction, such as a deadlock"
-                ) from error
-            is_changed = is_row_gone(error) or has_code(error, _DELETED_AT_COMMIT, *_CHANGED_SINCE_SNAPSHOT)
-            if is_changed and (lock := self._known_to_be_lost()):
-                raise _changed(lock) from error
-            if has_code(error, _DELETED_AT_COMMIT):
-                raise Invalid(
-                    "a named row is deleted, so the table cannot check the block's own commit; the transaction is "
-                    "rolled back; remove that commit: `fenced` commits at the end of the block"
-                ) from error
+            if not self._is_checked and (explained := self._explain(error, is_row_gone(error))):
+                raise self.fail(explained) from error
             raise
+
+    def _explain(self, error: Exception, is_row_gone: bool) -> Error | None:
+        if is_rejection(error, *_STALE):
+            return self._stale(error)
+        if is_rejection(error, *_WRONG_LOCK):
+            return Invalid(
+                f"{_first_line(error, 'this row')}; the transaction is rolled back; "
+                "hold that lock too, and name the row under it"
+            )
+        if len(self.fences) > 1 and is_rejection(error, _codes.NO_FENCE, "no fence is set"):
+            return Invalid(
+                "a table has found no fence for these locks; the write is rolled back; "
+                "if the table is of Fencepost 0.1.2, upgrade it: run `fencepost fence-table --strict` or its migration "
+                "again; otherwise a commit, or a deadlock that the block has caught, has ended the transaction"
+            )
+        is_changed = is_row_gone or has_code(error, _codes.DELETED_AT_COMMIT, *_codes.CHANGED_SINCE_SNAPSHOT)
+        if is_changed and (lock := self._known_to_be_lost(list(self.fences))):
+            return _changed(lock)
+        if has_code(error, _codes.DELETED_AT_COMMIT):
+            return Invalid(
+                "a named row is gone, and the server cannot tell whether the block has removed it; the transaction is "
+                "rolled back; remove that commit: `fenced` commits at the end of the block"
+            )
+        return None
 
     def _check_leases(self) -> None:
         for lease in self._leases.values():
@@ -217,42 +310,29 @@ class Block:
             lease = self._leases[lock]
             if lease._loss():
                 return lock
-            states = map(LockState._of, json.loads(self._wait(lease._client.inspect(lock))))
-            if self._fences[lock] not in (holder.fence for state in states for holder in state.holders):
+            states = map(LockState._of, json.loads(self._databases[0].wait(lease._client.inspect(lock))))
+            if self.fences[lock] not in (holder.fence for state in states for holder in state.holders):
                 return lock
         return None
 
-    def _known_to_be_lost(self) -> str | None:
+    def _known_to_be_lost(self, locks: Sequence[str]) -> str | None:
         with contextlib.suppress(Error):
-            return self._ended(list(self._fences))
+            return self._ended(locks)
         return None
 
     def _stale(self, error: Exception) -> Stale:
         rejection = _first_line(error, "the fence")
-        if lock := self._known_to_be_lost():
+        if lock := self._known_to_be_lost(list(self.fences)):
             return Stale(f"the lease of {lock} has ended, and {rejection}; {_REPEAT}", lock=lock)
         return Stale(
             f"{rejection}; the transaction is rolled back; if the lock has not passed on, "
             "the row has the fence of another lock or store: reset it as docs/fenced.md says",
-            lock=next(iter(self._fences)),
+            lock=next(iter(self.fences)),
         )
 
 
 def _listed(rows: Any) -> list[Any]:
     return list(rows) if isinstance(rows, (list, tuple)) else [rows]
-
-
-def _recheck(database: Database, keys: Keys) -> int:
-    """Have the triggers check the rows, and return how many of them exist."""
-    fences = keys.touch(database)
-    if not (database.is_sqlite or all(fences)):
-        raise _not_strict(keys.table)
-    return len(fences)
-
-
-def _is_rejection(error: Exception, sqlstate: str, text: str) -> bool:
-    is_signal = has_code(error, _MYSQL_SIGNAL) and re.search(text, str(error.__cause__ or error))
-    return has_code(error, sqlstate) or bool(is_signal)
 
 
 def _first_line(error: Exception, start: str) -> str:
@@ -267,4 +347,7 @@ def _changed(lock: str) -> Stale:
 
 
 def _not_strict(table: str) -> Invalid:
-    return Invalid(f"{table} would accept a late write, so nothing is written; use `fencepost fence-table --strict`")
+    return Invalid(
+        f"{table} would accept a late write, so nothing is written; use `fencepost fence-table --strict`, "
+        "a migration that fences it, or with SQLAlchemy's `create_all`, `fence_on_create`"
+    )

@@ -10,44 +10,72 @@ lets a paused holder block the next one.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 
-from fencepost._tables import Database, Keys, postgres_text
+from fencepost._blocks import Block, Part
+from fencepost._connections import Connected, LiteralKeys
+from fencepost._keys import locking_clause
+from fencepost._tables import postgres_fences, postgres_text, unescaped
 
 # The cursor outlives a commit that has run it. With one name for all blocks, a connection keeps at most one.
 _CLOSE = (
     "DO $$ DECLARE guard refcursor := 'fencepost_commit'; "
     "BEGIN CLOSE guard; EXCEPTION WHEN invalid_cursor_name THEN END $$"
 )
-_FUNCTION = (
-    "SELECT CAST(CAST(pg_proc.oid AS regproc) AS text) FROM pg_proc JOIN pg_class ON relnamespace = pronamespace "
-    "WHERE pg_class.oid = CAST({table} AS regclass) AND proname = 'fencepost_recheck' "
-    "AND has_function_privilege(pg_proc.oid, 'EXECUTE')"
-)
 
 
 class CommitGuard:
     """The guard of one block. It does nothing on MySQL, or where only 0.1.2 has installed its functions."""
 
-    def __init__(self, database: Database, rows: Sequence[Keys]) -> None:
+    def __init__(self, database: Connected, block: Block) -> None:
         self._database = database
-        self._rows = [keys for keys in rows if keys.statement]
+        self._block = block
         self._is_open = False
-        self._function: str | None = None
 
     def open(self) -> None:
-        """Guard the present transaction."""
-        if self._rows and not self._function:
-            table = postgres_text(self._database.quoted_table(self._rows[0].table).replace("%%", "%"))
-            self._function = next((name for (name,) in self._database.execute(_FUNCTION.format(table=table))), None)
-        if self._function:
-            values = ", ".join(f"({postgres_text(keys.statement)}, {keys.size:d})" for keys in self._rows)
-            query = f"SELECT {self._function}(statement, size) FROM (VALUES {values}) AS named (statement, size)"
-            self._database.execute(f"{_CLOSE}; DECLARE fencepost_commit CURSOR WITH HOLD FOR {query}")
+        """Guard the present transaction, from the next statement on."""
+        named = [(part, keys) for part in self._block.parts for keys in part.keys if isinstance(keys, LiteralKeys)]
+        function = next((keys.shape.recheck for _, keys in named if keys.shape.recheck), None)
+        if function:
+            steps = [(postgres_text(postgres_fences("write", self._block.fences)), "0")]  # the block may bypass them
+            steps += [step for part, keys in named for step in self._steps(part, keys)]
+            values = ", ".join(f"({statement}, {size})" for statement, size in steps)
+            query = f"SELECT {function}(statement, size) FROM (VALUES {values}) AS steps (statement, size)"
+            self._database.send_later(_CLOSE, f"DECLARE fencepost_commit CURSOR WITH HOLD FOR {query}")
             self._is_open = True
 
     def close(self) -> None:
-        """Let the transaction commit. The caller has checked the rows."""
+        """Let the transaction commit, from the next statement on. The caller checks the rows."""
         if self._is_open:
-            self._database.execute(_CLOSE)
+            self._database.send_later(_CLOSE)
             self._is_open = False
+
+    def _steps(self, part: Part, keys: LiteralKeys) -> Iterator[tuple[str, str]]:
+        """Yield expressions for statements, and for the number of rows that each must find."""
+        rows = f"FROM {keys.target} WHERE {keys.where}"
+        locking = locking_clause(self._database) if keys.shape.is_lockable else ""
+        is_own = f"{keys.fence} = {self._block.fences[part.lock]:d}"
+        if keys.shape.shows_writer:
+            # The block itself may have deleted a row. The cursor's snapshot still has that row, with its deleter.
+            written = f"{rows} AND age(xmax) = 0"
+            listed = f"string_agg({keys.literal}, ', ')"
+            others = f"{_text(f' AND ({keys.names}) NOT IN (')} || {listed} || ')'"
+            statement = (
+                f"{_text(f'SELECT {rows}')} || {_at_commit(f'coalesce({others}, chr(32))', written)} || ' {locking}'"
+            )
+            yield statement, f"{len(keys.fences):d} - CAST({_at_commit('count(*)', written)} AS bigint)"
+            is_own += f" AND {part.proof(self._database)}"
+        else:
+            yield _text(f"SELECT {rows} {locking}"), f"{len(keys.fences):d}"
+        # The table judges each row that somebody else has written.
+        yield _text(f"{keys.update_statement} AND ({is_own}) IS NOT TRUE"), "0"
+
+
+def _at_commit(value: str, rows: str) -> str:
+    """Return an expression that runs a query late. A subquery would keep the table open, which forbids DDL on it."""
+    found = f"query_to_xml({_text(f'SELECT {value} AS value {rows}')}, false, true, '')"
+    return f"(SELECT value FROM xmltable('/row' PASSING {found} COLUMNS value text))"
+
+
+def _text(sql: str) -> str:
+    return postgres_text(unescaped(sql))

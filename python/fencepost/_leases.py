@@ -155,7 +155,7 @@ class BaseLease:
         outer, self._outer_transactions = self._outer_transactions, ()
         if found := next((transaction for transaction in outer if transaction.is_open()), None):
             warn(
-                f"the lock {self.name!r} has ended inside a transaction of {found.library} that began before it, "
+                f"the lock {self.name!r} has ended inside a transaction of {found.description}, "
                 f"so the next holder can read rows before this one has committed them; {found.remedy}"
             )
 

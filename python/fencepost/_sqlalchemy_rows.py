@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import sqlalchemy as sa
-from sqlalchemy.orm import Mapper, Session
+from sqlalchemy.orm import Mapper, ORMExecuteState, Session
 from sqlalchemy.orm.util import AliasedInsp
 
-from fencepost._tables import Database, Keys, batches
+from fencepost import _native
+from fencepost._calls import run, run_async
+from fencepost._keys import Keys
+from fencepost._tables import Database, Mode, batches, note_error, related_rows
 from fencepost.errors import Invalid
 
 # The values of `lazy` that load a relationship together with its object.
 _EAGER = ("joined", "selectin", "subquery", "immediate", False)
+_ONLY_KEYS = "and select only its key, as in `select(Order.id)`"
 
 
 class Connected(Database):
@@ -23,20 +26,60 @@ class Connected(Database):
     def __init__(self, connection: sa.Connection) -> None:
         super().__init__(connection.dialect.name, connection)
         self.connection = connection
+        self._driver: Any = connection.connection.dbapi_connection
 
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
         with self.connection.exec_driver_sql(sql, None if values is None else tuple(values)) as result:
             return result.all() if result.returns_rows else ()
 
-    def find(self, rows: Any, column: str) -> tuple[list[Keys], bool]:
-        """Return the keys of the rows in the tables of the query and of its subclasses, and whether there are any."""
-        found = [
-            Keys(table.name, len(batch), functools.partial(_touch, table, column, batch))
+    def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
+        """Update the rows in the tables of the query and of its subclasses."""
+        if mode == "advance":
+            _refuse_eager_options(self.connection, rows)
+        found: list[Keys] = [
+            _TypedKeys(self, table, column, batch)
             for table, keys in _keys(self.connection, rows)
             for batch in batches(keys)
         ]
-        return found, bool(found)
+        return self.touch_keys(found, mode, fences)
+
+    def wait(self, call: _native.Call) -> Any:
+        """Wait for a call to the store, without blocking the event loop of an asyncio driver."""
+        return self._driver.run_async(lambda _: run_async(call)) if self.connection.dialect.is_async else run(call)
+
+
+class _TypedKeys(Keys):
+    """Rows whose keys pass through the types of their columns."""
+
+    def __init__(self, database: Connected, table: sa.Table, column: str, keys: Sequence[Any]) -> None:
+        schemas = database.connection.get_execution_options().get("schema_translate_map") or {}
+        schema = schemas.get(table.schema, table.schema)
+        super().__init__(table.name, ".".join(database.quoted(name) for name in (schema, table.name) if name))
+        # A table of our own: the model need not have the column, and its `onupdate` values must not change.
+        key = [sa.Column(part.name, part.type) for part in table.primary_key]
+        fence = sa.Column(column, sa.BigInteger)
+        self._table = sa.Table(table.name, sa.MetaData(), *key, fence, schema=table.schema)
+        self._fence = key[0] if database.is_sqlite else fence
+        self._where = _matching(key, keys)
+
+    def update(self, database: Connected, *, returning: bool) -> Sequence[Sequence[Any]]:
+        update = self._table.update().where(self._where).values({self._fence: self._fence})
+        result = database.connection.execute(update.returning(self._fence) if returning else update)
+        return result.all() if returning else ()
+
+    def select(self, database: Connected, proof: str, condition: str, *, locking: bool) -> Sequence[Sequence[Any]]:
+        query: Any = sa.select(self._fence, sa.literal_column(proof).label("proof"))
+        query = query.where(self._where, sa.text(condition))
+        if locking:  # as `locking_clause` does
+            query = query.with_for_update(read=database.is_mysql, key_share=database.is_postgres)
+        return database.connection.execute(query).all()
+
+
+@sa.event.listens_for(sa.Engine, "handle_error")
+def _note_error(context: sa.engine.ExceptionContext) -> None:
+    if context.connection is not None:
+        note_error(context.connection, context.original_exception)
 
 
 def connect(session: Session | sa.Connection, queries: Sequence[Any]) -> list[Connected]:
@@ -61,13 +104,34 @@ def _mappers(rows: Any, part: str = "entity") -> list[Mapper[Any]]:
     return list(dict.fromkeys(each.mapper for each in found if isinstance(each, (Mapper, AliasedInsp))))
 
 
-def loads_related_rows(rows: Any) -> bool:
-    """Return whether the query also loads the rows of a relationship."""
+def refuse_eager_models(rows: Any) -> None:
+    """Raise if a model of the query always loads the rows of a relationship too."""
+    if any(link.lazy in _EAGER for link in _relationships(rows)):
+        raise related_rows(_ONLY_KEYS)
+
+
+def _refuse_eager_options(connection: sa.Connection, rows: Any) -> None:
+    """Raise if an option such as `joinedload` does that. SQLAlchemy does not list options, so this loads one row."""
+    if not _relationships(rows):
+        return
+    plain = sa.select(*(selected["expr"] for selected in rows.column_descriptions))
+    if rows.compare(plain if rows.whereclause is None else plain.where(rows.whereclause)):
+        return
+
+    def refuse_further_query(execution: ORMExecuteState) -> None:
+        if execution.is_relationship_load:
+            raise related_rows(_ONLY_KEYS)
+
+    with Session(connection, join_transaction_mode="rollback_only") as session:
+        sa.event.listen(session, "do_orm_execute", refuse_further_query)
+        found = [value for row in session.execute(rows.limit(1)).unique(id).all() for value in row]
+        if any(all(loaded is not value for value in found) for loaded in session):
+            raise related_rows(_ONLY_KEYS)
+
+
+def _relationships(rows: Any) -> list[Any]:
     classes = [each for mapper in _mappers(rows, "expr") for each in mapper.self_and_descendants]
-    by_model = [link.lazy for each in classes for link in each.relationships]
-    loads = [load for option in rows._with_options for load in getattr(option, "context", [option])]
-    by_query = [dict(getattr(load, "strategy", None) or ()).get("lazy") for load in loads]
-    return any(lazy in _EAGER for lazy in (*by_model, *by_query))
+    return [link for each in classes for link in each.relationships]
 
 
 def _tables(rows: Any) -> list[sa.Table]:
@@ -93,20 +157,6 @@ def _keys(connection: sa.Connection, rows: Any) -> Iterator[tuple[Any, Sequence[
             for batch in batches(keys):
                 chosen = _matching(list(table.primary_key), batch)
                 yield heir.local_table, connection.execute(joined.where(chosen)).all()
-
-
-def _touch(table: sa.Table, column: str, keys: Sequence[Any], database: Connected) -> Sequence[Any]:
-    # A table of our own: the model need not have the column, and its `onupdate` values must not change.
-    key = [sa.Column(part.name, part.type) for part in table.primary_key]
-    fence = sa.Column(column, sa.BigInteger)
-    bare = sa.Table(table.name, sa.MetaData(), *key, fence, schema=table.schema)
-    seen = key[0] if database.is_sqlite else fence  # SQLite has no fences; the update only waits for other writers
-    update = bare.update().where(_matching(key, keys)).values({seen: seen})  # the trigger sets it
-    if not (database.is_mysql or database.is_sqlite):
-        return database.connection.scalars(update.returning(seen)).all()
-    database.connection.execute(update)
-    # The snapshot still has deleted rows.
-    return database.connection.scalars(sa.select(seen).where(_matching(key, keys)).with_for_update()).all()
 
 
 def _matching(key: Sequence[Any], keys: Sequence[Any]) -> Any:

@@ -4,40 +4,58 @@ from __future__ import annotations
 
 import abc
 import contextlib
+import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from fencepost import _native
+from fencepost._calls import run
+from fencepost._codes import MYSQL_DOES_NOT_EXIST, has_code
+from fencepost._keys import Keys, Shape, TextKeys
 from fencepost._warnings import warn
 from fencepost.errors import Invalid, Unsupported
 
-_MYSQL_DOES_NOT_EXIST = 1305
-_IN_FAILED_TRANSACTION = "25P02"
+Mode = Literal["advance", "write"]
+
+# A deadlock, a lock wait timeout and a row that has changed since the snapshot can roll back the whole transaction.
+_MYSQL_ROLLBACKS = (1213, 1205, 1020)
 # Drivers limit the parameters of a statement, and SQLite the depth of a condition.
 _KEYS_AT_ONCE = 500
-# The attribute of a connection with the statements that have set its fences.
+# The attributes of a connection: the statements that have set its fences, and whether one of `_MYSQL_ROLLBACKS` came.
 _STATED = "_fencepost_stated"
-
-
-class Keys(NamedTuple):
-    """Rows of one table, by their primary keys. A condition would miss a row that a newer holder has changed."""
-
-    table: str
-    size: int
-    touch: Callable[[Any], Sequence[int | None]]
-    """Takes a `Database`, and updates the rows, so that the triggers check them. Returns the fences of those found."""
-    statement: str = ""
-    """The same update without parameters, if a `CommitGuard` needs it."""
+_ROLLED_BACK = "_fencepost_rolled_back"
+# Sets the fences, and returns the transaction's id and the table's `Shape`. 19 means BEFORE UPDATE FOR EACH ROW.
+_PREPARE = """
+SELECT set_config('fencepost.fence', txid_current() || {}, true) AS setting, txid_current() AS id,
+    relkind IN ('r', 'p') AND has_table_privilege(c.oid, 'SELECT') AS shows_writer,
+    relkind = 'r' AND NOT (relhasrules OR relhassubclass) AND NOT EXISTS (
+        SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 19 = 19 AND tgname <> 'fencepost_before'
+    ) AS updates_each_row,
+    relkind IS DISTINCT FROM 'v' OR pg_relation_is_updatable(c.oid, false) & 4 = 4 AS is_lockable
+    {more}
+FROM to_regclass({}) AS named (id) LEFT JOIN pg_class AS c ON c.oid = named.id"""
+_KEY_AND_FUNCTION = """, (
+    SELECT CAST(json_agg(attname) AS text)
+    FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+    WHERE conrelid = c.oid AND contype = 'p' HAVING bool_and(has_column_privilege(attrelid, attnum, 'SELECT'))
+) AS key, (
+    SELECT CAST(CAST(oid AS regproc) AS text) FROM pg_proc
+    WHERE pronamespace = relnamespace AND proname = 'fencepost_recheck' AND has_function_privilege(oid, 'EXECUTE')
+) AS recheck"""
 
 
 class Database(abc.ABC):
     """A connection in a transaction."""
 
-    _transaction = 0
+    transaction = 0
+    """On PostgreSQL, the id of the transaction that has set the latest fences."""
+    marked = 0
+    """The same at the latest `mark_transaction`."""
 
     def __init__(self, dialect: str, connection: object) -> None:
         self.is_sqlite = dialect == "sqlite"
         self.is_mysql = not self.is_sqlite and is_mysql(dialect)
+        self.is_postgres = not (self.is_sqlite or self.is_mysql)
         self._notes = vars(connection)
 
     @abc.abstractmethod
@@ -45,21 +63,45 @@ class Database(abc.ABC):
         """Run a statement, and return its rows."""
 
     @abc.abstractmethod
-    def find(self, rows: Any, column: str) -> tuple[list[Keys], bool]:
-        """Return the keys of the rows that the user has named, and whether these exist."""
+    def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
+        """Update the rows that the user has named once, with these fences. Return them, and whether they exist."""
 
-    def set_fences(self, mode: Literal["advance", "write"], fences: Mapping[str, int]) -> None:
+    def execute_with_texts(self, template: str, *texts: str) -> Sequence[Sequence[Any]]:
+        """Run a statement of PostgreSQL that has `{}` in the place of each text."""
+        return self.execute(template.format(*map(postgres_text, texts)))
+
+    def wait(self, call: _native.Call) -> Any:
+        """Wait for a call to the store, as this connection waits for its server."""
+        return run(call)
+
+    def touch_keys(self, found: list[Keys], mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
+        """Do the work of `touch` for rows whose keys an ORM has read."""
+        shapes = {target: self.prepare(target, mode, fences) for target in dict.fromkeys(keys.target for keys in found)}
+        for keys in found:
+            keys.touch(self, shapes[keys.target])
+        return found, any(keys.fences for keys in found)
+
+    def prepare(self, target: str, mode: Mode, fences: Mapping[str, int], *, with_key: bool = False) -> Shape:
+        """Set the fences, and describe the table in the same round trip."""
+        if not self.is_postgres:
+            self.set_fences(mode, fences)
+            return Shape(shows_writer=self.is_mysql)
+        template = _PREPARE.replace("{more}", _KEY_AND_FUNCTION if with_key else "")
+        (row,) = self.execute_with_texts(template, _setting(mode, fences), unescaped(target))
+        _, self.transaction, shows_writer, updates_each_row, is_lockable, *more = row
+        key, recheck = more or (None, None)
+        return Shape(bool(shows_writer), bool(updates_each_row), is_lockable, json.loads(key or "[]"), recheck)
+
+    def set_fences(self, mode: Mode, fences: Mapping[str, int]) -> None:
         """Set the fences of these locks until the end of the transaction. New rows get the first one."""
-        first = next(iter(fences.values()))
-        text = _native.fence_setting(mode == "advance", list(fences.items()))
-        if self.is_mysql:
-            setting = f"CONCAT(@fencepost_transaction, X'{text.encode().hex()}')"  # names are the user's text
-            # Without the transaction's number, a table of 0.1.2 rejects the writes. It would use only the first fence.
-            several = f"SELECT {setting}, NULL INTO @fencepost_leases, @fencepost_transaction"
-            one = f"SELECT {setting} INTO @fencepost_leases"
-            self._state(f"CALL fencepost_set_fence({first:d})", one if len(fences) == 1 else several)
-        else:
-            self._state(_set_config(f"txid_current() || {postgres_text(text)}"))
+        if not self.is_mysql:
+            return self._state(postgres_fences(mode, fences))
+        text = _setting(mode, fences)
+        setting = f"CONCAT(@fencepost_transaction, X'{text.encode().hex()}')"  # names are the user's text
+        # Without the transaction's number, a table of 0.1.2 rejects the writes. It would use only the first fence.
+        several = f"SELECT {setting}, NULL INTO @fencepost_leases, @fencepost_transaction"
+        one = f"SELECT {setting} INTO @fencepost_leases"
+        self._state(f"CALL fencepost_set_fence({next(iter(fences.values())):d})", one if len(fences) == 1 else several)
 
     def bypass(self) -> None:
         """Let the transaction write without a fence."""
@@ -68,7 +110,7 @@ class Database(abc.ABC):
         try:
             self._state("CALL fencepost_bypass_fence()")
         except Exception as error:
-            if not has_code(error, _MYSQL_DOES_NOT_EXIST):  # no table is fenced yet
+            if not has_code(error, MYSQL_DOES_NOT_EXIST):  # no table is fenced yet
                 raise
 
     @contextlib.contextmanager
@@ -92,65 +134,62 @@ class Database(abc.ABC):
             self._notes[_STATED] = outer
 
     def mark_transaction(self) -> None:
-        """Prepare for `check_transaction`."""
+        """Prepare for `check_transaction`. The caller has just set the fences."""
+        self.marked = self.transaction
         if self.is_mysql:
+            self._notes[_ROLLED_BACK] = False
             self.execute("SAVEPOINT fencepost")
-        elif not self.is_sqlite:
-            self._transaction = self.execute("SELECT txid_current()")[0][0]
 
-    def check_transaction(self) -> None:
-        """Raise if an error has undone the marked transaction: a COMMIT would succeed all the same."""
+    def check_transaction(self) -> bool:
+        """Return whether the block may have committed the marked transaction. Warn or raise if it has ended."""
+        status = self.marked_status()
+        if status == "deadlock":  # a COMMIT would succeed all the same
+            raise Invalid(
+                "the block has caught an error that ended its transaction, such as a deadlock; "
+                "what it has not committed is rolled back; let database errors leave the block",
+                applied=None,
+            )
+        if status == "aborted":
+            warn(
+                "the block's transaction was rolled back, by the block or by a commit after an error, so its "
+                "writes are lost; let database errors leave the block, and raise an exception to roll back"
+            )
+        elif status == "committed":
+            warn(
+                "the block has committed through its driver, which skips some checks and ends the fence; "
+                "the committed work stays; remove that commit: `fenced` commits at the end of the block"
+            )
+        elif status == "ended":
+            warn(
+                "a statement or procedure has ended the block's transaction and its fence; "
+                "the committed work stays; remove that commit or rollback: `fenced` commits at the end of the block"
+            )
+        return status in ("committed", "ended")
+
+    def marked_status(self) -> str:
+        """Return what `txid_status` says of the marked transaction. MySQL knows only "ended" and "deadlock"."""
+        if self.is_postgres:
+            return str(self.execute(f"SELECT txid_status({self.marked:d})")[0][0])
         try:
             if self.is_mysql:
                 self.execute("RELEASE SAVEPOINT fencepost")
-            elif not self.is_sqlite:
-                status = self.execute(f"SELECT txid_status({self._transaction:d})")[0][0]
-                if status == "aborted":
-                    warn(
-                        "the block's transaction was rolled back, by the block or by a commit after an error, so its "
-                        "writes are lost; let database errors leave the block, and raise an exception to roll back"
-                    )
-                elif status == "committed":
-                    warn(
-                        "the block has committed through its driver, which skips some checks and ends the fence; "
-                        "remove that commit: `fenced` commits at the end of the block"
-                    )
         except Exception as error:
-            if has_code(error, _IN_FAILED_TRANSACTION):
-                raise failed_transaction() from error
-            if has_code(error, _MYSQL_DOES_NOT_EXIST):
-                raise Invalid(
-                    "the transaction has ended in the block, by a deadlock or by a statement such as COMMIT; "
-                    "what followed is rolled back; let database errors leave the block, and repeat it",
-                    applied=None,
-                ) from error
-            raise
+            if not has_code(error, MYSQL_DOES_NOT_EXIST):
+                raise
+            return "deadlock" if self._notes[_ROLLED_BACK] else "ended"
+        return "in progress"
 
     def by_keys(self, table: str, key: Sequence[str], keys: Sequence[Sequence[object]], column: str) -> list[Keys]:
         """Return the rows that have these values in the columns `key`."""
         names = [self.quoted(name) for name in key]
-        target = self.quoted_table(table)
-        # SQLite has no fences. The update only waits for other writers.
-        seen = names[0] if self.is_sqlite else self.quoted(column)
+        fence = names[0] if self.is_sqlite else self.quoted(column)
 
         def of(batch: Sequence[Sequence[object]]) -> Keys:
             if len(names) == 1:
                 where = f"{names[0]} IN ({', '.join(['%s'] * len(batch))})"
             else:
                 where = " OR ".join([" AND ".join(f"{name} = %s" for name in names)] * len(batch))
-            values = [value for row in batch for value in row]
-            update = f"UPDATE {target} SET {seen} = {seen} WHERE {where}"  # the trigger sets it
-
-            def touch(database: Database) -> list[int | None]:
-                if not (database.is_mysql or database.is_sqlite):
-                    return [fence for (fence,) in database.execute(f"{update} RETURNING {seen}", values)]
-                database.execute(update, values)
-                latest = " FOR UPDATE" if database.is_mysql else ""  # the snapshot still has deleted rows
-                return [
-                    fence for (fence,) in database.execute(f"SELECT {seen} FROM {target} WHERE {where}{latest}", values)
-                ]
-
-            return Keys(table, len(batch), touch)
+            return TextKeys(table, self.quoted_table(table), fence, where, [value for row in batch for value in row])
 
         return [of(batch) for batch in batches(keys)]
 
@@ -165,8 +204,16 @@ class Database(abc.ABC):
 
     def _state(self, *statements: str) -> None:
         for statement in () if self.is_sqlite else statements:
-            self.execute(statement)
+            rows = self.execute(statement)
+            if self.is_postgres:
+                self.transaction = rows[0][1]
         self._notes[_STATED] = statements
+
+
+def note_error(connection: object, error: BaseException) -> None:
+    """Remember an error of a statement. MySQL does not show later whether a commit or an error ended a transaction."""
+    if has_code(error, *_MYSQL_ROLLBACKS):
+        vars(connection)[_ROLLED_BACK] = True
 
 
 def is_mysql(dialect: str) -> bool:
@@ -181,25 +228,15 @@ def batches(keys: Sequence[Any]) -> Iterator[Sequence[Any]]:
     return (keys[first : first + _KEYS_AT_ONCE] for first in range(0, len(keys), _KEYS_AT_ONCE))
 
 
-def has_code(error: BaseException, *codes: str | int) -> bool:
-    """Return whether the error has one of these SQLSTATEs or error numbers of MySQL."""
-    # SQLAlchemy and Django raise their own exceptions from the driver's. Most drivers for MySQL drop the SQLSTATE.
-    for each in filter(None, (error, error.__cause__)):
-        found = (getattr(each, "sqlstate", None), getattr(each, "pgcode", None), *each.args[:1])
-        if any(isinstance(code, (str, int)) and code in codes for code in found):
-            return True
-    return False
-
-
 def related_rows(remedy: str) -> Invalid:
     """Return the error for a query that reads more rows than it names."""
     return Invalid(f"the query loads related rows, which would get no fence; pass a query for each model, {remedy}")
 
 
-def open_transaction() -> Invalid:
+def open_transaction(remedy: str = "commit or roll back before `fenced`") -> Invalid:
     """Return the error for a transaction that began before the block."""
     return Invalid(
-        "a transaction is open, and what it has read is not protected; commit or roll back before `fenced`; "
+        f"a transaction is open, and what it has read is not protected; {remedy}; "
         "for several locks, write one block with `{lease: rows, other_lease: other_rows}`"
     )
 
@@ -217,5 +254,19 @@ def postgres_text(text: str) -> str:
     return f"convert_from(decode('{text.encode().hex()}', 'hex'), 'UTF8')"
 
 
+def postgres_fences(mode: Mode, fences: Mapping[str, int]) -> str:
+    """Return the statement that sets these fences."""
+    return _set_config(f"txid_current() || {postgres_text(_setting(mode, fences))}")
+
+
+def unescaped(sql: str) -> str:
+    """Return a part of a statement with parameters as a part of one without."""
+    return sql.replace("%%", "%")
+
+
+def _setting(mode: Mode, fences: Mapping[str, int]) -> str:
+    return _native.fence_setting(mode == "advance", list(fences.items()))
+
+
 def _set_config(value: str) -> str:
-    return f"SELECT set_config('fencepost.fence', {value}, true)"
+    return f"SELECT set_config('fencepost.fence', {value}, true), txid_current()"

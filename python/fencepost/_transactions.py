@@ -5,32 +5,85 @@ A lock that ends before such a transaction commits protects nothing: the next ho
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import re
 import sys
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import Any, NamedTuple
-from weakref import ref
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencepost._callers import Caller, current_caller
 
+_WRITE = re.compile(
+    r"\s*(?:/\*.*?\*/\s*)?(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH\b.*\b(?:INSERT INTO|DELETE FROM|SET))\b",
+    re.IGNORECASE | re.DOTALL,
+)
+
+is_in_test = False
+"""Whether a `MemoryStore` is active."""
+
 _is_watching = False
+# A context variable, since FastAPI runs a blocking endpoint in another thread than the dependency with the lock.
+_watches: ContextVar[tuple[ref[Work], ...]] = ContextVar("fencepost_work", default=())
+_sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
+"""The session of each connection."""
+_of_tests: WeakSet[Any] = WeakSet()
+"""The connections whose transaction surrounds a test's session. The test rolls it back, so no commit is missing."""
 
 
 class Transaction(NamedTuple):
-    """A transaction that was open when a lock was acquired."""
+    """A transaction that must not outlast a lock."""
 
-    library: str
+    description: str
     remedy: str
     is_open: Callable[[], bool]
 
 
+class Work:
+    """What SQLAlchemy does under one lease. It collects that for as long as the lease refers to it."""
+
+    def __init__(self) -> None:
+        self.sessions: WeakSet[Any] = WeakSet()
+        self.writers: WeakSet[Any] = WeakSet()
+        """The transactions that have sent a write."""
+        _watches.set((*(work for work in _watches.get() if work()), ref(self)))
+
+    def is_uncommitted(self) -> bool:
+        """Return whether a write is sent and not committed, or not even sent."""
+        with contextlib.suppress(RuntimeError):  # another thread is still at work
+            return any(writer.is_active for writer in self.writers) or any(map(has_changes, self.sessions))
+        return False
+
+
 def open_transactions(caller: Caller) -> list[Transaction]:
-    """Return the transactions that the running thread or task has begun and not ended."""
+    """Return the open transactions of the running thread or task, and one that stands for its writes from now on."""
     watch_sqlalchemy()
     found = list(_of_django()) if "django.db.transaction" in sys.modules else []
     if caller.transactions:
         found += _of_sqlalchemy(caller)
+    if _is_watching:
+        remedy = "commit before the lock ends; with FastAPI, commit in the endpoint"
+        found.append(Transaction("SQLAlchemy that has uncommitted writes", remedy, Work().is_uncommitted))
     return found
+
+
+def has_changes(session: Any) -> bool:
+    """Return whether a session of SQLAlchemy has changes that it has not flushed."""
+    return bool(session.new or session.deleted or any(map(session.is_modified, session.dirty)))
+
+
+def is_autocommit(connection: Any) -> bool:
+    """Return whether the driver below a connection of SQLAlchemy commits each statement."""
+    if level := connection.get_execution_options().get("isolation_level"):
+        return bool(level.upper() == "AUTOCOMMIT")
+    driver = connection.connection.dbapi_connection
+    if hasattr(driver, "get_autocommit"):  # MySQL
+        return bool(driver.get_autocommit())
+    return getattr(driver, "autocommit", None) is True or (
+        connection.dialect.name == "sqlite" and getattr(driver, "isolation_level", "") is None
+    )
 
 
 def watch_sqlalchemy() -> None:
@@ -48,18 +101,46 @@ def watch_sqlalchemy() -> None:
 
         _is_watching = True
         events.listen(engines.Engine, "begin", _note_connection)
+        events.listen(engines.Engine, "after_cursor_execute", _note_statement)
+        events.listen(orm.Session, "after_begin", _note_owner)
         # A session sends nothing to a connection before its first statement.
         events.listen(orm.Session, "after_transaction_create", _note_session)
 
 
 def _note_connection(connection: Any) -> None:
-    if not getattr(connection, "_is_autocommit_isolation", bool)():
+    if not is_autocommit(connection):
         current_caller().transactions.add(connection)
 
 
-def _note_session(_session: object, transaction: Any) -> None:
+def _note_session(session: object, transaction: Any) -> None:
     if transaction.parent is None:
         current_caller().transactions.add(transaction)
+        for work in _current_work():
+            work.sessions.add(session)
+
+
+def _note_owner(session: Any, _transaction: object, connection: Any) -> None:
+    _sessions[connection] = ref(session)
+    if is_in_test and session.bind is connection:
+        _of_tests.add(connection)
+
+
+def _note_statement(connection: Any, _cursor: object, statement: str, *_: object) -> None:
+    for work in _current_work():
+        # The session's transaction may have begun before the lock, in another thread.
+        if (session := _session_of(connection)) is not None:
+            work.sessions.add(session)
+        if _WRITE.match(statement) and connection.in_transaction() and not is_autocommit(connection):
+            # In a test, the session's commit can leave the connection's transaction open.
+            work.writers.add((session and session.get_transaction()) or connection.get_transaction())
+
+
+def _session_of(connection: Any) -> Any:
+    return _sessions[connection]() if connection in _sessions else None
+
+
+def _current_work() -> Iterator[Work]:
+    return filter(None, (work() for work in _watches.get()))
 
 
 def _of_sqlalchemy(caller: Caller) -> Iterator[Transaction]:
@@ -67,11 +148,13 @@ def _of_sqlalchemy(caller: Caller) -> Iterator[Transaction]:
         transaction = noted.get_transaction() if hasattr(noted, "get_transaction") else noted
         if transaction is not None and transaction.is_active:
             remedy = "commit before the lock ends, or end the transaction before you take the lock"
-            yield Transaction("SQLAlchemy", remedy, functools.partial(_is_active, ref(transaction)))
+            yield Transaction(
+                "SQLAlchemy that began before it", remedy, functools.partial(_is_active, ref(transaction), ref(noted))
+            )
 
 
-def _is_active(transaction: ref[Any]) -> bool:
-    return bool(getattr(transaction(), "is_active", False))
+def _is_active(transaction: ref[Any], owner: ref[Any]) -> bool:
+    return bool(getattr(transaction(), "is_active", False)) and owner() not in _of_tests
 
 
 def _of_django() -> Iterator[Transaction]:
@@ -84,4 +167,4 @@ def _of_django() -> Iterator[Transaction]:
         blocks = getattr(getattr(connections._connections, alias, None), "atomic_blocks", [])
         if outermost := next((block for block in blocks if not block._from_testcase), None):
             remedy = "take the lock outside `atomic`; with ATOMIC_REQUESTS, mark the view `non_atomic_requests`"
-            yield Transaction("Django", remedy, functools.partial(blocks.__contains__, outermost))
+            yield Transaction("Django that began before it", remedy, functools.partial(blocks.__contains__, outermost))

@@ -9,6 +9,7 @@ Error
     ├── Denied        the user, the password or the file permissions do not allow it
     ├── Unsupported   this kind of store cannot do it
     └── Invalid       a name, a number or a URL is not valid; also a ValueError
+        └── MissingRow   a row that a `fenced` block names does not exist
 
 The message says what happened, what state things are in and what to do.
 """
@@ -87,6 +88,10 @@ class Unsupported(Error):
 
 class Invalid(Error, ValueError):
     """A name, a number or a URL is not valid. Nothing was sent."""
+
+
+class MissingRow(Invalid):
+    """A row that a `fenced` block names does not exist. The block has not run, and `lock` is the row's lock."""
 
 
 class LockWarning(RuntimeWarning):

@@ -1,4 +1,4 @@
-"""Fenced transactions with SQLAlchemy 2, and fenced tables with Alembic."""
+"""Locks inside a transaction and fenced transactions with SQLAlchemy 2, and fenced tables with Alembic."""
 
 from __future__ import annotations
 
@@ -7,28 +7,89 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Union
 
 import sqlalchemy as sa
-from sqlalchemy.orm import Session, scoped_session
+from sqlalchemy.orm import Session, class_mapper, scoped_session
 from sqlalchemy.orm.exc import ObjectDeletedError, StaleDataError
-from sqlalchemy.util import await_only
 
+from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
-from fencepost._calls import run_async
 from fencepost._leases import logger
-from fencepost._sqlalchemy_rows import Connected, connect, loads_related_rows
-from fencepost._tables import failed_transaction, open_transaction, related_rows
-from fencepost._transactions import watch_sqlalchemy
+from fencepost._options import Span
+from fencepost._sqlalchemy_rows import Connected, connect, refuse_eager_models
+from fencepost._tables import failed_transaction, open_transaction
+from fencepost._transactions import has_changes, is_autocommit, watch_sqlalchemy
 from fencepost.errors import Invalid
 from fencepost.sql import install_statements, removal_statements
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 
-__all__ = ["bypass", "bypass_async", "fence_table", "fenced", "fenced_async", "include_object", "unfence_table"]
+__all__ = [
+    "bypass",
+    "bypass_async",
+    "fence_on_create",
+    "fence_table",
+    "fenced",
+    "fenced_async",
+    "include_object",
+    "transaction_lock",
+    "transaction_lock_async",
+    "unfence_table",
+]
 
 _RowsByLock = Mapping[str, Union[sa.SelectBase, Sequence[sa.SelectBase]]]
 _COLUMNS = ("fence", "fencepost_lock", "fencepost_advanced")
+# Each object costs a query.
+_MAX_RELOADED = 100
 
 watch_sqlalchemy()
+
+
+def transaction_lock(
+    session: Session | scoped_session[Any] | sa.Connection,
+    names: str | Iterable[str],
+    *,
+    wait: Span | None = None,
+    namespace: str | None = None,
+    model: type | None = None,
+) -> None:
+    """Take one lock or several until the transaction of PostgreSQL ends. The session then loads its objects anew.
+
+    It needs no store and no table, and **does not exclude a lease of the same name**.
+    After `wait`, it raises `Busy`: the transaction then holds no further lock, and can go on.
+    It raises `Invalid` with AUTOCOMMIT, on a standby, and above the isolation level READ COMMITTED.
+    `model` chooses the database of a session that has several.
+    """
+    if hasattr(session, "run_sync"):
+        raise Invalid("this session is for asyncio; write `await transaction_lock_async(…)`")
+    session = _blocking(session, "transaction_lock")
+    connection = session.connection(bind_arguments={"mapper": model}) if isinstance(session, Session) else session
+    request = Request(connection.dialect.name, names, wait, namespace, ":keys")
+    if is_autocommit(connection):
+        raise outside_transaction("use a connection without the isolation level AUTOCOMMIT")
+
+    def send(statements: Sequence[str], values: Sequence[str] | None) -> Sequence[Sequence[Any]]:
+        for statement in statements[:-1]:
+            connection.exec_driver_sql(statement).close()
+        return connection.execute(sa.text(statements[-1]), {"keys": values[0]} if values else {}).all()
+
+    request.acquire(send)
+    if isinstance(session, Session):
+        session.flush()
+        loaded = _loaded(session) if connection.dialect.is_async else []
+        session.expire_all()  # they were read before the lock, and `get` would return them without a query
+        _reload(session, loaded)
+
+
+async def transaction_lock_async(
+    session: AsyncSession | AsyncConnection,
+    names: str | Iterable[str],
+    *,
+    wait: Span | None = None,
+    namespace: str | None = None,
+    model: type | None = None,
+) -> None:
+    """The same as `transaction_lock`, for asyncio. If the task is cancelled, the transaction cannot go on."""
+    await session.run_sync(lambda inner: transaction_lock(inner, names, wait=wait, namespace=namespace, model=model))
 
 
 @contextlib.contextmanager
@@ -48,7 +109,7 @@ def fenced(
 
     For a lease of several locks, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
-    A row that does not exist has no fence. A query without rows raises `Invalid`, unless you set `missing_ok`.
+    A row that does not exist has no fence. A query without rows raises `MissingRow`, unless you set `missing_ok`.
     """
     with _run(_blocking(session, "fenced"), Block(lease, (rows, *more), column, missing_ok)):
         yield
@@ -63,9 +124,9 @@ async def fenced_async(
     column: str = "fence",
     missing_ok: bool = False,
 ) -> AsyncIterator[None]:
-    """The same as `fenced`, for asyncio."""
-    block = Block(lease, (rows, *more), column, missing_ok, lambda call: await_only(run_async(call)))
-    async with _entered(session, lambda inner: _run(inner, block)):
+    """The same as `fenced`, for asyncio. The objects that the session has loaded before are loaded anew."""
+    block = Block(lease, (rows, *more), column, missing_ok)
+    async with _entered(session, lambda inner: _run(inner, block, reloading=True)):
         yield
 
 
@@ -115,6 +176,26 @@ def unfence_table(op: Any, table: str, *, column: str = "fence") -> None:
         _execute(op, removal_statements(dialect, table, column=column))
 
 
+def fence_on_create(model: type | sa.Table, *, column: str = "fence", lock: str | None = None) -> None:
+    """Let `metadata.create_all` fence this table as `fence_table` does, and `drop_all` remove that. Not on SQLite."""
+    table: Any = model if isinstance(model, sa.Table) else class_mapper(model, configure=False).local_table
+    key = [part.name for part in table.primary_key]
+
+    def run(connection: sa.Connection, statements: Callable[[str, str], list[str]]) -> None:
+        if connection.dialect.name != "sqlite":
+            schemas = connection.get_execution_options().get("schema_translate_map") or {}
+            name = ".".join(filter(None, (schemas.get(table.schema, table.schema), table.name)))
+            _execute(connection, statements(connection.dialect.name, name))
+
+    @sa.event.listens_for(table, "after_create")
+    def fence(_table: object, connection: sa.Connection, **_: object) -> None:
+        run(connection, lambda dialect, name: install_statements(dialect, name, column=column, key=key, lock=lock))
+
+    @sa.event.listens_for(table, "before_drop")
+    def unfence(_table: object, connection: sa.Connection, **_: object) -> None:
+        run(connection, lambda dialect, name: removal_statements(dialect, name, column=column))
+
+
 def include_object(_item: object, name: str | None, kind: str, reflected: bool, in_models: object) -> bool:
     """Keep Alembic's autogenerate from dropping the tables and columns of Fencepost, such as `fence`."""
     is_ours = (kind == "table" and str(name).startswith("fencepost_")) or (kind == "column" and name in _COLUMNS)
@@ -137,12 +218,31 @@ def _flush(session: Session | sa.Connection) -> None:
         session.flush()
 
 
+def _loaded(session: Session) -> list[tuple[object, list[str]]]:
+    """Return objects of the session, with their loaded attributes."""
+    found = []
+    for instance in session.identity_map.values():
+        state = sa.inspect(instance)
+        names = {*state.mapper.column_attrs.keys(), *state.mapper.relationships.keys()} - state.unloaded
+        if names:
+            found.append((instance, sorted(names)))
+    return found[:_MAX_RELOADED]
+
+
+def _reload(session: Session, loaded: Sequence[tuple[object, list[str]]]) -> None:
+    """Load expired attributes now. With asyncio, the first access to one would raise `MissingGreenlet`."""
+    for instance, names in loaded:
+        with contextlib.suppress(sa.exc.InvalidRequestError):  # its row is deleted
+            session.refresh(instance, names)
+
+
 @contextlib.contextmanager
-def _run(session: Session | sa.Connection, block: Block) -> Iterator[None]:
+def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = False) -> Iterator[None]:
     if session.in_transaction():
-        raise open_transaction()
-    if any(map(loads_related_rows, block.rows)):
-        raise related_rows("and select only its key, as in `select(Order.id)`")
+        raise open_transaction("any query begins one, so give `fenced` a new session, or commit or roll back before it")
+    for rows in block.rows:
+        refuse_eager_models(rows)
+    loaded = _loaded(session) if reloading and isinstance(session, Session) else []
     with block.explaining(lambda error: isinstance(error, (StaleDataError, ObjectDeletedError))):
         block.advance(lambda: _transaction(session, block))
         if isinstance(session, Session):
@@ -150,12 +250,14 @@ def _run(session: Session | sa.Connection, block: Block) -> Iterator[None]:
         with _transaction(session, block) as databases:
             transaction = session.get_transaction()
             block.begin(databases)
+            if isinstance(session, Session):
+                _reload(session, loaded)
             with _checking_commits(block, databases):
                 yield
             if transaction and transaction.is_active:
-                block.check(lambda: _flush(session))
+                block.check(session.flush if isinstance(session, Session) and has_changes(session) else None)
             elif isinstance(session, Session) and not session.is_active:  # a flush has failed
-                raise failed_transaction()
+                raise block.fail(failed_transaction())
 
 
 @contextlib.contextmanager

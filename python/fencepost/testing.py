@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import fencepost
-from fencepost import _native
+from fencepost import _native, _transactions
+from fencepost._blocks import Block
 from fencepost._calls import run
 from fencepost._options import Span
 
@@ -13,17 +14,25 @@ class MemoryStore:
 
     That includes locks that a module has opened before. Namespaces stay apart. The child of a fork gets an empty memory
     store of its own.
+
+    Rows can outlive a test. So fences begin above those that `fenced` blocks have used in earlier memory stores.
     """
 
     locks: fencepost.Locks
     """A client in the default namespace: pass it to your code, or use it as another process."""
 
+    _fences_above = 0
+
     def __enter__(self) -> MemoryStore:
-        _native.begin_sandbox()
+        _native.begin_sandbox(MemoryStore._fences_above)
+        Block.highest_fence = MemoryStore._fences_above
+        _transactions.is_in_test = True
         self.locks = fencepost.open("memory:testing")
         return self
 
     def __exit__(self, *_: object) -> None:
+        MemoryStore._fences_above = Block.highest_fence
+        _transactions.is_in_test = False
         run(_native.end_sandbox())
 
     def end_lease(self, name: str) -> None:

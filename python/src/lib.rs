@@ -50,7 +50,7 @@ mod _native {
         scheduled::{Schedule, TickRun},
         spans::seconds,
         store::close_all,
-        tables::{Statements, fence_setting, migrate, strict_mysql_table, strict_postgres_table},
+        tables::{Statements, advisory_key, fence_setting, migrate, strict_mysql_table, strict_postgres_table},
         values::{Leaders, Turn, Work, kept, leaders, once, once_per, read_cell, set_cell},
     };
 

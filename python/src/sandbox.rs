@@ -11,14 +11,15 @@ use std::{
 };
 
 use fencepost::{
-    Efficiency, Error, LockName, Locks, Namespace,
+    Efficiency, Error, Fence, LockName, Locks, Namespace,
     clock::{BootClock, Clock, Moment},
     fork::PerProcess,
     layer::StoreLayer,
     memory::{MemorySpace, MemoryStore},
     purpose::TypedStore,
-    store::BoxFuture,
+    store::{BoxFuture, Store},
 };
+use futures_util::FutureExt;
 use pyo3::prelude::*;
 use tokio::sync::watch;
 
@@ -33,6 +34,7 @@ static IN_TEST: AtomicBool = AtomicBool::new(false);
 #[derive(Default)]
 struct Sandbox {
     clock: SkippingClock,
+    fences_above: Option<Fence>,
     /// By namespace.
     spaces: HashMap<String, MemorySpace>,
     clients: Vec<(Weak<dyn Any + Send + Sync>, Locks<Efficiency>)>,
@@ -51,15 +53,18 @@ pub(crate) fn stand_in(
     let clock = Arc::new(sandbox.clock.clone());
     let space = sandbox.spaces.entry(namespace.as_str().to_owned());
     let client = space.or_insert_with(|| MemorySpace::with_clock(clock.clone())).client();
+    if let Some(above) = sandbox.fences_above {
+        client.raise_fences(above).now_or_never().transpose()?; // the memory store never waits
+    }
     let locks = Locks::with_observed_store(Arc::new(StandIn(client)), clock)?;
     sandbox.clients.push((store, locks.clone()));
     Ok(Some(locks))
 }
 
 #[pyfunction]
-pub(crate) fn begin_sandbox(py: Python<'_>) -> PyResult<()> {
+pub(crate) fn begin_sandbox(py: Python<'_>, fences_above: u64) -> PyResult<()> {
     if let free @ None = &mut *locked(ACTIVE.get()) {
-        *free = Some(Sandbox::default());
+        *free = Some(Sandbox { fences_above: Fence::new(fences_above), ..Sandbox::default() });
         IN_TEST.store(true, Relaxed);
         return Ok(());
     }
@@ -96,7 +101,7 @@ pub(crate) fn break_in_sandbox(py: Python<'_>, name: String) -> PyResult<Call> {
         let name = LockName::new(name)?;
         let mut was_held = false;
         for space in spaces {
-            let states = fencepost::store::Store::inspect(&space.client(), Some(&name)).await?;
+            let states = Store::inspect(&space.client(), Some(&name)).await?;
             was_held |= states.iter().any(|state| !state.holders.is_empty());
             space.delete(&name);
         }
@@ -126,7 +131,7 @@ async fn settle() {
 struct StandIn(MemoryStore);
 
 impl StoreLayer for StandIn {
-    fn inner(&self) -> &dyn fencepost::store::Store {
+    fn inner(&self) -> &dyn Store {
         &self.0
     }
 }

@@ -1,7 +1,7 @@
 //! Tables in the user's database.
 
 use fencepost::{
-    Error, ErrorKind, config,
+    Error, ErrorKind, LockName, Namespace, config,
     error::Operation,
     patterns::fenced::setting::{self, Mode},
     registry,
@@ -74,4 +74,13 @@ pub(crate) fn strict_mysql_table(
 #[pyfunction]
 pub(crate) fn fence_setting(is_advance: bool, leases: Vec<(String, i64)>) -> String {
     setting::text(if is_advance { Mode::Advance } else { Mode::Write }, &leases)
+}
+
+/// The key of PostgreSQL's advisory lock for this name.
+#[pyfunction]
+pub(crate) fn advisory_key(py: Python<'_>, namespace: Option<&str>, name: &str) -> PyResult<i64> {
+    let namespace = namespace.map_or_else(|| Ok(Namespace::default()), Namespace::new);
+    namespace
+        .and_then(|namespace| Ok(fencepost_postgres::transaction::advisory_key(&namespace, &LockName::new(name)?)))
+        .map_err(|error| errors::raised(py, &error))
 }

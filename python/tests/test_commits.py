@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from operator import methodcaller
 from pathlib import Path
@@ -14,10 +14,10 @@ import psycopg2
 import pytest
 import sqlalchemy as sa
 from conftest import Servers, recipe, run, until
-from django.db import transaction
 from shops import Base, Order, Shop, django_state
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
+from writers import LIBRARIES, REFUND, Writer, column, overtake, unaware
 
 import fencepost
 import fencepost.django
@@ -25,9 +25,8 @@ import fencepost.sqlalchemy
 from fencepost import sql
 from fencepost.testing import MemoryStore
 
-pytest_plugins = ["shops"]
+pytest_plugins = ["shops", "writers"]
 
-LIBRARIES = ["dbapi", "sqlalchemy", "asyncio", "django"]
 # Oracle's MySQL takes long to make its triggers, and the libraries send it the same statements as MariaDB.
 MYSQL_PAIRS = [
     *(("mysql", library) for library in LIBRARIES),
@@ -38,98 +37,6 @@ everywhere = pytest.mark.parametrize(("shop", "writer"), PAIRS, indirect=True)
 on_postgres = pytest.mark.parametrize(
     ("shop", "writer"), [("postgres", library) for library in LIBRARIES], indirect=True
 )
-REFUND = "INSERT INTO refunds VALUES (1)"
-
-
-class Writer:
-    """Runs fenced blocks with one library. A block gets a function for statements, and can call `commit`."""
-
-    commit: Callable[[], object]
-    savepoint: Callable[[], Any]
-
-    def __init__(self, shop: Shop, library: str, isolation: str | None = None) -> None:
-        self.shop = shop
-        self.library = library
-        self.isolation = isolation
-
-    def rows(self, **where: int) -> Any:
-        if self.library == "django":
-            return django_state().apps.get_model("shop.Order").objects.filter(**where)
-        return sql.Rows("orders", **where) if self.library == "dbapi" else sa.select(Order).filter_by(**where)
-
-    def run(self, work: Callable[[Callable[[str], Any]], object], *named: Any) -> None:
-        def isolate(execute: Callable[[str], object]) -> None:
-            if self.isolation:
-                scope = "SESSION" if self.shop.is_mysql else "SESSION CHARACTERISTICS AS"
-                execute(f"SET {scope} TRANSACTION ISOLATION LEVEL {self.isolation}")
-
-        def in_session(session: Any) -> None:
-            self.commit, self.savepoint = session.commit, session.begin_nested
-            work(lambda statement: session.execute(sa.text(statement)))
-
-        async def with_asyncio() -> None:
-            address = self.shop.engine.url.set(
-                drivername="mysql+aiomysql" if self.shop.is_mysql else "postgresql+asyncpg"
-            )
-            engine = create_async_engine(address, poolclass=sa.NullPool, isolation_level=self.isolation)
-            async with AsyncSession(engine) as session, fencepost.sqlalchemy.fenced_async(session, *named):
-                await session.run_sync(in_session)
-
-        if self.library == "asyncio":
-            asyncio.run(with_asyncio())
-        elif self.library == "sqlalchemy":
-            engine = sa.create_engine(self.shop.engine.url, poolclass=sa.NullPool, isolation_level=self.isolation)
-            with Session(engine) as session, fencepost.sqlalchemy.fenced(session, *named):
-                in_session(session)
-        elif self.library == "django":
-            with self.shop.django() as connection:
-                isolate(connection.cursor().execute)
-                self.savepoint = transaction.atomic
-                with fencepost.django.fenced(*named):
-                    work(connection.cursor().execute)
-        else:
-            with contextlib.closing(self.shop.connect(autocommit=True)) as connection:
-                isolate(connection.cursor().execute)
-                with sql.fenced(connection, *named) as cursor:
-                    self.commit = connection.commit
-                    work(cursor.execute)
-
-
-@pytest.fixture
-def writer(request: pytest.FixtureRequest, shop: Shop) -> Iterator[Writer]:
-    """The shop also has the order 43, and the table `refunds`, which is not fenced."""
-    with shop.engine.connect() as connection, fencepost.sqlalchemy.bypass(connection):
-        connection.execute(sa.insert(Order).values(id=43, total=7))
-    shop.execute("CREATE TABLE refunds (id INT PRIMARY KEY)")
-    yield Writer(shop, request.param)
-    shop.execute("DROP TABLE refunds")
-
-
-def column(shop: Shop, query: str) -> list[Any]:
-    with shop.engine.connect() as connection:
-        return list(connection.scalars(sa.text(query)))
-
-
-@contextlib.contextmanager
-def unaware(store: MemoryStore, name: str = "a") -> Iterator[fencepost.Lease]:
-    """A lease whose client does not hear of a break, as between two renewals."""
-    with contextlib.suppress(fencepost.Lost), store.locks.lock(name) as lease:
-        vars(lease).update(check=lambda: None, _loss=lambda: None)
-        yield lease
-
-
-def overtake(shop: Shop, store: MemoryStore, statement: str) -> None:
-    def write() -> None:
-        store.end_lease("a")
-        with (
-            store.locks.lock("a") as lease,
-            shop.connect() as connection,
-            sql.fenced(connection, lease, sql.Rows("orders", id=42)) as cursor,
-        ):
-            cursor.execute(statement)
-
-    with ThreadPoolExecutor() as threads:
-        threads.submit(write).result()
 
 
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ"])
@@ -267,7 +174,7 @@ def test_a_commit_through_psycopg2_checks_the_named_rows(writer: Writer, fencepo
         assert column(writer.shop, "SELECT id FROM refunds") == [1]
         writer.shop.execute("DELETE FROM refunds")
         with pytest.raises(fencepost.Invalid, match="remove that commit"):
-            refund(None, "DELETE FROM orders WHERE id = 42")
+            refund(None, "SAVEPOINT deleting; DELETE FROM orders WHERE id = 42")
         for newer in ("SELECT 1", "DELETE FROM orders WHERE id = 42"):
             with pytest.raises(fencepost.Stale):
                 refund(newer)
@@ -406,8 +313,8 @@ def test_a_table_of_0_1_2_takes_one_lock_until_its_upgrade(
         with fencepost_store.locks.lock("a") as lease, sql.fenced(connection, lease, rows["a"]) as cursor:
             cursor.execute("INSERT INTO accounts (id) VALUES (3)")
         with fencepost_store.locks.several(rows) as both:
-            with pytest.raises(fencepost.Invalid, match="upgrade it"), sql.fenced(connection, both, rows):
-                pass
+            with pytest.raises(fencepost.Invalid, match="upgrade it"), sql.fenced(connection, both, rows) as cursor:
+                cursor.execute("DELETE FROM accounts WHERE id = 2")
             shop.execute(*sql.install_statements(shop.engine.name, "accounts"))
             with sql.fenced(connection, both, rows) as cursor:
                 cursor.execute("DELETE FROM accounts WHERE id = 2")
@@ -433,6 +340,7 @@ def test_a_bypass_ends_with_its_block(shop: Shop, fencepost_store: MemoryStore) 
             session.execute(sa.delete(Order).filter_by(id=1))
         with pytest.raises(sa.exc.DBAPIError, match="no fence"):
             session.execute(sa.delete(Order))
+        session.rollback()
 
 
 @pytest.mark.parametrize("library", ["sqlalchemy", "django"])

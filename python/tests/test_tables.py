@@ -23,7 +23,16 @@ from conftest import ORACLE_MYSQL, recipe, run, until
 from django.db import migrations, models, transaction
 from shops import Add, Base, Order, Shop, django_state
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, joinedload, mapped_column, relationship, selectinload
+from sqlalchemy.orm import (
+    DeclarativeBase,
+    Mapped,
+    Session,
+    joinedload,
+    lazyload,
+    mapped_column,
+    relationship,
+    selectinload,
+)
 from sqlalchemy.orm.exc import StaleDataError
 
 import fencepost
@@ -159,8 +168,10 @@ def test_a_binary_key_is_hexadecimal_in_a_declared_lock(shop: Shop, fencepost_st
 
 def test_a_row_that_does_not_exist_is_refused(shop: Shop, add: Add, fencepost_store: MemoryStore) -> None:
     shop.execute(f"{'CALL' if shop.is_mysql else 'SELECT'} fencepost_bypass_fence()", "DELETE FROM orders")
-    with pytest.raises(fencepost.Invalid, match="missing_ok"):
+    with pytest.raises(fencepost.MissingRow, match="missing_ok") as missing:
         add(locks=fencepost_store.locks, price=lambda: 1)
+    assert isinstance(missing.value, fencepost.Invalid)
+    assert missing.value.lock == "orders/42"
 
 
 def test_each_row_of_a_list_must_exist(shop: Shop, fencepost_store: MemoryStore) -> None:
@@ -214,6 +225,7 @@ def test_a_query_that_loads_related_rows_is_refused(shop: Shop, fencepost_store:
         id: Mapped[int] = mapped_column(sa.ForeignKey("orders.id"), primary_key=True)
         cart: Mapped[Cart] = relationship(lazy="joined")
 
+    shop.execute("CREATE TABLE items (id INT PRIMARY KEY)", "INSERT INTO items VALUES (42)")
     state = django_state()
     link = models.OneToOneField("shop.Order", models.PROTECT, primary_key=True)
     migrations.CreateModel("Item", [("order", link)]).state_forwards("shop", state)
@@ -229,6 +241,10 @@ def test_a_query_that_loads_related_rows_is_refused(shop: Shop, fencepost_store:
         ):
             with pytest.raises(fencepost.Invalid, match="related rows"), block:
                 pass
+        for rows in (sa.select(Cart).filter_by(id=42), sa.select(Cart).options(lazyload(Cart.items)).order_by("id")):
+            with fencepost.sqlalchemy.fenced(session, lease, rows):
+                pass
+    shop.execute("DROP TABLE items")
 
 
 @pytest.fixture
@@ -296,6 +312,75 @@ def test_an_alembic_migration(shop: Shop) -> None:
             assert "fence" not in str(compare_metadata(context, Base.metadata))
 
     assert_fences_and_unfences(shop, migrate, "upgrade", "downgrade")
+
+
+def test_create_all_fences_a_declared_table(shop: Shop, fencepost_store: MemoryStore) -> None:
+    def add_cart() -> None:
+        with (
+            shop.engine.connect() as connection,
+            fencepost_store.locks.lock("carts/1") as lease,
+            fencepost.sqlalchemy.fenced(connection, lease, carts.select()),
+        ):
+            connection.execute(carts.insert().values(number=2))
+
+    carts = sa.Table("carts", sa.MetaData(), sa.Column("number", sa.Integer, primary_key=True, autoincrement=False))
+    carts.create(shop.engine)
+    shop.execute("INSERT INTO carts VALUES (1)")
+    with pytest.raises(fencepost.Invalid, match="fence_on_create"):
+        add_cart()
+    carts.drop(shop.engine)
+    fencepost.sqlalchemy.fence_on_create(carts, lock="carts/{number}")
+    carts.metadata.create_all(shop.engine)
+    with pytest.raises((psycopg.Error, pymysql.Error), match="no fence"):
+        shop.execute("INSERT INTO carts (number) VALUES (1)")
+    with shop.engine.connect() as connection, fencepost.sqlalchemy.bypass(connection):
+        connection.execute(carts.insert().values(number=1))
+    add_cart()
+    carts.metadata.drop_all(shop.engine)
+    assert not [name for name in sa.inspect(shop.engine).get_table_names() if "carts" in name]
+
+
+def test_a_session_can_work_in_the_transaction_of_a_test(shop: Shop, fencepost_store: MemoryStore) -> None:
+    with shop.engine.connect() as connection:
+        connection.begin()
+        with Session(connection, join_transaction_mode="create_savepoint") as session:
+            for _ in range(2):
+                names = {"session": session, "select": sa.select, "Order": Order}
+                run(recipe("SQLAlchemy"), locks=fencepost_store.locks, price=lambda: 1, **names)
+            assert session.get_one(Order, 42).total == 2
+            with pytest.raises(sa.exc.DBAPIError, match="no fence"):
+                session.execute(sa.delete(Order))
+    assert shop.total() == 0
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_a_row_can_outlive_a_memory_store(shop: Shop) -> None:
+    for blocks in (2, 1):
+        with MemoryStore() as store:
+            for _ in range(blocks):
+                shop.with_dbapi(locks=store.locks, price=lambda: 1)
+    assert shop.total() == 3
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_an_async_session_keeps_its_objects_usable(shop: Shop, fencepost_store: MemoryStore) -> None:
+    async def main() -> None:
+        engine = create_async_engine(shop.engine.url.set(drivername="postgresql+asyncpg"), poolclass=sa.NullPool)
+        async with (
+            AsyncSession(engine, expire_on_commit=False) as session,
+            fencepost_store.locks.aio.lock("a") as lease,
+        ):
+            order = await session.get_one(Order, 42)
+            with pytest.raises(fencepost.Invalid, match="a new session"):
+                async with fencepost.sqlalchemy.fenced_async(session, lease, sa.select(Order)):
+                    pass
+            await session.commit()
+            shop.execute("SELECT fencepost_bypass_fence()", "UPDATE orders SET total = 5")
+            async with fencepost.sqlalchemy.fenced_async(session, lease, sa.select(Order)):
+                order.total += 1
+
+    asyncio.run(main())
+    assert shop.total() == 6
 
 
 def test_a_django_migration(shop: Shop) -> None:

@@ -12,7 +12,7 @@ import pytest
 import sqlalchemy as sa
 from conftest import python
 from django.db import transaction
-from shops import Shop
+from shops import Base, Order, Shop
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
 
@@ -66,12 +66,64 @@ def test_each_task_has_its_own_transactions(fencepost_store: MemoryStore) -> Non
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("change", ["statement", "flushed", "added", "changed", "deleted"])
+def test_a_lock_that_ends_before_the_commit_of_its_own_writes_warns(fencepost_store: MemoryStore, change: str) -> None:
+    def work() -> None:
+        order = session.get_one(Order, 42)
+        if change == "statement":
+            session.execute(sa.text("/* a comment */ update orders set total = total + 1"))
+        elif change == "added":
+            session.add(Order(total=0, id=session.scalar(sa.select(sa.func.max(Order.id) + 1))))
+        elif change == "deleted":
+            session.delete(order)
+        else:
+            order.total += 1
+        if change == "flushed":
+            session.flush()
+
+    engine = sa.create_engine("sqlite://")
+    Base.metadata.create_all(engine)
+    lock = fencepost_store.locks.lock("a")
+    with Session(engine) as session:
+        session.add(Order(id=42, total=0))
+        session.commit()
+        with lock:
+            session.get_one(Order, 42).total = 0  # a read and no real change
+        session.commit()
+        with pytest.raises(fencepost.LockWarning, match="uncommitted writes"), lock:
+            work()
+        session.rollback()
+        with lock:
+            work()
+            session.commit()
+
+
+def test_the_writes_of_a_blocking_endpoint_count_for_its_dependency(fencepost_store: MemoryStore) -> None:
+    def endpoint() -> None:
+        session.get_one(Order, 42).total += 1
+
+    async def request() -> None:
+        await asyncio.to_thread(session.execute, sa.select(1))  # a login begins the transaction
+        async with fencepost_store.locks.aio.lock("a"):
+            await asyncio.to_thread(endpoint)
+
+    engine = sa.create_engine("sqlite://", poolclass=sa.StaticPool, connect_args={"check_same_thread": False})
+    Base.metadata.create_all(engine)
+    with Session(engine) as session:
+        session.add(Order(id=42, total=0))
+        session.commit()
+        with pytest.raises(fencepost.LockWarning, match="uncommitted writes"):
+            asyncio.run(request())
+
+
 def test_a_connection_with_autocommit_has_no_transaction(
     fencepost_store: MemoryStore, recwarn: pytest.WarningsRecorder
 ) -> None:
     with sa.create_engine("sqlite://", isolation_level="AUTOCOMMIT").connect() as connection:
         connection.execute(sa.select(1))
-        fencepost_store.locks.lock("a").acquire().release()
+        with fencepost_store.locks.lock("a"):
+            Base.metadata.create_all(connection)
+            connection.execute(sa.delete(Order))
     assert not recwarn
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django.db.models.expressions import Col
 
-from fencepost._tables import Database, Keys
+from fencepost._keys import Keys
+from fencepost._tables import Database, Mode
 
 
 class Connected(Database):
@@ -23,17 +24,18 @@ class Connected(Database):
             cursor.execute(sql, values)
             return list(cursor.fetchall()) if cursor.description else ()
 
-    def find(self, rows: Any, column: str) -> tuple[list[Keys], bool]:
-        """Return the keys in the tables of the model, its parents and its subclasses, and whether there are any."""
+    def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
+        """Update the rows in the tables of the model, its parents and its subclasses."""
+        return self.touch_keys(self._find(rows, column), mode, fences)
+
+    def _find(self, rows: Any, column: str) -> list[Keys]:
         rows = rows.using(self.connection.alias)
         found = [keys for model in _with_parents(rows.model) for keys in self._in_table_of(model, rows, column)]
         for link in rows.model._meta.concrete_model._meta.get_fields(include_parents=False, include_hidden=True):
             if getattr(link, "parent_link", False):
                 keys = list(rows.values_list("pk", flat=True))
-                found += self.find(link.related_model._base_manager.filter(**{f"{link.field.name}__in": keys}), column)[
-                    0
-                ]
-        return found, bool(found)
+                found += self._find(link.related_model._base_manager.filter(**{f"{link.field.name}__in": keys}), column)
+        return found
 
     def in_transaction(self) -> bool:
         """Return whether a transaction is open."""

@@ -1,17 +1,38 @@
-"""Transactions that write to fenced tables."""
+"""Locks inside a transaction, and transactions that write to fenced tables."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, router, transaction
 
+from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
-from fencepost._tables import failed_transaction, open_transaction, related_rows
+from fencepost._connections import send
+from fencepost._options import Span
+from fencepost._tables import failed_transaction, note_error, open_transaction, related_rows
 from fencepost.django._rows import Connected, loads_related_rows
 from fencepost.errors import Invalid
+
+
+def transaction_lock(
+    names: str | Iterable[str], *, wait: Span | None = None, namespace: str | None = None, using: str = DEFAULT_DB_ALIAS
+) -> None:
+    """Take one lock or several until the transaction of PostgreSQL ends. Call it in `atomic`, then load your objects.
+
+    It needs no store and no table, and **does not exclude a lease of the same name**.
+    After `wait`, it raises `Busy`: the transaction then holds no further lock, and can go on.
+    It raises `Invalid` outside a transaction, on a standby, and above the isolation level READ COMMITTED.
+    """
+    connection = connections[using]
+    request = Request(connection.vendor, names, wait, namespace)
+    if connection.get_autocommit():
+        raise outside_transaction("call it inside `transaction.atomic()`")
+    connection.validate_no_broken_transaction()
+    with connection.wrap_database_errors:
+        request.acquire(lambda statements, values: send(connection.connection, statements, values))
 
 
 @contextlib.contextmanager
@@ -26,7 +47,7 @@ def fenced(
 
     For a lease of several locks, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
-    A row that does not exist has no fence. A query without rows raises `Invalid`, unless you set `missing_ok`.
+    A row that does not exist has no fence. A query without rows raises `MissingRow`, unless you set `missing_ok`.
     """
     block = Block(lease, (rows, *more), column, missing_ok)
     aliases = set(map(_alias, block.rows))
@@ -38,7 +59,11 @@ def fenced(
 
     def checking_commit(execute: Callable[..., Any], statement: object, *rest: object) -> Any:
         block.check_before(statement)
-        return execute(statement, *rest)
+        try:
+            return execute(statement, *rest)
+        except Exception as error:
+            note_error(database.connection, error)
+            raise
 
     with block.explaining(_is_row_gone):
         block.advance(lambda: _outermost_transaction(database, block))
@@ -49,7 +74,7 @@ def fenced(
             with database.connection.execute_wrapper(checking_commit):
                 yield
             if database.connection.needs_rollback:
-                raise failed_transaction()
+                raise block.fail(failed_transaction())
             block.check()
 
 

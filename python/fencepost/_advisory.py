@@ -1,0 +1,135 @@
+"""The statements of `transaction_lock`, whichever library sends them. It takes PostgreSQL's advisory locks.
+
+The server waits, so waiters are served in order and wake at once. Rejected: polling, as in the Rust library, where a
+dropped future leaves its statement running. Python's drivers cancel the statement of a cancelled caller.
+
+A wait with a limit runs in a subtransaction. When `lock_timeout` ends it, the rollback restores that setting, and
+releases the earlier locks of the call and a lock that was granted at the last moment. The transaction goes on.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from fencepost import _native
+from fencepost._greenlets import current_hub
+from fencepost._options import Deadline, Span
+from fencepost.errors import Busy, Invalid, Unsupported
+
+Send = Callable[[Sequence[str], "Sequence[str] | None"], Sequence[Sequence[Any]]]
+"""Runs statements, with the parameters of a single one, and returns the rows of the last."""
+
+# All sessions share the server's table of locks, which has room for 6,400 by default.
+_MAX_NAMES = 1000
+# In seconds. `lock_timeout` takes at most 24 days.
+_LONGEST_WAIT = 24 * 60 * 60
+_POLL_INTERVAL = 0.02
+
+# Functions are qualified, since the user's search_path could find those of another role.
+_REFUSALS = """
+    WHEN pg_catalog.pg_is_in_recovery() THEN 'standby'
+    WHEN pg_catalog.current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN 'snapshot'"""
+# These two answer 'later' if they have taken nothing. Their only parameter is an array of keys.
+_TRY_ONE = f"""SELECT CASE {_REFUSALS}
+    WHEN pg_catalog.pg_try_advisory_xact_lock((CAST(CAST({{}} AS text) AS bigint[]))[1]) THEN 'taken'
+    ELSE 'later' END"""
+_WAIT_FOR_ALL = f"""SELECT CASE {_REFUSALS}
+    WHEN pg_catalog.current_setting('lock_timeout') <> '0' OR pg_catalog.current_setting('statement_timeout') <> '0'
+    THEN 'later'
+    ELSE (
+        SELECT 'taken' FROM pg_catalog.unnest(CAST(CAST({{}} AS text) AS bigint[])) AS key
+        HAVING pg_catalog.count(pg_catalog.pg_advisory_xact_lock(key)) > 0
+    ) END"""
+# It answers with the key that is busy. It ends before `statement_timeout` would abort the transaction.
+_WAIT_WITH_LIMIT = f"""DO $$
+DECLARE
+    answer text := CASE {_REFUSALS} END;
+    key bigint;
+    ends timestamptz;
+    wait_ms bigint;
+    own_timeout text;
+BEGIN
+    IF answer IS NULL THEN BEGIN
+        FOREACH key IN ARRAY CAST('{{keys}}' AS bigint[]) LOOP
+            CONTINUE WHEN pg_catalog.pg_try_advisory_xact_lock(key);
+            ends := pg_catalog.statement_timestamp() + least(interval '{{wait_ms:d}} ms',
+                nullif(CAST(pg_catalog.current_setting('statement_timeout') AS interval), '0') / 2);
+            wait_ms := pg_catalog.ceil(extract(epoch FROM ends - pg_catalog.clock_timestamp()) * 1000);
+            IF wait_ms <= 0 THEN RAISE lock_not_available; END IF;
+            own_timeout := pg_catalog.current_setting('lock_timeout');
+            PERFORM pg_catalog.set_config('lock_timeout', CAST(wait_ms AS text), true);
+            PERFORM pg_catalog.pg_advisory_xact_lock(key);
+            PERFORM pg_catalog.set_config('lock_timeout', own_timeout, true);
+        END LOOP;
+        answer := 'taken';
+    EXCEPTION WHEN lock_not_available THEN
+        answer := key;
+    END; END IF;
+    answer := pg_catalog.set_config('fencepost.answer', answer, true);
+END $$"""
+_ANSWER = "SELECT pg_catalog.current_setting('fencepost.answer')"
+
+
+class Request:
+    """One call of `transaction_lock`. While it `goes_on`, send its `statements`, and `note` the answer."""
+
+    goes_on = True
+
+    def __init__(
+        self, dialect: str, names: str | Iterable[str], wait: Span | None, namespace: str | None, marker: str = "%s"
+    ) -> None:
+        if dialect != "postgresql":
+            raise Unsupported(
+                f"{dialect} has no named locks that end with a transaction; use PostgreSQL, or `locks.lock`"
+            )
+        listed = [names] if isinstance(names, str) else names
+        self._names = {_native.advisory_key(namespace, name): name for name in listed}
+        if not 0 < len(self._names) <= _MAX_NAMES:
+            raise Invalid(f"the call has {len(self._names)} names; pass 1 to {_MAX_NAMES}")
+        # All callers use one order, so that two calls do not deadlock.
+        self._keys = "{" + ",".join(map(str, sorted(self._names))) + "}"
+        self._wait = None if wait is None else _native.seconds(wait)
+        self._deadline = Deadline(self._wait)
+        self._marker = marker
+        self._is_first = True
+
+    def acquire(self, send: Send) -> None:
+        """Take the locks with a blocking driver."""
+        # The driver may block all greenlets of the thread, and one of them may be the holder.
+        hub = current_hub()
+        while self.goes_on:
+            if hub and not self._is_first:
+                hub.select([], [], [], self._deadline.left(_POLL_INTERVAL))
+            self.note(send(*self.statements(may_wait=not hub))[0][0])
+
+    def statements(self, *, may_wait: bool = True) -> tuple[list[str], list[str] | None]:
+        """Return the next statements, and the parameters of a single one."""
+        is_first, self._is_first = self._is_first, False
+        if is_first and may_wait and self._wait is None:
+            return [_WAIT_FOR_ALL.format(self._marker)], [self._keys]
+        if is_first and len(self._names) == 1:
+            return [_TRY_ONE.format(self._marker)], [self._keys]
+        wait = self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0
+        return [_WAIT_WITH_LIMIT.format(keys=self._keys, wait_ms=math.ceil(wait * 1000)), _ANSWER], None
+
+    def note(self, answer: str) -> None:
+        """Raise if the server has refused the locks, or if the wait timeout has expired."""
+        if answer == "taken":
+            self.goes_on = False
+        elif answer == "standby":
+            raise Invalid("this server is a standby, where the lock would exclude nobody; connect to the primary")
+        elif answer == "snapshot":
+            raise Invalid(
+                "this transaction takes its snapshot before it has the lock, so it would not see what the last holder "
+                "wrote; no lock is taken; use the isolation level READ COMMITTED"
+            )
+        elif self._deadline.has_passed():
+            name = next(iter(self._names.values())) if answer == "later" else self._names[int(answer)]
+            raise Busy(f"another transaction holds {name}; this call has taken no lock; try again later", lock=name)
+
+
+def outside_transaction(remedy: str) -> Invalid:
+    """Return the error for a connection that commits each statement."""
+    return Invalid(f"no transaction is open, so the lock would end at once; {remedy}")

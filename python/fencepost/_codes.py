@@ -1,0 +1,33 @@
+"""The errors of PostgreSQL and MySQL that `fenced` understands: SQLSTATEs of the first, and numbers of the second."""
+
+from __future__ import annotations
+
+import re
+
+NO_FENCE = "FP010"
+WRONG_LOCK = "FP011"
+DELETED_AT_COMMIT = "FP012"
+IN_FAILED_TRANSACTION = "25P02"
+# The server refuses a row that has changed since the snapshot, before any trigger runs.
+CHANGED_SINCE_SNAPSHOT = ("40001", 1020)
+DEADLOCK = ("40P01", 1213)
+UNKNOWN_COLUMN = ("42703", 1054)
+MYSQL_DENIED = (1142, 1143)
+MYSQL_DOES_NOT_EXIST = 1305
+_MYSQL_SIGNAL = 1644
+
+
+def has_code(error: BaseException, *codes: str | int) -> bool:
+    """Return whether the error has one of these codes."""
+    # SQLAlchemy and Django raise their own exceptions from the driver's. Most drivers for MySQL drop the SQLSTATE.
+    for each in filter(None, (error, error.__cause__)):
+        found = (getattr(each, "sqlstate", None), getattr(each, "pgcode", None), *each.args[:1])
+        if any(isinstance(code, (str, int)) and code in codes for code in found):
+            return True
+    return False
+
+
+def is_rejection(error: Exception, sqlstate: str, text: str) -> bool:
+    """Return whether a trigger has raised the error. On MySQL, only its text shows which one."""
+    is_signal = has_code(error, _MYSQL_SIGNAL) and re.search(text, str(error.__cause__ or error))
+    return has_code(error, sqlstate) or bool(is_signal)

@@ -19,6 +19,9 @@ use rustls::{
 };
 use x509_cert::{crl::CertificateList, der::Decode};
 
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub use self::provider::ignore_built_in_providers;
 use self::verifier::Verifier;
 pub use self::{
     identity::identity,

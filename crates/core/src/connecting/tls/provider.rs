@@ -2,12 +2,13 @@
 //!
 //! # Design
 //!
-//! **No library crate enables a provider feature of rustls.** Cargo merges features. In a program with both `ring` and
+//! **No default feature enables a provider of rustls.** Cargo merges features. In a program with both `ring` and
 //! `aws_lc_rs`, rustls cannot choose, and the program's own `ClientConfig::builder()` panics:
 //! <https://docs.rs/rustls/0.23/rustls/crypto/struct.CryptoProvider.html#using-the-per-process-default-cryptoprovider>
 //!
-//! **The stores use the provider that the program has enabled, and otherwise a [`fallback`] on the crate `ring`.** The
-//! command and the Python package enable rustls's `ring`. From rustls 0.24, the crate `rustls-ring` can replace the fallback.
+//! **The stores use the provider that the program has enabled.** The features `ring` and `aws-lc-rs` of `fencepost` enable one,
+//! and the command and the Python package have `ring`. Released programs that enable none get a [`fallback`] on the crate
+//! `ring`, with a warning. From rustls 0.24, the crate `rustls-ring` can replace the fallback.
 //!
 //! Rejected: enabling `aws_lc_rs`, which builds slowly and causes the same panic in programs with `ring`; installing a provider
 //! before `main`, which makes a program's `install_default().expect(…)` panic; `rustls-graviola`, which needs Rust 1.89 and
@@ -19,7 +20,13 @@ mod records;
 #[cfg(test)]
 mod tests;
 
+#[cfg(debug_assertions)]
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use rustls::crypto::CryptoProvider;
+
+#[cfg(debug_assertions)]
+static IGNORES_BUILT_IN: AtomicBool = AtomicBool::new(false);
 
 /// The provider for Fencepost's own connections. It does not depend on the default of the process.
 pub fn provider() -> CryptoProvider {
@@ -35,6 +42,14 @@ pub fn install_fallback_provider() {
     }
 }
 
+/// Makes this process behave as if rustls had no provider. Tests need it, since the test servers enable `ring`. An optimised
+/// build lacks it, so that the linker can leave the fallback out.
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub fn ignore_built_in_providers() {
+    IGNORES_BUILT_IN.store(true, Relaxed);
+}
+
 /// The provider that a feature of rustls has built in.
 #[allow(clippy::useless_conversion)] // only the stand-ins return an `Option`
 fn built_in() -> Option<CryptoProvider> {
@@ -42,6 +57,10 @@ fn built_in() -> Option<CryptoProvider> {
     #[allow(unused_imports)]
     use rustls::crypto::*;
 
+    #[cfg(debug_assertions)]
+    if IGNORES_BUILT_IN.load(Relaxed) {
+        return None;
+    }
     Option::<CryptoProvider>::from(ring::default_provider()).or_else(|| aws_lc_rs::default_provider().into())
 }
 

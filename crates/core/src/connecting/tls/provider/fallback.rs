@@ -1,6 +1,8 @@
 //! Connects rustls to the crate `ring`, which does all the cryptography. It offers the algorithms of rustls's feature `ring`.
 //! <https://docs.rs/rustls/0.23/rustls/crypto/struct.CryptoProvider.html#making-a-custom-cryptoprovider>
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use ring::{
     agreement, digest, hmac,
     rand::{SecureRandom as _, SystemRandom},
@@ -30,6 +32,18 @@ pub(super) fn provider() -> CryptoProvider {
         signature_verification_algorithms: SIGNATURES,
         secure_random: &Random,
         key_provider: &Keys,
+    }
+}
+
+/// The key exchange calls this. So it also sees the drivers that take the default provider of the process, and a program that
+/// never uses TLS gets no warning.
+fn warn_once() {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if !HAS_WARNED.swap(true, Relaxed) {
+        tracing::warn!(
+            "this program has enabled no provider of rustls, so TLS uses Fencepost's own adapter for the crate `ring`, \
+             which has had no independent review; add the feature `ring` or `aws-lc-rs` to `fencepost` in Cargo.toml"
+        );
     }
 }
 
@@ -137,6 +151,7 @@ struct Group {
 
 impl SupportedKxGroup for Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
+        warn_once();
         let private = agreement::EphemeralPrivateKey::generate(self.algorithm, &SystemRandom::new());
         let private = private.map_err(|_| GetRandomFailed)?;
         let public = private.compute_public_key().map_err(|_| GetRandomFailed)?;

@@ -3,17 +3,17 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), fencepost::Error> {
-//! use fencepost::{Locks, Wait, barrier::Passage};
+//! use fencepost::{Locks, Wait};
 //!
 //! let locks = Locks::open("memory:barrier").await?;
 //! let started = locks.latch("started", 2)?;
 //! started.arrive("web").await?;
 //! assert_eq!(started.arrive("worker").await?, 0, "nobody is missing");
-//! assert!(started.wait(Wait::Forever).await?);
+//! started.opened(Wait::Forever).await?;
 //!
 //! let round = locks.barrier("round", 2)?;
 //! let (one, two) = tokio::join!(round.wait(Wait::Forever), round.wait(Wait::Forever));
-//! assert!(matches!((one?, two?), (Passage::Open { .. }, Passage::Open { .. })));
+//! assert_ne!(one?.into_result()?, two?.into_result()?, "one of them came last");
 //! # Ok(())
 //! # }
 //! ```
@@ -118,7 +118,7 @@ impl Latch {
     /// How many parties are missing.
     ///
     /// # Errors
-    /// As for [`wait`](Self::wait).
+    /// As for [`opened`](Self::opened), except for the wait timeout.
     ///
     /// # Cancel safety
     /// Safe.
@@ -134,15 +134,31 @@ impl Latch {
         }
     }
 
-    /// Waits until the latch is open. `false` if the wait timeout expired first.
+    /// Waits until the latch is open.
     ///
     /// # Errors
-    /// [`ErrorKind::Mismatch`] if the latch is in use with another number of parties; the others as for
-    /// [`Cell::read`](crate::cell::Cell::read).
+    /// [`ErrorKind::TimedOut`] if the wait timeout expired first; [`ErrorKind::Mismatch`] if the latch is in use with
+    /// another number of parties; the others as for [`Cell::read`](crate::cell::Cell::read).
     ///
     /// # Cancel safety
     /// Safe.
+    pub async fn opened(&self, wait: impl Into<Wait>) -> Result<(), Error> {
+        if self.opens_within(wait.into()).await? { Ok(()) } else { Err(timed_out("latch")) }
+    }
+
+    /// Like [`opened`](Self::opened), but returns `false` if the wait timeout expired first.
+    ///
+    /// # Errors
+    /// The others of `opened`.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    #[deprecated(note = "use `opened`: after `wait(limit).await?;`, nothing shows that the latch is still closed")]
     pub async fn wait(&self, wait: Wait) -> Result<bool, Error> {
+        self.opens_within(wait).await
+    }
+
+    async fn opens_within(&self, wait: Wait) -> Result<bool, Error> {
         let is_open = |arrivals: Option<&Arrivals>| Ok(self.missing_in(arrivals)? == 0);
         let Wait::AtMost(span) = wait else { return until(&self.cell, wait, is_open).await };
         // The wait timeout does not end the first read, since only an answer shows that parties are missing (C2).
@@ -193,6 +209,7 @@ struct Round {
 
 /// How a wait at a barrier ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the barrier may still be closed: match on this, or call `into_result`"]
 pub enum Passage {
     /// The barrier opened.
     Open {
@@ -201,6 +218,19 @@ pub enum Passage {
     },
     /// The wait timeout expired first, and this party no longer counts.
     TimedOut,
+}
+
+impl Passage {
+    /// Whether this party was the last to come, or an error that `?` passes on.
+    ///
+    /// # Errors
+    /// [`ErrorKind::TimedOut`] if the barrier has not opened.
+    pub fn into_result(self) -> Result<bool, Error> {
+        match self {
+            Passage::Open { last } => Ok(last),
+            Passage::TimedOut => Err(timed_out("barrier")),
+        }
+    }
 }
 
 impl Barrier {
@@ -421,4 +451,9 @@ fn other_number(parties: u32) -> Error {
     Error::new(ErrorKind::Mismatch, Operation::Update, message)
         .not_applied()
         .advise("use the same number or another name, or remove the old one first")
+}
+
+fn timed_out(what: &str) -> Error {
+    let message = format!("the {what} is still closed after the wait timeout, since parties are missing");
+    Error::new(ErrorKind::TimedOut, Operation::Wait, message).not_applied()
 }

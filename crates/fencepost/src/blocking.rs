@@ -2,18 +2,18 @@
 //!
 //! ```no_run
 //! # fn example() -> Result<(), fencepost::Error> {
-//! use fencepost::{Acquired, blocking::Locks};
+//! use fencepost::blocking::Locks;
 //! use std::time::Duration;
 //!
 //! let locks = Locks::open("file:/var/lib/app/locks")?.fenced()?;
-//! let request = locks.lock("orders/1001").wait(Duration::from_secs(5));
-//! if let Acquired(mut lease) = locks.wait(request.acquire())? {
+//! locks.run(locks.lock("orders/1001").wait(Duration::from_secs(5)), |lease| {
 //!     println!("fence {}", lease.fence());
-//!     locks.wait(lease.release())?;
-//! }
-//! # Ok(())
+//!     Ok(())
+//! })
 //! # }
 //! ```
+//!
+//! [`Locks::run`] runs a function under any kind of lock.
 //!
 //! [`Locks::wait`] blocks the thread until an async method returns. It takes every async method of this crate: those of
 //! locks, semaphores, elections, cells and leases. Without `wait`, an async method does nothing.
@@ -25,7 +25,13 @@
 
 mod driver;
 
-use std::{future::Future, ops::Deref, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    ops::Deref,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use fencepost_core::{
     claim::{LossReason, Release},
@@ -41,6 +47,7 @@ use crate::{
     lease,
     locks::{self, LocksBuilder},
     request::{Attempt, LockRequest},
+    scope::{self, Request, Scope},
 };
 
 static DRIVER: PerProcess<Result<Driver, std::io::Error>> = PerProcess::new(Driver::start);
@@ -135,13 +142,32 @@ impl<P: Purpose> Locks<P> {
         Locks { locks: self.locks.without_takeover(), driver: self.driver }
     }
 
+    /// Takes the lock of `request`, calls `work`, and releases the lock, also after an error or a panic. The request can
+    /// be for any kind of lock, or a campaign. The client renews the lease meanwhile.
+    ///
+    /// Nothing can stop a function from outside. So call [`check`](crate::Lease::check) between its steps.
+    ///
+    /// # Errors
+    /// As for [`LockRequest::run`].
+    pub fn run<R: Request, T, E: From<Error>>(
+        &self,
+        request: R,
+        work: impl FnOnce(&R::Guard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let scope = Scope::new(self.wait(request.take())?);
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            scope.check()?;
+            work(&scope.guard)
+        }));
+        scope::conclude(outcome, self.wait(scope.end()))
+    }
+
     /// Blocks this thread until the async call `call` completes.
     ///
     /// ```
-    /// # use std::time::Duration;
     /// let locks = fencepost::blocking::Locks::open("memory:wait")?.fenced()?;
-    /// let permits = locks.wait(locks.semaphore("licences", 3).permits(2).acquire())?.acquired().unwrap();
-    /// locks.wait(permits.run(async { /* async work, ended when the permits are lost */ }))?;
+    /// let leader = locks.wait(locks.election("scheduler")?.observe().next())?;
+    /// assert_eq!(leader, None);
     /// # Ok::<(), fencepost::Error>(())
     /// ```
     pub fn wait<F: Future>(&self, call: F) -> F::Output {

@@ -10,7 +10,7 @@
 //!
 //! let locks = Locks::open("memory:cell").await?;
 //! let stock = locks.cell::<u32>("stock/4711")?;
-//! stock.update(|_| Edit::Write(3)).await?;
+//! stock.update(|_| Edit::Write(3)).await?.into_result()?;
 //! let sold = stock.update(|left| match left {
 //!     Some(left @ 1..) => Edit::Write(left - 1),
 //!     _ => Edit::Leave, // sold out

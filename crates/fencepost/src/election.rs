@@ -129,7 +129,7 @@ impl<P: Decided> Election<P> {
 
 /// A candidate in an election. Made by [`Election::campaign`].
 #[derive(Debug)]
-#[must_use = "nothing happens before `acquire`"]
+#[must_use = "nothing happens before `run` or `acquire`"]
 pub struct Campaign<P> {
     election: Election<P>,
     word: String,
@@ -138,6 +138,10 @@ pub struct Campaign<P> {
 }
 
 impl<P: Purpose> Campaign<P> {
+    pub(crate) fn name(&self) -> &LockName {
+        &self.election.name
+    }
+
     lease_options!();
 
     /// When the leadership is free, the waiting candidate with the highest priority leads. A candidate without a

@@ -1,6 +1,6 @@
 //! Records of runs: did a job run, where, and how did it end?
 //!
-//! [`OncePer::run`](crate::once::OncePer::run) records its runs, and [`Lease::record_run`](crate::Lease::record_run)
+//! [`OncePer::run_if_due`](crate::once::OncePer::run_if_due) records its runs, and [`Lease::record_run`](crate::Lease::record_run)
 //! records any work under a lock. A job has the name of its lock.
 //!
 //! ```
@@ -11,7 +11,8 @@
 //!
 //! let locks = Locks::open("memory:jobs").await?;
 //! let report = locks.once_per("report", Duration::from_secs(3600))?;
-//! report.run(async { Err::<(), _>("no paper") }).await?;
+//! let printed = report.run_if_due(async { Err::<(), _>(std::io::Error::other("no paper")) }).await;
+//! assert!(printed.is_err());
 //!
 //! let job = locks.jobs().get("report").await?;
 //! assert_eq!(job.runs[0].outcome, Outcome::Failed);

@@ -467,7 +467,7 @@ impl LeaseWatcher {
         self.state.lost().await
     }
 
-    fn loss_error(&self, reason: LossReason) -> Error {
+    pub(crate) fn loss_error(&self, reason: LossReason) -> Error {
         self.error(
             ErrorKind::Lost(reason),
             Operation::Run,

@@ -199,6 +199,7 @@ mod page_examples;
 mod pages;
 pub mod registry;
 mod request;
+mod scope;
 pub mod semaphore;
 #[cfg(any(feature = "sqlx-mysql", feature = "sqlx-postgres"))]
 pub mod sqlx;

@@ -55,10 +55,10 @@ pub use fencepost_core::owner::Owner;
 
 pub use self::{
     read_write::RwLock,
-    reentrant::{Entry, Reentrant},
+    reentrant::{Entry, EntryRequest, Reentrant},
     several::{MAX_NAMES, Several, SeveralRequest},
 };
-pub use crate::{lease::RELEASE_TIMEOUT, outage::OUTAGE_TIMEOUT, request::LockRequest};
+pub use crate::{lease::RELEASE_TIMEOUT, outage::OUTAGE_TIMEOUT, request::LockRequest, scope::Request};
 
 /// How a client holds a lock.
 pub trait Hold: sealed::Sealed + std::fmt::Debug + Send + Sync + Unpin + 'static {}

@@ -5,29 +5,25 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! use fencepost::{
 //!     Locks,
-//!     once::{Due, Ran, Refusal},
+//!     once::{Ran, Refusal},
 //! };
 //! use std::time::Duration;
 //!
 //! let locks = Locks::open("memory:once").await?.for_efficiency();
 //! let (key, body) = ("payment/8e03", r#"{"amount": 100}"#);
-//! let ran = locks.once(key).fingerprint(body).run(async { charge(body).await });
-//! match ran.await? {
-//!     Ran::Now(receipt) | Ran::NotKept { value: receipt, .. } => println!("charged: {receipt}"),
-//!     Ran::Repeated(kept) => println!("was charged by {}: {}", kept.by, kept.value),
-//!     Ran::Refused(refusal) => println!("HTTP status {}: {refusal}", refusal.status()),
-//!     Ran::Failed(error) => println!("not charged, and the key is free: {error}"),
-//! }
-//! let other = locks.once(key).fingerprint("another body").run(async { charge("another body").await });
+//! let receipt = locks.once(key).fingerprint(body).run(charge(body)).await?.into_result()?;
+//! println!("charged, now or earlier: {receipt}");
+//!
+//! // To tell the cases apart, match on the outcome.
+//! let other = locks.once(key).fingerprint("another body").run(charge("another body"));
 //! assert!(matches!(other.await?, Ran::Refused(Refusal::OtherPayload)));
 //!
 //! // Started by a timer on every host: the first one in each quarter of an hour does it.
-//! if let Due::Now(_) = locks.once_per("cleanup", Duration::from_secs(900))?.claim().await? {
-//!     println!("clean up");
-//! }
+//! locks.once_per("cleanup", Duration::from_secs(900))?.run_if_due(clean_up()).await?;
 //! # Ok(())
 //! # }
 //! # async fn charge(_: &str) -> Result<String, std::io::Error> { Ok("receipt 1".into()) }
+//! # async fn clean_up() -> std::io::Result<()> { Ok(()) }
 //! ```
 //!
 //! [`Once`] keeps the result for its key and gives it to everybody who asks again. [`OncePer`] keeps nothing but the time.
@@ -132,6 +128,7 @@ pub struct Once<P> {
 
 /// The outcome of [`Once::begin`].
 #[derive(Debug)]
+#[must_use = "the caller may have to do the work: match on this"]
 pub enum Begun<P, T> {
     /// The caller has to do the work.
     Ours(Box<OnceGuard<P>>),
@@ -185,6 +182,8 @@ impl<P: Purpose> Once<P> {
     /// Does the work unless it was done before. `work` is not polled before it is needed. If the lease is lost, `work`
     /// is dropped. If the loss shows only afterwards, and another client has kept its result, the outcome is
     /// [`Ran::Repeated`] with that result: all callers get the same one.
+    ///
+    /// Work that fails is [`Ran::Failed`], not an error of this call. [`Ran::into_result`] makes it one.
     ///
     /// # Errors
     /// | error | reason |

@@ -42,7 +42,7 @@ const REFRESH_BELOW: u64 = 32;
 
 /// A request for a lock. Made by [`Locks::lock`](crate::Locks::lock).
 #[derive(Debug)]
-#[must_use = "nothing happens before `acquire`"]
+#[must_use = "nothing happens before `run` or `acquire`"]
 pub struct LockRequest<P, H = Exclusive> {
     client: Arc<Client>,
     want: Result<Want, Error>,
@@ -115,6 +115,11 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
         self
     }
 
+    /// `None` if the request is not valid.
+    pub(crate) fn name(&self) -> Option<&LockName> {
+        self.want.as_ref().ok().map(|want| &want.name)
+    }
+
     pub(crate) fn in_role(mut self, role: Role) -> Self {
         self.role = Some(role);
         self
@@ -128,10 +133,11 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
         self
     }
 
-    /// Takes the lock. If another client holds it, waits in the queue.
+    /// Takes the lock. If another client holds it, waits in the queue. You then release the lease yourself, whereas
+    /// [`run`](LockRequest::run) does it for you.
     ///
     /// # Errors
-    /// A lock that another client holds is no error: the result is [`Attempt::Busy`].
+    /// A lock that another client holds is no error: the result is [`Attempt::Busy`]. [`Attempt::into_result`] makes it one.
     ///
     /// | error | reason |
     /// |---|---|

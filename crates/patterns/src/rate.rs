@@ -23,7 +23,7 @@ pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use fencepost_core::error::{Error, ErrorKind, Operation};
 
@@ -37,6 +37,7 @@ pub struct Rate {
 
 /// Whether a request may go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the request may be denied: match on this, or call `into_result`"]
 pub enum Decision {
     /// The request is allowed, and counted.
     Through {
@@ -49,6 +50,40 @@ pub enum Decision {
         retry_in: Duration,
     },
 }
+
+/// A request that a rate limit has denied, as an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RateLimited {
+    /// As in [`Decision::Denied`].
+    pub retry_in: Duration,
+}
+
+impl Decision {
+    /// How many more requests the limit allows now, or an error that `?` passes on.
+    ///
+    /// # Errors
+    /// If the request is denied.
+    pub fn into_result(self) -> Result<u32, RateLimited> {
+        match self {
+            Decision::Through { left } => Ok(left),
+            Decision::Denied { retry_in } => Err(RateLimited { retry_in }),
+        }
+    }
+}
+
+impl fmt::Display for RateLimited {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.retry_in {
+            Duration::MAX => {
+                f.write_str("the request is larger than the burst of its rate limit; ask for less at once")
+            }
+            retry_in => write!(f, "the rate limit denies the request; try again in {retry_in:.1?}"),
+        }
+    }
+}
+
+impl std::error::Error for RateLimited {}
 
 impl Rate {
     /// `count` in each `span`, evenly, of which `burst` may come at once. The interval between requests is rounded up to whole microseconds.

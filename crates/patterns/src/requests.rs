@@ -49,6 +49,7 @@ pub struct Requests(String);
 
 /// The result of [`Requests::begin`].
 #[derive(Debug)]
+#[must_use = "the work may be done, in progress or refused: match on this"]
 pub enum Begun {
     /// Do the work now, in this transaction.
     Ours(Ours),

@@ -1,5 +1,7 @@
 //! Requests to a store, and its answers.
 
+mod attempt;
+
 use std::{
     fmt,
     sync::{
@@ -12,6 +14,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+pub use self::attempt::{Attempt, Contention};
 use crate::{clock::Sent, fence::Fence, limits::Ttl, mutex::Mutex, name::LockName, os, owner::Owner, process::Process};
 
 /// How a client wants to hold a lock.
@@ -394,40 +397,6 @@ impl fmt::Display for LossReason {
     }
 }
 
-/// The outcome of an acquire that did not fail. "Busy" is a result, not an error (C2).
-#[derive(Debug)]
-#[must_use = "the lease inside is released when it is dropped"]
-#[expect(clippy::large_enum_variant, reason = "what is acquired is a lease, of much the same size")]
-pub enum Attempt<L> {
-    /// The client holds the lock from now on.
-    Acquired(L),
-    /// Another client held it until the wait timeout expired.
-    Busy(Contention),
-}
-
-impl<L> Attempt<L> {
-    /// The lease, or `None` when the lock was busy.
-    pub fn acquired(self) -> Option<L> {
-        match self {
-            Attempt::Acquired(lease) => Some(lease),
-            Attempt::Busy(_) => None,
-        }
-    }
-}
-
-/// Who holds a lock that a client wants.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Contention {
-    /// The lock, if the claim was for several.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text_if_any")]
-    pub lock: Option<LockName>,
-    /// The holder, if the store still knows it.
-    pub holder: Option<Holder>,
-    /// How many clients wait before this one, if the store knows. Beyond 1,000, it can be an estimate.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ahead: Option<u64>,
-}
-
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Contention`, since `Attempt::Busy` is the answer that has it")]
 pub type Busy = Contention;
@@ -491,10 +460,6 @@ impl LockState {
 
 fn for_people<S: serde::Serializer>(claimant: &Claimant, serializer: S) -> Result<S::Ok, S::Error> {
     claimant.without_process().serialize(serializer)
-}
-
-fn as_text_if_any<S: serde::Serializer>(name: &Option<LockName>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_some(&name.as_ref().map(LockName::as_str))
 }
 
 fn as_text<S: serde::Serializer>(name: &LockName, serializer: S) -> Result<S::Ok, S::Error> {

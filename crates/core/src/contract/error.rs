@@ -5,14 +5,21 @@
 //! **`Display` prints the message, all sources and the advice in one line, and `source()` returns `None`.** People read
 //! the error of a lock in a log line more often than in a debugger, and a reporter that walks the sources would print
 //! them twice. Rejected: the usual `source()` chain. The price is that nobody can `downcast` a source.
+//!
+//! **No type converts into `Error` by `From`.** The compiler infers the error type of `async { …; Ok(()) }.await?` only while
+//! that holds, and programs rely on it. Other types have a method `into_error`.
 
-use std::{error::Error as StdError, fmt};
+use std::{error::Error as StdError, fmt, io};
 
-use crate::{claim::LossReason, name::LockName};
+use crate::{
+    claim::{Contention, LossReason},
+    name::LockName,
+};
 
 /// What went wrong, what state the lock is in now, and whether a retry can help.
 ///
-/// A lock that another client holds is never an error, but a normal result.
+/// A lock that another client holds is a normal result of `acquire`. It becomes an error only in calls that pass it on, such
+/// as [`Attempt::into_result`](crate::claim::Attempt::into_result).
 pub struct Error(Box<Inner>);
 
 struct Inner {
@@ -26,6 +33,7 @@ struct Inner {
     advice: Option<String>,
     lock: Option<LockName>,
     store: Option<&'static str>,
+    contention: Option<Box<Contention>>,
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
@@ -41,7 +49,8 @@ pub enum ErrorKind {
     PermissionDenied,
     /// The store has a foreign value in the place of the lock's record.
     ForeignValue,
-    /// The name is in use as another kind of lock, or as a semaphore with another limit.
+    /// The name is in use as another kind of lock, as a semaphore with another limit, or as a key with another payload. Or
+    /// an update has refused the present value.
     Mismatch,
     /// The lock's record is damaged. Going on could issue a fence twice.
     Corrupt,
@@ -55,6 +64,12 @@ pub enum ErrorKind {
     Lost(LossReason),
     /// The client was closed.
     Closed,
+    /// Another client held the lock until the wait timeout expired. [`Error::contention`] names it.
+    Busy,
+    /// A latch or a barrier stayed closed until the wait timeout expired.
+    TimedOut,
+    /// An earlier call did the work for this key, but could not store its result.
+    ResultNotKept,
 }
 
 /// Whether the failed operation took effect in the store.
@@ -108,11 +123,62 @@ pub enum Operation {
 }
 
 impl Error {
+    /// The kind of failure.
+    pub fn kind(&self) -> ErrorKind {
+        self.0.kind
+    }
+
+    /// Whether the operation took effect.
+    pub fn applied(&self) -> Applied {
+        self.0.applied
+    }
+
+    /// Whether trying again can help.
+    pub fn retry(&self) -> Retry {
+        self.0.retry
+    }
+
+    /// The operation that failed.
+    pub fn operation(&self) -> Operation {
+        self.0.operation
+    }
+
+    /// The lock, if there is one.
+    pub fn lock(&self) -> Option<&LockName> {
+        self.0.lock.as_ref()
+    }
+
+    /// The store, if the call came that far.
+    pub fn store(&self) -> Option<&'static str> {
+        self.0.store
+    }
+
+    /// What the user should do next, if something helps.
+    pub fn advice(&self) -> Option<&str> {
+        self.0.advice.as_deref()
+    }
+
+    /// Who holds the lock, if the kind is [`ErrorKind::Busy`].
+    pub fn contention(&self) -> Option<&Contention> {
+        self.0.contention.as_deref()
+    }
+
+    /// Whether the server takes no writes. The URL may name a replica by mistake, or a switchover may be under way. The
+    /// client cannot tell which, so it tries again within a wait timeout, whatever [`retry`](Error::retry) says.
+    pub fn is_read_only(&self) -> bool {
+        self.0.is_read_only
+    }
+}
+
+/// # For authors of stores
+///
+/// These methods make an error.
+impl Error {
     /// A new error. Its outcome is [`Applied::Unknown`] unless another method says otherwise. Its kind decides whether
     /// a retry can help.
     pub fn new(kind: ErrorKind, operation: Operation, message: impl Into<String>) -> Self {
         let retry = match kind {
-            ErrorKind::Unavailable | ErrorKind::LateGrant => Retry::Later,
+            ErrorKind::Unavailable | ErrorKind::LateGrant | ErrorKind::Busy | ErrorKind::TimedOut => Retry::Later,
             _ => Retry::AfterChange,
         };
         Self(Box::new(Inner {
@@ -126,6 +192,7 @@ impl Error {
             advice: None,
             lock: None,
             store: None,
+            contention: None,
             source: None,
         }))
     }
@@ -170,12 +237,6 @@ impl Error {
     pub fn read_only(mut self) -> Self {
         self.0.is_read_only = true;
         self
-    }
-
-    /// Whether the server takes no writes. The URL may name a replica by mistake, or a switchover may be under way. The
-    /// client cannot tell which, so it tries again within a wait timeout, whatever [`retry`](Error::retry) says.
-    pub fn is_read_only(&self) -> bool {
-        self.0.is_read_only
     }
 
     /// Whether a caller with a wait timeout tries again: a retry can help, or the server is read-only.
@@ -228,50 +289,41 @@ impl Error {
     /// The same error for one more caller. The copy has only the text of the cause.
     #[doc(hidden)] // for stores
     pub fn copied(&self) -> Self {
-        let Inner { message, advice, lock, source, .. } = &*self.0;
+        let Inner { message, advice, lock, contention, source, .. } = &*self.0;
         let source = source.as_deref().map(|source| chain(source).into());
         Self(Box::new(Inner {
             message: message.clone(),
             advice: advice.clone(),
             lock: lock.clone(),
+            contention: contention.clone(),
             source,
             ..*self.0
         }))
     }
+}
 
-    /// The kind of failure.
-    pub fn kind(&self) -> ErrorKind {
-        self.0.kind
+impl Contention {
+    /// An error of the kind [`ErrorKind::Busy`].
+    pub fn into_error(self) -> Error {
+        let error = Error::new(ErrorKind::Busy, Operation::Claim, self.to_string());
+        let mut error = error.not_applied().about(self.lock.as_ref()).advise("try again later, or wait longer");
+        error.0.contention = Some(Box::new(self));
+        error
     }
+}
 
-    /// Whether the operation took effect.
-    pub fn applied(&self) -> Applied {
-        self.0.applied
-    }
-
-    /// Whether trying again can help.
-    pub fn retry(&self) -> Retry {
-        self.0.retry
-    }
-
-    /// The operation that failed.
-    pub fn operation(&self) -> Operation {
-        self.0.operation
-    }
-
-    /// The lock, if there is one.
-    pub fn lock(&self) -> Option<&LockName> {
-        self.0.lock.as_ref()
-    }
-
-    /// The store, if the call came that far.
-    pub fn store(&self) -> Option<&'static str> {
-        self.0.store
-    }
-
-    /// What the user should do next, if something helps.
-    pub fn advice(&self) -> Option<&str> {
-        self.0.advice.as_deref()
+/// So that work under a lock can return an [`io::Result`]. [`io::Error::downcast`] returns the original.
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        let kind = match error.kind() {
+            ErrorKind::Busy => io::ErrorKind::ResourceBusy,
+            ErrorKind::InvalidInput => io::ErrorKind::InvalidInput,
+            ErrorKind::PermissionDenied => io::ErrorKind::PermissionDenied,
+            ErrorKind::TimedOut => io::ErrorKind::TimedOut,
+            ErrorKind::Unsupported => io::ErrorKind::Unsupported,
+            _ => io::ErrorKind::Other,
+        };
+        io::Error::new(kind, error)
     }
 }
 

@@ -61,6 +61,7 @@ pub enum Edit<T> {
 
 /// The outcome of an update that did not fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "the value may be unchanged: match on this, or call `into_result`"]
 pub enum Update<T> {
     /// Written.
     Written {
@@ -99,12 +100,24 @@ impl<T> Update<T> {
         }
     }
 
-    /// Turns everything but success into an error, for edits that never refuse.
+    /// The new value, or an error that `?` passes on. `None` if the edit removed the value or left it as it was.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if others changed `what` first each time; [`ErrorKind::Mismatch`] if the edit
+    /// [`ErrorKind::Unavailable`] if others changed the value first each time; [`ErrorKind::Mismatch`] if the edit
     /// refused, or the value cannot be changed this way. Nothing was changed.
+    pub fn into_result(self) -> Result<Option<T>, Error> {
+        self.value_of("the value")
+    }
+
+    /// Like [`into_result`](Update::into_result), with `what` as the name of the value in the message.
+    ///
+    /// # Errors
+    /// As for [`into_result`](Update::into_result).
     pub fn settled(self, what: &str) -> Result<(), Error> {
+        self.value_of(what).map(drop)
+    }
+
+    fn value_of(self, what: &str) -> Result<Option<T>, Error> {
         match self {
             Update::Refused(refusal) => {
                 Err(Error::new(ErrorKind::Mismatch, Operation::Update, format!("{what}: {refusal}")).not_applied())
@@ -113,7 +126,8 @@ impl<T> Update<T> {
                 let message = format!("other clients changed {what} first, {conflicts} times in a row");
                 Err(Error::new(ErrorKind::Unavailable, Operation::Update, message).not_applied().advise("try again"))
             }
-            Update::Written { .. } | Update::Removed { .. } | Update::Left => Ok(()),
+            Update::Written { value, .. } => Ok(Some(value)),
+            Update::Removed { .. } | Update::Left => Ok(None),
         }
     }
 }

@@ -47,7 +47,7 @@ impl<P: Purpose> Election<P> {
             Some(later) if later.term > leader.term => Edit::Leave,
             _ => Edit::Write(leader.clone()),
         };
-        self.cell.clone().expiring(ttl)?.update(edit).await.map(drop)
+        self.cell.clone().expiring(ttl)?.update(edit).await?.settled("the leader value")
     }
 
     /// Removes the value of the leader with this term.
@@ -63,6 +63,6 @@ impl<P: Purpose> Election<P> {
             Some(leader) if leader.term == term => Edit::Remove,
             _ => Edit::Leave,
         };
-        self.cell.update(edit).await.map(drop)
+        self.cell.update(edit).await?.settled("the leader value")
     }
 }

@@ -70,7 +70,7 @@ pub struct FencedBy {
 
 /// A request for a lock with a fence from another store. Made by [`FencedBy::lock`].
 #[derive(Debug)]
-#[must_use = "nothing happens before `acquire`"]
+#[must_use = "nothing happens before `run` or `acquire`"]
 pub struct FencedByRequest {
     by: FencedBy,
     name: Result<LockName, Error>,
@@ -104,6 +104,11 @@ impl FencedBy {
 }
 
 impl FencedByRequest {
+    /// `None` if it is not valid.
+    pub(crate) fn name(&self) -> Option<&LockName> {
+        self.name.as_ref().ok()
+    }
+
     lease_options!();
 
     /// Takes the lock and draws a fence. If another client holds the lock, waits in the queue for at most the waiting

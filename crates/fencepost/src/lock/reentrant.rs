@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Contention, Holder, LockState, Release},
+    claim::{Contention, Holder, Holding, LockState, Release},
     clock,
     error::{Error, ErrorKind, Operation},
     limits::Wait,
@@ -19,7 +19,7 @@ use fencepost_core::{
 use crate::{
     lease::Lease,
     locks::Locks,
-    request::{Attempt, FIRST_ANSWER_WITHIN},
+    request::{Attempt, FIRST_ANSWER_WITHIN, LeaseOptions, acquire_lease, lease_options},
 };
 
 /// An owner that can take each of its locks again while it holds them. Made by [`Locks::reentrant`].
@@ -65,13 +65,26 @@ pub struct Entry<P> {
     _slot: Arc<Slot<P>>,
 }
 
-impl<P: Decided> Reentrant<P> {
-    pub(crate) fn new(locks: Locks<P>) -> Self {
-        Self { locks, held: Arc::default() }
+/// A request to enter a lock. Made by [`Reentrant::lock`].
+///
+/// Only the entry that takes the lock sets the TTL, the labels and the longest hold.
+#[derive(Debug)]
+#[must_use = "nothing happens before `run` or `acquire`"]
+pub struct EntryRequest<P> {
+    owner: Reentrant<P>,
+    name: Result<LockName, Error>,
+    options: LeaseOptions,
+}
+
+impl<P: Decided> EntryRequest<P> {
+    /// `None` if it is not valid.
+    pub(crate) fn name(&self) -> Option<&LockName> {
+        self.name.as_ref().ok()
     }
 
-    /// Enters the lock `name`: at once if this owner holds it. Otherwise the client takes the lock with this `ttl` and
-    /// `wait`, as a [`LockRequest`](crate::lock::LockRequest) does.
+    lease_options!();
+
+    /// Enters the lock: at once if this owner holds it. Otherwise the client takes the lock.
     ///
     /// If another entry of this owner is taking the lock, this one waits for it, for at least 100 ms. If the time ends
     /// first, it asks the store once more, which can take the store's `timeout`.
@@ -83,15 +96,40 @@ impl<P: Decided> Reentrant<P> {
     ///
     /// # Cancel safety
     /// Safe, as for [`LockRequest::acquire`](crate::lock::LockRequest::acquire).
+    pub async fn acquire(self) -> Result<Attempt<Entry<P>>, Error> {
+        self.owner.enter_with(self.name?, self.options).await
+    }
+}
+
+impl<P: Decided> Reentrant<P> {
+    pub(crate) fn new(locks: Locks<P>) -> Self {
+        Self { locks, held: Arc::default() }
+    }
+
+    /// A request to enter the lock `name`.
+    pub fn lock(&self, name: impl AsRef<str>) -> EntryRequest<P> {
+        EntryRequest { owner: self.clone(), name: LockName::new(name), options: LeaseOptions::default() }
+    }
+
+    /// The same as `lock(name).ttl(ttl).wait(wait).acquire()`.
+    ///
+    /// # Errors
+    /// As for [`EntryRequest::acquire`].
+    ///
+    /// # Cancel safety
+    /// Safe.
     pub async fn enter(&self, name: &str, ttl: Duration, wait: Wait) -> Result<Attempt<Entry<P>>, Error> {
-        let name = LockName::new(name)?;
+        self.lock(name).ttl(ttl).wait(wait).acquire().await
+    }
+
+    async fn enter_with(&self, name: LockName, mut options: LeaseOptions) -> Result<Attempt<Entry<P>>, Error> {
         let started = self.locks.clock().now();
         let slot = self.held.get(&name);
         if let Some(entry) = slot.enter_again()? {
             return Ok(Attempt::Acquired(entry));
         }
         let within = |limit| clock::within(&**self.locks.clock(), limit, slot.claiming.lock());
-        let claiming = match wait {
+        let claiming = match options.wait {
             Wait::AtMost(limit) => within(limit.max(FIRST_ANSWER_WITHIN)).await,
             Wait::Once => within(FIRST_ANSWER_WITHIN).await,
             Wait::Forever => Some(slot.claiming.lock().await),
@@ -108,8 +146,8 @@ impl<P: Decided> Reentrant<P> {
         if let Some(entry) = slot.enter_again()? {
             return Ok(Attempt::Acquired(entry));
         }
-        let left = wait.left_after(self.locks.clock().now().since(started));
-        match self.locks.lock(name.as_str()).ttl(ttl).wait(left).acquire().await? {
+        options.wait = options.wait.left_after(self.locks.clock().now().since(started));
+        match acquire_lease(self.locks.client().clone(), options, |owner| Holding::exclusive(name, owner)).await? {
             Attempt::Acquired(lease) => {
                 let lease = Arc::new(lease);
                 *slot.lease.lock() = Arc::downgrade(&lease);

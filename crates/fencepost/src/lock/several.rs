@@ -33,7 +33,7 @@ pub const MAX_NAMES: usize = 1_000;
 
 /// A request for several locks. Made by [`Locks::several`](crate::Locks::several).
 #[derive(Debug)]
-#[must_use = "nothing happens before `acquire`"]
+#[must_use = "nothing happens before `run` or `acquire`"]
 pub struct SeveralRequest<P> {
     locks: Locks<P>,
     names: Result<Vec<LockName>, Error>,
@@ -43,6 +43,11 @@ pub struct SeveralRequest<P> {
 impl<P: Purpose> SeveralRequest<P> {
     pub(crate) fn new(locks: Locks<P>, names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         Self { locks, names: sorted(names), options: LeaseOptions::default() }
+    }
+
+    /// The name, if there is exactly one.
+    pub(crate) fn only_name(&self) -> Option<&LockName> {
+        self.names.as_ref().ok().filter(|names| names.len() == 1)?.first()
     }
 
     lease_options!();
@@ -67,8 +72,23 @@ impl<P: Purpose> SeveralRequest<P> {
     /// # Cancel safety
     /// Safe, as for [`LockRequest::acquire`](crate::lock::LockRequest::acquire).
     pub async fn acquire(self) -> Result<Attempt<Several<P>>, Error> {
-        let names = self.names?;
         let mut several = Several { leases: Vec::new() };
+        Ok(self.take_into(&mut several).await?.map_or(Attempt::Acquired(several), Attempt::Busy))
+    }
+
+    /// Like `acquire`, but if it gets only some of the locks, it waits for their release.
+    pub(crate) async fn acquire_or_release(self) -> Result<Attempt<Several<P>>, Error> {
+        let mut several = Several { leases: Vec::new() };
+        let Some(failure) = self.take_into(&mut several).await.transpose() else {
+            return Ok(Attempt::Acquired(several));
+        };
+        let _ = several.release().await; // if it fails, the drop repeats it
+        failure.map(Attempt::Busy)
+    }
+
+    /// Adds the leases to `several`. Returns who holds the lock that it did not get, if any.
+    async fn take_into(self, several: &mut Several<P>) -> Result<Option<Contention>, Error> {
+        let names = self.names?;
         let client = self.locks.client();
         let started = client.clock.now();
         let rest = || self.options.wait.left_after(client.clock.now().since(started));
@@ -80,9 +100,9 @@ impl<P: Purpose> SeveralRequest<P> {
             match one_step.await {
                 Ok(Attempt::Acquired(lease)) => {
                     several.leases.push(lease);
-                    return Ok(Attempt::Acquired(several));
+                    return Ok(None);
                 }
-                Ok(Attempt::Busy(busy)) if names.len() == 1 || rest() == Wait::Once => return Ok(Attempt::Busy(busy)),
+                Ok(Attempt::Busy(busy)) if names.len() == 1 || rest() == Wait::Once => return Ok(Some(busy)),
                 // A store without a queue for several at once.
                 Ok(Attempt::Busy(_)) => {}
                 // These are more than the store takes in one step.
@@ -98,17 +118,14 @@ impl<P: Purpose> SeveralRequest<P> {
                 taking.await?
             } else {
                 let store = client.store.capabilities().store;
-                several
-                    .run(taking)
-                    .await
-                    .map_err(|lost| lost_while_waiting(&several, lost, &lock).in_store(store))??
+                several.run(taking).await.map_err(|lost| lost_while_waiting(several, lost, &lock).in_store(store))??
             };
             match attempt {
                 Attempt::Acquired(lease) => several.leases.push(lease),
-                Attempt::Busy(busy) => return Ok(Attempt::Busy(Contention { lock: Some(lock), ..busy })),
+                Attempt::Busy(busy) => return Ok(Some(Contention { lock: Some(lock), ..busy })),
             }
         }
-        Ok(Attempt::Acquired(several))
+        Ok(None)
     }
 }
 

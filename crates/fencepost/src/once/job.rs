@@ -14,14 +14,35 @@ impl OncePer {
     /// Does `work` if it is due, under the lock of the same name, and [records](crate::jobs) the run, as
     /// `fencepost run --wait 0s --once-per` does. Returns `None` if it is not due, or another client holds the lock.
     ///
-    /// Work that returns an error has failed, and counts for the period.
-    ///
     /// # Errors
-    /// As for [`acquire`](LockRequest::acquire), [`claim`](OncePer::claim) and [`Lease::run`](crate::Lease::run).
+    /// The error of `work`, which counts for the period. The others as for [`acquire`](LockRequest::acquire),
+    /// [`claim`](OncePer::claim) and [`Lease::run`](crate::Lease::run).
     ///
     /// # Cancel safety
     /// If you drop the future, the turn may be taken, and a run that has started counts as failed.
+    pub async fn run_if_due<T, E: From<Error>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<Option<T>, E> {
+        self.run_and_record(work).await?.transpose()
+    }
+
+    /// Like [`run_if_due`](OncePer::run_if_due), with the error of `work` inside `Some`.
+    ///
+    /// # Errors
+    /// Those of `run_if_due`, except the error of `work`.
+    ///
+    /// # Cancel safety
+    /// As for `run_if_due`.
+    #[deprecated(note = "use `run_if_due`: after `run(work).await?;`, nothing shows that the work has failed")]
     pub async fn run<T, E>(&self, work: impl Future<Output = Result<T, E>>) -> Result<Option<Result<T, E>>, Error> {
+        self.run_and_record(work).await
+    }
+
+    async fn run_and_record<T, E>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<Option<Result<T, E>>, Error> {
         let tick = self.tick().await?;
         let request = LockRequest::<Efficiency>::new(self.client.clone(), self.name.as_str(), Mode::Exclusive);
         let Attempt::Acquired(mut lease) = request.wait(Wait::Once).acquire().await? else { return Ok(None) };

@@ -4,11 +4,12 @@ use std::fmt;
 
 use fencepost_core::{
     claim::{Claimant, Contention},
-    error::Error,
+    error::{Error, ErrorKind, Operation},
 };
 
 /// The outcome of [`Once::run`](super::Once::run).
 #[derive(Debug)]
+#[must_use = "the work may have failed or not run: match on this, or call `into_result`"]
 pub enum Ran<T, E> {
     /// This call did the work, and its result is kept.
     Now(T),
@@ -69,7 +70,36 @@ pub enum NotKept {
     Unknown(Error),
 }
 
+impl<T, E: From<Error>> Ran<T, E> {
+    /// The result of the work, whether this call did it or an earlier one. If later calls will not get the result, it logs a
+    /// warning.
+    ///
+    /// # Errors
+    /// The error of the work, or the [`Refusal`] as an [`Error`].
+    pub fn into_result(self) -> Result<T, E> {
+        match self {
+            Ran::Now(value) | Ran::Repeated(Kept { value, .. }) => Ok(value),
+            Ran::NotKept { value, why } => {
+                tracing::warn!("the work is done, but {why}");
+                Ok(value)
+            }
+            Ran::Refused(refusal) => Err(refusal.into_error().into()),
+            Ran::Failed(error) => Err(error),
+        }
+    }
+}
+
 impl Refusal {
+    /// An error of the kind [`ErrorKind::Busy`], [`ErrorKind::Mismatch`] or [`ErrorKind::ResultNotKept`].
+    pub fn into_error(self) -> Error {
+        let kind = match self {
+            Refusal::InProgress(contention) => return contention.into_error(),
+            Refusal::OtherPayload => ErrorKind::Mismatch,
+            Refusal::ResultNotKept { .. } => ErrorKind::ResultNotKept,
+        };
+        Error::new(kind, Operation::Run, self.to_string()).not_applied()
+    }
+
     /// The HTTP status: 409 during the work, 422 for another payload, 410 if there is no result.
     pub fn status(&self) -> u16 {
         match self {

@@ -23,7 +23,7 @@ const USUAL_DELAY: Duration = Duration::from_millis(250);
 /// Work that is done once in each period. Made by [`Locks::once_per`](crate::Locks::once_per).
 ///
 /// The first client that asks gets the turn. No other client gets one until the period has passed, counted from then on
-/// the store's clock. [`run`](OncePer::run) does the work under a lock, and records the run. [`claim`](OncePer::claim) only
+/// the store's clock. [`run_if_due`](OncePer::run_if_due) does the work under a lock, and records the run. [`claim`](OncePer::claim) only
 /// takes the turn: it records no run, and work that takes longer than the period can overlap with the next turn.
 ///
 /// On a store with a coarse clock, a period lasts some seconds longer. A call that misses its turn for that reason logs a warning.
@@ -33,15 +33,15 @@ const USUAL_DELAY: Duration = Duration::from_millis(250);
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), fencepost::Error> {
+/// # async fn main() -> std::io::Result<()> {
 /// use fencepost::Locks;
 /// use std::time::Duration;
 ///
 /// let locks = Locks::open("memory:period").await?;
 /// let cleanup = locks.once_per("cleanup", Duration::from_secs(900))?;
 /// let work = async || std::io::Result::Ok("cleaned up");
-/// assert!(cleanup.run(work()).await?.is_some());
-/// assert!(cleanup.run(work()).await?.is_none()); // not due
+/// assert!(cleanup.run_if_due(work()).await?.is_some());
+/// assert!(cleanup.run_if_due(work()).await?.is_none()); // not due
 /// # Ok(())
 /// # }
 /// ```
@@ -67,6 +67,7 @@ pub(super) struct Taken {
 
 /// The outcome of [`OncePer::claim`].
 #[derive(Debug)]
+#[must_use = "another client may have the turn: match on this"]
 pub enum Due {
     /// The caller has this period's turn.
     Now(Turn),

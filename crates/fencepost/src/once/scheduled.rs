@@ -33,11 +33,8 @@ pub const DEFAULT_RETRY_PAUSE: Duration = Duration::from_secs(10);
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), fencepost::Error> {
-/// use fencepost::{
-///     Locks,
-///     once::{Schedule, TickOutcome},
-/// };
+/// # async fn main() -> std::io::Result<()> {
+/// use fencepost::{Locks, once::Schedule};
 ///
 /// let locks = Locks::open("memory:scheduled").await?.fenced()?;
 /// let report = locks.on_schedule("report", Schedule::new("0 3 * * *", "Europe/Berlin")?)?.attempts(3);
@@ -45,11 +42,8 @@ pub const DEFAULT_RETRY_PAUSE: Duration = Duration::from_secs(10);
 ///     println!("attempt {} with the fence {}", turn.attempt(), lease.fence());
 ///     std::io::Result::Ok(())
 /// });
-/// match outcome.await? {
-///     TickOutcome::Succeeded(()) => println!("done"),
-///     TickOutcome::Failed(error) => println!("a waiting host tries again: {error}"),
-///     TickOutcome::Skipped(why) => println!("not due: {why}"),
-///     TickOutcome::Busy(_) => println!("an earlier run still holds the lock"),
+/// if outcome.await?.into_result()?.is_none() {
+///     println!("this tick needs no run");
 /// }
 /// # Ok(())
 /// # }
@@ -78,6 +72,7 @@ pub(super) struct Terms {
 
 /// The outcome of [`Scheduled::run`].
 #[derive(Debug)]
+#[must_use = "the work may have failed or not run: match on this, or call `into_result`"]
 pub enum TickOutcome<T, E> {
     /// This call did the work.
     Succeeded(T),
@@ -87,6 +82,21 @@ pub enum TickOutcome<T, E> {
     Skipped(Skipped),
     /// The wait ended while another client held the lock.
     Busy(Box<Contention>),
+}
+
+impl<T, E: From<Error>> TickOutcome<T, E> {
+    /// The result of the work; `None` if the tick needs no run.
+    ///
+    /// # Errors
+    /// The error of the work; [`ErrorKind::Busy`] if the wait ended while another client held the lock.
+    pub fn into_result(self) -> Result<Option<T>, E> {
+        match self {
+            TickOutcome::Succeeded(value) => Ok(Some(value)),
+            TickOutcome::Failed(error) => Err(error),
+            TickOutcome::Skipped(_) => Ok(None),
+            TickOutcome::Busy(contention) => Err(contention.into_error().into()),
+        }
+    }
 }
 
 impl<P: Purpose> Scheduled<P> {

@@ -47,6 +47,7 @@ pub struct ScheduledCall {
 
 /// The outcome of [`ScheduledCall::begin`].
 #[derive(Debug)]
+#[must_use = "the caller may have to do the work: match on this"]
 pub enum TickBegun<P, H> {
     /// The caller has to do the work.
     Ours {

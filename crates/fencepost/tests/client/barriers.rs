@@ -136,15 +136,15 @@ async fn the_number_of_parties_can_change_while_none_waits() {
         assert_eq!(three.wait(Wait::Once).await.unwrap_err().kind(), ErrorKind::Mismatch);
         two.wait(Wait::Forever).await
     };
-    tokio::try_join!(biased; two.wait(Wait::Forever), last_of_two).unwrap();
-    tokio::try_join!(three.wait(Wait::Forever), three.wait(Wait::Forever), three.wait(Wait::Forever)).unwrap();
+    let _ = tokio::try_join!(biased; two.wait(Wait::Forever), last_of_two).unwrap();
+    let _ = tokio::try_join!(three.wait(Wait::Forever), three.wait(Wait::Forever), three.wait(Wait::Forever)).unwrap();
 }
 
 #[tokio::test]
 async fn c2_a_latch_whose_store_is_unreachable_does_not_seem_closed() {
     let faulty = Faulty::new("latch-away", BootClock::shared(), |_| Fate::Refused(ErrorKind::Unavailable));
     let latch = faulty.await.locks(BootClock::shared()).latch("l", 1).unwrap();
-    let waited = latch.wait(Duration::from_millis(50).into()).await;
+    let waited = latch.opened(Duration::from_millis(50)).await;
     assert_eq!(waited.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
@@ -159,10 +159,10 @@ async fn t3_a_latch_does_not_read_again_if_the_first_read_took_all_its_time() {
         _ => Fate::Answered,
     });
     let latch = faulty.await.locks(Arc::new(clock.clone())).latch("l", 1).unwrap();
-    let waiting = tokio::spawn(async move { latch.wait(Duration::from_secs(1).into()).await });
+    let waiting = tokio::spawn(async move { latch.opened(Duration::from_secs(1)).await });
     pass(&clock, Duration::from_secs(3)).await;
     assert!(waiting.is_finished());
-    assert!(!waiting.await.unwrap().unwrap());
+    assert_eq!(waiting.await.unwrap().unwrap_err().kind(), ErrorKind::TimedOut);
 }
 
 #[tokio::test]
@@ -183,8 +183,8 @@ async fn c2_an_outage_during_a_wait_is_no_answer() {
         unreachable.store(true, Relaxed);
         pass(&clock, Duration::from_secs(1)).await;
     };
-    let (latch, barrier, ()) = tokio::join!(latch.wait(wait), barrier.wait(wait), cut_off);
-    latch.expect_err("it may have opened");
+    let (latch, barrier, ()) = tokio::join!(latch.opened(wait), barrier.wait(wait), cut_off);
+    assert_eq!(latch.unwrap_err().kind(), ErrorKind::PermissionDenied, "it may have opened");
     assert_eq!(barrier.unwrap_err().applied(), fencepost::error::Applied::Unknown, "the party still counts");
 }
 

@@ -70,6 +70,12 @@ impl Faulty {
         self
     }
 
+    /// Tells the client that the store cannot grant several locks in one step.
+    pub(crate) fn one_lock_at_a_time(mut self) -> Self {
+        self.capabilities.several = false;
+        self
+    }
+
     pub(crate) fn locks(self, clock: Arc<dyn Clock>) -> Locks<Correctness> {
         Locks::with_store(Arc::new(self), clock).unwrap()
     }

@@ -1,6 +1,6 @@
 //! Records of runs.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, io, time::Duration};
 
 use fencepost::{
     Correctness, LockName, Locks,
@@ -35,14 +35,15 @@ async fn store(locks: &Locks<Correctness>, key: &str, json: &str) {
 async fn periodic_work_records_how_it_ended_and_nothing_if_it_is_not_due() {
     let locks = open("periodic").await;
     let job = |name| locks.once_per(name, HOUR).unwrap();
-    assert_eq!(job("good").run(async { Ok::<_, ()>(1) }).await.unwrap(), Some(Ok(1)));
-    assert_eq!(job("good").run(async { Ok::<_, ()>(2) }).await.unwrap(), None);
-    assert_eq!(job("bad").run(async { Err::<(), _>(3) }).await.unwrap(), Some(Err(3)));
+    assert_eq!(job("good").run_if_due(async { io::Result::Ok(1) }).await.unwrap(), Some(1));
+    assert_eq!(job("good").run_if_due(async { io::Result::Ok(2) }).await.unwrap(), None);
+    let failed = job("bad").run_if_due(async { Err::<(), _>(io::Error::other("no paper")) }).await;
+    assert_eq!(failed.unwrap_err().to_string(), "no paper");
     let breaking = async {
         locks.store().force(&LockName::new("broken").unwrap(), None).await.unwrap();
-        pending::<Result<(), ()>>().await
+        pending::<io::Result<()>>().await
     };
-    job("broken").run(breaking).await.unwrap_err();
+    job("broken").run_if_due(breaking).await.unwrap_err();
     for (name, outcome) in [("good", Outcome::Succeeded), ("bad", Outcome::Failed), ("broken", Outcome::LeaseLost)] {
         assert_eq!(outcomes(&locks, name).await, [outcome]);
     }

@@ -91,7 +91,7 @@ async fn a_kept_number_comes_back_exactly() {
     let locks = open("once-exact").await;
     let numbers: Vec<_> = (1..2000).map(|number| f64::from(number).sqrt() / 7e20).collect();
     assert!(locks.once("sum").kept::<Vec<f64>>().await.unwrap().is_none());
-    locks.once("sum").run(async { Ok::<_, Infallible>(numbers.clone()) }).await.unwrap();
+    locks.once("sum").run(async { Ok::<_, Error>(numbers.clone()) }).await.unwrap().into_result().unwrap();
     let kept = locks.once("sum").kept::<Vec<f64>>().await.unwrap().unwrap().unwrap();
     assert!(kept.value == numbers);
 }
@@ -227,7 +227,14 @@ async fn t3_the_wait_timeout_ends_a_first_read_that_fails() {
 #[tokio::test]
 async fn a_kept_result_is_read_however_short_the_wait_timeout_is() {
     let clock = ManualClock::new();
-    crate::open_on("once-far", &clock).await.once("payment").run(async { Ok::<_, ()>(7) }).await.unwrap();
+    crate::open_on("once-far", &clock)
+        .await
+        .once("payment")
+        .run(async { Ok::<_, Error>(7) })
+        .await
+        .unwrap()
+        .into_result()
+        .unwrap();
     let timer = clock.clone();
     let store = Faulty::new("once-far", Arc::new(clock.clone()), move |_| {
         Fate::AnsweredAfter(timer.sleep_until(timer.now().after(Duration::from_secs(1))))

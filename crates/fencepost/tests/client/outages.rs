@@ -139,7 +139,7 @@ async fn c2_a_change_that_may_have_been_made_stays_unknown_when_later_tries_are_
 async fn c2_a_removal_whose_answer_was_lost_is_found_to_be_done() {
     let scene = Scene::new("c2-removal").await;
     let cell = scene.locks.cell::<u32>("stock").unwrap();
-    cell.update(|_| Edit::Write(1)).await.unwrap();
+    cell.update(|_| Edit::Write(1)).await.unwrap().into_result().unwrap();
     scene.unanswered.store(true, Relaxed);
     let removing = tokio::spawn({
         let cell = cell.clone();

@@ -280,7 +280,7 @@ async fn lost_replies_use_up_no_attempt() {
 
 async fn warning(locks: &Locks<Correctness>, job: Scheduled<Correctness>) -> Option<String> {
     let call = job.call().await.unwrap();
-    call.begin(|_| locks.lock("report").acquire()).await.unwrap();
+    drop(call.begin(|_| locks.lock("report").acquire()).await.unwrap());
     call.warning().map(str::to_owned)
 }
 

@@ -135,7 +135,7 @@ mod tests {
         let rates = Rates::open(&shared).unwrap();
         for (mode, permissions) in [(0o777, 0o666), (0o770, 0o660)] {
             std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(mode)).unwrap();
-            rates.ask(&format!("{mode}"), Rate::new(1, Duration::from_secs(1), 1).unwrap(), 1).unwrap();
+            let _ = rates.ask(&format!("{mode}"), Rate::new(1, Duration::from_secs(1), 1).unwrap(), 1).unwrap();
             let made = std::fs::metadata(shared.join(mode.to_string())).unwrap().permissions().mode();
             assert_eq!(made & permissions, permissions, "{made:o}");
         }

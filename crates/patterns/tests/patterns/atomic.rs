@@ -356,10 +356,10 @@ async fn an_update_counts_its_conflicts_leaves_and_removes() {
     server.command(&["EXPIRE", "x", "1000"]);
     let left = Scripted::on(&mut redis).update(&["x"], |_| Edit::Leave).await.unwrap();
     assert_eq!((left, watching.update(&["x"], |_| Edit::Leave).await.unwrap()), (Update::Left, Update::Left));
-    watching.update(&["x"], |_| Edit::Write(value("again"))).await.unwrap();
+    watching.update(&["x"], |_| Edit::Write(value("again"))).await.unwrap().into_result().unwrap();
     assert!(matches!(server.command(&["TTL", "x"]), Reply::Number(1..)), "its life goes on as it was");
     for _ in 0..2 {
-        watching.update(&["x"], |_| Edit::Write(vec![None])).await.unwrap();
+        watching.update(&["x"], |_| Edit::Write(vec![None])).await.unwrap().into_result().unwrap();
         assert_eq!(server.command(&["GET", "x"]), Reply::Nil);
         let none = Scripted::on(&mut redis).update(&["x"], Edit::Write).await.unwrap();
         assert_eq!(none, Update::Written { value: vec![None], conflicts: 0 });

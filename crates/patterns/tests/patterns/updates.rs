@@ -40,7 +40,7 @@ async fn is_updated<V>(
     // A change succeeds unless the other client has written first.
     let seen = one.read().await.unwrap().unwrap();
     assert_eq!(read(seen.value), Some(5));
-    other.update(|_| Edit::Write(value(6))).await.unwrap();
+    other.update(|_| Edit::Write(value(6))).await.unwrap().into_result().unwrap();
     assert!(matches!(one.set(seen.seen, Some(&value(7))).await.unwrap(), Set::Conflict(_)), "another was faster");
     let mut shown = Vec::new();
     let taken = one.update(|old| {
@@ -63,7 +63,7 @@ async fn is_updated<V>(
         for _ in 0..2 {
             assert_eq!(other.update(|_| Edit::Remove).await.unwrap(), Update::Removed { conflicts: 0 });
         }
-        other.update(|_| Edit::Write(value(2))).await.unwrap();
+        other.update(|_| Edit::Write(value(2))).await.unwrap().into_result().unwrap();
     };
     anew().await;
     let seen = one.read().await.unwrap().unwrap();

@@ -19,9 +19,10 @@ pub(crate) fn guarded(store: &str) -> (World, tempfile::NamedTempFile) {
 #[test]
 fn a_token_sees_its_jobs_in_routes_and_metrics() {
     let (world, _tokens) = guarded("memory:jobs");
-    for (name, result) in [("ci/good", Ok(())), (r#"ci/"bad\"#, Err(())), ("payroll", Ok(()))] {
+    for (name, succeeds) in [("ci/good", true), (r#"ci/"bad\"#, false), ("payroll", true)] {
         let job = world.locks.once_per(name, Duration::from_secs(60)).unwrap();
-        assert_eq!(world.runtime.block_on(job.run(async { result })).unwrap(), Some(result));
+        let work = async { succeeds.then_some(()).ok_or_else(|| std::io::Error::other("failed")) };
+        assert_eq!(world.runtime.block_on(job.run_if_due(work)).ok(), succeeds.then_some(Some(())));
     }
     let get = |path| world.ask("GET", path, &TOKEN, "");
     assert_eq!(get("/v1/jobs").json().as_array().unwrap().len(), 2);

@@ -108,6 +108,7 @@ pub fn advisory_key(namespace: &Namespace, name: &LockName) -> i64 {
 
 /// What [`TRY_XACT`] found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "another session may hold the lock"]
 pub enum XactAnswer {
     /// The transaction holds the lock until it ends.
     Taken,

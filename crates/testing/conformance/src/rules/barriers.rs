@@ -24,18 +24,19 @@ pub async fn a_latch_opens_when_all_have_arrived(site: &dyn Site) -> Verdict {
     let b = locks_with_cells(site).await?;
     let here = a.latch("l", 3).expect("a latch");
     let there = b.latch("l", 3).expect("a latch");
-    assert!(!there.wait(Wait::Once).await.expect("an answer"));
-    assert!(!there.wait(Wait::AtMost(ms(100))).await.expect("an answer"));
+    for wait in [Wait::Once, Wait::AtMost(ms(100))] {
+        assert_eq!(there.opened(wait).await.expect_err("it is closed").kind(), ErrorKind::TimedOut);
+    }
     let waiting = {
         let there = there.clone();
-        tokio::spawn(async move { there.wait(Wait::Forever).await })
+        tokio::spawn(async move { there.opened(Wait::Forever).await })
     };
     assert_eq!(here.arrive("a").await.expect("arrived"), 2);
     assert_eq!(here.arrive("a").await.expect("arrived"), 2, "arriving twice counts once");
     assert_eq!(there.arrive("b").await.expect("arrived"), 1);
     assert!(!waiting.is_finished());
     assert_eq!(here.arrive("c").await.expect("arrived"), 0);
-    assert!(within(SOON, "it opens", waiting).await.expect("no panic").expect("an answer"));
+    within(SOON, "it opens", waiting).await.expect("no panic").expect("it is open");
     assert_eq!(here.arrive("late").await.expect("arrived"), 0, "and stays open");
     let other = a.latch("l", 4).expect("a latch").arrive("d").await.expect_err("another number");
     assert_eq!(other.kind(), ErrorKind::Mismatch, "{other}");

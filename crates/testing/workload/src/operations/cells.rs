@@ -3,7 +3,7 @@
 use std::{convert::Infallible, pin::pin, time::Duration};
 
 use fencepost::{
-    Error,
+    Error, ErrorKind,
     barrier::Passage,
     cell::{Edit, Update},
     once::{Due, Kept, Ran},
@@ -65,8 +65,10 @@ impl Workload<'_> {
         let latch = self.locks.latch(&key, PARTIES)?;
         self.task.report(Fact::Arriving { key: key.clone() });
         latch.arrive(&caller).await?;
-        if latch.wait(self.task.draw_wait().into()).await? {
-            self.task.report(Fact::Passed { key, parties: PARTIES });
+        match latch.opened(self.task.draw_wait()).await {
+            Ok(()) => self.task.report(Fact::Passed { key, parties: PARTIES }),
+            Err(error) if error.kind() == ErrorKind::TimedOut => {}
+            Err(error) => return Err(error),
         }
         Ok(())
     }

@@ -1,0 +1,193 @@
+//! The method `run` of each kind of request, and how each kind is acquired and released.
+
+use fencepost_core::{
+    claim::{Attempt, Release},
+    error::Error,
+    future::boxed,
+    name::LockName,
+    purpose::{Decided, Purpose},
+    store::BoxFuture,
+};
+
+use super::{Guard, Take, run};
+use crate::{
+    election::{Campaign, Leadership},
+    fence::{FencedByRequest, OrderedLease},
+    lease::{Lease, LeaseWatcher},
+    lock::{Entry, EntryRequest, Hold, LockRequest, Several, SeveralRequest},
+};
+
+impl<P: Purpose, H: Hold> LockRequest<P, H> {
+    /// Takes the lock, runs `work`, and releases the lock. If the lease is lost, `work` is dropped (L2).
+    ///
+    /// The call waits for the release, also after an error or a panic. So the lock is free even if the program ends next.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    ///
+    /// let locks = fencepost::Locks::open("memory:run").await?.fenced()?;
+    /// let request = locks.lock("orders/1001").wait(Duration::from_secs(5));
+    /// request.run(async |lease| {
+    ///     println!("fence {}", lease.fence());
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    ///
+    /// The error type of `work` must have `From<fencepost::Error>`, as `Box<dyn Error>`, `anyhow::Error` and `io::Error`
+    /// do. If the compiler cannot infer it, name it: `async |lease| -> io::Result<()> { … }`.
+    ///
+    /// # Errors
+    /// | error | the work |
+    /// |---|---|
+    /// | [`Busy`](crate::ErrorKind::Busy), and those of [`acquire`](LockRequest::acquire) | has not begun |
+    /// | that of `work` | has failed |
+    /// | [`Lost`](crate::ErrorKind::Lost) | was dropped, or has finished after the loss: [`applied`](Error::applied) is then `Yes` |
+    ///
+    /// A release that fails is no error, since the work is done. The client logs a warning, and repeats the release in the background.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the work is dropped, and the client releases the lock in the background.
+    pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&Lease<P, H>) -> Result<T, E>) -> Result<T, E> {
+        run(self, work).await
+    }
+}
+
+/// The method `run` for another kind of request.
+macro_rules! run_method {
+    ($summary:literal, $guard:ty) => {
+        #[doc = $summary]
+        ///
+        /// # Errors
+        /// As for [`LockRequest::run`], which has the details, and [`acquire`](Self::acquire).
+        ///
+        /// # Cancel safety
+        /// As for [`LockRequest::run`].
+        pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&$guard) -> Result<T, E>) -> Result<T, E> {
+            run(self, work).await
+        }
+    };
+}
+
+impl<P: Purpose> SeveralRequest<P> {
+    run_method!("Takes all locks, runs `work`, and releases them. If one is lost, `work` is dropped.", Several<P>);
+}
+
+impl<P: Decided> EntryRequest<P> {
+    run_method!("Enters the lock, runs `work`, and leaves. If the lease is lost, `work` is dropped.", Entry<P>);
+}
+
+impl<P: Purpose> Campaign<P> {
+    run_method!(
+        "Waits to lead, runs `work`, and resigns. If the leadership is lost, `work` is dropped.",
+        Leadership<P>
+    );
+}
+
+impl FencedByRequest {
+    run_method!("Takes the lock and a fence, runs `work`, and releases. At a loss, `work` is dropped.", OrderedLease);
+}
+
+/// A store does not repeat the lock's name in its answer, so this adds it to the error.
+fn taken<G: 'static>(
+    name: Option<LockName>,
+    acquire: impl Future<Output = Result<Attempt<G>, Error>> + Send + 'static,
+) -> BoxFuture<'static, Result<G, Error>> {
+    boxed(async move { acquire.await?.into_result().map_err(|busy| busy.about(name.as_ref())) })
+}
+
+impl<P: Purpose, H: Hold> Take for LockRequest<P, H> {
+    type Guard = Lease<P, H>;
+
+    fn take(self) -> BoxFuture<'static, Result<Self::Guard, Error>> {
+        taken(self.name().cloned(), self.acquire())
+    }
+}
+
+impl<P: Purpose, H: Hold> Guard for Lease<P, H> {
+    fn watchers(&self) -> Vec<LeaseWatcher> {
+        vec![self.watcher()]
+    }
+
+    fn end(mut self) -> BoxFuture<'static, Result<Release, Error>> {
+        boxed(async move { self.release().await })
+    }
+}
+
+impl<P: Purpose> Take for SeveralRequest<P> {
+    type Guard = Several<P>;
+
+    fn take(self) -> BoxFuture<'static, Result<Self::Guard, Error>> {
+        taken(self.only_name().cloned(), self.acquire_or_release())
+    }
+}
+
+impl<P: Purpose> Guard for Several<P> {
+    fn watchers(&self) -> Vec<LeaseWatcher> {
+        self.leases().iter().map(Lease::watcher).collect()
+    }
+
+    fn end(mut self) -> BoxFuture<'static, Result<Release, Error>> {
+        boxed(async move {
+            let mut outcomes = self.release().await?.into_iter().map(|(_, outcome)| outcome);
+            Ok(outcomes.find(|outcome| *outcome != Release::Released).unwrap_or(Release::Released))
+        })
+    }
+}
+
+impl<P: Decided> Take for EntryRequest<P> {
+    type Guard = Entry<P>;
+
+    fn take(self) -> BoxFuture<'static, Result<Self::Guard, Error>> {
+        taken(self.name().cloned(), self.acquire())
+    }
+}
+
+impl<P: Purpose> Guard for Entry<P> {
+    fn watchers(&self) -> Vec<LeaseWatcher> {
+        vec![self.lease().watcher()]
+    }
+
+    fn end(self) -> BoxFuture<'static, Result<Release, Error>> {
+        boxed(async move { Ok(self.leave().await?.unwrap_or(Release::Released)) })
+    }
+}
+
+impl<P: Purpose> Take for Campaign<P> {
+    type Guard = Leadership<P>;
+
+    fn take(self) -> BoxFuture<'static, Result<Self::Guard, Error>> {
+        taken(Some(self.name().clone()), self.acquire())
+    }
+}
+
+impl<P: Purpose> Guard for Leadership<P> {
+    fn watchers(&self) -> Vec<LeaseWatcher> {
+        vec![self.lease().watcher()]
+    }
+
+    fn end(self) -> BoxFuture<'static, Result<Release, Error>> {
+        boxed(self.resign())
+    }
+}
+
+impl Take for FencedByRequest {
+    type Guard = OrderedLease;
+
+    fn take(self) -> BoxFuture<'static, Result<Self::Guard, Error>> {
+        taken(self.name().cloned(), self.acquire())
+    }
+}
+
+impl Guard for OrderedLease {
+    fn watchers(&self) -> Vec<LeaseWatcher> {
+        vec![self.watcher()]
+    }
+
+    fn end(mut self) -> BoxFuture<'static, Result<Release, Error>> {
+        boxed(async move { self.release().await })
+    }
+}

@@ -9,6 +9,7 @@ releases the earlier locks of the call and a lock that was granted at the last m
 
 from __future__ import annotations
 
+import functools
 import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
@@ -18,7 +19,7 @@ from fencepost._greenlets import current_hub
 from fencepost._options import Deadline, Span
 from fencepost.errors import Busy, Invalid, Unsupported
 
-Send = Callable[[Sequence[str], "Sequence[str] | None"], Sequence[Sequence[Any]]]
+Send = Callable[[Sequence[str], "Sequence[int] | None"], Sequence[Sequence[Any]]]
 """Runs statements, with the parameters of a single one, and returns the rows of the last."""
 
 # All sessions share the server's table of locks, which has room for 6,400 by default.
@@ -31,17 +32,9 @@ _POLL_INTERVAL = 0.02
 _REFUSALS = """
     WHEN pg_catalog.pg_is_in_recovery() THEN 'standby'
     WHEN pg_catalog.current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN 'snapshot'"""
-# These two answer 'later' if they have taken nothing. Their only parameter is an array of keys.
-_TRY_ONE = f"""SELECT CASE {_REFUSALS}
-    WHEN pg_catalog.pg_try_advisory_xact_lock((CAST(CAST({{}} AS text) AS bigint[]))[1]) THEN 'taken'
-    ELSE 'later' END"""
-_WAIT_FOR_ALL = f"""SELECT CASE {_REFUSALS}
+_HAS_TIMEOUTS = """
     WHEN pg_catalog.current_setting('lock_timeout') <> '0' OR pg_catalog.current_setting('statement_timeout') <> '0'
-    THEN 'later'
-    ELSE (
-        SELECT 'taken' FROM pg_catalog.unnest(CAST(CAST({{}} AS text) AS bigint[])) AS key
-        HAVING pg_catalog.count(pg_catalog.pg_advisory_xact_lock(key)) > 0
-    ) END"""
+    THEN 'later'"""
 # It answers with the key that is busy. It ends before `statement_timeout` would abort the transaction.
 _WAIT_WITH_LIMIT = f"""DO $$
 DECLARE
@@ -80,6 +73,7 @@ class Request:
     def __init__(
         self, dialect: str, names: str | Iterable[str], wait: Span | None, namespace: str | None, marker: str = "%s"
     ) -> None:
+        """`marker` is the driver's form of a parameter, with `{}` for its number."""
         if dialect != "postgresql":
             raise Unsupported(
                 f"{dialect} has no named locks that end with a transaction; use PostgreSQL, or `locks.lock`"
@@ -89,7 +83,7 @@ class Request:
         if not 0 < len(self._names) <= _MAX_NAMES:
             raise Invalid(f"the call has {len(self._names)} names; pass 1 to {_MAX_NAMES}")
         # All callers use one order, so that two calls do not deadlock.
-        self._keys = "{" + ",".join(map(str, sorted(self._names))) + "}"
+        self._keys = sorted(self._names)
         self._wait = None if wait is None else _native.seconds(wait)
         self._deadline = Deadline(self._wait)
         self._marker = marker
@@ -104,15 +98,16 @@ class Request:
                 hub.select([], [], [], self._deadline.left(_POLL_INTERVAL))
             self.note(send(*self.statements(may_wait=not hub))[0][0])
 
-    def statements(self, *, may_wait: bool = True) -> tuple[list[str], list[str] | None]:
+    def statements(self, *, may_wait: bool = True) -> tuple[list[str], list[int] | None]:
         """Return the next statements, and the parameters of a single one."""
         is_first, self._is_first = self._is_first, False
         if is_first and may_wait and self._wait is None:
-            return [_WAIT_FOR_ALL.format(self._marker)], [self._keys]
-        if is_first and len(self._names) == 1:
-            return [_TRY_ONE.format(self._marker)], [self._keys]
-        wait = self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0
-        return [_WAIT_WITH_LIMIT.format(keys=self._keys, wait_ms=math.ceil(wait * 1000)), _ANSWER], None
+            return [_wait_for_all(self._marker, len(self._keys))], self._keys
+        if is_first and len(self._keys) == 1:
+            return [_try_one(self._marker)], self._keys
+        wait_ms = math.ceil((self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0) * 1000)
+        keys = "{" + ",".join(map(str, self._keys)) + "}"
+        return [_WAIT_WITH_LIMIT.format(keys=keys, wait_ms=wait_ms), _ANSWER], None
 
     def note(self, answer: str) -> None:
         """Raise if the server has refused the locks, or if the wait timeout has expired."""
@@ -128,6 +123,22 @@ class Request:
         elif self._deadline.has_passed():
             name = next(iter(self._names.values())) if answer == "later" else self._names[int(answer)]
             raise Busy(f"another transaction holds {name}; this call has taken no lock; try again later", lock=name)
+
+
+def _try_one(marker: str) -> str:
+    """Return a query that answers 'later' if the lock is busy."""
+    taken = f"pg_catalog.pg_try_advisory_xact_lock(CAST({marker.format(1)} AS bigint))"
+    return f"SELECT CASE {_REFUSALS} WHEN {taken} THEN 'taken' ELSE 'later' END"
+
+
+@functools.lru_cache(32)
+def _wait_for_all(marker: str, count: int) -> str:
+    """Return a query that answers 'later' if a timeout of the session could abort the wait. CASE keeps the order."""
+    waits = "".join(
+        f" WHEN pg_catalog.pg_advisory_xact_lock(CAST({marker.format(number)} AS bigint)) IS NULL THEN NULL"
+        for number in range(1, count + 1)
+    )
+    return f"SELECT CASE {_REFUSALS} {_HAS_TIMEOUTS} {waits} ELSE 'taken' END"
 
 
 def outside_transaction(remedy: str) -> Invalid:

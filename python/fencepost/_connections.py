@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -212,12 +211,12 @@ def send(connection: Any, statements: Sequence[str], values: Sequence[object] | 
             cursor.execute("; ".join(statements), values, prepare=prepare)
         while cursor.nextset():
             pass
-        return list(cursor.fetchall()) if cursor.description else ()
+        return () if cursor.rownumber is None else list(cursor.fetchall())
 
 
 def dialect_of(connection: Any) -> str:
     """Return "postgresql" or "mysql"."""
-    if not inspect.iscoroutinefunction(getattr(connection, "commit", None)):
+    if not hasattr(connection, "__aenter__"):
         if hasattr(getattr(connection, "info", None), "transaction_status"):
             return "postgresql"
         if hasattr(connection, "server_status"):
@@ -230,8 +229,7 @@ def dialect_of(connection: Any) -> str:
 
 def is_async(connection: Any) -> bool:
     """Return whether the connection is of asyncpg, or an `AsyncConnection` of psycopg."""
-    is_psycopg = hasattr(connection, "pgconn") and inspect.iscoroutinefunction(connection.commit)
-    return is_psycopg or hasattr(connection, "fetchval")
+    return hasattr(connection, "fetchval") or (hasattr(connection, "pgconn") and hasattr(connection, "__aenter__"))
 
 
 def has_begun(connection: Any) -> bool:

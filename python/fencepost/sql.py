@@ -47,7 +47,7 @@ async def transaction_lock_async(
     if not is_async(connection):
         raise Unsupported(f"a {type(connection).__name__} is no asyncio connection of asyncpg or psycopg")
     is_asyncpg = hasattr(connection, "fetchval")
-    request = Request("postgresql", names, wait, namespace, "$1" if is_asyncpg else "%s")
+    request = Request("postgresql", names, wait, namespace, "${}" if is_asyncpg else "%s")
     if not (connection.is_in_transaction() if is_asyncpg else not connection.autocommit or has_begun(connection)):
         raise outside_transaction("begin one first, as in `async with connection.transaction():`")
     while request.goes_on:

@@ -63,14 +63,15 @@ def transaction_lock(
         raise Invalid("this session is for asyncio; write `await transaction_lock_async(…)`")
     session = _blocking(session, "transaction_lock")
     connection = session.connection(bind_arguments={"mapper": model}) if isinstance(session, Session) else session
-    request = Request(connection.dialect.name, names, wait, namespace, ":keys")
+    request = Request(connection.dialect.name, names, wait, namespace, ":key_{}")
     if is_autocommit(connection):
         raise outside_transaction("use a connection without the isolation level AUTOCOMMIT")
 
-    def send(statements: Sequence[str], values: Sequence[str] | None) -> Sequence[Sequence[Any]]:
+    def send(statements: Sequence[str], values: Sequence[int] | None) -> Sequence[Sequence[Any]]:
         for statement in statements[:-1]:
             connection.exec_driver_sql(statement).close()
-        return connection.execute(sa.text(statements[-1]), {"keys": values[0]} if values else {}).all()
+        keys = {f"key_{number}": key for number, key in enumerate(values or (), 1)}
+        return connection.execute(sa.text(statements[-1]), keys).all()
 
     request.acquire(send)
     if isinstance(session, Session):

@@ -249,7 +249,10 @@ def test_wrong_names_and_databases_are_refused(database: str) -> None:
         for names in ("", [], ["a", "b\n"], map(str, range(1001))):
             with pytest.raises(fencepost.Invalid):
                 client.lock(names)
-        client.lock(map(str, range(1000)), wait=1)
+        for wait in (None, 1):
+            client.lock(map(str, range(1000)), wait=wait)
+    with psycopg.connect(database) as connection, pytest.raises(fencepost.Unsupported, match="no asyncio connection"):
+        asyncio.run(sql.transaction_lock_async(connection, "a"))
     with Session(sa.create_engine("sqlite://")) as session, pytest.raises(fencepost.Unsupported, match="PostgreSQL"):
         fencepost.sqlalchemy.transaction_lock(session, "a")
 

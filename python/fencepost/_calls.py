@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from fencepost import _greenlets, _native, _os
 from fencepost._process import forward_log
+
+# The seconds between two looks for a reply. An event has no descriptor that a thread could watch beside the mailbox's.
+_LOOK_EVERY = 0.1
 
 
 def run(call: _native.Call) -> Any:
@@ -17,6 +21,26 @@ def run(call: _native.Call) -> Any:
     if "greenlet" in sys.modules and (hub := _greenlets.current_hub()):
         return _greenlets.wait(hub, call)
     return call.wait()
+
+
+def run_until(call: _native.Call, stop: threading.Event) -> Any:
+    """Like `run`, but cancel the call and return None when `stop` is set."""
+    forward_log()
+    mailbox = _native.Mailbox()
+    ticket = mailbox.start(call)
+    if not isinstance(ticket, _native.Ticket):
+        return ticket
+    try:
+        while not stop.wait(_LOOK_EVERY):
+            forward_log()
+            for _, succeeded, value in mailbox.take():
+                if succeeded:
+                    return value
+                raise value
+        return None
+    finally:
+        ticket.cancel()
+        del mailbox  # this releases a lease that has just arrived
 
 
 async def run_async(call: _native.Call) -> Any:

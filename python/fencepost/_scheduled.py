@@ -1,17 +1,27 @@
-"""The code that the blocking and the asyncio form of the decorator `on_schedule` share."""
+"""The code that the blocking and the asyncio form of `on_schedule` and `schedule` share."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+import inspect
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
-from datetime import datetime, timezone
-from typing import NamedTuple
+from datetime import datetime, timezone, tzinfo
+from typing import NamedTuple, Union
 
 from fencepost import _celery, _native
-from fencepost._decorators import check_arguments
+from fencepost._decorators import NameFrom, Naming, check_arguments
+from fencepost._leases import logger
 from fencepost._options import Options, Span
+from fencepost._warnings import warn
 from fencepost.errors import Error, Invalid
+
+Expressions = Union[str, Sequence[str]]
+"""A cron expression, or several."""
+Zone = Union[str, tzinfo, None]
+"""A time zone: a name such as "Europe/Berlin", a `ZoneInfo`, or a fixed offset."""
+
+_USAGE = 'on_schedule("0 3 * * *")'
 
 
 class Tick(NamedTuple):
@@ -27,7 +37,7 @@ _tick: ContextVar[Tick] = ContextVar("fencepost.tick")
 
 
 def current_tick() -> Tick:
-    """Return the tick of the innermost running function with the decorator `on_schedule`."""
+    """Return the tick of the innermost running function of `schedule` or `on_schedule`."""
     tick = _tick.get(None)
     if tick is None:
         raise Invalid("no function with `@on_schedule` runs here")
@@ -35,20 +45,47 @@ def current_tick() -> Tick:
 
 
 class Scheduled:
-    """The arguments of the decorator. A wrong one raises `Invalid` at the definition, before the first call."""
+    """The terms of a scheduled job. A wrong one raises `Invalid` at the definition, before the first run."""
 
     def __init__(
-        self, schedule: str, name: str | None, time_zone: str | None, attempts: int, retry_pause: Span, options: Options
+        self,
+        schedule: Expressions,
+        time_zone: Zone,
+        attempts: int,
+        retry_pause: Span,
+        allowed_delay: Span | None,
+        options: Options,
     ) -> None:
-        usage = 'on_schedule("0 3 * * *")'
-        if not isinstance(schedule, str):
-            raise Invalid(f"the decorator needs a cron expression: write `{usage}`")
-        check_arguments(usage, name, None, retry_pause, options.ttl, options.wait, options.max_hold)
+        if not isinstance(schedule, Sequence):
+            raise Invalid(f"the job needs a cron expression, as in `{_USAGE}`")
+        check_arguments(_USAGE, None, None, retry_pause, allowed_delay, options.ttl, options.wait, options.max_hold)
         if not 1 <= attempts <= _native.MAX_ATTEMPTS:
             raise Invalid(f"a tick has 1 to {_native.MAX_ATTEMPTS} attempts, not {attempts}")
-        self._native = _native.Schedule(schedule, time_zone, attempts, retry_pause)
-        self.name = name
+        expression = schedule if isinstance(schedule, str) else "; ".join(schedule)
+        self._native = _native.Schedule(expression, _name_of(time_zone), attempts, retry_pause, allowed_delay)
         self.options = options
+        for warning in self._native.warnings():
+            logger.warning("%s", warning)
+
+    @staticmethod
+    def naming(name: str | None, name_from: NameFrom) -> Callable[[Callable[..., object]], Naming]:
+        """Check the names of the decorator, and return how it names the calls of a function."""
+        check_arguments(_USAGE, name, name_from)
+
+        def name_calls(function: Callable[..., object]) -> Naming:
+            naming = Naming(function, name, name_from)
+            if name is None and name_from is None and set(inspect.signature(function).parameters) - {"self", "cls"}:
+                warn(
+                    f"{naming.of_call()} runs once for each tick, whatever its arguments are; to run it once for each "
+                    "argument, set `name_from`, and otherwise `name`"
+                )
+            return naming
+
+        return name_calls
+
+    def timer(self, client: _native.Client, name: str) -> _native.Timer:
+        """Return a timer for the ticks from now on."""
+        return self._native.timer(client, name, self.options)
 
     def begin(self, client: _native.Client, name: str) -> _native.Call:
         """Return the call that waits for the lock, and claims an attempt."""
@@ -74,3 +111,15 @@ class Scheduled:
         finally:
             with contextlib.suppress(ValueError):  # the garbage collector ends an abandoned task in another context
                 _tick.reset(before)
+
+
+def _name_of(zone: Zone) -> str | None:
+    if not isinstance(zone, tzinfo):
+        return zone
+    # `ZoneInfo` has a key, and the zones of pytz have a name.
+    if name := getattr(zone, "key", None) or getattr(zone, "zone", None):
+        return str(name)
+    offset = zone.utcoffset(None)
+    if offset is None:
+        raise Invalid(f"the time zone {zone!r} has no name; pass one such as 'Europe/Berlin'")
+    return timezone(offset).tzname(None).removeprefix("UTC") or "UTC"

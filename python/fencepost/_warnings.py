@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import warnings
 from typing import Any
 
+from fencepost import _native
+from fencepost._options import Span
 from fencepost.errors import LockWarning
 
 # Python remembers each text that it has shown. Our texts contain lock names, and there can be millions of those.
@@ -22,3 +25,9 @@ def warn(message: str) -> None:
         _shown.clear()
     module = frame.f_globals.get("__name__", "<unknown>")
     warnings.warn_explicit(message, LockWarning, frame.f_code.co_filename, frame.f_lineno or 0, module, _shown)
+
+
+def warn_of_blocked_loop(wait: Span | None) -> None:
+    """Warn if a coroutine makes a blocking call with this wait timeout."""
+    if asyncio._get_running_loop() is not None and (wait is None or _native.seconds(wait) > 0):
+        warn("this wait blocks the event loop, also the task that may hold the lock; use `locks.aio` in a coroutine")

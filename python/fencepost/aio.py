@@ -8,21 +8,20 @@ import functools
 import inspect
 import json
 import random
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from fencepost import _celery, _native
+from fencepost._aio_jobs import Jobs, until_lost
 from fencepost._callers import current_caller
 from fencepost._calls import run_async as run
-from fencepost._decorators import NameFrom, Naming, as_current, check_arguments, is_success
+from fencepost._decorators import NameFrom, Naming, check_arguments, is_success
 from fencepost._leases import BaseLease, BaseLock, logger, logging_errors
 from fencepost._options import Span, options
 from fencepost._process import opens
-from fencepost._requests import BaseElection, BaseLocks
-from fencepost._scheduled import Scheduled
-from fencepost._tasks import cancellations, until_ended
+from fencepost._requests import BaseElection
+from fencepost._tasks import until_ended
 from fencepost._values import Codec, OnceOptions, Plain, decode_result, encode_for_cell, encode_result, overtaken
 from fencepost.errors import Busy, Error, Invalid, Lost
 from fencepost.states import Leader, LockState
@@ -176,31 +175,6 @@ class Lock(BaseLock[Lease]):
         __exit__ = __enter__
 
 
-async def _until_lost(lease: Lease, work: Callable[[], Awaitable[Result]]) -> Result:
-    """Like `Lease.run`, but in the caller's task, which keeps its context variables."""
-    task = cast("asyncio.Task[object]", asyncio.current_task())
-    cancelled_before = cancellations(task)
-    has_cancelled = False
-
-    async def cancel_at_loss() -> None:
-        nonlocal has_cancelled
-        await lease.lost.wait(lease._time_for_work())
-        has_cancelled = lease._is_in_use and task.cancel()  # the work may have released the lease
-
-    watcher = asyncio.ensure_future(cancel_at_loss())
-    try:
-        with as_current(lease):
-            return await work()
-    except asyncio.CancelledError:
-        if has_cancelled and cancellations(task) <= cancelled_before + 1:  # nobody else has cancelled it
-            raise lease._why_cancelled() from None
-        raise
-    finally:
-        watcher.cancel()
-        if sys.version_info >= (3, 11) and has_cancelled:
-            task.uncancel()
-
-
 async def _turn(lease: Lease, claim: _native.Call) -> _native.Turn | None:
     """Claim the turn of a period. Give it back if the task is cancelled or the lease is lost meanwhile."""
     claiming: asyncio.Future[_native.Turn | None] = asyncio.ensure_future(run(claim))
@@ -262,10 +236,11 @@ class Cell:
         await self.update(lambda _: value)
 
 
-class Locks(BaseLocks[Lock]):
+class Locks(Jobs):
     """Locks on one store. Made by `fencepost.aio.open`, and the attribute `aio` of other locks."""
 
     _request = Lock
+    _lease = Lease
 
     def election(self, name: str) -> Election:
         """Return the election `name`. Its leader holds the lock of that name."""
@@ -367,7 +342,7 @@ class Locks(BaseLocks[Lock]):
                     _celery.note_begun(title)
                     recording = lease._native.record_run(period) if naming.is_fixed else None
                     try:
-                        result = await _until_lost(lease, functools.partial(function, *args, **given))
+                        result = await until_lost(lease, functools.partial(function, *args, **given))
                     except BaseException as error:
                         if turn and retry_failed and not is_success(error):
                             with logging_errors():
@@ -383,49 +358,6 @@ class Locks(BaseLocks[Lock]):
             return naming.note(self._client, run_if_due)
 
         return decorate
-
-    def on_schedule(
-        self,
-        schedule: str,
-        name: str | None = None,
-        *,
-        time_zone: str | None = None,
-        attempts: int = 1,
-        retry_pause: Span = 10,
-        ttl: Span | None = None,
-        wait: Span | None = None,
-        max_hold: Span | None = None,
-    ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result | None]]]:
-        """Like `fencepost.Locks.on_schedule`, for a coroutine function. A loss of the lease cancels it."""
-        job = Scheduled(schedule, name, time_zone, attempts, retry_pause, options(ttl, wait, max_hold, None))
-        return lambda function: self._on_schedule(job, function)
-
-    def _on_schedule(
-        self, job: Scheduled, function: Callable[Given, Awaitable[Result]]
-    ) -> Callable[Given, Coroutine[Any, Any, Result | None]]:
-        naming = Naming(function, job.name, None)
-
-        @functools.wraps(function)
-        async def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
-            title = naming.of_call()
-            native, attempt = await run(job.begin(self._client, title))
-            if not job.is_due(title, native, attempt):
-                return None
-            lease = Lease(native, self.lock(title, max_hold=job.options.max_hold), current_caller())
-            if lease._loss():
-                with logging_errors():
-                    await run(attempt.finish(succeeded=False))  # gives it back; the block raises `Lost`
-            async with lease:
-                try:
-                    with job.running(title, attempt):
-                        result = await _until_lost(lease, functools.partial(function, *args, **given))
-                except BaseException as error:
-                    await run(attempt.finish(succeeded=is_success(error)))
-                    raise
-                await run(attempt.finish(succeeded=True))
-                return result
-
-        return naming.note(self._client, run_if_due)
 
     def exclusive(
         self,
@@ -453,7 +385,7 @@ class Locks(BaseLocks[Lock]):
                 title = naming.of_call(*args, **given)
                 lock = self.lock(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)
                 async with await lock.acquire() as lease:
-                    return await _until_lost(lease, functools.partial(function, *args, **given))
+                    return await until_lost(lease, functools.partial(function, *args, **given))
 
             return naming.note(self._client, run_alone)
 

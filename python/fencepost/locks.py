@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import functools
 import inspect
@@ -17,12 +16,12 @@ from fencepost import _celery, _native, aio
 from fencepost._callers import current_caller
 from fencepost._calls import run
 from fencepost._decorators import NameFrom, Naming, OncePer, as_current, check_arguments, finished, is_success
+from fencepost._jobs import Jobs
 from fencepost._leases import BaseLease, BaseLock, logger, logging_errors
 from fencepost._options import Span, options
-from fencepost._requests import BaseElection, BaseLocks
-from fencepost._scheduled import Scheduled
+from fencepost._requests import BaseElection
 from fencepost._values import Codec, OnceOptions, Plain, decode_result, encode_for_cell, encode_result, overtaken
-from fencepost._warnings import warn
+from fencepost._warnings import warn_of_blocked_loop
 from fencepost.errors import Busy, Error, Invalid
 from fencepost.states import Leader, LockState
 
@@ -106,7 +105,7 @@ class Loss:
 
     def wait(self, timeout: Span | None = None) -> bool:
         """Wait until the lease has ended, for at most `timeout`. Return False if it still lasts."""
-        _warn_of_blocked_loop(timeout)
+        warn_of_blocked_loop(timeout)
         lost: bool = run(self._lease._native.lost(timeout))
         return lost
 
@@ -127,7 +126,7 @@ class Lock(BaseLock[Lease]):
         caller = current_caller()
         if caller.leases:
             self._warn_of_deadlock(caller)
-        _warn_of_blocked_loop(self._options.wait)
+        warn_of_blocked_loop(self._options.wait)
         return Lease(run(call), self, caller)
 
     def __enter__(self) -> Lease:
@@ -153,11 +152,6 @@ class Lock(BaseLock[Lease]):
         __aexit__ = __aenter__
 
 
-def _warn_of_blocked_loop(wait: Span | None) -> None:
-    if asyncio._get_running_loop() is not None and (wait is None or _native.seconds(wait) > 0):
-        warn("this wait blocks the event loop, also the task that may hold the lock; use `locks.aio` in a coroutine")
-
-
 def _turn(lease: Lease, claim: _native.Call) -> _native.Turn | None:
     """Take the turn of a period. If the lease ends meanwhile, no work has begun: give the turn back."""
     turn: _native.Turn | None = run(claim)
@@ -177,7 +171,7 @@ class Election(BaseElection[Lock]):
         """Yield the leader now, and then each change. None means that nobody leads."""
         watched = _native.leaders(self._client, self._name)
         while True:
-            _warn_of_blocked_loop(None)
+            warn_of_blocked_loop(None)
             leader = run(watched.next())
             yield leader and Leader._of(json.loads(leader))
 
@@ -216,10 +210,11 @@ class Cell:
         self.update(lambda _: value)
 
 
-class Locks(BaseLocks[Lock]):
+class Locks(Jobs):
     """Locks on one store. Made by `fencepost.open`."""
 
     _request = Lock
+    _lease = Lease
 
     @property
     def aio(self) -> aio.Locks:
@@ -265,7 +260,7 @@ class Locks(BaseLocks[Lock]):
 
         If the lease ends and another client finishes first, return its result, or raise `Lost` if that cannot be read.
         """
-        _warn_of_blocked_loop(wait)
+        warn_of_blocked_loop(wait)
         data = payload.encode() if isinstance(payload, str) else payload
         begun = run(_native.once(self._client, key, data, keep_for, again, options(ttl, wait, max_hold, labels)))
         if not isinstance(begun, _native.Work):
@@ -335,56 +330,6 @@ class Locks(BaseLocks[Lock]):
                     _celery.note_done(title)
                     if recording:
                         run(recording.finish(succeeded=True))
-                    return result
-
-            return naming.note(self._client, run_if_due)
-
-        return cast("OncePer", decorate)
-
-    def on_schedule(
-        self,
-        schedule: str,
-        name: str | None = None,
-        *,
-        time_zone: str | None = None,
-        attempts: int = 1,
-        retry_pause: Span = 10,
-        ttl: Span | None = None,
-        wait: Span | None = None,
-        max_hold: Span | None = None,
-    ) -> OncePer:
-        """Decorate a function that a timer starts on many hosts: one call runs it for each tick of the cron expression.
-
-        The other calls return None. `time_zone` is this host's by default. With `attempts`, they wait, and one takes
-        over `retry_pause` after a run has failed or vanished. A call raises `Busy` if an earlier run holds the lock
-        until the next tick, or for `wait`. The function runs under a lock as with `exclusive`, and records its runs.
-        """
-        job = Scheduled(schedule, name, time_zone, attempts, retry_pause, options(ttl, wait, max_hold, None))
-
-        def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
-            if inspect.iscoroutinefunction(function):
-                return self.aio._on_schedule(job, function)  # type: ignore[return-value]
-            naming = Naming(function, name, None)
-
-            @functools.wraps(function)
-            def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
-                title = naming.of_call()
-                if attempts > 1:
-                    _warn_of_blocked_loop(wait)
-                native, attempt = run(job.begin(self._client, title))
-                if not job.is_due(title, native, attempt):
-                    return None
-                lease = Lease(native, self.lock(title, max_hold=max_hold), current_caller())
-                if lease._loss():
-                    with logging_errors():
-                        run(attempt.finish(succeeded=False))  # gives it back; the block raises `Lost`
-                with lease, as_current(lease), job.running(title, attempt):
-                    try:
-                        result = finished(function, function(*args, **given))
-                    except BaseException as error:
-                        run(attempt.finish(succeeded=is_success(error)))
-                        raise
-                    run(attempt.finish(succeeded=True))
                     return result
 
             return naming.note(self._client, run_if_due)

@@ -47,7 +47,7 @@ mod _native {
         patterns::{FencedFile, Rate, fence_key, rate_statements},
         recording::Recording,
         sandbox::{advance_sandbox, begin_sandbox, break_in_sandbox, end_sandbox},
-        scheduled::{Schedule, TickRun},
+        scheduled::{Schedule, TickRun, Timer},
         spans::seconds,
         store::close_all,
         tables::{Statements, advisory_key, fence_setting, migrate, strict_mysql_table, strict_postgres_table},

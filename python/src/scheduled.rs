@@ -1,4 +1,4 @@
-//! The runs of a function with the decorator `on_schedule`.
+//! The runs of a function under `on_schedule` or `schedule`.
 
 use std::{
     sync::{Arc, Mutex},
@@ -6,10 +6,11 @@ use std::{
 };
 
 use fencepost::{
-    Efficiency, Error, LeaseWatcher, Locks, blocking,
+    Attempt, Efficiency, Error, LeaseWatcher, Locks, Wait, blocking,
     claim::Contention,
+    clock::{BootClock, Clock, Moment, wall_unix_ms},
     jobs::{Outcome, Recording},
-    once::{self, SkipReason, TickBegun, TickTurn},
+    once::{self, DueRun, Scheduled, SkipReason, TickBegun, TickTurn},
 };
 use pyo3::{IntoPyObjectExt, prelude::*};
 
@@ -32,6 +33,21 @@ pub(crate) struct Schedule {
     schedule: once::Schedule,
     attempts: u32,
     retry_pause: Duration,
+    allowed_delay: Option<Duration>,
+}
+
+/// Times the runs of a job in this process.
+#[pyclass(frozen, module = "fencepost._native")]
+pub(crate) struct Timer(Arc<TimedJob>);
+
+struct TimedJob {
+    schedule: Schedule,
+    store: Arc<Store>,
+    name: String,
+    options: Options,
+    created: Moment,
+    /// `None` until the store is open, since a user's test has a clock of its own.
+    timer: tokio::sync::Mutex<Option<once::Timer>>,
 }
 
 /// An attempt at a tick. If Python drops it before [`start`](Self::start), the client gives it back.
@@ -65,14 +81,38 @@ enum Begun {
 #[pymethods]
 impl Schedule {
     #[new]
-    fn new(py: Python<'_>, expression: &str, zone: Option<&str>, attempts: u32, retry_pause: Span) -> PyResult<Self> {
+    fn new(
+        py: Python<'_>,
+        expression: &str,
+        zone: Option<&str>,
+        attempts: u32,
+        retry_pause: Span,
+        allowed_delay: Option<Span>,
+    ) -> PyResult<Self> {
         let schedule =
             zone.map_or_else(|| once::Schedule::local(expression), |zone| once::Schedule::new(expression, zone));
         Ok(Self {
             schedule: schedule.map_err(|error| errors::raised(py, &error))?,
             attempts,
             retry_pause: retry_pause.0,
+            allowed_delay: allowed_delay.map(|delay| delay.0),
         })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.schedule.warnings(wall_unix_ms(&BootClock))
+    }
+
+    fn timer(&self, client: &Client, name: String, options: Options) -> Timer {
+        let (schedule, store) = (self.clone(), client.0.clone());
+        Timer(Arc::new(TimedJob {
+            schedule,
+            store,
+            name,
+            options,
+            created: BootClock.now(),
+            timer: Default::default(),
+        }))
     }
 
     /// Returns a `Lease` and a `TickRun`. If the tick needs no run, returns whether it has succeeded, and the reason.
@@ -92,29 +132,72 @@ impl Schedule {
     }
 }
 
+#[pymethods]
+impl Timer {
+    /// Waits until this process has to run the job, and returns a `Lease` and a `TickRun`.
+    fn next(&self) -> Call {
+        let this = self.0.clone();
+        Call::new(async move {
+            let TimedJob { schedule, store, name, options, created, timer } = &*this;
+            let locks = &store.locks_within(&mut None).await?;
+            let started =
+                wall_unix_ms(&**locks.clock()).saturating_sub(BootClock.now().since(*created).as_millis() as u64);
+            let mut timer = timer.lock().await;
+            let timer = timer.get_or_insert_with(|| once::Timer::starting_at(started));
+            let job = schedule.job(locks, name, options)?;
+            let DueRun { lease, turn, acquired_at, .. } =
+                timer.next(&job, |wait| acquire(locks, name, options, wait)).await?;
+            Ok(hand_over(locks, store, lease, turn, acquired_at))
+        })
+    }
+}
+
+async fn acquire(
+    locks: &Locks<Efficiency>,
+    name: &str,
+    options: &Options,
+    wait: Wait,
+) -> Result<Attempt<fencepost::Lease<Efficiency>>, Error> {
+    let options = Options { labels: options.labels.clone(), ..*options };
+    with_options!(locks.lock(name), options).wait(wait).acquire().await
+}
+
+/// Wraps a claimed attempt for Python.
+fn hand_over(
+    locks: &Locks<Efficiency>,
+    store: &Arc<Store>,
+    lease: fencepost::Lease<Efficiency>,
+    turn: TickTurn,
+    acquired_at: Moment,
+) -> (Lease, TickRun) {
+    let watcher = lease.watcher();
+    let pause = locks.clock().now().since(acquired_at);
+    let (lease, guard) = Lease::shared(lease.into(), locks.capabilities().fence, store.clone());
+    (lease.after_pause(pause), TickRun::new(Run { turn, lease: watcher, stage: Stage::Claimed(guard) }))
+}
+
 impl Schedule {
+    fn job(&self, locks: &Locks<Efficiency>, name: &str, options: &Options) -> Result<Scheduled<Efficiency>, Error> {
+        let job = locks.on_schedule(name, self.schedule.clone())?.attempts(self.attempts).retry_pause(self.retry_pause);
+        let job = self.allowed_delay.into_iter().fold(job, Scheduled::allowed_delay);
+        let job = options.max_hold.iter().fold(job, |job, most| job.max_hold(most.0));
+        Ok(options.wait.iter().fold(job, |job, wait| job.wait(wait.0)))
+    }
+
     async fn claim(
         self,
         locks: &Locks<Efficiency>,
         store: &Arc<Store>,
         name: &str,
-        mut options: Options,
+        options: Options,
     ) -> Result<Begun, Error> {
-        let job = locks.on_schedule(name, self.schedule)?.attempts(self.attempts).retry_pause(self.retry_pause);
-        let job = options.max_hold.iter().fold(job, |job, most| job.max_hold(most.0));
-        let job = options.wait.take().into_iter().fold(job, |job, wait| job.wait(wait.0));
-        let call = job.call().await?.with_real_claim_timeout();
-        let acquire = |wait| {
-            let options = Options { labels: options.labels.clone(), ..options };
-            with_options!(locks.lock(name), options).wait(wait).acquire()
-        };
-        Ok(match call.begin(acquire).await? {
+        let call = self.job(locks, name, &options)?.call().await?.with_real_claim_timeout();
+        let begun = call.begin(|wait| acquire(locks, name, &options, wait)).await?;
+        call.warn_if_unexpected(&begun);
+        Ok(match begun {
             TickBegun::Ours { lease, turn, acquired_at } => {
-                let watcher = lease.watcher();
-                let pause = locks.clock().now().since(acquired_at);
-                let (lease, guard) = Lease::shared(lease.into(), locks.capabilities().fence, store.clone());
-                let run = TickRun::new(Run { turn: *turn, lease: watcher, stage: Stage::Claimed(guard) });
-                Begun::Ours(Box::new(lease.after_pause(pause)), Box::new(run))
+                let (lease, run) = hand_over(locks, store, lease, *turn, acquired_at);
+                Begun::Ours(Box::new(lease), Box::new(run))
             }
             TickBegun::Skipped(skipped) => {
                 Begun::Skipped { has_succeeded: skipped.reason == SkipReason::Succeeded, why: skipped.to_string() }

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from threading import Event
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 from conftest import python, until
@@ -123,6 +124,23 @@ def test_a_wrong_decorator_fails_where_it_is_written(fencepost_store: MemoryStor
     for schedule, given, message in wrong:
         with pytest.raises(fencepost.Invalid, match=message):
             fencepost_store.locks.on_schedule(schedule, **given)
+
+
+def test_each_name_from_the_arguments_has_its_own_ticks(
+    fencepost_store: MemoryStore, caplog: pytest.LogCaptureFixture
+) -> None:
+    def report(tenant: str) -> str:
+        return tenant
+
+    locks = fencepost_store.locks
+    for place, zone in enumerate([ZoneInfo("UTC"), timezone.utc, timezone(-timedelta(minutes=90))]):
+        each = locks.on_schedule([DAILY, DAILY], name_from=f"{place}/{{tenant}}", time_zone=zone)(report)
+        assert [each("a"), each("b"), each("a")] == ["a", "b", None]
+    until(lambda: "is far from its tick" in caplog.text and "(-01:30)" in caplog.text)
+    with pytest.warns(fencepost.LockWarning, match="whatever its arguments are"):
+        locks.on_schedule(DAILY)(report)
+    locks.on_schedule("0 0 9 1-7 * MON")
+    assert "in Spring both must" in caplog.text
 
 
 def test_a_celery_retry_does_the_work_or_fails(redis_url: str, namespace: str) -> None:

@@ -1,0 +1,195 @@
+"""Jobs of programs with asyncio: on a schedule, or while this process leads."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import sys
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from fencepost import _native
+from fencepost._callers import current_caller
+from fencepost._calls import run_async as run
+from fencepost._decorators import NameFrom, Naming, as_current, is_success
+from fencepost._failures import PAUSE, Failures, OnError
+from fencepost._leases import logging_errors
+from fencepost._options import Span, options
+from fencepost._requests import BaseLocks
+from fencepost._scheduled import Expressions, Scheduled, Zone
+from fencepost._tasks import cancellations
+from fencepost.errors import Error
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+
+    from fencepost.aio import Election, Lease
+
+    Given = ParamSpec("Given")
+
+Result = TypeVar("Result")
+
+
+class Jobs(BaseLocks["Lock"]):
+    """The methods of `aio.Locks` that run jobs."""
+
+    _lease: type[Lease]
+
+    if TYPE_CHECKING:
+
+        def election(self, name: str) -> Election: ...
+
+    def on_schedule(
+        self,
+        schedule: Expressions,
+        name: str | None = None,
+        *,
+        name_from: NameFrom = None,
+        time_zone: Zone = None,
+        attempts: int = 1,
+        retry_pause: Span = 10,
+        allowed_delay: Span | None = None,
+        ttl: Span | None = None,
+        wait: Span | None = None,
+        max_hold: Span | None = None,
+    ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result | None]]]:
+        """Like `fencepost.Locks.on_schedule`, for a coroutine function. A loss of the lease cancels it."""
+        job = Scheduled(schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, wait, max_hold, None))
+        name_calls = job.naming(name, name_from)
+        return lambda function: self._on_schedule(job, name_calls(function), function)
+
+    def _on_schedule(
+        self, job: Scheduled, naming: Naming, function: Callable[Given, Awaitable[Result]]
+    ) -> Callable[Given, Coroutine[Any, Any, Result | None]]:
+        @functools.wraps(function)
+        async def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
+            title = naming.of_call(*args, **given)
+            task = cast("asyncio.Task[object]", asyncio.current_task())
+            cancelled_before = cancellations(task)
+            native, attempt = await run(job.begin(self._client, title))
+            if not job.is_due(title, native, attempt):
+                return None
+            async with await self._lease_for(job, title, native, attempt) as lease:
+                try:
+                    with job.running(title, attempt):
+                        result = await until_lost(lease, functools.partial(function, *args, **given))
+                except BaseException as error:
+                    await run(attempt.finish(succeeded=is_success(error)))
+                    raise
+                # A function that returns after a cancellation may have left work undone.
+                await run(attempt.finish(succeeded=cancellations(task) <= cancelled_before))
+                return result
+
+        return naming.note(self._client, run_if_due)
+
+    async def schedule(
+        self,
+        name: str,
+        schedule: Expressions,
+        work: Callable[[Lease], Awaitable[object]],
+        *,
+        time_zone: Zone = None,
+        attempts: int = 1,
+        retry_pause: Span = 10,
+        allowed_delay: Span | None = None,
+        ttl: Span | None = None,
+        max_hold: Span | None = None,
+        on_error: OnError = None,
+    ) -> None:
+        """Await `work(lease)` at each tick of the cron expression, on one of the hosts that make this call.
+
+        It goes on until you cancel it, which also cancels a run and counts it as failed. A loss of the lease cancels
+        only the run. The rest is as in `fencepost.Locks.schedule`.
+        """
+        job = Scheduled(schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, None, max_hold, None))
+        timer = job.timer(self._client, name)
+        failures = Failures(name, on_error)
+        while True:
+            native, attempt = await _acquire(timer.next, failures)
+            with failures.reporting():
+                async with await self._lease_for(job, name, native, attempt) as lease:
+                    has_succeeded = False
+                    try:
+                        with job.running(name, attempt):
+                            await lease.run(_call(work, lease))
+                        has_succeeded = True
+                    finally:
+                        await run(attempt.finish(succeeded=has_succeeded))
+
+    async def lead(
+        self,
+        name: str,
+        work: Callable[[Lease], Awaitable[object]],
+        *,
+        word: str = "",
+        priority: int | None = None,
+        ttl: Span | None = None,
+        max_hold: Span | None = None,
+        labels: Mapping[str, str] | None = None,
+        on_error: OnError = None,
+    ) -> None:
+        """Await `work(lease)` whenever this process leads the election `name`. A loss cancels the work.
+
+        After a loss, an outage or an exception, it campaigns again, and passes the error to `on_error` or the log.
+        It resigns when `work` returns, or when you cancel it. The other options are those of `Election.campaign`.
+        """
+        request = self.election(name).campaign(word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels)
+        failures = Failures(name, on_error)
+        while True:
+            native = await _acquire(request._begin, failures)
+            with failures.reporting():
+                async with self._lease(native, request, current_caller()) as lease:
+                    await lease.run(_call(work, lease))
+                return
+            await asyncio.sleep(PAUSE)
+
+    async def _lease_for(self, job: Scheduled, name: str, native: _native.Lease, attempt: _native.TickRun) -> Lease:
+        lease = self._lease(native, self.lock(name, max_hold=job.options.max_hold), current_caller())
+        if lease._loss():
+            with logging_errors():
+                await run(attempt.finish(succeeded=False))  # gives it back; the block raises `Lost`
+        return lease
+
+
+async def _acquire(begin: Callable[[], _native.Call], failures: Failures) -> Any:
+    """Repeat the call through outages, and return its result."""
+    while True:
+        try:
+            return await run(begin())
+        except Error as error:
+            failures.tolerate(error)
+        await asyncio.sleep(PAUSE)
+
+
+async def _call(work: Callable[[Lease], Awaitable[object]], lease: Lease) -> None:
+    with as_current(lease):
+        pending = work(lease)
+        # A plain function has done its work by now, so it must not count as failed.
+        if inspect.isawaitable(pending):
+            await pending
+
+
+async def until_lost(lease: Lease, work: Callable[[], Awaitable[Result]]) -> Result:
+    """Like `Lease.run`, but in the caller's task, which keeps its context variables."""
+    task = cast("asyncio.Task[object]", asyncio.current_task())
+    cancelled_before = cancellations(task)
+    has_cancelled = False
+
+    async def cancel_at_loss() -> None:
+        nonlocal has_cancelled
+        await lease.lost.wait(lease._time_for_work())
+        has_cancelled = lease._is_in_use and task.cancel()  # the work may have released the lease
+
+    watcher = asyncio.ensure_future(cancel_at_loss())
+    try:
+        with as_current(lease):
+            return await work()
+    except asyncio.CancelledError:
+        if has_cancelled and cancellations(task) <= cancelled_before + 1:  # nobody else has cancelled it
+            raise lease._why_cancelled() from None
+        raise
+    finally:
+        watcher.cancel()
+        if sys.version_info >= (3, 11) and has_cancelled:
+            task.uncancel()

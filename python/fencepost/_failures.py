@@ -1,0 +1,49 @@
+"""The errors that `lead` and `schedule` outlive."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Optional
+
+from fencepost._leases import logger
+from fencepost.errors import Error, Lost
+
+OnError = Optional[Callable[[Exception], object]]
+
+PAUSE = 1.0
+"""The seconds between a failure and the next try."""
+
+
+class Failures:
+    """Reports the errors of one job."""
+
+    def __init__(self, name: str, on_error: OnError) -> None:
+        self._name = name
+        self._on_error = on_error
+        self._is_in_outage = False
+
+    def tolerate(self, error: Error) -> None:
+        """Raise an error of the wait for the lock, unless a later try can succeed. Report an outage once."""
+        if not (error.retry or isinstance(error, Lost)):
+            raise error
+        if not self._is_in_outage:
+            self._report(error)
+        self._is_in_outage = True
+
+    @contextlib.contextmanager
+    def reporting(self) -> Iterator[None]:
+        """Report an exception of the work, instead of raising it."""
+        self._is_in_outage = False
+        try:
+            yield
+        except Exception as error:
+            self._report(error)
+
+    def _report(self, error: Exception) -> None:
+        if self._on_error:
+            self._on_error(error)
+        elif isinstance(error, Error):
+            logger.warning("%s goes on after an error: %s", self._name, error)
+        else:
+            logger.error("%s goes on after an exception", self._name, exc_info=error)

@@ -1,0 +1,183 @@
+"""Jobs of programs with threads: on a schedule, or while this process leads."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import threading
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from fencepost import _native
+from fencepost._callers import current_caller
+from fencepost._calls import run, run_until
+from fencepost._decorators import NameFrom, OncePer, as_current, finished, is_success
+from fencepost._failures import PAUSE, Failures, OnError
+from fencepost._leases import logging_errors
+from fencepost._options import Span, options
+from fencepost._requests import BaseLocks
+from fencepost._scheduled import Expressions, Scheduled, Zone
+from fencepost._warnings import warn_of_blocked_loop
+from fencepost.errors import Error, Invalid
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+
+    from fencepost import aio
+    from fencepost.locks import Election, Lease
+
+    Given = ParamSpec("Given")
+
+Result = TypeVar("Result")
+
+
+class Jobs(BaseLocks["Lock"]):
+    """The methods of `Locks` that run jobs."""
+
+    _lease: type[Lease]
+
+    if TYPE_CHECKING:
+
+        @property
+        def aio(self) -> aio.Locks: ...
+        def election(self, name: str) -> Election: ...
+
+    def on_schedule(
+        self,
+        schedule: Expressions,
+        name: str | None = None,
+        *,
+        name_from: NameFrom = None,
+        time_zone: Zone = None,
+        attempts: int = 1,
+        retry_pause: Span = 10,
+        allowed_delay: Span | None = None,
+        ttl: Span | None = None,
+        wait: Span | None = None,
+        max_hold: Span | None = None,
+    ) -> OncePer:
+        """Decorate a function that a timer starts on many hosts: one call runs it for each tick of the cron expression.
+
+        The other calls return None. `time_zone` is this host's by default. With `attempts`, they wait, and one takes
+        over `retry_pause` after a run has failed or vanished. A call raises `Busy` if an earlier run holds the lock
+        until the next tick, or for `wait`. The function runs under a lock as with `exclusive`, and records its runs.
+        Each name is a job with its own ticks.
+        """
+        job = Scheduled(schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, wait, max_hold, None))
+        name_calls = job.naming(name, name_from)
+
+        def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
+            naming = name_calls(function)
+            if inspect.iscoroutinefunction(function):
+                return self.aio._on_schedule(job, naming, function)  # type: ignore[return-value]
+
+            @functools.wraps(function)
+            def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
+                title = naming.of_call(*args, **given)
+                if attempts > 1:
+                    warn_of_blocked_loop(wait)
+                native, attempt = run(job.begin(self._client, title))
+                if not job.is_due(title, native, attempt):
+                    return None
+                lease = self._lease_for(job, title, native, attempt)
+                with lease, as_current(lease), job.running(title, attempt):
+                    try:
+                        result = finished(function, function(*args, **given))
+                    except BaseException as error:
+                        run(attempt.finish(succeeded=is_success(error)))
+                        raise
+                    run(attempt.finish(succeeded=True))
+                    return result
+
+            return naming.note(self._client, run_if_due)
+
+        return cast("OncePer", decorate)
+
+    def schedule(
+        self,
+        name: str,
+        schedule: Expressions,
+        work: Callable[[Lease], object],
+        *,
+        time_zone: Zone = None,
+        attempts: int = 1,
+        retry_pause: Span = 10,
+        allowed_delay: Span | None = None,
+        ttl: Span | None = None,
+        max_hold: Span | None = None,
+        stop: threading.Event | None = None,
+        on_error: OnError = None,
+    ) -> None:
+        """Call `work(lease)` at each tick of the cron expression, on one of the hosts that make this call.
+
+        It blocks until `stop` is set, so give it a thread. It also joins a tick that has begun, has no success and has
+        `attempts` left. It goes on after exceptions and outages, and passes them to `on_error`, or else logs them.
+        A run that ends after `stop` is set counts as failed, since it may have left work undone.
+        """
+        job = Scheduled(schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, None, max_hold, None))
+        timer = job.timer(self._client, name)
+        failures = Failures(name, on_error)
+        _check(work, "schedule")
+        while due := _acquire(timer.next, stop, failures):
+            native, attempt = due
+            with failures.reporting(), self._lease_for(job, name, native, attempt) as lease:
+                has_succeeded = False
+                try:
+                    with as_current(lease), job.running(name, attempt):
+                        finished(work, work(lease))
+                    has_succeeded = not (stop and stop.is_set())
+                finally:
+                    run(attempt.finish(succeeded=has_succeeded))
+
+    def lead(
+        self,
+        name: str,
+        work: Callable[[Lease], object],
+        *,
+        word: str = "",
+        priority: int | None = None,
+        ttl: Span | None = None,
+        max_hold: Span | None = None,
+        labels: Mapping[str, str] | None = None,
+        stop: threading.Event | None = None,
+        on_error: OnError = None,
+    ) -> None:
+        """Call `work(lease)` whenever this process leads the election `name`. It must return once `lease.lost` is set.
+
+        After a loss, an outage or an exception, it campaigns again, and passes the error to `on_error` or the log.
+        It resigns and returns when `work` returns as the leader. Setting `stop` ends the campaign, and `work` can watch
+        that event too. The other options are those of `Election.campaign`.
+        """
+        request = self.election(name).campaign(word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels)
+        failures = Failures(name, on_error)
+        _check(work, "lead")
+        while native := _acquire(request._begin, stop, failures):
+            with failures.reporting():
+                with self._lease(native, request, current_caller()) as lease, as_current(lease):
+                    finished(work, work(lease))
+                return
+            (stop or threading.Event()).wait(PAUSE)
+
+    def _lease_for(self, job: Scheduled, name: str, native: _native.Lease, attempt: _native.TickRun) -> Lease:
+        lease = self._lease(native, self.lock(name, max_hold=job.options.max_hold), current_caller())
+        if lease._loss():
+            with logging_errors():
+                run(attempt.finish(succeeded=False))  # gives it back; the block raises `Lost`
+        return lease
+
+
+def _check(work: Callable[[Lease], object], method: str) -> None:
+    if inspect.iscoroutinefunction(work):
+        raise Invalid(f"the work is a coroutine function; await `locks.aio.{method}` instead")
+    warn_of_blocked_loop(None)
+
+
+def _acquire(begin: Callable[[], _native.Call], stop: threading.Event | None, failures: Failures) -> Any:
+    """Repeat the call through outages, and return its result. Return None if `stop` is set."""
+    while not (stop and stop.is_set()):
+        try:
+            return run_until(begin(), stop) if stop else run(begin())
+        except Error as error:
+            failures.tolerate(error)
+        (stop or threading.Event()).wait(PAUSE)
+    return None

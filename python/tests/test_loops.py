@@ -1,0 +1,132 @@
+"""`schedule` and `lead`, which go on by themselves."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from queue import Queue
+from threading import Event
+from typing import Any
+
+import pytest
+from conftest import until
+from test_schedules import DAILY
+
+import fencepost
+from fencepost.testing import MemoryStore
+
+both_forms = pytest.mark.parametrize("is_async", [False, True])
+
+
+@contextlib.contextmanager
+def host(
+    locks: fencepost.Locks, method: str, *args: str, work: Callable[[Any], bool], is_async: bool, **options: Any
+) -> Iterator[None]:
+    """Run the loop in a thread, and stop it at the end. If `work` returns True, the run lasts until a stop or loss."""
+    stop = Event()
+
+    def block(lease: fencepost.Lease) -> None:
+        if work(lease):
+            until(lambda: stop.is_set() or lease.lost.is_set())
+
+    async def sleep(lease: fencepost.aio.Lease) -> None:
+        if work(lease):
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+
+    async def main() -> None:
+        task = asyncio.ensure_future(getattr(locks.aio, method)(*args, sleep, **options))
+        await asyncio.to_thread(stop.wait)
+        task.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await task
+
+    def loop() -> None:
+        if is_async:
+            asyncio.run(main())
+        else:
+            getattr(locks, method)(*args, block, stop=stop, **options)
+
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(loop)
+        try:
+            yield
+        finally:
+            stop.set()
+            running.result(60)
+
+
+@both_forms
+def test_a_timer_goes_on_after_an_exception(fencepost_store: MemoryStore, is_async: bool) -> None:
+    ticks: Queue[fencepost.Tick] = Queue()
+    errors: list[Exception] = []
+
+    def fail(lease: Any) -> bool:
+        assert fencepost.current_lease() is lease
+        ticks.put(fencepost.current_tick())
+        raise ZeroDivisionError
+
+    locks = fencepost_store.locks
+    with host(locks, "schedule", "a", "* * * * * *", work=fail, is_async=is_async, on_error=errors.append):
+        first, second = ticks.get(timeout=60), ticks.get(timeout=60)
+    assert first.time < second.time
+    assert isinstance(errors[0], ZeroDivisionError)
+
+
+@both_forms
+def test_a_starting_host_takes_over_a_run_that_returned_after_a_stop(
+    fencepost_store: MemoryStore, is_async: bool
+) -> None:
+    locks = fencepost_store.locks
+    attempts: Queue[int] = Queue()
+    terms: dict[str, Any] = {"time_zone": "UTC", "attempts": 5, "retry_pause": 0}
+
+    def work(_lease: object) -> bool:
+        attempts.put(fencepost.current_tick().attempt)
+        return True
+
+    with pytest.raises(ZeroDivisionError):
+        locks.on_schedule(DAILY, "a", **terms)(lambda: 1 / 0)()
+    for attempt in (2, 3):
+        with host(locks, "schedule", "a", DAILY, work=work, is_async=is_async, **terms):
+            assert attempts.get(timeout=60) == attempt
+    assert locks.on_schedule(DAILY, "a", **terms)(lambda: fencepost.current_tick().attempt)() == 4
+
+
+@both_forms
+def test_a_candidate_leads_again_after_a_loss_and_an_exception(fencepost_store: MemoryStore, is_async: bool) -> None:
+    locks = fencepost_store.locks
+    terms: list[int] = []
+    errors: list[Exception] = []
+
+    def work(lease: Any) -> bool:
+        terms.append(lease.term)
+        return 1 / (2 - len(terms)) > 0
+
+    with host(locks, "lead", "a", work=work, is_async=is_async, word="here", on_error=errors.append):
+        until(lambda: len(terms) == 1)
+        fencepost_store.end_lease("a")
+        until(lambda: len(terms) == 3 and not locks.state("a").holders)
+    assert terms == sorted(set(terms))
+    assert [type(error) for error in errors] == [fencepost.Lost, ZeroDivisionError]
+
+
+@both_forms
+def test_a_candidate_that_is_stopped_leaves_the_queue(fencepost_store: MemoryStore, is_async: bool) -> None:
+    locks = fencepost_store.locks
+    with locks.election("a").campaign():
+        with host(locks, "lead", "a", work=lambda _: True, is_async=is_async):
+            until(lambda: bool(locks.state("a").waiters))
+        until(lambda: not locks.state("a").waiters)
+
+
+def test_an_error_that_no_retry_cures_ends_the_loop(fencepost_store: MemoryStore) -> None:
+    locks = fencepost_store.locks
+    with pytest.raises(fencepost.Invalid):
+        locks.lead("", print)
+    with pytest.raises(fencepost.Invalid, match="retry pause"):
+        locks.schedule("a", DAILY, print, attempts=2, max_hold=1, stop=Event())
+    with pytest.raises(fencepost.Invalid, match=r"locks\.aio\.lead"):
+        locks.lead("a", asyncio.sleep)  # type: ignore[arg-type]

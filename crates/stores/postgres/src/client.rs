@@ -58,6 +58,8 @@ pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
     /// Carries the renewals while a locked row delays them on `connection`.
     pub(crate) second_connection: Arc<Connection>,
+    /// Carries the long statement of a listing in a large table.
+    pub(crate) scan_connection: Arc<Connection>,
     pub(crate) batcher: Batcher<BatchSender>,
     choice: PathChoice,
     pub(crate) renewing: RenewalLimit,
@@ -114,6 +116,7 @@ impl Client {
         let sender = BatchSender { connection: connection.clone(), namespace: namespace.clone() };
         Ok(Arc::new(Self {
             second_connection: connection.spare(),
+            scan_connection: connection.spare(),
             home: connection.home.clone(),
             connection,
             choice: PathChoice::of_new_client(),
@@ -199,6 +202,7 @@ impl Client {
         // The connection first: a waiter that wakes up must find it closed, or it would queue again and never be woken.
         self.connection.close();
         self.second_connection.close();
+        self.scan_connection.close();
         self.claims.close();
         self.cells.ring_all();
     }

@@ -19,6 +19,7 @@ use crate::{
     record::one_value,
     room::Room,
     schemas::Schemas,
+    snapshot,
     stamp::older_functions,
     statements::{self, VERSION},
     waiting::pooler,
@@ -59,6 +60,7 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     findings.push(diagnosis::clocks(server.now_ms, before..=after).shown_by("server-clock-jumps"));
     findings.push(if session.is_pooled() { pooler() } else { Finding::ok("pooler", "none") });
     findings.push(connection.in_time(Room::read(&session)).await.map_err(failed)?.finding());
+    findings.push(connection.in_time(snapshot::finding(&session)).await.map_err(failed)?);
     findings.push(server.time_limits(session.is_pooled(), connection.timeout()));
     findings.push(server.isolation(session.is_pooled()));
     let is_current = connection.in_time(has_current_functions(&session)).await.map_err(failed)?;

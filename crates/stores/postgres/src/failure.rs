@@ -206,6 +206,8 @@ fn explained(answer: &DbError) -> Failure {
         "FP001" if has(&["state is gone"]) => {
             Failure::new(ErrorKind::Corrupt, Applied::No, message()).advise(RESTORE_STATE)
         }
+        "FP001" if has(&["is damaged"]) => Failure::new(ErrorKind::Corrupt, Applied::No, message())
+            .advise("delete the lock's row from the table `locks`; its fences go on rising"),
         "FP001" => Failure::new(ErrorKind::Corrupt, Applied::No, message())
             .advise("set the column `fence` of the lock's row to a number above every fence that a resource has seen"),
         "22P05" => Failure::new(

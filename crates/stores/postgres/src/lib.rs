@@ -56,6 +56,7 @@ mod room;
 mod schemas;
 mod session;
 mod several;
+mod snapshot;
 mod stamp;
 mod statements;
 mod store;

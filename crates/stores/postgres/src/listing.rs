@@ -1,6 +1,8 @@
 //! Operations of administrators: list holders and waiters, break a lock, resize a semaphore, and raise the minimum
 //! fence.
 
+mod names;
+
 use fencepost_core::{
     claim::{Forced, LockState},
     error::{Error, Operation},
@@ -22,12 +24,20 @@ use crate::{
 /// How many names one page reads. Some of them may have only dead holders, and more would make a long statement.
 const MIN_NAMES: usize = 100;
 const MAX_NAMES: usize = 1000;
+/// How many locks one statement describes. Claims and renewals wait behind it.
+const DESCRIBED_TOGETHER: usize = 200;
 
 pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
     let failed = |failure: Failure| failure.error(Operation::Inspect, only);
-    let connection = &client.connection;
+    if only.is_none() {
+        let names = names::find(client, &PageRequest::default(), usize::MAX).await.map_err(failed)?;
+        if !names.took_one_step {
+            return describe(client, names.in_use).await.map_err(failed);
+        }
+    }
+    // One lock, or all of a small table.
     let name = only.map(LockName::as_str);
-    let answer = connection.call(Statement::Inspect, &[&client.namespace.as_str(), &name]).await;
+    let answer = client.connection.call(Statement::Inspect, &[&client.namespace.as_str(), &name]).await;
     states(&answer.map_err(failed)?).map_err(failed)
 }
 
@@ -35,17 +45,20 @@ pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page,
     if request.prefix.contains('\0') {
         return Ok(Page::default()); // no name contains a zero byte, and the server refuses one
     }
-    let namespace = client.namespace.as_str();
-    let after = request.after.as_ref().map_or("", LockName::as_str);
     let most = request.limit.clamp(MIN_NAMES, MAX_NAMES) + 1;
-    let rows = client.connection.call(Statement::List, &[&namespace, &request.prefix, &after, &(most as i64)]).await?;
-    let names: Result<Vec<&str>, _> = rows.iter().map(|row| row.try_get(0)).collect();
-    let mut names = names.map_err(|_| failure::unexpected_answer())?;
-    names.retain(|name| name.starts_with(&request.prefix));
+    let names = names::find(client, request, most).await?.in_use;
     let end = names.get(most - 1).map(LockName::kept).transpose().map_err(|_| failure::unexpected_answer())?;
-    names.push(""); // so that `inspect` refuses a standby also if it shows no lock
-    let rows = client.connection.call(Statement::InspectSeveral, &[&namespace, &names]).await?;
-    Ok(request.page_of(states(&rows)?, end))
+    Ok(request.page_of(describe(client, names).await?, end))
+}
+
+async fn describe(client: &Client, mut names: Vec<String>) -> Result<Vec<LockState>, Failure> {
+    names.push(String::new()); // so that `inspect` refuses a standby also if it shows no lock
+    let mut all = Vec::new();
+    for some in names.chunks(DESCRIBED_TOGETHER) {
+        let rows = client.connection.call(Statement::InspectSeveral, &[&client.namespace.as_str(), &some]).await?;
+        all.extend(states(&rows)?);
+    }
+    Ok(all)
 }
 
 fn states(rows: &[Row]) -> Result<Vec<LockState>, Failure> {

@@ -36,6 +36,13 @@
 //! Readers in `mode=session` are checked each time, since nothing reports the end of a session. Rejected: checking all
 //! readers at each step under the row's lock; a sweep by the clients, which needs a client that lives.
 //!
+//! **An open snapshot, such as that of a dump, keeps every old version of a row.** So the lock's row has the ticket at
+//! which its queue begins, and scans skip the deleted rows before it. Outside the path of a free lock, the functions look
+//! for the lock's row backwards: an index sorts the versions by their place in the table, where the newest is usually last.
+//!
+//! **The tables of locks have no `CHECK` constraints.** The server parses them again for each statement, which was a
+//! third of the cost of a free lock. `locked_row` reports a damaged row instead.
+//!
 //! **The counter in the row is the fence, and a deleted row leaves it behind.** A trigger raises the minimum fence for
 //! all names. Rejected: a sequence, whose number is drawn before the wait for the row, so fences could go back; never
 //! deleting rows, since names that come and go would fill the table.
@@ -126,7 +133,7 @@ pub(crate) enum Statement {
     /// Reads the state of claims: held, queued or lost.
     Look,
     Inspect,
-    /// The names of one page.
+    /// One step in the search for names that are in use.
     List,
     InspectSeveral,
     PruneLocks,
@@ -170,7 +177,6 @@ impl Statement {
                 | Self::Batch
                 | Self::Look
                 | Self::Inspect
-                | Self::List
                 | Self::InspectSeveral
                 | Self::ReadCell
         )
@@ -292,6 +298,11 @@ pub(crate) fn listen_for_cells(schema: &str) -> String {
 /// Undoes [`listen_for_cells`], apart from its `LISTEN`.
 pub(crate) fn unlock_cells(schema: &str) -> String {
     within(schema, "SELECT pg_catalog.pg_advisory_unlock_shared('fencepost.locks'::pg_catalog.regclass::integer, 0)")
+}
+
+/// Finds the names that are in use, in a large table.
+pub(crate) fn scan(schema: &str) -> String {
+    within(schema, include_str!("sql/scan.sql"))
 }
 
 /// Reads the settings that matter for locks. Its parameter is [`functions`].

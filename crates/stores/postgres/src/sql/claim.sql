@@ -2,7 +2,7 @@
 -- statement.
 --
 -- patience  'once'   answer busy and leave nothing behind
---           'queue'  take a place in the queue, or keep it
+--           'queue'  take a place in the queue, or keep it; an error if 10,000 wait already
 -- a_hears   the client has its connection for messages; a waiter without one counts as alive for ten seconds
 -- a_in_session  the grant lasts as long as the client's connection for messages, and not for a TTL
 --
@@ -73,6 +73,7 @@ DECLARE
     a_session integer := CASE WHEN a_in_session THEN a_client END;
     q_client integer := CASE WHEN a_hears THEN a_client END;
     inserts integer := 0;
+    is_full boolean;
 BEGIN
     LOOP
         IF a_patience = 'once' AND a_permits IS NULL THEN
@@ -187,6 +188,7 @@ BEGIN
             RETURN;
         END IF;
 
+        is_full := l.waiters >= 10000 AND c.ticket IS NOT NULL; -- not if all waiters are out of reach
         SELECT * INTO c FROM fencepost.claims AS q
         WHERE q.namespace = a_namespace AND q.name = a_name AND q.owner = a_owner;
         IF a_patience = 'once' THEN
@@ -200,8 +202,19 @@ BEGIN
             -- hand-over on the way here is confirmed by a commit that waits.
             PERFORM set_config('synchronous_commit', 'off', true);
             IF c.ticket IS NULL THEN
-                UPDATE fencepost.locks AS k SET tickets = k.tickets + 1, waiters = k.waiters + 1
-                WHERE k.namespace = a_namespace AND k.name = a_name
+                -- `first_in_reach` may have removed some, and the error would bring them back.
+                IF is_full THEN
+                    IF (fencepost.locked_row(a_namespace, a_name)).waiters >= 10000 THEN
+                        RAISE '10000 requests wait for this lock, which is the limit' USING ERRCODE = '53000',
+                            HINT = 'look for a holder that hangs, or let fewer requests wait at a time';
+                    END IF;
+                END IF;
+                UPDATE fencepost.locks AS k
+                SET tickets = k.tickets + 1, waiters = k.waiters + 1, first_ticket = l.first_ticket
+                WHERE k.ctid = (
+                    SELECT n.ctid FROM fencepost.locks AS n WHERE n.namespace = a_namespace AND n.name BETWEEN a_name AND a_name
+                    ORDER BY n.name DESC LIMIT 1
+                )
                 RETURNING k.tickets INTO c.ticket;
                 INSERT INTO fencepost.claims
                     (namespace, name, ticket, owner, shared, permits, ttl, since, client, in_session, seen_until, claimant)

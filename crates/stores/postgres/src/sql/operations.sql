@@ -344,14 +344,14 @@ BEGIN
             held := fencepost.is_held(l);
             left_ms := fencepost.left_of(l);
             due := l.readers > 0 AND EXISTS (
-                SELECT FROM fencepost.claims AS q
-                WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.holds AND NOT fencepost.is_live(q)
+                SELECT FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q WHERE NOT fencepost.is_live(q)
             );
             -- A waiter can fit beside the readers: the one before it has died, or a release passed it over while it was
             -- out of reach.
             IF l.readers > 0 AND l.waiters > 0 AND NOT due THEN
                 FOR c IN
-                    SELECT * FROM fencepost.claims AS q WHERE q.namespace = a_namespace AND q.name = a_names[i] AND NOT q.holds
+                    SELECT * FROM fencepost.claims AS q
+                    WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.ticket >= l.first_ticket AND NOT q.holds
                     ORDER BY q.ticket
                 LOOP
                     CONTINUE WHEN NOT fencepost.in_reach(c);

@@ -5,6 +5,9 @@
 --
 -- A change of one claim names its ticket and its owner. Without statistics the planner may take the index of either,
 -- and with the wrong one it would read the whole queue.
+--
+-- Beside an open snapshot, two things keep a turn from reading all earlier ones. A scan of a lock's claims begins at
+-- `first_ticket`. And `BETWEEN` with `DESC` searches for the lock's row backwards, where `=` would lose that order.
 
 -- Returns a number that identifies the grants of a session. It never repeats, since that would revive the grants of an
 -- old session. It is at least 2^30, and clients without a session draw numbers below that.
@@ -36,12 +39,19 @@ CREATE OR REPLACE FUNCTION fencepost.is_plainly_busy(l fencepost.locks, a_owner 
         AND (l.session IS NOT NULL OR l.expires_at <= clock_timestamp() + l.ttl * interval '1 millisecond')
 $$;
 
+-- The readers and holders of permits of a lock, dead or alive. The server inlines this function. Without the order, the
+-- planner may take the index of the owners, which cannot begin at a ticket.
+CREATE OR REPLACE FUNCTION fencepost.holders(a_namespace text, a_name text, a_first_ticket bigint)
+RETURNS SETOF fencepost.claims LANGUAGE sql STABLE AS $$
+    SELECT * FROM fencepost.claims AS q
+    WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket >= a_first_ticket AND q.holds ORDER BY q.ticket
+$$;
+
 -- Whether anybody holds a lock.
 CREATE OR REPLACE FUNCTION fencepost.is_held(l fencepost.locks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN fencepost.is_held_alone(l) OR l.readers > 0 AND EXISTS (
-        SELECT FROM fencepost.claims AS q
-        WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds AND fencepost.is_live(q)
+        SELECT FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q WHERE fencepost.is_live(q)
     );
 END $$;
 
@@ -54,8 +64,7 @@ DECLARE
 BEGIN
     IF l.readers > 0 THEN
         SELECT min(least(q.expires_at, clock_timestamp() + q.ttl * interval '1 millisecond')) INTO ends
-        FROM fencepost.claims AS q
-        WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds AND NOT q.in_session;
+        FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q WHERE NOT q.in_session;
     ELSIF l.session IS NULL THEN
         ends := l.expires_at;
         IF ends > clock_timestamp() + l.ttl * interval '1 millisecond' THEN
@@ -87,14 +96,13 @@ BEGIN
                ), substr(q.claimant, 2)),
                q.fence, extract(epoch FROM q.since) * 1000
         INTO holder, holder_fence, since_ms
-        FROM fencepost.claims AS q
-        WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds ORDER BY q.ticket LIMIT 1;
+        FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q ORDER BY q.ticket LIMIT 1;
     END IF;
     SELECT count(*) INTO ahead FROM (
         SELECT FROM fencepost.claims AS q
-        WHERE q.namespace = l.namespace AND q.name = l.name AND NOT q.holds
+        WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND NOT q.holds
           AND q.ticket < coalesce(a_ticket, 9223372036854775807)
-        LIMIT 1000
+        ORDER BY q.ticket LIMIT 1000
     ) AS before;
 END $$;
 
@@ -117,7 +125,8 @@ DECLARE
     queued boolean := false;
 BEGIN
     FOR c IN
-        SELECT * FROM fencepost.claims AS q WHERE q.namespace = l.namespace AND q.name = l.name AND NOT q.holds
+        SELECT * FROM fencepost.claims AS q
+        WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND NOT q.holds
         ORDER BY q.ticket
     LOOP
         queued := true;
@@ -153,8 +162,7 @@ BEGIN
         RETURN false; -- each holder has a permit at least
     END IF;
     RETURN l.permits >= c.permits + (
-        SELECT coalesce(sum(q.permits), 0) FROM fencepost.claims AS q
-        WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds
+        SELECT coalesce(sum(q.permits), 0) FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q
     );
 END $$;
 
@@ -175,9 +183,13 @@ BEGIN
         UPDATE fencepost.locks AS k
         SET fence = fencepost.next_fence(greatest(k.fence, s.epoch, s.floor)), owner = c.owner, ttl = c.ttl, client = c.client,
             session = CASE WHEN c.in_session THEN c.client END, expires_at = until,
-            since = clock_timestamp(), claimant = c.claimant, waiters = greatest(k.waiters - left_queue, 0)
+            since = clock_timestamp(), claimant = c.claimant, waiters = greatest(k.waiters - left_queue, 0),
+            first_ticket = l.first_ticket
         FROM fencepost.state AS s
-        WHERE k.namespace = l.namespace AND k.name = l.name
+        WHERE k.ctid = (
+            SELECT n.ctid FROM fencepost.locks AS n WHERE n.namespace = l.namespace AND n.name BETWEEN l.name AND l.name
+            ORDER BY n.name DESC LIMIT 1
+        )
         RETURNING k.* INTO l;
         RETURN l;
     END IF;
@@ -195,7 +207,7 @@ BEGIN
         owner = NULL, ttl = NULL, expires_at = NULL, client = NULL, session = NULL, claimant = NULL,
         since = clock_timestamp(), tickets = k.tickets + 1, readers = k.readers + 1,
         looked_at = clock_timestamp(), readers_until = fencepost.bound(k, c.in_session, until),
-        waiters = greatest(k.waiters - left_queue, 0)
+        waiters = greatest(k.waiters - left_queue, 0), first_ticket = l.first_ticket
     FROM fencepost.state AS s
     WHERE k.namespace = l.namespace AND k.name = l.name
     RETURNING k.* INTO l;
@@ -224,8 +236,7 @@ DECLARE
     taken integer[] := '{}';
 BEGIN
     IF l.readers > 0 THEN
-        SELECT array_agg(slot) INTO taken FROM fencepost.claims AS q, unnest(q.slots) AS slot
-        WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds;
+        SELECT array_agg(slot) INTO taken FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q, unnest(q.slots) AS slot;
     END IF;
     RETURN ARRAY(
         SELECT generate_series(0, wanted - 1 + coalesce(cardinality(taken), 0)) EXCEPT SELECT unnest(taken)
@@ -294,9 +305,13 @@ BEGIN
     IF NOT EXISTS (SELECT FROM fencepost.state WHERE started = pg_postmaster_start_time() AND table_oid = tableoid) THEN
         PERFORM fencepost.find_epoch();
     END IF;
-    SELECT * INTO l FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = a_name FOR NO KEY UPDATE;
+    SELECT * INTO l FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name BETWEEN a_name AND a_name
+    ORDER BY k.name DESC LIMIT 1 FOR NO KEY UPDATE;
     IF FOUND AND (l.fence IS NULL OR l.fence < 0) THEN
         RAISE EXCEPTION 'the last fence of a lock cannot be read' USING ERRCODE = 'FP001';
+    ELSIF num_nulls(l.owner, l.ttl, l.expires_at) IN (1, 2) OR octet_length(l.owner) <> 20 OR l.ttl <= 0 OR l.permits <= 0 THEN
+        RAISE EXCEPTION 'the row of this lock is damaged: its columns owner, ttl, expires_at and permits do not fit together'
+            USING ERRCODE = 'FP001';
     END IF;
     -- The clock went back, or somebody removed the expiry. From now on the lease lasts one TTL at most. Its holder
     -- counts from a renewal in the past, and so expects no more.
@@ -309,6 +324,13 @@ BEGIN
     IF l.readers > 0 AND NOT coalesce(clock_timestamp() >= l.looked_at AND clock_timestamp() < l.readers_until, false) THEN
         l := fencepost.without_the_dead(l);
     END IF;
+    -- Only after some tickets, to spare most turns the query. The next grant or new waiter writes it into the row.
+    IF l.tickets - l.waiters - l.readers > l.first_ticket + 8 THEN
+        l.first_ticket := coalesce((
+            SELECT q.ticket FROM fencepost.claims AS q
+            WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket >= l.first_ticket ORDER BY q.ticket LIMIT 1
+        ), l.tickets + 1);
+    END IF;
     RETURN l;
 END $$;
 
@@ -319,12 +341,12 @@ DECLARE
     until  timestamptz;
 BEGIN
     UPDATE fencepost.claims AS q SET expires_at = clock_timestamp() + q.ttl * interval '1 millisecond'
-    WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds AND NOT q.in_session
+    WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND q.holds AND NOT q.in_session
       AND q.expires_at > clock_timestamp() + q.ttl * interval '1 millisecond';
     DELETE FROM fencepost.claims AS q
-    WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds AND NOT fencepost.is_live(q);
+    WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND q.holds AND NOT fencepost.is_live(q);
     SELECT count(*), min(CASE WHEN q.in_session THEN '-infinity' ELSE q.expires_at END) INTO living, until
-    FROM fencepost.claims AS q WHERE q.namespace = l.namespace AND q.name = l.name AND q.holds;
+    FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q;
     IF l.readers <> living OR l.readers_until IS DISTINCT FROM until THEN
         UPDATE fencepost.locks AS k SET readers = living, looked_at = clock_timestamp(), readers_until = until
         WHERE k.namespace = l.namespace AND k.name = l.name

@@ -1,6 +1,9 @@
 -- Several exclusive locks in one step: all or none.
 --
 -- a_names  sorted, each once. Their rows are locked in this order, so that no two transactions wait for each other in a circle.
+--
+-- The functions read one name after the other. For `name = ANY (a_names)`, a planner without statistics reads the whole
+-- namespace.
 
 -- Takes the locks, and returns what `claim` returns, in JSON. For 'busy' and 'refused', "nth" names the lock.
 -- All locks get one fence, which is above the last fence of each. The claim never waits.
@@ -22,55 +25,92 @@ CREATE OR REPLACE FUNCTION fencepost.queue_several(
     a_hears boolean
 ) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    granted text := fencepost.take_all_free(a_namespace, a_names, a_owner, a_ttl, a_claimant, a_client, a_in_session);
-    answer  jsonb;
-    outcome text;
-    issued  bigint;
-    nth     integer;
-    usual   text := current_setting('synchronous_commit');
-    has_offer   boolean;
-    first_left  integer;
-    left_behind text;
+    a_session  integer := CASE WHEN a_in_session THEN a_client END;
+    usual      text := current_setting('synchronous_commit');
+    one        record;
+    answer     record;
+    locked     tid[];
+    issued     bigint;
+    nth        integer;
+    has_offer  boolean := false;
+    is_granted boolean;
+    first_left integer;
 BEGIN
-    IF granted IS NOT NULL THEN
-        RETURN granted;
-    END IF;
-    has_offer := EXISTS (SELECT FROM fencepost.locks AS k
-                         WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner = a_owner
-                           AND k.expires_at <= k.since + least(k.ttl, 1000) * interval '1 millisecond');
     FOR i IN 1 .. cardinality(a_names) LOOP
-        answer := fencepost.take(a_namespace, a_names[i], a_owner, a_ttl, a_claimant, a_client, 'queue', a_hears, a_in_session);
-        outcome := answer ->> 'outcome';
-        nth := i;
-        EXIT WHEN outcome <> 'granted';
-        issued := greatest(issued, (answer ->> 'issued')::bigint);
+        -- The rows that the update in `take` would change: free, offered to this owner, or held by it.
+        SELECT k.ctid AS id,
+               CASE WHEN k.owner IS NULL THEN fencepost.next_fence(greatest(k.fence, s.epoch, s.floor)) ELSE k.fence END AS fence,
+               k.owner IS NOT NULL AND k.expires_at <= k.since + least(k.ttl, 1000) * interval '1 millisecond' AS is_offer
+        INTO one FROM fencepost.locks AS k, fencepost.state AS s
+        WHERE k.namespace = a_namespace AND k.name = a_names[i] AND k.fence >= 0
+          AND s.started = pg_postmaster_start_time() AND s.table_oid = s.tableoid
+          AND (k.owner IS NULL AND k.waiters = 0 AND k.readers = 0
+               OR k.owner = a_owner AND k.expires_at > clock_timestamp() AND k.session IS NOT DISTINCT FROM a_session)
+        FOR NO KEY UPDATE OF k;
+        IF NOT FOUND THEN
+            SELECT * INTO answer FROM fencepost.claim(
+                a_namespace, a_names[i], a_owner, a_ttl, a_claimant, a_client, 'queue', a_hears, a_in_session,
+                false, NULL, NULL);
+            IF answer.outcome <> 'granted' THEN
+                nth := i;
+                EXIT;
+            END IF;
+            SELECT k.ctid AS id, k.fence, false AS is_offer INTO one FROM fencepost.locks AS k
+            WHERE k.namespace = a_namespace AND k.name = a_names[i];
+        END IF;
+        locked := locked || one.id;
+        issued := greatest(issued, one.fence);
+        has_offer := has_offer OR one.is_offer IS TRUE;
     END LOOP;
-    IF outcome = 'granted' THEN
-        UPDATE fencepost.locks AS k SET fence = issued
-        WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.fence < issued;
+    is_granted := nth IS NULL;
+    IF NOT is_granted THEN
+        IF answer.outcome = 'busy' THEN
+            RETURN to_jsonb(answer) || jsonb_build_object('nth', nth); -- a late copy from an earlier session
+        END IF;
+    END IF;
+    IF locked IS NOT NULL THEN
+        issued := fencepost.grant_all(locked, issued, a_owner, a_ttl, a_claimant, a_client, a_session);
+    END IF;
+    IF is_granted THEN
         RETURN '{"outcome":"granted","issued":' || issued || '}';
-    ELSIF outcome = 'busy' THEN
-        RETURN answer || jsonb_build_object('nth', nth); -- a late copy from an earlier session
     END IF;
     -- A claim that has lost an earlier lock gives up the later ones. Otherwise it would wait against the order of the
     -- names, and could deadlock. A refused claim gives up all. The locks of a newer session stay.
-    first_left := CASE WHEN outcome = 'refused' THEN 1 ELSE nth + 1 END;
-    FOR left_behind IN
-        SELECT k.name FROM fencepost.locks AS k
-        WHERE k.namespace = a_namespace AND k.name = ANY (a_names[first_left:])
-          AND (k.owner = a_owner AND NOT (a_in_session AND k.session IS NOT NULL AND k.session > a_client) OR (
-              SELECT true FROM fencepost.claims AS q WHERE q.namespace = a_namespace AND q.name = k.name AND q.owner = a_owner
-          ))
-        ORDER BY k.name
-    LOOP
-        PERFORM fencepost.give_back(a_namespace, left_behind, a_owner);
+    first_left := CASE WHEN answer.outcome = 'refused' THEN 1 ELSE nth + 1 END;
+    FOR i IN first_left .. cardinality(a_names) LOOP
+        IF fencepost.is_ours(a_namespace, a_names[i], a_owner, a_session) OR EXISTS (
+            SELECT FROM fencepost.claims AS q WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owner
+        ) THEN
+            PERFORM fencepost.give_back(a_namespace, a_names[i], a_owner);
+        END IF;
     END LOOP;
     -- Joining a queue turns off the wait for the disk. But the release that made the offer waits for this flush. No
     -- other repeat flushes, since the awaited row stays locked meanwhile, and its holder must renew (R1).
     IF has_offer THEN
         usual := set_config('synchronous_commit', usual, true);
     END IF;
-    RETURN answer || jsonb_build_object('nth', nth);
+    RETURN to_jsonb(answer) || jsonb_build_object('nth', nth);
+END $$;
+
+-- Grants or extends the rows that the caller has locked, with one fence.
+CREATE OR REPLACE FUNCTION fencepost.grant_all(
+    locked tid[], issued bigint, a_owner bytea, a_ttl bigint, a_claimant text, a_client integer, a_session integer
+) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE fencepost.locks AS k
+    SET fence = issued, since = CASE WHEN k.owner IS NULL THEN clock_timestamp() ELSE k.since END, owner = a_owner,
+        ttl = a_ttl, expires_at = fencepost.end_of(a_ttl, a_session), session = a_session, client = a_client,
+        claimant = a_claimant, permits = NULL
+    WHERE k.ctid = ANY (locked);
+    RETURN issued;
+END $$;
+
+-- Whether a lock's row names this owner, and no newer session of its client.
+CREATE OR REPLACE FUNCTION fencepost.is_ours(a_namespace text, a_name text, a_owner bytea, a_session integer) RETURNS boolean
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = a_name AND k.owner = a_owner
+                   AND NOT coalesce(k.session > a_session, false));
 END $$;
 
 -- The most common case of a claim: all locks are free. Otherwise it changes nothing, and returns null.
@@ -78,40 +118,34 @@ CREATE OR REPLACE FUNCTION fencepost.take_all_free(
     a_namespace text, a_names text[], a_owner bytea, a_ttl bigint, a_claimant text, a_client integer, a_in_session boolean
 ) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    a_session integer := CASE WHEN a_in_session THEN a_client END;
-    free      bigint;
-    issued    bigint;
+    a_name text;
+    one    record;
+    locked tid[];
+    issued bigint;
 BEGIN
-    SELECT count(*) INTO free FROM fencepost.locks AS k
-    WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner IS NULL AND k.waiters = 0 AND k.readers = 0;
-    IF free = cardinality(a_names) THEN
-        PERFORM FROM fencepost.locks AS k WHERE k.namespace = a_namespace AND k.name = ANY (a_names)
-        ORDER BY k.name FOR NO KEY UPDATE;
-        -- A row that was pruned meanwhile is not locked, also if another claim has made it again.
-        GET DIAGNOSTICS free = ROW_COUNT;
-    END IF;
-    IF free = cardinality(a_names) THEN
-        WITH last AS (
-            SELECT max(k.fence) AS fence FROM fencepost.locks AS k
-            WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.fence >= 0
-              AND k.owner IS NULL AND k.waiters = 0 AND k.readers = 0
-            HAVING count(*) = cardinality(a_names)
-        ), taken AS (
-            UPDATE fencepost.locks AS k
-            SET fence = fencepost.next_fence(greatest(last.fence, s.epoch, s.floor)), since = clock_timestamp(), owner = a_owner, ttl = a_ttl,
-                expires_at = fencepost.end_of(a_ttl, a_session), session = a_session, client = a_client,
-                claimant = a_claimant, permits = NULL
-            FROM fencepost.state AS s, last
-            WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND s.started = pg_postmaster_start_time()
-              AND s.table_oid = s.tableoid
-            RETURNING k.fence
-        )
-        SELECT max(fence) INTO issued FROM taken;
-        IF issued IS NOT NULL THEN
-            RETURN '{"outcome":"granted","issued":' || issued || '}';
+    -- A busy try must write nothing, and locking a row is a write.
+    FOREACH a_name IN ARRAY a_names LOOP
+        PERFORM FROM fencepost.locks AS k
+        WHERE k.namespace = a_namespace AND k.name = a_name AND k.owner IS NULL AND k.waiters = 0 AND k.readers = 0;
+        IF NOT FOUND THEN
+            RETURN NULL;
         END IF;
-    END IF;
-    RETURN NULL;
+    END LOOP;
+    FOREACH a_name IN ARRAY a_names LOOP
+        SELECT k.ctid AS id, fencepost.next_fence(greatest(k.fence, s.epoch, s.floor)) AS fence
+        INTO one FROM fencepost.locks AS k, fencepost.state AS s
+        WHERE k.namespace = a_namespace AND k.name = a_name AND k.fence >= 0
+          AND k.owner IS NULL AND k.waiters = 0 AND k.readers = 0
+          AND s.started = pg_postmaster_start_time() AND s.table_oid = s.tableoid
+        FOR NO KEY UPDATE OF k;
+        IF NOT FOUND THEN
+            RETURN NULL; -- it was taken or pruned meanwhile
+        END IF;
+        locked := locked || one.id;
+        issued := greatest(one.fence, issued);
+    END LOOP;
+    issued := fencepost.grant_all(locked, issued, a_owner, a_ttl, a_claimant, a_client, CASE WHEN a_in_session THEN a_client END);
+    RETURN '{"outcome":"granted","issued":' || issued || '}';
 END $$;
 
 -- Like `take_several`, for locks in any state. It makes one claim after the other, and undoes all if one is not
@@ -122,7 +156,7 @@ CREATE OR REPLACE FUNCTION fencepost.claim_several(
 DECLARE
     l      fencepost.locks;
     answer record;
-    fences bigint[] := '{}';
+    issued bigint;
     nth    integer;
 BEGIN
     FOR i IN 1 .. cardinality(a_names) LOOP
@@ -143,23 +177,23 @@ BEGIN
                     nth := i;
                     RAISE SQLSTATE 'FP003'; -- rolls back the grants so far
                 END IF;
-                fences := fences || answer.issued;
+                issued := greatest(answer.issued, issued);
             END LOOP;
         EXCEPTION WHEN SQLSTATE 'FP003' THEN
             NULL; -- the rollback does not reset variables
         END;
     END IF;
     IF nth IS NULL THEN
-        UPDATE fencepost.locks AS k SET fence = (SELECT max(fence) FROM unnest(fences) AS fence)
-        WHERE k.namespace = a_namespace AND k.name = ANY (a_names)
-          AND k.fence < (SELECT max(fence) FROM unnest(fences) AS fence);
-        RETURN jsonb_build_object('outcome', 'granted', 'issued', (SELECT max(fence) FROM unnest(fences) AS fence));
+        FOR i IN 1 .. cardinality(a_names) LOOP
+            UPDATE fencepost.locks AS k SET fence = issued
+            WHERE k.namespace = a_namespace AND k.name = a_names[i] AND k.fence < issued;
+        END LOOP;
+        RETURN jsonb_build_object('outcome', 'granted', 'issued', issued);
     END IF;
     -- Releases the rest of an earlier grant to this owner, which has lost some of its locks. The locks of a newer
     -- session stay.
-    IF EXISTS (SELECT FROM fencepost.locks AS k
-               WHERE k.namespace = a_namespace AND k.name = ANY (a_names) AND k.owner = a_owner
-                 AND NOT (a_in_session AND coalesce(k.session > a_client, false))) THEN
+    IF EXISTS (SELECT FROM unnest(a_names) AS name
+               WHERE fencepost.is_ours(a_namespace, name, a_owner, CASE WHEN a_in_session THEN a_client END)) THEN
         PERFORM fencepost.release_several(a_namespace, a_names, a_owner);
     END IF;
     RETURN to_jsonb(answer) || jsonb_build_object('nth', nth);

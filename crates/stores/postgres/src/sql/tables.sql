@@ -24,15 +24,15 @@ CREATE TABLE fencepost.state (
 CREATE TABLE fencepost.locks (
     namespace  text COLLATE "C" NOT NULL,
     name       text COLLATE "C" NOT NULL,
-    fence      bigint      NOT NULL CHECK (fence >= 0),       -- the last one that was issued
+    fence      bigint      NOT NULL,                          -- the last one that was issued
     tickets    bigint      NOT NULL DEFAULT 0,                -- the last place in the queue that was given out
     waiters    integer     NOT NULL DEFAULT 0,                -- rows of `claims` that wait
     readers    integer     NOT NULL DEFAULT 0,                -- rows of `claims` that hold, shared or permits
-    permits    integer     CHECK (permits > 0),               -- the limit, while the name is in use as a semaphore
+    permits    integer,                                       -- the limit, while the name is in use as a semaphore
     since      timestamptz,                                   -- when it was granted last
     -- The exclusive holder. All these columns are null while there is none.
-    owner      bytea       CHECK (octet_length(owner) = 20),
-    ttl        bigint      CHECK (ttl > 0),                   -- milliseconds
+    owner      bytea,                                         -- 20 bytes
+    ttl        bigint,                                        -- milliseconds
     expires_at timestamptz,
     client     integer,                                       -- is notified of losses on the channel fencepost_<client>
     session    integer,                                       -- the grant lasts as long as this client's connection
@@ -40,8 +40,8 @@ CREATE TABLE fencepost.locks (
     -- No lease of `readers` ends between these two moments: the last check or new holder, and the first end of a lease.
     looked_at     timestamptz,
     readers_until timestamptz,
-    PRIMARY KEY (namespace, name),
-    CHECK ((owner IS NULL) = (expires_at IS NULL) AND (owner IS NULL) = (ttl IS NULL))
+    first_ticket bigint    NOT NULL DEFAULT 0,                -- no row of `claims` has a lower ticket
+    PRIMARY KEY (namespace, name)
 ) WITH (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 1000);
 
 -- Waiters, readers and holders of permits.
@@ -49,13 +49,13 @@ CREATE TABLE fencepost.claims (
     namespace  text COLLATE "C" NOT NULL,
     name       text COLLATE "C" NOT NULL,
     ticket     bigint      NOT NULL,                          -- first come, first served
-    owner      bytea       NOT NULL CHECK (octet_length(owner) = 20),
+    owner      bytea       NOT NULL,
     holds      boolean     NOT NULL DEFAULT false,
     shared     boolean     NOT NULL DEFAULT false,
     permits    integer,                                       -- how many are wanted
     slots      integer[],                                     -- which ones are held
     fence      bigint,
-    ttl        bigint      NOT NULL CHECK (ttl > 0),
+    ttl        bigint      NOT NULL,
     expires_at timestamptz,
     since      timestamptz NOT NULL,
     client     integer,                                       -- is notified of its turn; null for a waiter that polls

@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 mod fenced;
 mod flushes;
+mod growth;
 mod guest;
 mod holding;
 mod hot_locks;

@@ -82,6 +82,9 @@ async fn tables_of_version_1_are_brought_to_this_one() {
     both.sort_by_key(|done| *done == Migrated::UpToDate);
     assert_eq!(both, [Migrated::Upgraded, Migrated::UpToDate], "two at once do it once");
 
+    let checks = "SELECT count(*) FROM pg_constraint WHERE contype = 'c' AND conrelid::regclass::text ~ 'locks|claims'";
+    assert_eq!(server.value("postgres", checks), "0");
+
     let store = open(&url).await.unwrap();
     assert_eq!(store.inspect(None).await.unwrap().iter().map(|lock| lock.holders.len()).sum::<usize>(), 3);
     assert!(matches!(store.claim(&claim("x", TTL), Patience::Once).await, Ok(Claimed::Busy(_))));

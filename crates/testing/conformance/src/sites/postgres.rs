@@ -75,11 +75,11 @@ impl Hosted for PostgresSite {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
             }
-            Tampering::PlantForeign(_) => {
-                let foreign = "INSERT INTO fencepost.locks (namespace, name, fence, owner, ttl, expires_at) \
-                                   VALUES ('conformance', 'foreign', 1, '\\x00', 1, 'infinity')";
-                self.server.try_sql(DATABASE, foreign).expect_err("the table's constraints refuse it");
-                return Err(DoesNotApply("the table's constraints refuse what is no record"));
+            Tampering::PlantForeign(name) => {
+                self.sql(&format!(
+                    "INSERT INTO fencepost.locks (namespace, name, fence, owner) VALUES ('{}', '{name}', 1, 'foreign')",
+                    self.server.namespace
+                ));
             }
             Tampering::PlantWrongType(_) => return Err(DoesNotApply("columns have one type of content")),
             Tampering::FlushScripts => return Err(DoesNotApply("the store's functions are part of its schema")),

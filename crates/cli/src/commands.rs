@@ -8,6 +8,7 @@ mod break_lock;
 mod breaks;
 mod check;
 mod completions;
+mod cron;
 mod doctor;
 mod elect;
 #[cfg(feature = "postgres")]
@@ -89,6 +90,21 @@ pub(crate) enum Subcommand {
     /// `fencepost` forwards signals to the command's process group.
     #[command(after_help = format!("{RUNS}\n\n{}", exit::codes()))]
     Run(run::Run),
+    /// Run the jobs of a crontab, each once for each tick on all hosts together
+    ///
+    /// `cron` takes the place of the system's cron, and stays in the foreground. Start it with the same FILE and store on each
+    /// host. It runs each whole line in the shell, as `run --schedule` runs a command, and prints the job's name before each
+    /// line of its output. docs/cron.md describes the file.
+    ///
+    /// A comment such as `# fencepost: --name backup --attempts 3` sets the name and the options of the job below it. The
+    /// flags set the defaults.
+    ///
+    /// HUP reads the file again; if it is wrong, the jobs from before go on. After TERM or INT, `cron` starts nothing more, and
+    /// exits with 0 when the running jobs have ended. If the file is wrong at the start, the exit code is 64.
+    #[command(
+        after_help = "Examples:\n  fencepost cron --check /etc/fencepost/crontab\n  fencepost cron --attempts 3 /etc/fencepost/crontab"
+    )]
+    Cron(cron::Cron),
     /// Run a command once for a key; later calls print the same output and return the same exit code
     ///
     /// The first call runs the command and keeps its stdout and exit code in the store. Calls during the run wait for its
@@ -151,7 +167,7 @@ pub(crate) enum Subcommand {
     /// job; with one, the last 20 runs of that job, and its last success. It only reads.
     ///
     /// With --check it prints nothing while all jobs are well, so that cron sends mail only about problems. A job is
-    /// overdue 5 minutes after a tick of its schedule, or after one and a half periods. A run is too long when it outlasts
+    /// overdue 5 minutes or its --allowed-delay after a tick, or after one and a half periods. A run is too long when it outlasts
     /// the job's interval; without --max-hold, also after three times the longest success, but at least an hour.
     #[command(after_help = "Examples:\n  fencepost jobs --check\n  fencepost jobs nightly-report --max-age 26h")]
     Jobs(jobs::Jobs),
@@ -269,6 +285,7 @@ impl Subcommand {
         }
         match self {
             Self::Run(args) => run::run(global, &args),
+            Self::Cron(args) => cron::cron(global, &args),
             Self::Once(args) => once::once(global, &args),
             Self::Elect(args) => elect::elect(global, &args),
             Self::Acquire(args) => acquire::acquire(global, args),

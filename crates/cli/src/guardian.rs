@@ -31,18 +31,15 @@
 //! break, so nothing needs quoting, and one lock is one plain value. Rejected: commas, which names may contain; a
 //! variable for each lock, since lock names are not always valid names of variables.
 
+mod command;
 pub(crate) mod plan;
 mod release;
 mod tripwire;
 
 use std::{
-    ffi::{CStr, OsString},
+    ffi::CStr,
     io,
-    os::{
-        fd::{AsFd, BorrowedFd, OwnedFd, RawFd},
-        unix::process::CommandExt,
-    },
-    process::Command,
+    os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd},
     time::Duration,
 };
 
@@ -51,14 +48,15 @@ use fencepost::{
     claim::Mode,
     clock::{BootClock, Clock, Moment},
 };
-use nix::sys::signal::SigSet;
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::Errno,
     process::{Pid, Signal, WaitStatus},
 };
 
+pub(crate) use self::command::{Setup, outer_locks};
 use self::{
+    command::spawn,
     plan::{Plan, Step},
     release::Unreleased,
     tripwire::Tripwire,
@@ -97,15 +95,14 @@ pub(crate) struct Job<'a> {
 }
 
 /// The guardian's main function: guards each run of the command from start to end, and then exits the process.
-/// `mask` has the signals that were blocked when this program started.
-pub(crate) fn run(channel: Channel, job: &Job<'_>, mask: SigSet) -> ! {
-    if let Err(error) = guard(channel, job, mask) {
+pub(crate) fn run(channel: Channel, job: &Job<'_>, setup: &Setup) -> ! {
+    if let Err(error) = guard(channel, job, setup) {
         crate::exit::say(&format!("the guardian cannot work: {error}"));
     }
     std::process::exit(0)
 }
 
-fn guard(channel: Channel, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
+fn guard(channel: Channel, job: &Job<'_>, setup: &Setup) -> io::Result<()> {
     // The guardian has its own name, so that a kill by the program's name hits only the supervisor.
     // The guardian then stops the command.
     os::set_process_name(NAME)?;
@@ -117,7 +114,7 @@ fn guard(channel: Channel, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
     let mut channel = Some(channel);
     let mut unreleased = Unreleased::default();
     while let Some(listening) = channel {
-        channel = guard_once(listening, job, mask, &children, &mut unreleased)?;
+        channel = guard_once(listening, job, setup, &children, &mut unreleased)?;
     }
     release::abandoned_locks(job, &unreleased);
     Ok(())
@@ -128,7 +125,7 @@ fn guard(channel: Channel, job: &Job<'_>, mask: SigSet) -> io::Result<()> {
 fn guard_once(
     channel: Channel,
     job: &Job<'_>,
-    mask: SigSet,
+    setup: &Setup,
     children: &OwnedFd,
     unreleased: &mut Unreleased,
 ) -> io::Result<Option<Channel>> {
@@ -149,7 +146,7 @@ fn guard_once(
         not_started(locks, Report::TooLate)?;
         return Ok(Some(channel));
     }
-    let command = match locks.iter_mut().try_for_each(make_inheritable).and_then(|()| spawn(job, mask, &start)) {
+    let command = match locks.iter_mut().try_for_each(make_inheritable).and_then(|()| spawn(job, setup, &start)) {
         Ok(command) => command,
         Err(error) => {
             not_started(locks, Report::NotStarted(error.raw_os_error().unwrap_or(0)))?;
@@ -227,75 +224,6 @@ fn wait_for_start(channel: &Channel, unreleased: &mut Unreleased) -> io::Result<
 fn make_inheritable(lock: &mut OwnedFd) -> io::Result<()> {
     *lock = rustix::io::fcntl_dupfd_cloexec(&*lock, FIRST_INHERITED)?;
     Ok(rustix::io::fcntl_setfd(lock, rustix::io::FdFlags::empty())?)
-}
-
-/// Starts the command in its process group, with the signal state that this program inherited.
-fn spawn(job: &Job<'_>, mask: SigSet, start: &Start) -> io::Result<Pid> {
-    let [program, arguments @ ..] = &job.guarded.command[..] else { return Err(io::ErrorKind::InvalidInput.into()) };
-    let mut command = prepared(program.clone(), job, mask, start)?;
-    command.args(arguments);
-    let child = match command.spawn() {
-        // The program is a script without a `#!` line. Shells run such scripts too.
-        Err(error) if error.raw_os_error() == Some(Errno::NOEXEC.raw_os_error()) => {
-            prepared("/bin/sh".into(), job, mask, start)?.arg(program).args(arguments).spawn()
-        }
-        spawned => spawned,
-    }?;
-    i32::try_from(child.id()).ok().and_then(Pid::from_raw).ok_or_else(|| io::Error::other("the process has no id"))
-}
-
-fn prepared(program: OsString, job: &Job<'_>, mask: SigSet, start: &Start) -> io::Result<Command> {
-    let grant = &start.grant;
-    let mut command = Command::new(program);
-    command.process_group(start.job.unwrap_or(0));
-    if let Some(stdout) = job.stdout {
-        command.stdout(stdout.try_clone_to_owned()?);
-    }
-    // These variables identify the grant. A `fencepost` inside the command uses the same store and namespace by default, even if this
-    // process got them from flags.
-    command
-        .env("FENCEPOST_STORE", job.global.store_to_pass_on())
-        .env("FENCEPOST_NAMESPACE", job.global.namespace().unwrap_or_default().as_str());
-    let names = lines(job.names);
-    let outer = outer_locks();
-    if !outer.is_empty() {
-        command.env("FENCEPOST_OUTER_LOCKS", lines(&outer));
-    }
-    command.env("FENCEPOST_LOCK", names).env("FENCEPOST_OWNER", lines(&grant.owners));
-    let slots: Vec<_> = grant.slots.iter().map(u32::to_string).collect();
-    let term = grant.term.map_or_else(String::new, |term| term.to_string());
-    let fences = if job.guarded.fenced { grant.promised_fences() } else { &grant.fences };
-    let tick = grant.tick.map(|(unix_ms, attempt)| (fencepost::clock::instant(unix_ms), attempt.to_string()));
-    let (tick, attempt) = tick.unwrap_or_default();
-    for (variable, value) in [
-        ("FENCEPOST_FENCE", lines(fences)),
-        ("FENCEPOST_SLOTS", slots.join(",")),
-        ("FENCEPOST_TERM", term),
-        ("FENCEPOST_TICK", tick),
-        ("FENCEPOST_ATTEMPT", attempt),
-    ] {
-        if value.is_empty() {
-            // An outer `fencepost` may have set it for another lock.
-            command.env_remove(variable);
-        } else {
-            command.env(variable, value);
-        }
-    }
-    fork::start_with_signals_as_found(&mut command, mask);
-    fork::end_with_this_process(&mut command);
-    Ok(command)
-}
-
-/// The locks of all `run`, `once` and `elect` that this process runs under.
-pub(crate) fn outer_locks() -> Vec<String> {
-    let stated =
-        ["FENCEPOST_OUTER_LOCKS", "FENCEPOST_LOCK"].map(|variable| std::env::var(variable).unwrap_or_default());
-    stated.iter().flat_map(|names| names.lines()).map(str::to_owned).collect()
-}
-
-/// Joins one value for each lock, in the order of the locks' names. A name has no line break.
-fn lines<T: ToString>(all: &[T]) -> String {
-    all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 struct Guardian<'a> {

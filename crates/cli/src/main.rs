@@ -20,6 +20,8 @@ mod program;
 #[cfg(feature = "bench")]
 mod progress;
 mod readable;
+mod recorded;
+mod relay;
 mod runtime;
 mod signals;
 mod stderr;

@@ -28,6 +28,12 @@ pub(crate) fn lacks(program: &OsStr) -> Option<String> {
     Some(format!("its first line names an interpreter that does not exist: {interpreter:?}{advice}"))
 }
 
+/// Advice for a "program" that only a shell understands, or else nothing.
+pub(crate) fn hint_for(program: &OsStr) -> &'static str {
+    let is_for_a_shell = program == "cd" || program.as_bytes().iter().any(|byte| b" =|;".contains(byte));
+    if is_for_a_shell { "; for a line of shell, write `-- sh -c 'LINE'`" } else { "" }
+}
+
 /// The program's file: named by its path, or searched for as the system does.
 fn found(program: &OsStr) -> Option<PathBuf> {
     if program.as_bytes().contains(&b'/') {

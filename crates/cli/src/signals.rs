@@ -70,7 +70,7 @@ pub(crate) fn is_end_pending() -> bool {
 
 /// The stream of blocked signals.
 #[derive(Debug)]
-pub(crate) struct Signals(Readable);
+pub(crate) struct Signals(Option<Readable>);
 
 /// A signal that has arrived.
 #[derive(Clone, Copy, Debug)]
@@ -83,20 +83,27 @@ pub(crate) struct Caught {
 impl Signals {
     /// Begins to read the blocked signals. Call it inside a runtime.
     pub(crate) fn of(held: Blocked) -> io::Result<Self> {
-        Readable::new(os::signals::watch(&held.read)?).map(Self)
+        Readable::new(os::signals::watch(&held.read)?).map(Some).map(Self)
+    }
+
+    /// A stream without signals, for a task that leaves them to another.
+    pub(crate) fn none() -> Self {
+        Self(None)
     }
 
     /// The next signal. Cancel safe.
     pub(crate) async fn next(&self) -> Caught {
-        match self.0.read(os::signals::take).await {
-            Ok(caught) => caught,
-            Err(_) => std::future::pending().await,
+        if let Some(signals) = &self.0
+            && let Ok(caught) = signals.read(os::signals::take).await
+        {
+            return caught;
         }
+        std::future::pending().await
     }
 
     /// The signals that have arrived, also if the runtime has not noticed them yet.
     pub(crate) fn take_pending(&self) -> impl Iterator<Item = Caught> {
-        std::iter::from_fn(|| os::signals::take(std::os::fd::AsFd::as_fd(&self.0)).ok())
+        std::iter::from_fn(|| os::signals::take(std::os::fd::AsFd::as_fd(self.0.as_ref()?)).ok())
     }
 
     /// The next signal that would end a program without signal handlers.

@@ -1,5 +1,7 @@
 //! Writes results to stdout, whose reader may be slow or gone.
 
+use std::os::fd::{AsFd, BorrowedFd};
+
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -33,16 +35,21 @@ pub(crate) fn print(text: &str) -> Ending {
 }
 
 /// Writes to stdout. Returns `false` if the reader is gone.
-pub(crate) fn write(mut text: &[u8]) -> Result<bool, Ending> {
-    let stdout = std::io::stdout();
+pub(crate) fn write(text: &[u8]) -> Result<bool, Ending> {
+    write_to(std::io::stdout().as_fd(), text)
+        .map_err(|error| Ending::internal(format!("cannot write to stdout: {error}")))
+}
+
+/// Like [`write()`], to any stream.
+pub(crate) fn write_to(stream: BorrowedFd<'_>, mut text: &[u8]) -> Result<bool, Errno> {
     while !text.is_empty() {
-        match rustix::io::write(&stdout, text) {
+        match rustix::io::write(stream, text) {
             Ok(written) => text = &text[written..],
             // Programs such as ssh make a pipe non-blocking for all that share it.
-            Err(Errno::AGAIN | Errno::INTR) => _ = poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], None),
+            Err(Errno::AGAIN | Errno::INTR) => _ = poll(&mut [PollFd::new(&stream, PollFlags::OUT)], None),
             Err(Errno::PIPE) => return Ok(false),
             Err(Errno::BADF) => break, // closed by the caller, who wants no output
-            Err(error) => return Err(Ending::internal(format!("cannot write to stdout: {error}"))),
+            Err(error) => return Err(error),
         }
     }
     Ok(true)

@@ -11,9 +11,19 @@
 //! as the environment. For a named store, the text also has the name and its file, where a nested call finds the URL.
 
 mod job_control;
+mod launcher;
+mod orphans;
+mod outcome;
 mod store;
 
-use std::{cell::Cell, ffi::OsString, io, os::fd::AsFd, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    ffi::OsString,
+    io,
+    os::fd::{AsFd, OwnedFd},
+    sync::Arc,
+    time::Duration,
+};
 
 use fencepost::{
     Efficiency, Error, LockName, Locks, Ttl,
@@ -22,17 +32,24 @@ use fencepost::{
     clock::{self, BootClock, Clock, Moment},
 };
 use fencepost_core::presence::Presence;
+use nix::sys::signal::SigSet;
 use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use self::{
     job_control::{RunsIn, undo_stop_key},
+    orphans::running_on,
     store::SupervisedStore,
 };
+pub(crate) use self::{
+    launcher::{Launcher, MAX_ORDER, Order, Terms},
+    outcome::{End, Outcome},
+};
 use crate::{
+    arguments::Global,
     exit::{self, Ending},
     guardian::{
-        self, Job,
+        self, Job, Setup,
         plan::{KILLING_LASTS, OnLost},
     },
     held::AnyLease,
@@ -60,7 +77,8 @@ pub(crate) struct Supervisor<'a> {
     channel: Arc<Channel<Readable>>,
     /// The owner tokens whose release waits for the end of the command.
     in_use: watch::Sender<Vec<String>>,
-    guardian: &'a Process,
+    /// `None` if a [`Launcher`] has started the guardian. It is then no child of this process.
+    guardian: Option<&'a Process>,
     terminal: Option<Terminal>,
     /// When the store frees the lock of a dead holder. `open` sets it.
     freed_on_death: Cell<FreedOnDeath>,
@@ -68,40 +86,21 @@ pub(crate) struct Supervisor<'a> {
     by_session: Cell<bool>,
 }
 
-/// How the command ended, and the ending that this process reports.
-#[derive(Debug)]
-pub(crate) struct Outcome {
-    pub(crate) ending: Ending,
-    pub(crate) end: End,
-    /// Whether a signal to this process asked for the end.
-    pub(crate) by_our_signal: bool,
-    /// Whether that signal came before the command itself had ended, so that its work may be unfinished.
-    pub(crate) cut_short: bool,
-    /// Whether the command has left processes that cannot be ended.
-    pub(crate) runs_on: bool,
-    /// Why the guardian stopped the command.
-    pub(crate) stopped_because: Option<String>,
-}
-
-/// How the command ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
-    /// The command ended by itself, with this code.
-    Code(u8),
-    /// The guardian stopped it because the lease was lost or about to end.
-    Stopped,
-    /// The command was not started, because the lease had ended before.
-    TooLate,
-    /// The command could not be started.
-    NotStarted,
-    /// The guardian died, so the command's end is unknown.
-    Broken,
-}
-
 impl Job<'_> {
     /// Forks the guardian and runs `with_it` on a runtime. Call it before any thread exists.
     pub(crate) fn supervise(self, with_it: impl AsyncFnOnce(&Supervisor<'_>) -> Result<Ending, Ending>) -> Ending {
-        let (guardian, channel, held) = match fork_guardian(&self) {
+        self.supervise_with(None, with_it)
+    }
+
+    /// Like [`supervise`](Self::supervise), with another stderr for the command.
+    pub(crate) fn supervise_with(
+        self,
+        stderr: Option<OwnedFd>,
+        with_it: impl AsyncFnOnce(&Supervisor<'_>) -> Result<Ending, Ending>,
+    ) -> Ending {
+        let setup = |mask| Setup { mask, stdin: None, stderr, variables: Vec::new(), directory: None };
+        let forked = fork_helper(self.global, |channel, mask| guardian::run(channel, &self, &setup(mask)));
+        let (guardian, channel, held) = match forked {
             Ok(forked) => forked,
             Err(error) => return Ending::internal(format!("cannot start the guardian process: {error}")),
         };
@@ -112,7 +111,7 @@ impl Job<'_> {
                 channel: Arc::new(channel.watched().map_err(broken)?),
                 in_use: watch::Sender::default(),
                 signals: Signals::of(held).map_err(broken)?,
-                guardian: &guardian,
+                guardian: Some(&guardian),
                 terminal: Terminal::of_this_session(),
                 freed_on_death: Cell::new(FreedOnDeath::AtOnce),
                 by_session: Cell::new(false),
@@ -127,7 +126,7 @@ impl Job<'_> {
                 ending = with_it(&supervisor) => ending,
                 never = os::keep_reaping() => match never {},
             };
-            supervisor.send(&Request::NoRelease); // this process has released the lock, or has tried to
+            supervisor.dismiss();
             ending
         });
         await_end(&guardian);
@@ -135,15 +134,18 @@ impl Job<'_> {
     }
 }
 
-/// Forks the guardian, and returns it, the channel to it, and the blocked signals. Call it before any other thread
-/// exists.
-fn fork_guardian(job: &Job<'_>) -> io::Result<(Process, Channel, signals::Blocked)> {
+/// Forks the guardian or the launcher, and returns it, the channel to it, and the blocked signals. `main` gets the other end,
+/// and the signals that were blocked before. Call it before any other thread exists.
+fn fork_helper(
+    global: &Global,
+    main: impl FnOnce(Channel, SigSet),
+) -> io::Result<(Process, Channel, signals::Blocked)> {
     let held = signals::hold()?;
     // A credential plugin would inherit an ignored SIGCHLD, and could not wait for its own children.
     fork::hear_of_children()?;
     // If the guardian is killed, this process becomes the command's parent and ends it.
     tree::adopt_orphans()?;
-    if tree::is_out_of_sight() && !job.global.quiet {
+    if tree::is_out_of_sight() && !global.quiet {
         exit::say(
             "warning: /proc belongs to another pid namespace, so processes that the command starts can outlive the lock; \
              mount a /proc for this one",
@@ -154,7 +156,8 @@ fn fork_guardian(job: &Job<'_>) -> io::Result<(Process, Channel, signals::Blocke
         Side::Parent(guardian) => Ok((guardian, near, held)),
         Side::Child => {
             drop(near);
-            guardian::run(far, job, held.before)
+            main(far, held.before);
+            std::process::exit(0)
         }
     }
 }
@@ -203,10 +206,12 @@ impl Supervisor<'_> {
 
     /// Like [`run`](Self::run), and the command finds `grant` in its environment.
     pub(crate) async fn run_with(&self, held: &dyn AnyLease, grant: GrantInfo) -> Outcome {
+        let owners = held.grant_info().owners;
         if self.job.guarded.on_lost != OnLost::Ignore {
-            self.in_use.send_replace(held.grant_info().owners);
+            self.in_use.send_modify(|in_use| in_use.extend_from_slice(&owners));
         }
-        let _in_use = Presence::until(|| self.in_use.send_modify(Vec::clear));
+        let _in_use =
+            Presence::until(|| self.in_use.send_modify(|in_use| in_use.retain(|owner| !owners.contains(owner))));
         match self.start(held, grant) {
             Ok(place) => {
                 let outcome = self.attend(held, place).await;
@@ -241,6 +246,16 @@ impl Supervisor<'_> {
         Ending { held_ms: Some(exit::millis(lasted)), ..ending.with_fences(self.job.names, &fences) }
     }
 
+    /// Ends the command as after a loss: with TERM, and with KILL after the grace time.
+    pub(crate) fn stop_command(&self) {
+        self.send(&Request::Lost);
+    }
+
+    /// Tells the guardian that this process has released the lock, or has tried to.
+    pub(crate) fn dismiss(self) {
+        self.send(&Request::NoRelease);
+    }
+
     fn start(&self, held: &dyn AnyLease, grant: GrantInfo) -> io::Result<RunsIn> {
         let locks = held.descriptors()?;
         let job = self.terminal.as_ref().and_then(Terminal::shared_by);
@@ -265,7 +280,7 @@ impl Supervisor<'_> {
 
     /// Sends CONT to the guardian. It must act now, and a signal may have stopped it.
     fn wake_guardian(&self) {
-        self.guardian.resume();
+        self.guardian.into_iter().for_each(Process::resume);
     }
 
     async fn attend(&self, held: &dyn AnyLease, mut place: RunsIn) -> Outcome {
@@ -303,6 +318,7 @@ impl Supervisor<'_> {
                     Some(Report::NotStarted(error)) => return self.not_started(error),
                     Some(Report::TooLate) => return Outcome { by_our_signal: asked_to_end(&came, None), ..self.too_late() },
                     Some(Report::Lingering) => came_while_it_ran = Some(came.len()),
+                    Some(Report::Stopped(_)) if self.guardian.is_none() => {} // the other jobs must go on
                     Some(Report::Stopped(signal)) => self.stop_as_well(signal, place, &mut came),
                     Some(Report::Ended(ended)) => {
                         came.extend(self.signals.take_pending()); // the runtime can notice the report first
@@ -324,7 +340,7 @@ impl Supervisor<'_> {
                         let cut_short = asked_by(&came[..came_while_it_ran.unwrap_or(came.len())]);
                         return Outcome { by_our_signal: asked_by(&came), cut_short, ..outcome };
                     }
-                    None => return self.guardian_died(place, Tree::of(command)).await,
+                    None => return self.guardian_died(place, command).await,
                 },
                 loss = held.lost(), if lost.is_none() => {
                     if self.job.guarded.on_lost == OnLost::Ignore && !self.job.global.quiet {
@@ -369,7 +385,7 @@ impl Supervisor<'_> {
             io::ErrorKind::NotFound => ("not_found", exit::NOT_FOUND, program::lacks(program)),
             _ => ("not_executable", exit::NOT_EXECUTABLE, None),
         };
-        let why = missing.unwrap_or_else(|| error.to_string());
+        let why = missing.unwrap_or_else(|| format!("{error}{}", program::hint_for(program)));
         End::NotStarted.with(Ending::coded(outcome, code).saying(format!("{}: {why}", program.display())))
     }
 
@@ -414,19 +430,14 @@ impl Supervisor<'_> {
     }
 
     /// This process has inherited the command from the dead guardian. It must kill the command before it releases the lock.
-    async fn guardian_died(&self, place: RunsIn, mut tree: Tree) -> Outcome {
-        let give_up = BootClock.now().after(KILLING_LASTS);
-        let left = loop {
-            while let Change::Of(..) = tree.next_change() {}
-            if let Change::NoneLeft = tree.next_change() {
-                break None;
-            }
-            if BootClock.now() >= give_up {
-                break Some(tree.alive());
-            }
-            tree.signal_all(Signal::KILL, os::any_group);
-            clock::sleep(&BootClock, Duration::from_millis(2)).await;
-        };
+    async fn guardian_died(&self, place: RunsIn, command: Option<Pid>) -> Outcome {
+        let mut left = None;
+        if self.guardian.is_some() {
+            left = orphans::kill(Tree::of(command)).await;
+        } else if let Some(group) = command.filter(|_| !os::HAS_PARENT_DEATH_SIGNAL) {
+            // Only on Linux has the keeper inherited the command.
+            let _ = rustix::process::kill_process_group(group, Signal::KILL);
+        }
         self.take_terminal_back(place);
         let command = left.as_deref().map(running_on);
         let command = command.unwrap_or_else(|| "fencepost killed the command before it released the lock".into());
@@ -437,44 +448,11 @@ impl Supervisor<'_> {
 /// The lock that was lost, and why.
 type Loss = (LockName, LossReason);
 
-impl Outcome {
-    /// For the record of the run: why the command did not end by itself.
-    pub(crate) fn reason(&self) -> Option<&str> {
-        match self.end {
-            End::Code(_) => self.cut_short.then_some("a signal to fencepost interrupted the command"),
-            End::Stopped => self.stopped_because.as_deref(),
-            End::TooLate => Some("the lease ended before the command could start"),
-            End::NotStarted => Some("the command could not be started"),
-            End::Broken => Some("somebody killed the guardian process"),
-        }
-    }
-}
-
-impl End {
-    fn with(self, ending: Ending) -> Outcome {
-        // The interrupt key asks this process to end too, even where it reached only the command's process group.
-        Outcome {
-            by_our_signal: ending.by_interrupt_key,
-            cut_short: false,
-            ending,
-            end: self,
-            runs_on: false,
-            stopped_because: None,
-        }
-    }
-}
-
 /// Whether a signal in `came` asks this process to end too. INT, QUIT and TERM always do.
 /// Another signal does only if the command died of it.
 fn asked_to_end(came: &[Caught], died_of: Option<i32>) -> bool {
     let ends = [Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw);
     came.iter().any(|caught| ends.contains(&caught.number) || died_of == Some(caught.number))
-}
-
-/// The message about processes that did not die. The list is empty if the system does not show them.
-fn running_on(processes: &[i32]) -> String {
-    let which = if processes.is_empty() { "the system does not show them".into() } else { format!("{processes:?}") };
-    format!("fencepost could not end these processes, which continue without the lock: {which}")
 }
 
 fn broken(error: io::Error) -> Ending {

@@ -16,7 +16,11 @@ use fencepost::{
 use fencepost_core::invisible;
 
 use super::values::namespace;
-use crate::{exit::Ending, logging, store_used::StoreUsed};
+use crate::{
+    exit::{self, Ending},
+    logging,
+    store_used::StoreUsed,
+};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
@@ -145,6 +149,17 @@ impl Global {
     /// Whether the subcommand has asked for a store, and none is configured.
     pub(crate) fn uses_local_directory(&self) -> bool {
         matches!(self.choice.configured.get(), Some(Ok(None)))
+    }
+
+    /// Warns if a job for several hosts has the default directory as its store.
+    pub(crate) fn warn_of_local_directory(&self) {
+        if self.uses_local_directory() && self.warns() {
+            exit::say(&format!(
+                "warning: no store is set, so each host and user runs the job; set FENCEPOST_STORE, which cron does not \
+                 take from a shell's profile. For this host alone, pass --store {}",
+                self.store().unwrap_or_default()
+            ));
+        }
     }
 
     /// The store that the subcommand used, and where its URL came from. `None` unless the subcommand has asked for a

@@ -93,6 +93,11 @@ pub(crate) struct Guarded {
 }
 
 impl Guarded {
+    /// A command with the defaults of the other flags.
+    pub(crate) fn new(command: Vec<OsString>, grace: Option<Duration>) -> Self {
+        Self { fenced: false, on_lost: OnLost::Term, grace, busy_code: exit::BUSY, command }
+    }
+
     /// The value of `--grace`, or the default for this TTL.
     pub(crate) fn grace(&self, taking: &Taking) -> Duration {
         let lasting = taking.max_hold.map_or(taking.ttl.get(), |most| most.min(taking.ttl.get()));

@@ -4,7 +4,7 @@ use crate::commands::HEADING;
 
 /// Each heading with its subcommands. A build can lack some of them.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Run a command under a lock", &["run", "once", "elect"]),
+    ("Run a command under a lock", &["run", "cron", "once", "elect"]),
     ("Hold a lock in a script", &["acquire", "renew", "check", "release"]),
     ("Inspect locks and jobs", &["ls", "who", "watch", "observe", "jobs", "breaks"]),
     ("Repair and clean up", &["break", "forget-job", "prune"]),

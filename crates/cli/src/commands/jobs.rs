@@ -18,7 +18,7 @@ use crate::{
     runtime, stdout, take,
 };
 
-const NO_JOBS: &str = "no job has a recorded run; `run` records it with --schedule, --once-per or --record";
+const NO_JOBS: &str = "no job has a recorded run; `cron` records it, and `run` with --schedule, --once-per or --record";
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("checked").args(["name", "check"]).multiple(true))]
@@ -44,6 +44,8 @@ struct Job<'a> {
     schedule: Option<&'a str>,
     /// The time zone of the schedule.
     time_zone: Option<&'a str>,
+    /// Its last `--allowed-delay`.
+    allowed_delay_ms: Option<u64>,
     /// When its next run is due, in milliseconds since 1970. That can be in the past.
     next_due_unix_ms: Option<u64>,
     /// Any of `failed`, `overdue` and `too_long`.
@@ -55,6 +57,9 @@ struct Job<'a> {
     /// The problems as sentences.
     #[serde(skip)]
     complaints: Vec<String>,
+    /// The kept stderr of the run that is a problem.
+    #[serde(skip)]
+    stderr: Option<String>,
 }
 
 /// Prints all jobs, the runs of one, or the jobs that need attention.
@@ -92,7 +97,8 @@ fn check(global: &Global, args: &Jobs, mut all: Vec<Job<'_>>) -> Ending {
     }
     all.retain(|job| !job.problems.is_empty());
     let lines = |job: &Job<'_>| -> String {
-        job.complaints.iter().map(|complaint| display::harmless(&format!("{}: {complaint}", job.name)) + "\n").collect()
+        let line = |complaint| display::harmless(&format!("{}: {complaint}", job.name)) + "\n";
+        job.complaints.iter().map(line).chain(job.stderr.clone()).collect()
     };
     let printed = stdout::show(global, &all, |all| all.iter().map(lines).collect());
     if all.is_empty() || printed.exit_code != 0 {
@@ -150,11 +156,16 @@ impl<'a> Job<'a> {
             period_ms: job.period_ms,
             schedule: job.schedule.as_deref(),
             time_zone: job.time_zone.as_deref(),
+            allowed_delay_ms: job.allowed_delay_ms,
             next_due_unix_ms: health.next_due_unix_ms,
             problems: health.problems.iter().map(|problem| problem.as_str()).collect(),
             runs: job.runs.iter().map(Run::of).collect(),
             last_success: job.last_success.as_ref().map(Run::of),
             complaints: health.problems.iter().map(complain).collect(),
+            stderr: health.problems.iter().find_map(|problem| match problem {
+                Problem::Failed(run) => Run::of(run).stderr(),
+                _ => None,
+            }),
         }
     }
 
@@ -182,7 +193,8 @@ impl<'a> Job<'a> {
         let mut rows = vec![["STARTED", "OUTCOME", "TOOK", "EXIT", "FENCE", "WHO", "NOTE"].map(str::to_owned)];
         rows.extend(self.runs.iter().map(Run::row));
         rows.extend(self.last_success.as_ref().map(Run::row).filter(|row| !rows.contains(row)));
-        aligned(&rows) + &self.next_run().unwrap_or_default()
+        let stderr = |run: &Run<'_>| Some(format!("\nstderr of the run at {}:\n{}", run.row()[0], run.stderr()?));
+        aligned(&rows) + &String::from_iter(self.runs.iter().filter_map(stderr).chain(self.next_run()))
     }
 
     fn next_run(&self) -> Option<String> {

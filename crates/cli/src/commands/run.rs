@@ -16,7 +16,6 @@ use fencepost::{
     Attempt, Efficiency, Locks, Ttl, Wait,
     claim::{Contention, Holder},
     clock::{self, BootClock, Clock, Moment},
-    jobs,
     once::{Due, Scheduled, Tick, TickBegun, TickTurn, Turn},
 };
 
@@ -31,9 +30,10 @@ use crate::{
     guardian::Job,
     held::AnyLease,
     long_wait::LongWait,
+    recorded,
+    relay::Relay,
     supervisor::{End, Outcome, Supervisor},
     take::{self, WaitingTime, on_terms},
-    wire::GrantInfo,
 };
 
 /// How long `--once-per` waits before it inspects a busy lock again, and how long it waits for the reply.
@@ -62,6 +62,11 @@ pub(crate) struct Run {
     /// Record this run for `fencepost jobs`, as --schedule and --once-per do
     #[arg(long)]
     pub(crate) record: bool,
+    /// If a recorded run fails, keep the last 20 lines of its stderr in the store, for `fencepost jobs`
+    ///
+    /// Every client of the store can read them. The command's stderr is then a pipe, and no terminal.
+    #[arg(long)]
+    keep_stderr: bool,
     #[command(flatten)]
     pub(crate) taking: Taking,
     /// Hold the lock at least this long, even if the command ends earlier: for cron jobs on hosts whose clocks differ. A fatal signal
@@ -80,6 +85,9 @@ impl Run {
         if refusal.is_some() {
             return refusal;
         }
+        if self.keep_stderr && !self.record && self.once_per.is_none() && !self.on_schedule.is_set() {
+            return Some("--keep-stderr needs the record of a run; add --record, or remove --keep-stderr".into());
+        }
         let most = self.taking.max_hold.unwrap_or(Duration::MAX);
         if self.min_hold > most {
             return Some(format!("--min-hold {:?} is longer than --max-hold {most:?}", self.min_hold));
@@ -95,7 +103,19 @@ pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     let mode = run.wanted.mode();
     let job =
         Job { global, names, mode, taking: &run.taking, guarded: &run.guarded, min_hold: run.min_hold, stdout: None };
-    job.supervise(async |supervisor| Invocation { run, supervisor, waiting_time }.execute().await)
+    let cannot_keep = |error| Ending::internal(format!("cannot keep the command's stderr: {error}"));
+    let (errors, stderr) = match run.keep_stderr.then(std::io::pipe).transpose() {
+        Ok(pipe) => pipe.unzip(),
+        Err(error) => return cannot_keep(error),
+    };
+    job.supervise_with(stderr.map(Into::into), async |supervisor| {
+        let mut relay = errors.map(|errors| Relay::start(None, errors, None)).transpose().map_err(cannot_keep)?;
+        let ending = Invocation { run, supervisor, waiting_time }.execute(relay.as_mut()).await;
+        if let Some(relay) = &mut relay {
+            let _ = supervisor.unless_interrupted(relay.flush()).await; // the command's own ending counts
+        }
+        ending
+    })
 }
 
 /// One call of `fencepost run`.
@@ -122,8 +142,11 @@ enum Timing {
 }
 
 impl Invocation<'_> {
-    async fn execute(&self) -> Result<Ending, Ending> {
-        let locks = &self.supervisor.open(self.waiting_time).await?;
+    async fn execute(&self, stderr: Option<&mut Relay>) -> Result<Ending, Ending> {
+        self.run.on_schedule.warn(self.supervisor.job.global);
+        let connect_within = self.run.on_schedule.time_to_connect().filter(|_| self.run.taking.wait.is_none());
+        let connecting = connect_within.map_or(self.waiting_time, |limit| WaitingTime::begin(Some(limit)));
+        let locks = &self.supervisor.open(connecting).await?;
         let acquiring = async {
             match self.run.on_schedule.job(locks, self.run.wanted.names[0].as_str())? {
                 Some(job) => self.acquire_on_schedule(locks, job).await,
@@ -133,7 +156,7 @@ impl Invocation<'_> {
         let acquired = self.supervisor.unless_interrupted(acquiring).await.and_then(|acquired| acquired);
         let waited = self.waiting_time.spent();
         let ending = match acquired {
-            Ok(acquired) => self.hold(acquired).await,
+            Ok(acquired) => self.hold(acquired, stderr).await,
             Err(ending) => {
                 // Before this process ends, leave the queues, and release the locks that it already got of several.
                 self.waiting_time.part(locks.close()).await;
@@ -184,6 +207,11 @@ impl Invocation<'_> {
                 Ok(Acquired { held: Box::new(lease), at: acquired_at, timing: Timing::Schedule(turn) })
             }
             TickBegun::Skipped(skipped) => Err(schedule::not_due(&skipped, guarded.busy_code)),
+            TickBegun::Busy { contention, tick_has_begun: true }
+                if taking.wait.is_some() && self.run.on_schedule.attempts() > 1 =>
+            {
+                Err(self.busy(&contention, false).adding(schedule::WAIT_TOO_SHORT))
+            }
             TickBegun::Busy { contention, tick_has_begun } => Err(self.busy(&contention, tick_has_begun)),
         }
     }
@@ -194,13 +222,13 @@ impl Invocation<'_> {
         Ending { usual, ..Ending::busy(names, mode, contention, guarded.busy_code).adding(NOT_STARTED) }
     }
 
-    async fn hold(&self, Acquired { held, at, timing }: Acquired) -> Ending {
+    async fn hold(&self, Acquired { held, at, timing }: Acquired, stderr: Option<&mut Relay>) -> Ending {
         let fences = held.grant_info().fences;
         let outcome = match timing {
-            Timing::Always => self.run_command(&*held).await,
-            Timing::Schedule(turn) => self.run_tick(&*held, *turn).await,
+            Timing::Always => self.run_command(&*held, stderr).await,
+            Timing::Schedule(turn) => self.run_tick(&*held, *turn, stderr).await,
             Timing::Period(tick) => match self.claim_period(*tick, &*held).await {
-                Ok(turn) => self.settle_period(turn, self.run_command(&*held).await).await,
+                Ok(turn) => self.settle_period(turn, self.run_command(&*held, stderr).await).await,
                 Err(ending) => {
                     let released = self.supervisor.released(held.release(), fences, at, ending.clone());
                     return self.waiting_time.part(released).await.unwrap_or(ending);
@@ -213,36 +241,21 @@ impl Invocation<'_> {
     }
 
     /// Runs the command, with a record if the flags ask for one.
-    async fn run_command(&self, held: &dyn AnyLease) -> Outcome {
+    async fn run_command(&self, held: &dyn AnyLease, stderr: Option<&mut Relay>) -> Outcome {
         let period = self.run.once_per.map(Ttl::get);
         let recording = (self.run.record || period.is_some()).then(|| held.record_run(period));
         let outcome = self.supervisor.run(held, None).await;
         if let Some(recording) = recording {
-            recording.because(outcome.reason()).finish(recorded(&outcome), Some(outcome.ending.exit_code)).await;
+            recorded::finish(recording, &outcome, stderr).await;
         }
         outcome
     }
 
     /// Runs the command as an attempt at a tick, and stores how the attempt ended.
-    async fn run_tick(&self, held: &dyn AnyLease, turn: TickTurn) -> Outcome {
+    async fn run_tick(&self, held: &dyn AnyLease, turn: TickTurn, stderr: Option<&mut Relay>) -> Outcome {
         let recording = turn.record_run();
-        let tick = Some((turn.tick_unix_ms(), turn.attempt()));
-        let outcome = self.supervisor.run_with(held, GrantInfo { tick, ..held.grant_info() }).await;
-        let recording = recording.because(outcome.reason());
-        let exit_code = Some(outcome.ending.exit_code);
-        if outcome.end == End::TooLate {
-            let _ = turn.give_back().await; // if it fails, the attempt counts as vanished
-            recording.finish(recorded(&outcome), exit_code).await;
-            return outcome;
-        }
-        match turn.finish_with_record(recorded(&outcome), exit_code, recording).await {
-            Ok(()) => outcome,
-            // The command has succeeded, but another run had taken over.
-            Err(error) => {
-                let ending = Ending::coded("lost", exit::LOST).saying(error.to_string());
-                Outcome { ending, end: End::Stopped, ..outcome }
-            }
-        }
+        let outcome = self.supervisor.run_with(held, recorded::grant_of(held, &turn)).await;
+        recorded::finish_tick(turn, recording, outcome, stderr).await
     }
 
     /// `--once-per`: claims the turn under the lock, so that no host finds the command due while another one runs it.
@@ -314,14 +327,5 @@ impl Invocation<'_> {
             },
             _ = self.supervisor.signals.next_end() => ending,
         }
-    }
-}
-
-/// The outcome for the job's history.
-fn recorded(outcome: &Outcome) -> jobs::Outcome {
-    match outcome.end {
-        End::Code(0) if !outcome.cut_short => jobs::Outcome::Succeeded,
-        End::Code(_) | End::NotStarted | End::Broken => jobs::Outcome::Failed,
-        End::Stopped | End::TooLate => jobs::Outcome::LeaseLost,
     }
 }

@@ -25,6 +25,8 @@ pub(crate) struct Run<'a> {
     duration_ms: Option<u64>,
     /// Why it was stopped.
     reason: Option<&'a str>,
+    /// The last lines of its stderr, if it has failed with `--keep-stderr`.
+    stderr: Option<&'a str>,
     /// The tick of `--schedule` that it belongs to, in milliseconds since 1970.
     tick_unix_ms: Option<u64>,
     /// Which run of that tick it is, from 1.
@@ -46,6 +48,7 @@ impl<'a> Run<'a> {
             ended_unix_ms: run.ended_unix_ms,
             duration_ms: run.duration_ms(clock::wall_unix_ms(&BootClock)),
             reason: run.reason.as_deref(),
+            stderr: run.stderr.as_deref(),
             tick_unix_ms: run.tick_unix_ms,
             attempt: run.attempt,
             exit_code: run.exit_code,
@@ -56,6 +59,16 @@ impl<'a> Run<'a> {
 
     pub(crate) fn is_running(&self) -> bool {
         self.outcome == jobs::Outcome::Running.as_str()
+    }
+
+    /// The kept lines of its stderr, indented. Any client can have written them.
+    pub(crate) fn stderr(&self) -> Option<String> {
+        Some(
+            self.stderr?
+                .lines()
+                .map(|line| format!("    {}\n", display::harmless(&line.replace('\t', "    "))))
+                .collect(),
+        )
     }
 
     /// Start, outcome, duration, exit code, fence, process and note.

@@ -12,12 +12,13 @@ const SOURCE: &str = concat!(
     include_str!("../commands/doctor.rs"),
     include_str!("../commands/jobs.rs"),
     include_str!("../listing/runs.rs"),
+    include_str!("../commands/cron/check.rs"),
     include_str!("../commands/breaks.rs"),
     include_str!("../../../core/src/contract/diagnosis.rs")
 );
 
 /// The title of each table, and the type that the program prints.
-const PRINTED: [(&str, &str); 14] = [
+const PRINTED: [(&str, &str); 15] = [
     ("The last line on stderr", "LastLine"),
     ("The field `store_used`", "StoreUsed"),
     ("A lock; `who` prints one, `ls` a list of them", "Lock"),
@@ -29,6 +30,7 @@ const PRINTED: [(&str, &str); 14] = [
     ("A leader: the fields of a process, and", "Leading"),
     ("A job; `jobs NAME` prints one, `jobs` a list of them", "Job"),
     ("A run: the fields of a process, and", "Run"),
+    ("A job of a crontab; `cron --check` prints a list of them", "CrontabJob"),
     ("A break; `breaks` prints a list of them", "Break"),
     ("The output of `doctor`", "Diagnosis"),
     ("A finding of `doctor`", "Finding"),

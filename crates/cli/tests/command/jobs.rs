@@ -71,7 +71,7 @@ fn the_check_prints_only_the_jobs_that_need_attention() {
 #[test]
 fn a_long_wait_names_the_holder_unless_that_does_the_work_of_this_call() {
     let world = World::new();
-    let scheduled = ["--schedule", &yearly(), "--attempts", "2"];
+    let scheduled = ["--schedule", &yearly(), "--attempts", "2", "--allowed-delay", "366d"];
     let holders = [world.hold(&["--once-per", "1h"], "job"), world.hold(&scheduled, "tick"), world.hold(&[], "hung")];
     let mut once = world.start(&["once", "key", "--", "sh", "-c", "echo held; exec sleep 1000"]);
     once.line();

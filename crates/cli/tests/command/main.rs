@@ -9,6 +9,7 @@ mod configuration;
 mod connecting;
 mod containers;
 mod crashes;
+mod cron;
 mod doctor;
 mod election;
 mod environment;

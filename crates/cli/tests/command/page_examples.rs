@@ -94,6 +94,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("heartbeats()", TEMPORAL),
     ("grant.remaining()", TEMPORAL),
     ("fencepost serve", "goes on until a signal; the tests named `serve` start it"),
+    ("backup: runs the tick", "is the output of a night; the tests named `cron` read such lines"),
     ("event: held", "is the output of a request that goes on"),
     ("upstream fencepost", "scripts/test-clients runs nginx with these lines"),
     ("option httpchk", "needs HAProxy"),
@@ -159,6 +160,23 @@ fn the_unit_of_the_service_starts_it() {
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/fencepost ")).unwrap();
     let mut service = world.start(&command.replace(":7171", ":0").split(' ').collect::<Vec<_>>());
     service.error_with("serving locks at");
+}
+
+#[test]
+#[ignore = "needs systemd"]
+fn the_unit_and_the_deployment_of_cron_start_it() {
+    let file = "packaging/systemd/fencepost-cron.service";
+    let world = World::new();
+    let unit = fs::read_to_string(root().join(file)).unwrap();
+    check_unit(file, &unit, world.directory.path()).unwrap();
+    let manifest = fs::read_to_string(root().join("packaging/kubernetes/cron.yaml")).unwrap();
+    let crontab = world.directory.path().join("crontab");
+    fs::write(&crontab, manifest.split("crontab: |").nth(1).unwrap().split("---").next().unwrap()).unwrap();
+    for (text, start) in [(&unit, "ExecStart=/usr/bin/fencepost "), (&manifest, "command: [fencepost, ")] {
+        let command = text.lines().find_map(|line| line.trim().strip_prefix(start)).unwrap().replace(',', "");
+        let (flags, _) = command.rsplit_once(' ').unwrap();
+        world.start(&Vec::from_iter(flags.split(' ').chain(crontab.to_str()))).error_with("has 1 job");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use crate::world::{Running, World, eventually, finish, is_alive};
 
 /// A daily schedule whose ticks are half a day away, and its latest tick.
-fn daily() -> (String, String) {
+pub(crate) fn daily() -> (String, String) {
     let earlier = instant(wall_unix_ms(&BootClock) - 12 * 3_600_000);
     (format!("0 {} * * *", &earlier[11..13]), format!("{}:00:00Z", &earlier[..13]))
 }
@@ -15,7 +15,7 @@ fn daily() -> (String, String) {
 fn of_many_hosts_one_runs_the_tick_and_the_others_leave_silently_meanwhile() {
     let world = World::new();
     let (schedule, tick) = daily();
-    let flags = ["--schedule", &schedule, "--time-zone", "UTC"];
+    let flags = ["--schedule", &schedule, "--time-zone", "UTC", "--allowed-delay", "1d"];
     let mut first = world.run(&flags, "a", "echo $FENCEPOST_TICK $FENCEPOST_ATTEMPT; exec sleep 1000");
     assert_eq!(first.line(), format!("{tick} 1"));
     let others: Vec<_> = (0..3).map(|_| world.run(&flags, "a", "echo ran")).collect();
@@ -91,7 +91,7 @@ fn the_zone_is_the_hosts_and_a_host_with_another_one_gets_a_warning() {
     let world = World::new();
     let (schedule, _) = daily();
     let in_zone = |zone| {
-        let mut command = world.command(&["run", "--schedule", &schedule, "a", "--", "true"]);
+        let mut command = world.command(&["run", "--schedule", &schedule, "--allowed-delay=1d", "a", "--", "true"]);
         finish(command.env_remove("CRON_TZ").env("TZ", zone))
     };
     assert_eq!(in_zone("UTC").with_code(0).stderr, "");
@@ -101,6 +101,78 @@ fn the_zone_is_the_hosts_and_a_host_with_another_one_gets_a_warning() {
         stderr.contains(&format!(r#"in "UTC", but this call has "{schedule}" in "Atlantic/Cape_Verde""#)),
         "{stderr}"
     );
+}
+
+#[test]
+fn a_call_far_from_its_tick_or_on_the_default_store_warns() {
+    let world = World::new();
+    let (schedule, tick) = daily();
+    let mut command = world.command(&["run", "--schedule", &schedule, "--time-zone=UTC", "a", "--", "true"]);
+    command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", world.directory.path());
+    command.env("XDG_CONFIG_HOME", world.directory.path());
+    for code in [0, 75] {
+        let stderr = finish(&mut command).with_code(code).stderr;
+        assert!(stderr.contains(&format!("far from its tick {tick} of the schedule {schedule} (UTC)")), "{stderr}");
+        assert!(stderr.contains("no store is set, so each host and user runs the job"), "{stderr}");
+    }
+}
+
+#[test]
+fn a_job_with_several_schedules_has_the_latest_tick_of_all() {
+    let world = World::new();
+    let (schedule, tick) = daily();
+    let flags = ["--schedule=0 0 29 2 *", "--schedule", &schedule, "--time-zone=UTC", "--allowed-delay=1d"];
+    let first = world.run(&flags, "a", "echo $FENCEPOST_TICK").ended().with_code(0);
+    assert!(first.stdout.trim() == tick || first.stdout.contains("-02-29"), "{}", first.stdout);
+    let reversed = ["--schedule", &schedule, flags[0], flags[3], flags[4]];
+    assert_eq!(world.run(&reversed, "a", "true").ended().with_code(75).stderr, "");
+}
+
+#[test]
+fn a_call_says_that_it_leaves_a_tick_that_has_failed_or_may_still_fail() {
+    let world = World::new();
+    let (schedule, _) = daily();
+    let flags =
+        |more: &[&'static str]| [&["--schedule", &schedule, "--time-zone=UTC", "--allowed-delay=1d"], more].concat();
+    let mut first = world.run(&flags(&["--attempts=2"]), "a", "echo ready; exec sleep 1000");
+    assert_eq!(first.line(), "ready");
+    let standby = world.run(&flags(&["--attempts=2", "--wait=3s"]), "a", "true").ended().with_code(75);
+    assert!(standby.stderr.contains("cannot take over if that run fails"), "{}", standby.stderr);
+    first.signal(Signal::TERM);
+    first.ended();
+    let retry = world.run(&flags(&["--busy-code=0"]), "a", "true").ended().with_code(0);
+    assert!(retry.stderr.contains("has failed on"), "{}", retry.stderr);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_store_that_is_away_at_the_tick_costs_no_run() {
+    let (server, world) = World::on_redis(&[]);
+    server.kill();
+    let mut call = world.run(&["--schedule", &daily().0, "--time-zone=UTC"], "a", "echo ran");
+    call.error_with("still waiting for the store");
+    server.launch();
+    assert_eq!(call.ended().with_code(0).stdout, "ran\n");
+}
+
+#[test]
+fn a_failed_run_keeps_the_end_of_its_stderr_on_request() {
+    let world = World::new();
+    let script = r"seq 100000 >&2; printf '\033[2Jno paper' >&2; exit 3";
+    let failed = world.command(&["run", "--record", "--keep-stderr", "a", "--", "sh", "-c", script]).output().unwrap();
+    assert_eq!((failed.status.code(), failed.stderr.split(|byte| *byte == b'\n').count()), (Some(3), 100_001));
+    let last_lines =
+        String::from_iter((99_982..=100_000).map(|line| format!("    {line}\n"))) + "    \u{fffd}[2Jno paper\n";
+    assert!(world.finish(&["jobs", "a"]).stdout.ends_with(&format!(":\n{last_lines}")));
+    assert!(world.finish(&["jobs", "--check"]).with_code(79).stdout.ends_with(&last_lines));
+    world.run(&["--record"], "b", "echo secret >&2; false").ended().with_code(1);
+    assert!(!world.finish(&["jobs", "--json"]).stdout.contains("secret"));
+}
+
+#[test]
+fn a_line_of_shell_in_the_place_of_a_program_gets_a_hint() {
+    let missing = World::new().finish(&["run", "a", "--", "dump | gzip"]).with_code(127);
+    assert!(missing.stderr.contains("-- sh -c 'LINE'"), "{}", missing.stderr);
 }
 
 #[test]
@@ -115,6 +187,8 @@ fn flags_that_cannot_work_are_refused_with_the_reason() {
         (&["--schedule=@daily", "b"], "one lock only"),
         (&["--once-per=1h", "--attempts=2"], "--attempts counts the runs of one tick"),
         (&["--record", "--attempts=3"], "--attempts counts the runs of one tick"),
+        (&["--allowed-delay=1h"], "remove --allowed-delay"),
+        (&["--keep-stderr"], "add --record"),
         (&["--time-zone=UTC"], "remove --time-zone"),
         (&["--schedule=@daily", "--retry-pause=1s"], "remove --retry-pause"),
     ] {

@@ -5,25 +5,33 @@ use std::time::Duration;
 use clap::Args;
 use fencepost::{
     Efficiency, Error, Locks,
-    once::{DEFAULT_RETRY_PAUSE, MAX_ATTEMPTS, Schedule, Scheduled, Skipped},
+    clock::{BootClock, wall_unix_ms},
+    once::{DEFAULT_RETRY_PAUSE, MAX_ATTEMPTS, Schedule, Scheduled, SkipReason, Skipped},
 };
 
 use crate::{
-    arguments::{Taking, Wanted, values::span},
+    arguments::{Global, Taking, Wanted, values::span},
     display,
-    exit::Ending,
+    exit::{self, Ending},
 };
+
+pub(super) const WAIT_TOO_SHORT: &str =
+    "--wait is over, so this host cannot take over if that run fails; remove --wait, or make it longer than a run";
+/// Long enough for a restart or a failover of the store.
+const CONNECT_WITHIN: Duration = Duration::from_secs(5 * 60);
+/// How early a timer may fire, in milliseconds.
+const EARLY_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(super) struct OnSchedule {
     /// Run the command once for each tick of this cron expression, on all hosts together
     ///
-    /// Copy the timer's own schedule, such as '0 3 * * *'. `fencepost` starts nothing by itself. A call belongs to the latest
-    /// tick, or to the next one if it is at most 10s early. If that tick needs no run, `fencepost` returns the exit code of
-    /// --busy-code, and prints a message only on a terminal or with --verbose. Without --wait, it waits for the lock until the
-    /// next tick at most.
+    /// Copy the timer's own schedule, such as '0 3 * * *'; repeat the flag for several. `fencepost cron` needs no other timer.
+    /// A call belongs to the latest tick, or to the next one if it is at most 10s early. If that tick needs no run, `fencepost`
+    /// returns the exit code of --busy-code, and prints a message only on a terminal or with --verbose. Without --wait, it
+    /// tries to connect for 5m, and waits for the lock until the next tick at most.
     #[arg(long, value_name = "CRON", conflicts_with_all = ["shared", "permits", "once_per", "retry_failed"])]
-    schedule: Option<String>,
+    schedule: Vec<String>,
     /// The time zone of --schedule, such as Europe/Berlin [default: this host's]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
@@ -35,17 +43,26 @@ pub(super) struct OnSchedule {
     /// The time between two attempts; it counts for --max-hold [default: 10s]
     #[arg(long, value_name = "SPAN", value_parser = span)]
     retry_pause: Option<Duration>,
+    /// With --schedule: how late the timer may call, before the call warns and the job counts as overdue [default: 5m, or half the time
+    /// between two ticks]
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    allowed_delay: Option<Duration>,
 }
 
 impl OnSchedule {
     pub(super) fn refusal(&self, wanted: &Wanted, taking: &Taking) -> Option<String> {
         // With `requires`, clap would name only the missing flag, and not the one that needs it.
-        if self.schedule.is_none() && self.attempts.is_some() {
+        if !self.is_set() && self.attempts.is_some() {
             return Some(
                 "--attempts counts the runs of one tick, so it needs --schedule; add that, or remove --attempts".into(),
             );
         }
-        if self.schedule.is_none() && self.time_zone.is_some() {
+        if !self.is_set() && self.allowed_delay.is_some() {
+            return Some(
+                "--allowed-delay counts from a tick of --schedule; add that, or remove --allowed-delay".into(),
+            );
+        }
+        if !self.is_set() && self.time_zone.is_some() {
             return Some("--time-zone is the zone of --schedule; add that, or remove --time-zone".into());
         }
         if self.attempts.is_none() && self.retry_pause.is_some() {
@@ -65,23 +82,49 @@ impl OnSchedule {
                 return Some(format!("--retry-pause {pause:?} must be shorter than --max-hold {most:?}"));
             }
         }
-        wanted.about_one(self.schedule.is_some(), "--schedule")
+        wanted.about_one(self.is_set(), "--schedule")
     }
 
     pub(super) fn job(&self, locks: &Locks<Efficiency>, name: &str) -> Result<Option<Scheduled<Efficiency>>, Error> {
         let Some(schedule) = self.schedule()? else { return Ok(None) };
-        Ok(Some(locks.on_schedule(name, schedule)?.attempts(self.attempts()).retry_pause(self.retry_pause())))
+        let job = locks.on_schedule(name, schedule)?.attempts(self.attempts()).retry_pause(self.retry_pause());
+        Ok(Some(self.allowed_delay.into_iter().fold(job, Scheduled::allowed_delay)))
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        !self.schedule.is_empty()
+    }
+
+    /// Warns of all that makes hosts skip or repeat a tick without an error.
+    pub(super) fn warn(&self, global: &Global) {
+        let (Ok(Some(schedule)), true) = (self.schedule(), global.warns()) else { return };
+        global.warn_of_local_directory();
+        let now = wall_unix_ms(&BootClock);
+        for warning in schedule.warnings(now).into_iter().chain(schedule.lateness(now, self.allowed_delay)) {
+            exit::say(&format!("warning: {warning}"));
+        }
+    }
+
+    /// How long a call tries to reach the store. The call for the next tick then takes its place.
+    pub(super) fn time_to_connect(&self) -> Option<Duration> {
+        // A call that is slightly early belongs to the coming tick.
+        let now = wall_unix_ms(&BootClock);
+        let next = self.schedule().ok()??.next_tick(now + EARLY_MS)?;
+        Some(Duration::from_millis(next - now).min(CONNECT_WITHIN))
     }
 
     fn schedule(&self) -> Result<Option<Schedule>, Error> {
-        let Some(expression) = &self.schedule else { return Ok(None) };
+        if !self.is_set() {
+            return Ok(None);
+        }
+        let expression = &self.schedule.join(";");
         self.time_zone
             .as_ref()
             .map_or_else(|| Schedule::local(expression), |zone| Schedule::new(expression, zone))
             .map(Some)
     }
 
-    fn attempts(&self) -> u32 {
+    pub(super) fn attempts(&self) -> u32 {
         self.attempts.unwrap_or(1)
     }
 
@@ -92,5 +135,7 @@ impl OnSchedule {
 
 pub(super) fn not_due(skipped: &Skipped, busy_code: u8) -> Ending {
     let message = display::harmless(&format!("not due: {skipped}"));
-    Ending { usual: true, ..Ending::coded("not_due", busy_code).saying(message) }
+    // With the exit code 0, silence would pass a failed tick off as a success.
+    let usual = busy_code != 0 || skipped.reason != SkipReason::Failed;
+    Ending { usual, ..Ending::coded("not_due", busy_code).saying(message) }
 }

@@ -92,6 +92,7 @@ impl Run<'_> {
         let start = |_| {
             let mut command = fencepost(self.program, self.url);
             command.args(["run", "--schedule=@yearly", "--time-zone=UTC", "--attempts=3", "--retry-pause=50ms"]);
+            command.arg("--allowed-delay=366d");
             command.args([format!("--ttl={}ms", TTL.as_millis()), format!("--wait={}ms", TTL.as_millis() * 2)]);
             let end = ["exit 0", "exit 1", "kill -KILL $PPID"][task.rng.usize(..3)];
             command.args([&job, "--", "sh", "-c", &format!("echo $FENCEPOST_TICK $FENCEPOST_ATTEMPT; {end}")]);

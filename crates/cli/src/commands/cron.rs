@@ -1,0 +1,192 @@
+//! `fencepost cron`: runs the jobs of a crontab, each once for each tick on all hosts together.
+
+mod check;
+mod crontab;
+mod job;
+mod options;
+mod retired;
+mod shell;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    future::pending,
+    path::PathBuf,
+    pin::pin,
+    rc::Rc,
+    time::Duration,
+};
+
+use clap::Args;
+use fencepost::clock::{BootClock, Clock, Moment};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use nix::libc::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use tokio::sync::{SetOnce, watch};
+
+use self::{
+    crontab::{Crontab, Entry},
+    job::Host,
+    options::Options,
+};
+use crate::{
+    arguments::{Global, values::span},
+    exit::{self, Ending},
+    signals::Signals,
+    supervisor::Launcher,
+    take::WaitingTime,
+};
+
+/// How long the first connection may take. A service should outlast an outage, and the client warns meanwhile.
+const CONNECT_WITHIN: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+#[derive(Debug, Args)]
+pub(crate) struct Cron {
+    /// The crontab
+    #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    file: PathBuf,
+    /// Print each job's name and next ticks, and run nothing; this needs no store
+    #[arg(long)]
+    check: bool,
+    /// After TERM or INT, how long running jobs may go on before they get TERM; a second signal ends that time
+    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "20s")]
+    stop_timeout: Duration,
+    /// Fail if the store issues no fences
+    #[arg(long)]
+    fenced: bool,
+    #[command(flatten)]
+    defaults: Options,
+}
+
+/// Runs `fencepost cron`.
+pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
+    let crontab = match cron.load(global) {
+        Ok(crontab) if cron.check => return check::show(global, &crontab),
+        Ok(crontab) => crontab,
+        Err(why) => return Ending::usage(why),
+    };
+    // Before the fork, so that all processes use the same store even if the configuration changes.
+    if let Err(ending) = global.configured_store().and_then(|_| global.namespace()) {
+        return ending;
+    }
+    global.warn_of_local_directory();
+    Launcher::supervise(global, async |launcher, signals| {
+        let host = Host { global, launcher, locks: SetOnce::new(), stop: SetOnce::new() };
+        let ending = cron.serve(&host, signals, crontab).await;
+        if let Some(locks) = host.locks.get() {
+            locks.close().await;
+        }
+        Ok(ending)
+    })
+}
+
+/// The jobs that this process starts. Dropping a sender ends its job after the current run.
+type Jobs = BTreeMap<String, watch::Sender<Rc<Entry>>>;
+
+impl Cron {
+    fn load(&self, global: &Global) -> Result<Crontab, String> {
+        let crontab = Crontab::load(&self.file, &self.defaults)?;
+        if global.warns() {
+            crontab.warnings.iter().for_each(|warning| exit::say(&format!("warning: {warning}")));
+        }
+        Ok(crontab)
+    }
+
+    async fn serve(&self, host: &Host<'_>, signals: &Signals, crontab: Crontab) -> Ending {
+        let mut jobs = Jobs::new();
+        let mut tasks = FuturesUnordered::new();
+        let (names, changed_names) = watch::channel(BTreeSet::new());
+        let mut connection = pin!(self.connect(host, changed_names));
+        let mut loaded = Some(crontab);
+        let ending = loop {
+            if let Some(crontab) = loaded.take() {
+                names.send_replace(crontab.entries.keys().cloned().collect());
+                tasks.extend(replace(&mut jobs, crontab).into_iter().map(|entries| host.keep(entries)));
+            }
+            tokio::select! {
+                biased;
+                signal = signals.next_end() => match signal.number {
+                    SIGHUP => match self.load(host.global) {
+                        Ok(crontab) => loaded = Some(crontab),
+                        Err(why) => host.say(&format!("{why}; the jobs from before go on")),
+                    },
+                    SIGINT | SIGQUIT | SIGTERM => break Ending::done(),
+                    _ => {}
+                },
+                Some(()) = tasks.next() => {}
+                Err(ending) = &mut connection => break ending,
+                () = host.launcher.died() => {
+                    break Ending::internal("somebody killed the launcher process; start `fencepost cron` again");
+                }
+            }
+        };
+        drop(jobs);
+        if ending.exit_code == 0 {
+            host.say(&format!("stopping: no further run starts, and running jobs have {:?} to end", self.stop_timeout));
+        }
+        let mut stop_at = BootClock.now().after(self.stop_timeout);
+        loop {
+            tokio::select! {
+                biased;
+                task = tasks.next() => if task.is_none() {
+                    return ending;
+                },
+                signal = signals.next_end() => if matches!(signal.number, SIGINT | SIGQUIT | SIGTERM) {
+                    stop_at = Moment::default();
+                },
+                () = BootClock.sleep_until(stop_at), if !host.stop.initialized() => drop(host.stop.set(())),
+            }
+        }
+    }
+
+    /// Opens the store. Then it reports each version of the file, with the jobs that have left it.
+    async fn connect(
+        &self,
+        host: &Host<'_>,
+        mut names: watch::Receiver<BTreeSet<String>>,
+    ) -> Result<Infallible, Ending> {
+        let locks = host.launcher.open(self.fenced, WaitingTime::begin(Some(CONNECT_WITHIN))).await?;
+        let _ = host.locks.set(locks.clone()); // nothing else sets it
+        let file = self.file.display();
+        while names.changed().await.is_ok() {
+            let current = names.borrow_and_update().clone();
+            match retired::find(&locks, &self.file, &current).await {
+                Ok(retired) => {
+                    for name in retired {
+                        let quoted = shlex::try_quote(&name).unwrap_or_default();
+                        host.say(&format!(
+                            "warning: {file} no longer has the job {name}, which will count as overdue; when no host has it \
+                             any more, run `fencepost forget-job {quoted}`"
+                        ));
+                    }
+                }
+                Err(error) => host.say(&format!("warning: cannot look for jobs that have left {file}: {error}")),
+            }
+            host.say(&format!(
+                "ready: {file} has {} {}",
+                current.len(),
+                if current.len() == 1 { "job" } else { "jobs" }
+            ));
+        }
+        pending().await
+    }
+}
+
+/// Makes `jobs` those of the crontab, and returns the new ones. An unchanged job keeps its place in its queue.
+fn replace(jobs: &mut Jobs, crontab: Crontab) -> Vec<watch::Receiver<Rc<Entry>>> {
+    jobs.retain(|name, _| crontab.entries.contains_key(name));
+    let mut added = Vec::new();
+    for (name, entry) in crontab.entries {
+        let is_same =
+            |known: &Entry| known.runs_like(&entry) && known.schedule.expression() == entry.schedule.expression();
+        match jobs.get(&name) {
+            Some(job) if is_same(&job.borrow()) => {}
+            Some(job) => drop(job.send_replace(Rc::new(entry))),
+            None => {
+                let (job, entries) = watch::channel(Rc::new(entry));
+                jobs.insert(name, job);
+                added.push(entries);
+            }
+        }
+    }
+    added
+}

@@ -1,0 +1,289 @@
+//! Reads a user's crontab: <https://man7.org/linux/man-pages/man5/crontab.5.html>.
+//!
+//! # Design
+//!
+//! **A job's default name comes from its command alone.** So a job keeps its history when its time changes, and hosts agree on
+//! the name although their variables differ. Lines with the same command are one job with several schedules. Rejected: the
+//! number of the line, which changes with each edit above it.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use fencepost::{
+    Ttl,
+    clock::{BootClock, wall_unix_ms},
+    jobs::MAX_JOBS,
+    once::{DEFAULT_RETRY_PAUSE, Schedule},
+};
+use fencepost_core::files::read_limited;
+
+use super::{
+    options::{Comment, Options},
+    shell,
+};
+use crate::supervisor::{MAX_ORDER, Order};
+
+/// The jobs of a crontab, sorted by name.
+#[derive(Debug, Default)]
+pub(super) struct Crontab {
+    pub(super) entries: BTreeMap<String, Entry>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// One job.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    /// Its first line in the file, from 1.
+    pub(super) line: usize,
+    pub(super) schedule: Schedule,
+    pub(super) order: Order,
+    pub(super) input: Option<String>,
+    pub(super) options: Options,
+}
+
+/// What the earlier lines have set.
+struct Reader<'a> {
+    defaults: &'a Options,
+    crontab: Crontab,
+    line: usize,
+    job_lines: usize,
+    variables: BTreeMap<String, String>,
+    /// The options for the next job, and their line.
+    comment: Option<(Comment, usize)>,
+}
+
+impl Crontab {
+    /// Reads the file. Errors and warnings name it, and the line.
+    pub(super) fn load(file: &Path, defaults: &Options) -> Result<Self, String> {
+        let name = file.display();
+        let bytes = read_limited(file).map_err(|error| format!("cannot read {name}: {error}"))?;
+        let mut crontab = Self::parse(&bytes, defaults).map_err(|why| format!("{name}, {why}"))?;
+        crontab.warnings.iter_mut().for_each(|warning| *warning = format!("{name}, {warning}"));
+        if crontab.entries.is_empty() {
+            crontab.warnings.push(format!("{name} has no job"));
+        }
+        Ok(crontab)
+    }
+
+    fn parse(bytes: &[u8], defaults: &Options) -> Result<Self, String> {
+        let variables = BTreeMap::from([("SHELL".to_owned(), "/bin/sh".to_owned())]);
+        let mut reader = Reader { defaults, crontab: Self::default(), line: 0, job_lines: 0, variables, comment: None };
+        // A comment can have any encoding.
+        let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
+        for line in text.split(['\n', '\r']) {
+            reader.line += 1;
+            reader.read(line.trim()).map_err(|why| format!("line {}: {why}", reader.line))?;
+        }
+        match reader.comment {
+            Some((_, line)) => Err(format!("line {line}: no job follows these options; remove them")),
+            None => Ok(reader.crontab),
+        }
+    }
+}
+
+impl Entry {
+    pub(super) fn attempts(&self) -> u32 {
+        self.options.attempts.unwrap_or(1)
+    }
+
+    pub(super) fn retry_pause(&self) -> Duration {
+        self.options.retry_pause.unwrap_or(DEFAULT_RETRY_PAUSE)
+    }
+
+    /// Whether both differ at most in their cron expressions.
+    pub(super) fn runs_like(&self, other: &Self) -> bool {
+        let options = |entry: &Self| Options { seconds: false, time_zone: None, ..entry.options.clone() };
+        (&self.order, &self.input, options(self), self.schedule.time_zone())
+            == (&other.order, &other.input, options(other), other.schedule.time_zone())
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let terms = self.order.terms().map_err(|error| error.to_string())?;
+        let pause = self.retry_pause();
+        if let Some(most) = self.order.max_hold.filter(|most| self.attempts() > 1 && pause >= *most) {
+            return Err(format!("--retry-pause {pause:?} must be shorter than --max-hold {most:?}"));
+        }
+        if serde_json::to_vec(&self.order).map_or(true, |json| json.len() > MAX_ORDER) {
+            return Err(format!(
+                "the command and the variables pass the limit of {} KiB; move them into a script",
+                MAX_ORDER / 1024
+            ));
+        }
+        terms.guarded.refusal(&terms.taking).map_or(Ok(()), Err)
+    }
+}
+
+impl Reader<'_> {
+    fn read(&mut self, line: &str) -> Result<(), String> {
+        let is_job = line.starts_with(|c: char| c.is_ascii_digit() || c == '*' || c == '@');
+        let options = options_in(line);
+        if line.contains('\0') || line.contains('\u{fffd}') && (options.is_some() || !line.starts_with('#')) {
+            return Err("this is not text in UTF-8; save the file in that encoding".into());
+        }
+        if let Some((_, above)) = self.comment.as_ref().filter(|_| !is_job && !line.is_empty()) {
+            // Otherwise the options of a job that is commented out would pass to the next one.
+            return Err(format!(
+                "the options in line {above} must stand in one line, right above their job; move or remove them"
+            ));
+        }
+        if let Some(options) = options {
+            self.comment = Some((Comment::read(options)?, self.line));
+        } else if is_job {
+            self.add_job(line)?;
+        } else if !line.is_empty() && !line.starts_with('#') {
+            self.set_variable(line)?;
+        }
+        Ok(())
+    }
+
+    fn set_variable(&mut self, line: &str) -> Result<(), String> {
+        let is_name =
+            |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+        // The message does not quote the line, which can have a password.
+        let Some((name, value)) = line.split_once('=').filter(|(name, _)| is_name(name.trim_end())) else {
+            return Err("this is no job, variable or comment; write a job in one line, and a variable as NAME=VALUE, without `export`".into());
+        };
+        let (name, value) = (name.trim_end(), value.trim_start());
+        let value =
+            ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(value);
+        match name {
+            "FENCEPOST_STORE" | "FENCEPOST_NAMESPACE" => {
+                return Err(format!(
+                    "all jobs share one client; remove {name} here, and set it in the environment of `fencepost cron`"
+                ));
+            }
+            "SHELL" if value.is_empty() || value.contains(char::is_whitespace) => {
+                return Err("SHELL names one program, without arguments, such as /bin/bash".into());
+            }
+            "CRON_TZ" if !value.is_empty() => drop(Schedule::new("@daily", value).map_err(|error| error.to_string())?),
+            "MAILTO" if !value.is_empty() => {
+                self.warn("`fencepost cron` sends no mail; read its output, and let `fencepost jobs --check` or the alerts report failures");
+            }
+            "RANDOM_DELAY" => self.warn("RANDOM_DELAY has no effect; begin the command with `sleep`"),
+            _ if [format!("${name}"), format!("${{{name}}}")].iter().any(|own| value.contains(own)) => {
+                self.warn(&format!("as in cron, ${name} is not replaced here; write the whole value"));
+            }
+            _ => {}
+        }
+        self.variables.insert(name.to_owned(), value.to_owned());
+        Ok(())
+    }
+
+    fn add_job(&mut self, line: &str) -> Result<(), String> {
+        self.job_lines += 1;
+        if self.job_lines > MAX_JOBS {
+            return Err(format!("a crontab has at most {MAX_JOBS} lines with jobs"));
+        }
+        let (Comment { name, options }, _) = self.comment.take().unwrap_or_default();
+        let time_zone = options.time_zone.clone().or_else(|| self.variable("CRON_TZ"));
+        let options = Options { time_zone, ..options }.or(self.defaults.clone());
+        let (expression, command) = split_schedule(line, options.seconds)?;
+        let schedule = schedule(expression, &options)?;
+        let path = self.variable("PATH").or_else(|| std::env::var("PATH").ok()).unwrap_or_default();
+        if let Some(user) = shell::user_column(command, &path) {
+            return Err(format!(
+                "{user:?} is a user, as in /etc/crontab; remove that column, and start `fencepost cron` as that user"
+            ));
+        }
+        let (shell_line, input) = shell::split_input(command);
+        if shell_line.trim().is_empty() || shell_line.starts_with('#') {
+            return Err("the schedule has no command after it".into());
+        }
+        let order = Order {
+            name: name.map_or_else(|| shell::default_name(command), |name| name.to_string()),
+            command: vec![self.variable("SHELL").unwrap_or_default(), "-c".into(), shell_line],
+            variables: self.variables.clone().into_iter().collect(),
+            directory: self.variable("HOME"),
+            ttl: options.ttl.unwrap_or(Ttl::DEFAULT).get(),
+            max_hold: options.max_hold,
+            grace: options.grace,
+        };
+        let entry = Entry { line: self.line, schedule, order, input, options };
+        entry.check()?;
+        self.warn_of_traps(&entry);
+        self.insert(entry)
+    }
+
+    fn warn_of_traps(&mut self, entry: &Entry) {
+        entry.schedule.warnings(wall_unix_ms(&BootClock)).iter().for_each(|warning| self.warn(warning));
+        if entry.input.is_some() {
+            self.warn(
+                r"as in cron, the command ends at the first %, and the rest is its input; for a percent sign, write \%",
+            );
+        }
+        let zone = entry.schedule.time_zone();
+        if entry.options.time_zone.is_none() && self.variable("TZ").is_some_and(|stated| stated != zone) {
+            self.warn(&format!(
+                "TZ reaches only the command, and the schedule is in {zone}; for its zone, set CRON_TZ"
+            ));
+        }
+    }
+
+    fn insert(&mut self, mut entry: Entry) -> Result<(), String> {
+        if let Some(first) = self.crontab.entries.get(&entry.order.name) {
+            if !first.runs_like(&entry) {
+                return Err(format!(
+                    "line {} is the job {:?} too, but with another command, option or variable; give one of them its own \
+                     name with `# fencepost: --name NAME`",
+                    first.line, entry.order.name
+                ));
+            }
+            let mut expressions: Vec<_> =
+                first.schedule.expression().split("; ").chain([entry.schedule.expression()]).collect();
+            expressions.sort_unstable();
+            expressions.dedup();
+            entry = Entry { line: first.line, schedule: schedule(&expressions.join(";"), &entry.options)?, ..entry };
+        }
+        self.crontab.entries.insert(entry.order.name.clone(), entry);
+        Ok(())
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        self.variables.get(name).filter(|value| !value.is_empty()).cloned()
+    }
+
+    fn warn(&mut self, warning: &str) {
+        self.crontab.warnings.push(format!("line {}: {warning}", self.line));
+    }
+}
+
+/// The text after `# fencepost:`. In another spelling, it must look like a flag, since a sentence can begin that way.
+fn options_in(line: &str) -> Option<&str> {
+    let (word, text) = line.strip_prefix('#')?.split_once(':')?;
+    let has_flag = text.trim_start().starts_with(['-', '–', '—']);
+    (word.trim() == "fencepost" || word.trim().eq_ignore_ascii_case("fencepost") && has_flag).then_some(text)
+}
+
+/// Splits a job's line into its time fields and its command.
+fn split_schedule(line: &str, allows_seconds: bool) -> Result<(&str, &str), String> {
+    let after_word = |text: &'_ str| text.trim_start_matches(|c: char| !c.is_whitespace()).trim_start().len();
+    let skip =
+        |count| &line[line.len() - (0..count).fold(line.len(), |left, _| after_word(&line[line.len() - left..]))..];
+    let begins_with_field = |text: &str| {
+        let word = text.split_whitespace().next().filter(|word| !word.contains(';'));
+        word.is_some_and(|word| Schedule::new(&format!("0 0 * * {word}"), "UTC").is_ok())
+    };
+    if line.split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case("@reboot")) {
+        return Err(
+            "@reboot is no tick that hosts share; start that command from systemd, or with `fencepost elect`".into()
+        );
+    }
+    let mut command = skip(if line.starts_with('@') { 1 } else { 5 });
+    if allows_seconds && !line.starts_with('@') && begins_with_field(command) {
+        command = skip(6);
+    }
+    if begins_with_field(command) {
+        return Err(
+            "the line has a time field too many; remove it, or pass --seconds if the first of six is the second".into(),
+        );
+    }
+    Ok((&line[..line.len() - command.len()], command))
+}
+
+fn schedule(expression: &str, options: &Options) -> Result<Schedule, String> {
+    let schedule =
+        options.time_zone.as_ref().map_or_else(|| Schedule::local(expression), |zone| Schedule::new(expression, zone));
+    schedule.map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+use super::*;
+
+const SAMPLE: &str = "\
+# m h dom mon dow command
+SHELL=/bin/bash
+GREETING = ' hello '
+CRON_TZ=Europe/Berlin
+
+# fencepost: --name backup --attempts 3 --max-hold 2h
+0 3 * * *\tdump | gzip > /mnt/$(date +\\%F).gz
+@hourly  cd /srv && ./sync.sh --token secret
+30 17 * * mon-fri  cd /srv && ./sync.sh --token secret
+";
+
+fn parse(text: impl AsRef<[u8]>) -> Result<Crontab, String> {
+    Crontab::parse(text.as_ref(), &Options { attempts: Some(2), ..Options::default() })
+}
+
+/// Everything but the numbers of the lines.
+fn jobs(text: impl AsRef<[u8]>) -> String {
+    format!("{:?}", Vec::from_iter(parse(text).unwrap().entries.into_values().map(|entry| Entry { line: 0, ..entry })))
+}
+
+#[test]
+fn a_line_has_the_variables_above_it_and_the_options_of_its_comment() {
+    let Crontab { entries, warnings } = parse(SAMPLE).unwrap();
+    let [backup, sync] = Vec::from_iter(entries.into_values()).try_into().unwrap();
+    assert_eq!((&*backup.order.name, backup.line, backup.attempts(), sync.attempts()), ("backup", 7, 3, 2));
+    assert_eq!(backup.order.command, ["/bin/bash", "-c", "dump | gzip > /mnt/$(date +%F).gz"]);
+    assert_eq!((backup.order.max_hold, sync.order.max_hold), (Some(Duration::from_secs(7200)), None));
+    assert!(backup.order.variables.contains(&("GREETING".into(), " hello ".into())));
+    assert!(sync.order.name.starts_with("sync.sh-"));
+    assert_eq!(sync.schedule.to_string(), "30 17 * * mon-fri; @hourly (Europe/Berlin)");
+    assert_eq!(warnings, [""; 0]);
+}
+
+#[test]
+fn the_jobs_depend_on_no_order_of_lines_and_no_editor() {
+    let mut lines: Vec<_> = SAMPLE.lines().collect();
+    lines.swap(7, 8);
+    for text in [
+        lines.join("\n"),
+        SAMPLE.replace('\n', "\r\n"),
+        SAMPLE.replace('\n', "\r"),
+        SAMPLE.replace('\n', " \t\n\n  "),
+        SAMPLE.replace("0 3 *", "0\u{a0}3  *").replace("# fencepost: --name ", "#Fencepost:\u{a0}--name\t"),
+        format!("# Fencepost: nightly jobs\n{SAMPLE}"),
+    ] {
+        assert_eq!(jobs(&text), jobs(SAMPLE), "{text:?}");
+    }
+    assert_eq!(jobs([b"# caf\xe9\n", SAMPLE.as_bytes()].concat()), jobs(SAMPLE));
+}
+
+#[test]
+fn an_error_names_the_line_and_the_cure_and_no_secret() {
+    let long = format!("@daily echo {}", "x".repeat(MAX_ORDER));
+    for (text, message) in [
+        ("\n0 25 * * * a", "line 2: the schedule \"0 25 * * *\" is not valid: the hour is"),
+        ("@reboot a", "start that command from systemd"),
+        ("@every 5m a", "such as '*/5 * * * *'"),
+        ("0 3 * * * root /bin/a", "remove that column"),
+        ("0 3 * * *", "no command"),
+        ("0 0 3 * * * a", "pass --seconds"),
+        ("# fencepost: --seconds\n0 0 3 * * * * a", "a time field too many"),
+        ("export PASSWORD=secret", "without `export`"),
+        ("FENCEPOST_STORE=redis://:secret@a", "in the environment of `fencepost cron`"),
+        ("CRON_TZ=Berlin", "line 1: the time zone \"Berlin\" is unknown"),
+        ("SHELL=/bin/bash -l", "without arguments"),
+        ("# fencepost: --atempts 3\n@daily a", "line 1: unexpected argument '--atempts'"),
+        ("# fencepost: --name a\n# @daily a\n@daily b", "line 2: the options in line 1 must stand"),
+        ("@daily a\n# fencepost: --name a\n", "line 2: no job follows"),
+        ("# fencepost: --max-hold 5s\n@daily a", "--retry-pause 10s must be shorter"),
+        ("# fencepost: --grace 20s\n@daily a", "at most half of --ttl"),
+        ("DB=a\n@daily dump\nDB=b\n@daily dump", "line 4: line 2 is the job \"dump-"),
+        ("@\0d\0a\0", "not text in UTF-8"),
+        (&long, "the limit of 30 KiB"),
+    ] {
+        let error = parse(text).unwrap_err();
+        assert!(error.contains(message) && !error.contains("secret"), "{text:.80}: {error}");
+    }
+    assert!(parse(b"@daily caf\xe9").unwrap_err().contains("not text in UTF-8"));
+}
+
+#[test]
+fn what_may_surprise_gets_a_warning() {
+    for (text, message) in [
+        ("MAILTO=ops@example.com", "line 1: `fencepost cron` sends no mail"),
+        ("PATH=$PATH:/opt", "$PATH is not replaced"),
+        ("@daily date +%F", r"write \%"),
+        ("TZ=Pacific/Nauru\n@daily a", "set CRON_TZ"),
+        ("# fencepost: --seconds\n0 0 9 1-7 * MON a", "in Spring both must"),
+    ] {
+        assert!(parse(text).unwrap().warnings.concat().contains(message), "{text}");
+    }
+    assert_eq!(parse("MAILTO=\"\"\nTZ=Asia/Tokyo\nCRON_TZ=UTC\n@daily a").unwrap().warnings, [""; 0]);
+}

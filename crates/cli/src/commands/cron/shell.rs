@@ -1,0 +1,103 @@
+//! What a crontab's command says, without running it.
+
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+
+const MAX_PROGRAM_CHARS: usize = 40;
+
+/// Splits a crontab's command into the shell's line and its stdin, as crontab(5) says: the first `%` ends the line, each
+/// further one is a line break, and `\%` is a percent sign.
+pub(super) fn split_input(text: &str) -> (String, Option<String>) {
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut chars = text.chars();
+    while let Some(char) = chars.next() {
+        match char {
+            '%' => parts.push(std::mem::take(&mut part)),
+            '\\' => match chars.next() {
+                Some('%') => part.push('%'),
+                next => part.extend(['\\'].into_iter().chain(next)),
+            },
+            other => part.push(other),
+        }
+    }
+    parts.push(part);
+    let line = parts.remove(0);
+    let input = parts.join("\n");
+    let end = if input.is_empty() || input.ends_with('\n') { "" } else { "\n" };
+    (line, (!parts.is_empty()).then(|| input + end))
+}
+
+/// The name of a job without `--name`: its program, and a hash of the whole command. All releases must agree on it, or two
+/// hosts would run one job under two names.
+pub(super) fn default_name(command: &str) -> String {
+    let hash: String = Sha256::digest(command)[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{:.MAX_PROGRAM_CHARS$}-{hash}", program(command).unwrap_or("job"))
+}
+
+/// The file name of the first program after plain variables and `cd`. `None` if the word in that place might be an argument.
+fn program(command: &str) -> Option<&str> {
+    let is_plain = |word: &str, more: &str| {
+        word.chars().all(|c| c.is_ascii_alphanumeric() || "._-+".contains(c) || more.contains(c))
+    };
+    let words: Vec<_> = command.split_ascii_whitespace().collect();
+    let mut words = &words[..];
+    loop {
+        words = match words {
+            ["cd", folder, "&&" | ";", rest @ ..] if is_plain(folder, "/~$") => rest,
+            ["cd", folder, rest @ ..] if folder.strip_suffix(';').is_some_and(|folder| is_plain(folder, "/~$")) => rest,
+            [variable, rest @ ..] if variable.contains('=') && is_plain(variable, "=/~$:,") => rest,
+            [path, ..] => {
+                let file = path.rsplit('/').next().filter(|_| is_plain(path, "/~$"));
+                return file.filter(|file| file.starts_with(|c: char| c.is_ascii_alphanumeric()) && is_plain(file, ""));
+            }
+            [] => return None,
+        }
+    }
+}
+
+/// The first word, if it names a user and no program, as in /etc/crontab. `path` is the job's `PATH`.
+pub(super) fn user_column<'a>(command: &'a str, path: &str) -> Option<&'a str> {
+    let (word, _) = command.split_once(char::is_whitespace).filter(|(word, _)| !word.contains('/'))?;
+    let is_program = path.split(':').any(|folder| Path::new(folder).join(word).is_file());
+    let is_listed = || {
+        let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+        users.lines().any(|user| user.split(':').next() == Some(word))
+    };
+    (!is_program && (word == "root" || is_listed())).then_some(word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_percent_sign_begins_the_input_unless_it_is_escaped() {
+        for (text, line, input) in [
+            (r"date +\%F \n", r"date +%F \n", None),
+            (r"mail joe%Joe,%%100\% done", "mail joe", Some("Joe,\n\n100% done\n")),
+            (r"cat \\%a%", r"cat \\", Some("a\n")),
+        ] {
+            assert_eq!(split_input(text), (line.to_owned(), input.map(str::to_owned)));
+        }
+    }
+
+    #[test]
+    fn a_name_never_changes_and_shows_no_argument() {
+        // `printf abc | sha256sum`
+        assert_eq!(default_name("abc"), "abc-ba7816bf");
+        for (command, expected) in [
+            ("/usr/bin/pg_dump -p secret | gzip > /mnt/a", Some("pg_dump")),
+            ("cd /srv/app && PASSWORD=secret $HOME/bin/report.sh secret", Some("report.sh")),
+            ("cd /srv; ./a", Some("a")),
+            ("PASSWORD='a secret b' report", None),
+            ("PASSWORD=$(cat secret b) report", None),
+            (r"PASSWORD=a\ secret report", None),
+            (">/secret report", None),
+            ("[ -x /a ] && /a", None),
+        ] {
+            assert_eq!(program(command), expected, "{command}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: crontab
+data:
+  crontab: |
+    CRON_TZ=Etc/UTC
+    # fencepost: --name nightly-report --attempts 3 --max-hold 2h
+    0 3 * * * /usr/local/bin/nightly-report
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: cron
+spec:
+  replicas: 2
+  # A new pod runs before an old one stops, so that no tick comes while there is none.
+  minReadySeconds: 10
+  strategy:
+    rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
+  selector:
+    matchLabels: {app: cron}
+  template:
+    metadata:
+      labels: {app: cron}
+    spec:
+      serviceAccountName: fencepost
+      securityContext: {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
+      # Above --stop-timeout, so that fencepost can stop the remaining jobs and record them.
+      terminationGracePeriodSeconds: 90
+      containers:
+        - name: cron
+          # Your image, with fencepost, a shell and the jobs' programs.
+          image: registry.example/jobs
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command: [fencepost, cron, --stop-timeout, 60s, /etc/fencepost/cron/crontab]
+          env:
+            - {name: FENCEPOST_STORE, value: "kubernetes://"}
+          volumeMounts:
+            - {name: crontab, mountPath: /etc/fencepost/cron, readOnly: true}
+      volumes:
+        - name: crontab
+          configMap: {name: crontab}

@@ -92,14 +92,27 @@ def test_the_fastapi_recipe(start: Start) -> None:
     module = """
         from typing import Annotated
         from fastapi import Depends, FastAPI, HTTPException
+        from sqlalchemy import create_engine, text
+        from sqlalchemy.orm import Session
         app = FastAPI()
+        engine = create_engine("sqlite:///shop.db")
+        with engine.begin() as connection:
+            connection.execute(text("CREATE TABLE parcels AS SELECT 0 AS sent"))
 
-        def ship(order, lease):
+        def get_session():
+            with Session(engine) as session:
+                yield session
+                session.commit()
+
+        def ship(session, order):
             if order == 13:
                 locks.close()  # the lease is lost
-            return add()
+            sent = session.scalar(text("SELECT sent + 1 FROM parcels"))
+            session.execute(text(f"UPDATE parcels SET sent = {sent}"))
+            return sent
     """
-    url = start("uvicorn --fd {fd} --log-level warning shop:app", textwrap.dedent(module) + recipe("FastAPI"))
+    program = textwrap.dedent(module) + recipe("A lease as a dependency")
+    url = start("uvicorn --fd {fd} --log-level warning shop:app", program)
     assert_serves_100_clients(f"{url}/orders/42/ship")
     with pytest.raises(HTTPError, match="503"):
         post(f"{url}/orders/13/ship")

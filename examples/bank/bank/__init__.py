@@ -1,0 +1,1 @@
+"""A FastAPI application with locks and a fenced table."""

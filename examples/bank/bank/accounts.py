@@ -1,0 +1,47 @@
+"""The endpoints for accounts."""
+
+from typing import Annotated
+
+from fastapi import APIRouter, Body, HTTPException
+from sqlalchemy import func, select
+
+from bank.database import locks, new_session
+from bank.logins import CurrentUser
+from bank.models import Account
+from fencepost.sqlalchemy import bypass_async, fenced_async, transaction_lock_async
+
+router = APIRouter()
+Number = Annotated[int, Body(gt=0, lt=2**31)]
+
+
+@router.get("/accounts")
+async def balances(user: CurrentUser) -> dict[int, int]:
+    """Return the balance of each account of the user."""
+    async with new_session() as session:
+        return {each.id: each.balance for each in await session.scalars(select(Account).filter_by(owner=user.name))}
+
+
+@router.post("/accounts")
+async def open_account(user: CurrentUser) -> int:
+    """Open an account with a gift of 100. Without the lock, parallel requests would all pass the count."""
+    async with new_session.begin() as session:
+        await transaction_lock_async(session, f"users/{user.name}", wait=5)
+        if await session.scalar(select(func.count()).where(Account.owner == user.name)) == 3:
+            raise HTTPException(409, "a user can have three accounts")
+        async with bypass_async(session):  # the table is fenced, and the new row has no lock yet
+            session.add(account := Account(owner=user.name, balance=100))
+    return account.id
+
+
+@router.post("/transfers")
+async def transfer(user: CurrentUser, source: Number, target: Number, amount: Number) -> None:
+    """Move money. The block commits, and then the locks end."""
+    rows = {f"accounts/{key}": select(Account).filter_by(id=key) for key in (source, target)}
+    async with new_session() as session, locks.aio.several(rows, wait=30) as both, fenced_async(session, both, rows):
+        payer, payee = await session.get_one(Account, source), await session.get_one(Account, target)
+        if payer.owner != user.name:
+            raise HTTPException(403, "this is not your account")
+        if payer.balance < amount:
+            raise HTTPException(409, "the balance is too low")
+        payer.balance -= amount
+        payee.balance += amount

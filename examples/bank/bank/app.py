@@ -1,0 +1,37 @@
+"""The application, its background leader, and the responses to the errors of locks."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+from fastapi import FastAPI, Request
+from fastapi.responses import JSONResponse
+
+import fencepost
+from bank import accounts, logins
+from bank.database import engine, locks
+
+
+@contextlib.asynccontextmanager
+async def lifespan(_app: FastAPI) -> AsyncIterator[None]:
+    """Of all workers, one leads. It campaigns again after a loss or an outage, and resigns when it stops."""
+    leading = asyncio.create_task(locks.aio.lead("janitor", logins.remove_old_logins))
+    yield
+    leading.cancel()
+    await asyncio.wait([leading])
+    await engine.dispose()
+
+
+app = FastAPI(lifespan=lifespan)
+app.include_router(logins.router)
+app.include_router(accounts.router)
+
+
+@app.exception_handler(fencepost.Error)
+async def explain(_request: Request, error: fencepost.Error) -> JSONResponse:
+    """Ask for a retry only if nothing was written. `Lost` can come after the commit."""
+    if isinstance(error, fencepost.MissingRow):
+        return JSONResponse({"detail": f"{error.lock} does not exist"}, 404)
+    if isinstance(error, (fencepost.Busy, fencepost.Stale, fencepost.Unavailable)):
+        return JSONResponse({"detail": "nothing was changed; try again"}, 503)
+    raise error

@@ -28,6 +28,7 @@ struct Inner {
     retry: Retry,
     owner_is_spent: bool,
     is_read_only: bool,
+    is_at_limit: bool,
     operation: Operation,
     message: String,
     advice: Option<String>,
@@ -187,6 +188,7 @@ impl Error {
             retry,
             owner_is_spent: false,
             is_read_only: false,
+            is_at_limit: false,
             operation,
             message: message.into(),
             advice: None,
@@ -239,10 +241,16 @@ impl Error {
         self
     }
 
-    /// Whether a caller with a wait timeout tries again: a retry can help, or the server is read-only.
+    /// Marks the error as the refusal of a full queue. A caller that went on claiming would add to its load.
+    pub(crate) fn at_limit(mut self) -> Self {
+        self.0.is_at_limit = true;
+        self
+    }
+
+    /// Whether a caller with a wait timeout tries again: a retry can help and no queue is full, or the server is read-only.
     #[doc(hidden)]
     pub fn is_worth_waiting_out(&self) -> bool {
-        self.retry() != Retry::AfterChange || self.is_read_only()
+        (self.retry() != Retry::AfterChange && !self.0.is_at_limit) || self.is_read_only()
     }
 
     /// Sets the outcome.

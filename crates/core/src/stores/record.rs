@@ -390,12 +390,15 @@ impl Record {
         !self.holders.is_empty() || !self.waiters.is_empty()
     }
 
-    pub(crate) fn holds(&self, owner: &Owner) -> bool {
+    /// Whether this owner holds the lock, or has an offer.
+    #[doc(hidden)] // for the MySQL store
+    pub fn holds(&self, owner: &Owner) -> bool {
         self.holders.iter().any(|holder| holder.owner == *owner)
     }
 
     /// Whether this owner has a place in the queue.
-    pub(crate) fn queues(&self, owner: &Owner) -> bool {
+    #[doc(hidden)] // for the MySQL store
+    pub fn queues(&self, owner: &Owner) -> bool {
         self.waiters.iter().any(|waiter| waiter.owner == *owner)
     }
 

@@ -3,44 +3,29 @@
 //! The general path reads the row, applies the rules of the record, and replaces the row. The fast path changes the row
 //! without a read: one statement takes a free lock, one joins the queue, and one confirms an offer. [`path_of`] chooses.
 
+mod granting;
+mod queueing;
+
 use std::sync::Arc;
 
 use fencepost_core::{
     claim::{Claim, Claimed, Grant, Mode, Patience, Want},
     claim_path::{ClaimPath, PathChoice},
-    clock::{Sent, wall_unix_ms},
-    error::{Error, ErrorKind, Operation},
-    fence::{
-        Fence,
-        clock::{Tag, from_parts, tick_at},
-    },
-    record::{
-        CONFIRM_WITHIN, ClaimOutcome, PLACE_LASTS, Record, Records,
-        records::{self, Seen},
-    },
+    error::Error,
+    future::boxed,
+    record::CONFIRM_WITHIN,
+    refusal::Refusal,
 };
 
+use self::{
+    granting::{Step, grant_in_one_statement, is_exclusive, of},
+    queueing::{after_join, claim_by_record, enqueue, find_place, join},
+};
 use crate::{
     client::Client,
-    config,
-    failure::{self, Failure, unless_conflict},
-    liveness_lock::LivenessLock,
-    prepared::Statement,
-    receipt::{Window, column},
+    config, failure,
     signal_lock::{Signal, SignalLock},
-    statements::{self, Version},
-    templates, waiting, watcher,
 };
-
-/// How often a claim tries to join by one statement. A join misses if the lock is free at that moment, and always if the queue is very long.
-const JOIN_ROUNDS: u32 = 4;
-
-/// The statement that can grant a lock by itself.
-#[derive(Clone, Copy)]
-enum Step {
-    Take,
-    Confirm,
-}
 
 /// Waits until the store grants a queued claim.
 pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, Error> {
@@ -99,8 +84,11 @@ async fn claim_and_signal(
 ) -> Result<Claimed, Error> {
     let outcome = match path_of(claim.holding.wants(), client.choice) {
         ClaimPath::Fast => claim_by_statements(client, claim, patience, step).await,
-        ClaimPath::General => claim_by_record(client, claim, patience).await,
+        ClaimPath::General => client.in_line(claim.name(), boxed(claim_by_record(client, claim, patience))).await,
     };
+    if let Ok(Claimed::Granted(_)) = outcome {
+        client.connection.idle.note_grant(claim, client.clock.now());
+    }
     match &outcome {
         _ if !is_one_lock(claim.holding.wants()) => {} // only such claims wait for a signal lock
         Ok(Claimed::Busy(_)) | Err(_) => client.wake_behind(&claim.holding),
@@ -111,7 +99,10 @@ async fn claim_and_signal(
 }
 
 fn path_of(wants: &[Want], choice: PathChoice) -> ClaimPath {
-    if is_one_lock(wants) { choice.fast_if(true) } else { ClaimPath::General }
+    match wants {
+        [want] if Refusal::of(want.mode).is_none() => choice.fast_if(true),
+        _ => ClaimPath::General,
+    }
 }
 
 fn is_one_lock(wants: &[Want]) -> bool {
@@ -125,179 +116,24 @@ async fn claim_by_statements(
     patience: Patience,
     step: Step,
 ) -> Result<Claimed, Error> {
+    let name = claim.name();
     let may_join = matches!((step, patience), (Step::Take, Patience::Queue));
-    let seems_busy =
-        may_join && is_exclusive(claim) && client.choice.acts_busy(client.waiters.take_busy_hint(claim.name()));
-    if seems_busy && join(client, claim).await? {
-        return find_place(client, claim).await.map_err(Error::outcome_unknown);
+    let seems_busy = may_join && is_exclusive(claim) && client.choice.acts_busy(client.waiters.take_busy_hint(name));
+    if seems_busy && let Some(claimed) = client.in_last_line(name, boxed(join(client, claim))).await? {
+        return Ok(claimed);
     }
     let granted = grant_in_one_statement(client, claim, step).await;
     if let Some(grant) = granted.map_err(|error| if seems_busy { after_join(error) } else { error })? {
         return Ok(Claimed::Granted(grant));
     }
-    match step {
-        Step::Confirm => find_place(client, claim).await,
-        Step::Take if may_join => enqueue(client, claim).await,
-        Step::Take => claim_by_record(client, claim, patience).await,
-    }
-}
-
-/// Joins by one statement wherever it can: a hot lock changes so often that a replacement of its row rarely succeeds.
-async fn enqueue(client: &Arc<Client>, claim: &Claim) -> Result<Claimed, Error> {
-    for round in 0..JOIN_ROUNDS {
-        // A reader has not tried the lock yet.
-        let joins = round > 0 || is_exclusive(claim);
-        if joins && join(client, claim).await? {
-            return find_place(client, claim).await.map_err(Error::outcome_unknown);
-        }
-        let claimed = claim_unless_joinable(client, claim).await;
-        if let Some(claimed) = claimed.map_err(|error| if joins { after_join(error) } else { error })? {
-            return Ok(claimed);
-        }
-    }
-    claim_by_record(client, claim, Patience::Queue).await.map_err(after_join)
-}
-
-/// As [`claim_by_record`]. Changes nothing if a join would do, or the claim is refused or has changed its session.
-async fn claim_unless_joinable(client: &Arc<Client>, claim: &Claim) -> Result<Option<Claimed>, Error> {
-    let tried = records::change(&**client, claim.name(), |record, now| {
-        let mut next = record.clone();
-        let outcome = next.claim(now, claim, Patience::Queue)?;
-        let is_joinable = record.held_alone_by().is_some() && next.waiters.len() > record.waiters.len();
-        if is_joinable || matches!(outcome, ClaimOutcome::Refused(_)) || is_of_another_session(&next, claim) {
-            return Ok(None);
-        }
-        *record = next;
-        Ok(Some(outcome))
-    });
-    let (outcome, seen) = tried.await.map_err(|error| error.on_lock(claim.name()).in_store(failure::STORE))?;
-    Ok(match outcome {
-        Some(ClaimOutcome::Granted { fence, .. }) => {
-            client.waiters.remove(claim.owner(), claim.name());
-            Some(Claimed::Granted(Grant::new(seen.sent, Some(claim.ttl.get()), fence)))
-        }
-        Some(ClaimOutcome::Queued(contention)) => {
-            start_waiting(client, claim, &seen);
-            Some(Claimed::Queued(contention))
-        }
-        _ => None,
-    })
-}
-
-/// Joins the queue by one statement, if its condition is met.
-async fn join(client: &Client, claim: &Claim) -> Result<bool, Error> {
-    let claimant = client.details.of(&claim.claimant, statements::hex_json);
-    let mut statement = templates::join(&client.namespace, claim, &claimant);
-    if is_exclusive(claim) {
-        statement = statement.signal(Signal::Acquire(SignalLock::of(&claim.holding)));
-    }
-    let answer = client.connection.call(statement).await;
-    Ok(unless_conflict(answer).map_err(of(claim))?.is_some_and(|answer| answer.changed > 0))
-}
-
-/// A join that changed nothing may have repeated one whose reply was lost in the same outage.
-fn after_join(error: Error) -> Error {
-    if error.kind() == ErrorKind::Unavailable { error.outcome_unknown() } else { error }
-}
-
-/// For a claim that is likely in the queue. Writes nothing if it only has to go on waiting.
-async fn find_place(client: &Arc<Client>, claim: &Claim) -> Result<Claimed, Error> {
-    let seen = client.read(claim.name()).await?;
-    let lasts_until = seen.now.after(PLACE_LASTS / 2);
-    let has_place = seen.record.waiters.iter().any(|place| place.owner == *claim.owner() && place.lasts > lasts_until);
-    let mut next = seen.record.clone();
-    if has_place
-        && !is_of_another_session(&seen.record, claim)
-        && let Ok(ClaimOutcome::Queued(contention)) = next.claim(seen.now, claim, Patience::Queue)
-        && next.holders == seen.record.holders
-        && next.waiters.len() == seen.record.waiters.len()
+    if let Step::Confirm = step
+        && let Some(claimed) = client.in_line(name, boxed(find_place(client, claim))).await?
     {
-        start_waiting(client, claim, &seen);
-        return Ok(Claimed::Queued(contention));
+        return Ok(claimed);
     }
-    if seen.record.held_alone_by() == Some(*claim.owner())
-        && let Some(grant) = grant_in_one_statement(client, claim, Step::Confirm).await?
-    {
-        return Ok(Claimed::Granted(grant));
-    }
-    claim_by_record(client, claim, Patience::Queue).await
-}
-
-/// Reads the row, applies the rules of the record, and replaces the row.
-async fn claim_by_record(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
-    let (mut claimed, mut seen) = records::claim(&**client, claim, patience).await?;
-    // Each round removes what an earlier connection has left. It would end as soon as the server misses that
-    // connection.
-    while is_of_another_session(&seen.record, claim) {
-        records::release(&**client, &claim.holding).await.map_err(Error::outcome_unknown)?;
-        (claimed, seen) = records::claim(&**client, claim, patience).await?;
-    }
-    if matches!(claimed, Claimed::Queued(_)) {
-        start_waiting(client, claim, &seen);
-    } else {
-        client.waiters.remove(claim.owner(), claim.name());
-    }
-    Ok(claimed)
-}
-
-fn start_waiting(client: &Arc<Client>, claim: &Claim, seen: &Seen<Version>) {
-    if client.waiters.add(claim.owner(), claim.name(), seen) {
-        client.home.spawn(waiting::attend(client.clone()));
-    }
-    client.watcher.call_once(|| client.home.spawn(watcher::run(client.clone())));
-}
-
-fn is_exclusive(claim: &Claim) -> bool {
-    claim.holding.wants()[0].mode == Mode::Exclusive
-}
-
-fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
-    let holders = record.holders.iter().map(|hold| (&hold.owner, &hold.claimant));
-    let mut all = holders.chain(record.waiters.iter().map(|place| (&place.owner, &place.claimant)));
-    all.any(|(owner, claimant)| {
-        owner == claim.owner() && LivenessLock::of(claimant) != LivenessLock::of(&claim.claimant)
-    })
-}
-
-/// Takes or confirms a lock by one statement, if its condition is met.
-async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> Result<Option<Grant>, Error> {
-    let [Want { mode, .. }] = claim.holding.wants() else { return Ok(None) };
-    let ticks = Window::around(tick_at(wall_unix_ms(&*client.clock).saturating_mul(1000)));
-    let statement: Statement = match (step, mode) {
-        (Step::Take, Mode::Exclusive) if !client.waiters.is_awaited(claim.name()) => {
-            let claimant = client.details.of(&claim.claimant, statements::hex_json);
-            templates::take(&client.namespace, claim, &claimant, ticks).into()
-        }
-        (Step::Confirm, Mode::Exclusive) => templates::confirm(&client.namespace, claim, ticks).into(),
-        // The offer may name an earlier session, and a late statement must not write one.
-        (Step::Confirm, _) if LivenessLock::of(&claim.claimant).is_some() => return Ok(None),
-        // Many readers get their offers at once, and each must confirm within a second.
-        (Step::Confirm, Mode::Shared) => statements::renew_among_others(&client.namespace, claim).into(),
-        _ => return Ok(None),
+    let rest = match patience {
+        Patience::Queue => boxed(enqueue(client, claim)),
+        Patience::Once => boxed(claim_by_record(client, claim, patience)),
     };
-    let counted_from = Sent::now(&*client.clock);
-    let answer = unless_conflict(client.connection.call(statement).await).map_err(of(claim))?;
-    let Some(answer) = answer.filter(|answer| answer.changed > 0) else { return Ok(None) };
-    let fence = match ticks.number(&answer) {
-        Some(tick) => from_parts(tick, Tag::of(claim.owner()).get()),
-        None => {
-            let read = client.connection.call(statements::read_fence(&client.namespace, claim)).await;
-            let Some(row) = read.map_err(Failure::outcome_unknown).map_err(of(claim))?.rows.pop() else {
-                return Ok(None);
-            };
-            Fence::new(column(&row, 0).map_err(of(claim))?) // earlier versions give none to a reader before the first writer
-        }
-    };
-    if fence.is_none() && *mode == Mode::Exclusive {
-        return Err(of(claim)(failure::unexpected_answer()));
-    }
-    if let Step::Confirm = step {
-        client.waiters.remove(claim.owner(), claim.name());
-        client.waiters.set_wanted(claim.owner());
-    }
-    Ok(Some(Grant::new(counted_from, Some(claim.ttl.get()), fence)))
-}
-
-fn of(claim: &Claim) -> impl Fn(Failure) -> Error {
-    |failure| failure.error(Operation::Claim, Some(claim.name()))
+    client.in_last_line(name, rest).await
 }

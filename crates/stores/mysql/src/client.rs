@@ -3,9 +3,11 @@
 use std::{
     collections::{HashMap, HashSet},
     sync::{Arc, Once},
+    time::Duration,
 };
 
 use fencepost_core::{
+    backoff::Backoff,
     claim::{Claim, Holding},
     claim_path::PathChoice,
     clock::{Clock, Moment, Sent},
@@ -15,7 +17,7 @@ use fencepost_core::{
     owner::Owner,
     particulars::Particulars,
     record::{Lines, Record, Records, records::Seen},
-    store::Losses,
+    store::{BoxFuture, Losses},
     task::Home,
 };
 
@@ -26,6 +28,7 @@ use crate::{
     liveness_lock::LivenessLock,
     prepared::Statement,
     receipt::{Answer, column},
+    session::Delivery,
     signal_lock::{Signal, SignalLock},
     statements::{self, Version},
     templates,
@@ -34,6 +37,9 @@ use crate::{
 
 /// The most liveness locks in one query.
 const CHUNK: usize = 250;
+/// How often a waiter sends a change that gives way, and the first and the longest pause after it.
+const LATE_TRIES: u32 = 5;
+const LATE_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -51,6 +57,11 @@ pub(crate) struct Client {
     pub(crate) session_grants: Mutex<HashMap<(Owner, LockName), Option<LivenessLock>>>,
     /// The last answer of `table_lock.rs`: until when it counts, and whether the table was locked.
     pub(crate) table_lock: tokio::sync::Mutex<(Moment, bool)>,
+    /// The steps of all listings.
+    pub(crate) listings: Lines,
+    arrivals: Lines,
+    changes: Lines,
+    /// The changes that have met a conflict.
     lines: Lines,
 }
 
@@ -72,6 +83,9 @@ impl Client {
             losses: Losses::default(),
             session_grants: Mutex::default(),
             table_lock: tokio::sync::Mutex::default(),
+            listings: Lines::default(),
+            arrivals: Lines::default(),
+            changes: Lines::default(),
             lines: Lines::default(),
         }))
     }
@@ -80,6 +94,62 @@ impl Client {
     pub(crate) async fn change_once(&self, statement: impl Into<Statement>) -> Result<Option<Answer>, Failure> {
         let answer = unless_conflict(self.connection.call_once(statement).await)?;
         Ok(answer.filter(|answer| answer.changed > 0))
+    }
+
+    /// Sends a change with [`UNLESS_LATE`](crate::receipt::UNLESS_LATE), and again after a pause if it has given way.
+    /// False if its condition is not met.
+    pub(crate) async fn change_as_waiter(&self, statement: Statement, delivery: Delivery) -> Result<bool, Failure> {
+        let mut backoff = Backoff::new(LATE_PAUSES.0, LATE_PAUSES.1);
+        for _ in 0..LATE_TRIES {
+            let answer = match delivery {
+                Delivery::Once => self.connection.call_once(statement.clone()).await,
+                Delivery::Repeatable => self.connection.call(statement.clone()).await,
+            };
+            let answer = unless_conflict(answer)?.unwrap_or_default();
+            if !answer.was_late() {
+                return Ok(answer.changed > 0);
+            }
+            tokio::time::sleep(backoff.pause()).await; // in real time, as the server works
+        }
+        // The connection may have repeated a statement whose reply was lost.
+        Err(failure::crowded().after_unclear(delivery == Delivery::Repeatable))
+    }
+
+    /// Replaces the row that was `seen`, or [its front](statements::write). `None` if it has changed since.
+    pub(crate) async fn write(
+        &self,
+        name: &LockName,
+        seen: &Seen<Version>,
+        version: Option<Version>,
+        next: &Record,
+        front_end: Option<usize>,
+    ) -> Result<Option<Version>, Error> {
+        let versions = seen.version.zip(version).map(<[Version; 2]>::from);
+        let written = self.change_once(statements::write(&self.namespace, name, versions, next, front_end)).await;
+        Ok(written.map_err(|failure| failure.error(Operation::Claim, Some(name)))?.map(|_| version.unwrap_or_default()))
+    }
+
+    /// Adds to a record what its row does not show: the time since the read began, and the sessions that have ended.
+    pub(crate) async fn up_to_date(&self, mut seen: Seen<Version>) -> Result<Seen<Version>, Failure> {
+        // The time is that of the statement's start, and the row can be newer. Its lease must not seem too long (T1).
+        seen.now = seen.now.or_later_by(self.clock.now().since(seen.sent.moment()));
+        self.expire_ended(vec![&mut seen.record]).await.map(|()| seen)
+    }
+
+    /// Does `work` after that of the client's other tasks at this lock. They would conflict, and each would keep a copy
+    /// of the record meanwhile.
+    pub(crate) async fn in_line<T>(&self, name: &LockName, work: BoxFuture<'_, Result<T, Error>>) -> Result<T, Error> {
+        self.changes.in_turn(name, &*self.clock, work).await
+    }
+
+    /// As [`in_line`](Self::in_line), for a claim that arrives or gives up. Only one of them is in that line at a time,
+    /// so a thousand do not delay a hand-over, or the client's other locks.
+    pub(crate) async fn in_last_line<T>(
+        &self,
+        name: &LockName,
+        work: BoxFuture<'_, Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.arrivals.in_turn(name, &*self.clock, self.in_line(name, work)).await
     }
 
     /// Acquires or releases a signal lock in the background, unless the change of the row has done so.
@@ -165,21 +235,14 @@ impl Records for Client {
     async fn read(&self, name: &LockName) -> Result<Seen<Version>, Error> {
         let read = async {
             let sent = Sent::now(&*self.clock);
-            let rows = self.connection.call(templates::read(&self.namespace, name)).await?.rows;
-            let mut seen = statements::seen(rows.first().ok_or_else(failure::unexpected_answer)?, sent)?;
-            // The time is that of the statement's start, and the row can be newer. Its lease must not seem too long
-            // (T1).
-            seen.now = seen.now.or_later_by(self.clock.now().since(sent.moment()));
-            self.expire_ended(vec![&mut seen.record]).await.map(|()| seen)
+            let row = self.connection.call(statements::read(&self.namespace, name)).await?.only_row()?;
+            self.up_to_date(statements::seen(&row, sent)?).await
         };
         read.await.map_err(|failure| failure.error(Operation::Claim, Some(name)))
     }
 
     async fn replace(&self, name: &LockName, seen: &Seen<Version>, next: &Record) -> Result<Option<Version>, Error> {
-        let version = seen.version.map(|found| found.after(&seen.record, next));
-        let versions = seen.version.zip(version).map(<[Version; 2]>::from);
-        let written = self.change_once(statements::write(&self.namespace, name, versions, next)).await;
-        Ok(written.map_err(|failure| failure.error(Operation::Claim, Some(name)))?.map(|_| version.unwrap_or_default()))
+        self.write(name, seen, seen.version.map(|found| found.after(&seen.record, next)), next, None).await
     }
 
     fn lines(&self) -> &Lines {

@@ -2,7 +2,7 @@
 
 mod dialect;
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, ops::Deref, path::PathBuf, time::Duration};
 
 use fencepost_core::{
     cleanup,
@@ -11,16 +11,18 @@ use fencepost_core::{
     secured::Secured,
     tls::{self, Policy, SslMode},
     url::{
-        StoreUrl,
+        StoreUrl, parse_span,
         settings::{self, host_and_port, invalid, limit, read},
     },
 };
 use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
 
+use crate::idle::IDLE_TIMEOUT;
+
 const DEFAULT_PORT: u16 = 3306;
 
-const KNOWN: &str =
-    "mode, cleanup, user, password_file, socket, timeout, connect_timeout, sslmode, ca, cert, key, crl and tls_verify";
+const KNOWN: &str = "mode, cleanup, user, password_file, socket, timeout, connect_timeout, idle_timeout, sslmode, ca, \
+    cert, key, crl and tls_verify";
 
 /// For how long a grant lasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,8 +66,21 @@ pub struct Tls {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
-/// A configuration with a password that can rotate, and all settings of TLS.
-pub(crate) type SecuredConfig = Secured<MysqlConfig>;
+/// A configuration with the settings that only a URL has: a password that can rotate, all those of TLS, and these.
+#[derive(Clone, Debug)]
+pub(crate) struct SecuredConfig {
+    secured: Secured<MysqlConfig>,
+    /// How long a client keeps a connection that it does not need.
+    pub(crate) idle_timeout: Duration,
+}
+
+impl Deref for SecuredConfig {
+    type Target = Secured<MysqlConfig>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.secured
+    }
+}
 
 impl MysqlConfig {
     /// Plain connections to one server, with limits of 3 s for an answer and 5 s for connecting.
@@ -84,6 +99,7 @@ impl MysqlConfig {
     }
 
     /// Reads `mysql://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…]/DATABASE`. Options: see `docs/stores/mysql.md`.
+    /// A store that is opened with the result has the default `idle_timeout`.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not known.
@@ -91,15 +107,17 @@ impl MysqlConfig {
         if !cleanup::take_option(&mut url)? {
             tracing::warn!("a `MysqlConfig` has no place for `cleanup=no`; call `disable_cleanup` on the store");
         }
-        Self::read(url)?.into_config()
+        Self::read(url)?.secured.into_config()
     }
 
     pub(crate) fn secured(&self) -> SecuredConfig {
         let tls = self.tls.clone().map(|tls| Policy::verified(tls.ca, tls.client));
-        Secured::new(self.clone(), self.password.clone().map(Secret::from), tls)
+        let secured = Secured::new(self.clone(), self.password.clone().map(Secret::from), tls);
+        SecuredConfig { secured, idle_timeout: IDLE_TIMEOUT }
     }
 
     pub(crate) fn read(mut url: StoreUrl) -> Result<SecuredConfig, Error> {
+        let idle_timeout = take_idle_timeout(&mut url);
         dialect::translate(&mut url)?;
         // Only removes the option. It is no setting of the connection, but the URLs that `fence-table` gets have it too.
         cleanup::take_option(&mut url)?;
@@ -129,7 +147,7 @@ impl MysqlConfig {
         config.tls = tls.clone().filter(|tls| !tls.is_optional()).map(|tls| Tls { ca: tls.ca, client: tls.identity });
         url.finish(KNOWN)?;
         let tls = tls.filter(|_| config.socket.is_none());
-        Ok(Secured::new(config, password, tls))
+        Ok(SecuredConfig { secured: Secured::new(config, password, tls), idle_timeout })
     }
 
     /// The addresses, for messages; a socket is one.
@@ -168,6 +186,19 @@ impl MysqlConfig {
             }
         }
         options.into()
+    }
+}
+
+/// Rails has this option too, and its URLs must work here: a bare number counts as seconds, and zero as never.
+fn take_idle_timeout(url: &mut StoreUrl) -> Duration {
+    let Some(value) = url.take("idle_timeout") else { return IDLE_TIMEOUT };
+    match parse_span(&value).or_else(|| parse_span(&format!("{value}s"))) {
+        Some(Duration::ZERO) => Duration::MAX,
+        Some(span) => span.max(Duration::from_secs(1)), // waiters poll more often
+        None => {
+            tracing::warn!("the URL option `idle_timeout` is no time span such as 5m, so the client ignores it");
+            IDLE_TIMEOUT
+        }
     }
 }
 
@@ -236,6 +267,15 @@ mod tests {
         ] {
             assert!(parsed(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn idle_timeout_takes_the_values_of_rails_too() {
+        let seconds = |value| {
+            let url = StoreUrl::parse(&format!("mysql://h/db?idle_timeout={value}")).unwrap();
+            MysqlConfig::read(url).unwrap().idle_timeout.as_secs()
+        };
+        assert_eq!(["2m", "90", "0", "1ms", "nil"].map(seconds), [120, 90, u64::MAX, 1, 300]);
     }
 
     #[test]

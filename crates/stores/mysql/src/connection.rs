@@ -23,11 +23,13 @@ use crate::{
     config::{Mode, SecuredConfig},
     epoch::{self, Epoch},
     failure::{self, Cause, Failure},
+    idle::Idle,
     liveness_lock::LivenessLock,
     login::Login,
     prepared::Statement,
     primaries::Survey,
     receipt::{self, Answer},
+    room::{Connections, Room},
     session::{Delivery, Session, Silence},
     statements::TABLES,
 };
@@ -50,6 +52,8 @@ pub(crate) struct Connection {
     pub(crate) timeout: Duration,
     connect_timeout: Duration,
     silence: Arc<Silence>,
+    pub(crate) idle: Arc<Idle>,
+    pub(crate) room: Room,
     clock: Arc<dyn Clock>,
     primary: Primary<Session>,
     /// The latest epoch of a server that this client has used.
@@ -72,6 +76,8 @@ impl Connection {
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
             silence: Arc::new(Silence::new(usual, longest.max(usual))),
+            idle: Arc::new(Idle::new(config.idle_timeout, config.mode)),
+            room: Room::default(),
             primary: Primary::new(clock.clone()),
             epoch: Mutex::default(),
             checked: Mutex::new(clock.now()),
@@ -185,6 +191,9 @@ impl Connection {
         let answer = session.send_in_time(statement.clone(), delivery).await;
         request.end(!answer.as_ref().is_err_and(|failure| failure.pending));
         answer.map_err(|failure| {
+            if matches!(failure.cause, Cause::Broken | Cause::ReadOnly) {
+                self.room.note_outage(self.clock.now());
+            }
             if failure.cause == Cause::ReadOnly {
                 self.primary.move_on(session); // another server may take writes by now
             }
@@ -202,7 +211,7 @@ impl Connection {
 
     /// Connects unless there is a connection.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
-        self.primary.session(|| boxed(self.dial())).await
+        self.primary.session(|| boxed(self.dial())).await.inspect_err(|_| self.room.note_outage(self.clock.now()))
     }
 
     /// The liveness lock of the connection, while it lives.
@@ -215,9 +224,15 @@ impl Connection {
         self.primary.current().ok()?
     }
 
-    /// Opens another connection to one of the servers.
+    /// Counts the server's connections.
+    pub(crate) async fn count(&self) -> Result<Connections, Failure> {
+        Connections::of(self.call(Connections::USED).await?, self.call(Connections::ALLOWED).await?)
+    }
+
+    /// Opens another connection to one of the servers, unless the client knows that there is no room.
     pub(crate) fn open_second<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Conn, Failure>> {
         Box::pin(async move {
+            self.room.check(self.clock.now())?;
             let (_, options) = self.servers.iter().find(|(known, _)| known == address).ok_or_else(failure::broken)?;
             let login = self.login.connect(options, address, self.connect_timeout);
             tokio::time::timeout(self.connect_timeout, login).await.map_err(|_| failure::no_answer())?
@@ -296,8 +311,8 @@ impl Connection {
 
     async fn log_in(&self, address: &str, options: &Opts, limit: Duration) -> Result<Session, Failure> {
         let connection = self.login.connect(options, address, limit).await?;
-        let session =
-            Session::start(connection, address, self.timeout, self.silence.clone(), self.clock.clone()).await?;
+        let (silence, idle) = (self.silence.clone(), self.idle.clone());
+        let session = Session::start(connection, address, self.timeout, silence, idle, self.clock.clone()).await?;
         match self.mode {
             Mode::Lease => Ok(session),
             Mode::Session => session.with_liveness_lock().await,

@@ -1,5 +1,7 @@
 //! Checks the server's settings for `fencepost doctor`.
 
+mod load;
+
 use std::collections::HashMap;
 
 use fencepost_core::{
@@ -56,6 +58,8 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
         diagnosis::clocks(now, before..=after),
         server.packets(),
         permissions(client).await?,
+        load::connections(client).await?,
+        load::snapshot(client).await?,
     ];
     findings.extend(keyless(client).await?);
     findings.extend(client.connection.find_several_primaries().await);

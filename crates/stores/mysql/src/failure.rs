@@ -87,6 +87,11 @@ pub(crate) fn table_locked() -> Failure {
         .because(Cause::Locked)
 }
 
+pub(crate) fn crowded() -> Failure {
+    Failure::unavailable("more clients join or leave the lock's queue than the server can write")
+        .advise("spread them over time or over more locks, or give the server a faster disk")
+}
+
 pub(crate) fn unexpected_answer() -> Failure {
     Failure::not_understood()
         .advise("check whether a proxy changes the statements, or somebody changed Fencepost's tables")
@@ -204,22 +209,23 @@ fn by_number(answer: &ServerError) -> Failure {
             Failure::unavailable("MySQL rolled the change back, because it collided with another one")
                 .because(Cause::Conflict)
         }
-        1205 => Failure::unavailable("another transaction has locked the lock's row or table")
+        1205 => Failure::unavailable("the statement has waited in vain for the lock's row or table")
             .because(Cause::Locked)
             .advise(
-                "run mysqldump with --single-transaction, or end the oldest transaction: \
-             SELECT trx_mysql_thread_id, trx_started FROM information_schema.innodb_trx ORDER BY 2",
+                "check whether the server is overloaded, or a transaction keeps the row locked; `fencepost doctor` \
+                 shows the connections and the oldest transaction",
             ),
         1290 | 1792 | 1836 => read_only("MySQL").quoting(message()),
         // The statement's own check of `read_only`.
         1048 if answer.message.contains("version") => read_only("MySQL"),
         1665 => Failure::misconfigured("MySQL cannot log changes as statements at this isolation level")
             .advise("set `binlog_format` to ROW or MIXED"),
+        3140 | 3141 => foreign(), // no JSON
         1264 | 1690 => no_fence(),
         1153 | 1301 => too_large(),
         3159 => Failure::misconfigured("the server requires TLS").advise("write `?sslmode=verify-full`"),
         1040 | 1203 | 1226 => Failure::unavailable(format!("MySQL has no free connection: {}", message()))
-            .advise("raise `max_connections`, or the limit of the user"),
+            .advise("raise `max_connections` or the limit of the user, or let the clients share one `fencepost serve`"),
         1021 | 1114 => {
             Failure::unavailable("MySQL's disk is full").advise("free space on it; locks that are held stay held")
         }

@@ -17,7 +17,8 @@
 //!   most one TTL from the next look at it.
 //! - *Fences* contain the [time](fencepost_core::fence::clock), so they go on rising after a failover that lost the last grants,
 //!   after a restored backup, and after somebody has deleted rows.
-//! - *Connections*: one for each client, and a second one while it waits.
+//! - *Connections*: one for each client, until it has been idle for five minutes. A second one while it waits near
+//!   the front of a queue, if the server has room.
 //!
 //! Tables of your own that check fences are in [`fenced`].
 //!
@@ -33,20 +34,24 @@ mod config;
 mod connection;
 mod diagnosis;
 mod epoch;
+mod excerpt;
 mod failure;
 pub mod fenced;
+mod idle;
 mod listener;
 mod listing;
 mod liveness_lock;
 mod login;
 mod os;
 mod pause;
+mod places;
 mod prepared;
 mod primaries;
 mod pruning;
 mod receipt;
 mod release;
 mod renewal;
+mod room;
 mod server;
 mod session;
 mod signal_lock;

@@ -1,32 +1,92 @@
 //! Who holds and who waits.
+//!
+//! # Design
+//!
+//! **A listing walks the names in short steps, and a client sends one step at a time.** So a lock waits for one step at
+//! most, however many unused names the table has. Rejected: an index of the rows in use, which each free lock would
+//! have to write twice; a connection for listings, which a full server refuses.
 
 use fencepost_core::{
     claim::LockState,
     clock::Sent,
     error::{Error, ErrorKind, Operation},
     listing::{Page, PageRequest},
-    name::LockName,
+    name::{LockName, Namespace},
 };
 
 use crate::{
     client::Client,
     failure::{self, Failure},
-    statements,
+    receipt::column,
+    statements::{self, COLUMNS, NOW, at, bytes},
 };
+
+/// The most rows that one statement examines.
+const STEP: usize = 1000;
+/// A page with a limit ends after so many steps, also if it is not full.
+const STEPS_FOR_A_PAGE: usize = 10;
 
 pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
     let Some(name) = only else { return Ok(list(client, &PageRequest::default()).await?.locks) };
-    let states = read(client, statements::list_one(&client.namespace, name)).await;
-    let mut states = states.map_err(|failure| failure.error(Operation::Inspect, only))?;
+    let query = format!("SELECT {NOW}, {COLUMNS}, name FROM fencepost_locks WHERE {}", at(&client.namespace, name));
+    let mut states = read(client, query).await.map_err(|failure| failure.error(Operation::Inspect, only))?;
     states.retain(LockState::is_in_use);
     Ok(states)
 }
 
 pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page, Error> {
-    let states = read(client, statements::list_used(&client.namespace, request)).await;
-    let mut page = request.page_of(states.map_err(|failure| failure.error(Operation::Inspect, None))?, None);
+    let mut page = walk(client, request).await.map_err(|failure| failure.error(Operation::Inspect, None))?;
     page.locks.retain(LockState::is_in_use);
     Ok(page)
+}
+
+async fn walk(client: &Client, request: &PageRequest) -> Result<Page, Failure> {
+    let line = LockName::new("listings").map_err(|_| failure::unexpected_answer())?;
+    let mut states = Vec::new();
+    let mut after = request.after.clone();
+    let mut steps = 0;
+    loop {
+        // One more row shows whether there is a next page.
+        let wanted = (request.limit - states.len()).saturating_add(1);
+        let next = step(client, &request.prefix, after.as_ref(), wanted);
+        let (found, end) = client.listings.in_turn(&line, &*client.clock, next).await?;
+        states.extend(found);
+        steps += 1;
+        let is_long = steps >= STEPS_FOR_A_PAGE && request.limit < usize::MAX;
+        if end.is_none() || is_long || states.len() > request.limit {
+            return Ok(request.page_of(states, end));
+        }
+        after = end;
+    }
+}
+
+/// Examines the next names. Returns up to `wanted` that are in use, and the last name of the step if more can follow.
+async fn step(
+    client: &Client,
+    prefix: &str,
+    after: Option<&LockName>,
+    wanted: usize,
+) -> Result<(Vec<LockState>, Option<LockName>), Failure> {
+    let rows = rows_after(&client.namespace, prefix, after);
+    let last = client.connection.read(format!("SELECT name {rows} ORDER BY name LIMIT {}, 1", STEP - 1)).await?.rows;
+    let kept = |name: String| LockName::kept(name).map_err(|_| failure::unexpected_answer());
+    let end = last.first().map(|row| kept(column(row, 0)?)).transpose()?;
+    let up_to_end = end.as_ref().map(|end| format!(" AND name <= {}", bytes(end.as_str()))).unwrap_or_default();
+    let used = format!(
+        "SELECT {NOW}, {COLUMNS}, name {rows}{up_to_end} AND (owner IS NOT NULL OR others IS NOT NULL) \
+         ORDER BY name LIMIT {wanted}"
+    );
+    Ok((read(client, used).await?, end))
+}
+
+fn rows_after(namespace: &Namespace, prefix: &str, after: Option<&LockName>) -> String {
+    format!(
+        "FROM fencepost_locks WHERE namespace = {} AND name >= {} AND name < {} AND name > {}",
+        bytes(namespace.as_str()),
+        bytes(prefix),
+        bytes([prefix.as_bytes(), &[u8::MAX]].concat()), // no UTF-8 has this byte
+        bytes(after.map_or("", LockName::as_str)),
+    )
 }
 
 /// One state for each row. A foreign row is no lock that somebody has.

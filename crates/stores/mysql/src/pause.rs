@@ -29,8 +29,8 @@ pub(crate) struct Joined {
 }
 
 impl Joined {
-    pub(crate) fn of(seen: &Seen<Version>, at: Moment) -> Self {
-        Self { at, server_ms: seen.now.ms(), waiters: seen.record.waiters.len() as u32 }
+    pub(crate) fn of(seen: &Seen<Version>, waiters: usize, at: Moment) -> Self {
+        Self { at, server_ms: seen.now.ms(), waiters: waiters as u32 }
     }
 
     /// How long the waiter delays its confirmation, if its turn comes now.

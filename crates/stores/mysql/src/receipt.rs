@@ -29,6 +29,14 @@ pub(crate) const NONCE: &str = ":nonce";
 /// The lower half of a receipt. It is zero if the statement has left the row as it was.
 const PAYLOAD: u64 = u32::MAX as u64;
 
+/// In the condition of a waiter's change: false if the statement has waited for its row for a quarter of a second.
+///
+/// The statements of a crowd then end without a flush, and so cannot keep the holder's renewal or a confirmation from the
+/// row until that times out (R1). The server's own limit counts only whole seconds. A longer difference is a jump of
+/// the clock.
+pub(crate) const UNLESS_LATE: &str = "IF(TIMESTAMPDIFF(MICROSECOND, NOW(6), SYSDATE(6)) BETWEEN 250000 AND 10000000, \
+    LAST_INSERT_ID(:nonce + 2 + 0 * version) = 0, 1)";
+
 pub(crate) type Row = Vec<Value>;
 
 /// A reply that belongs to its statement.
@@ -40,12 +48,24 @@ pub(crate) struct Answer {
     payload: u64,
 }
 
+impl Answer {
+    /// Whether a change with [`UNLESS_LATE`] has given way.
+    pub(crate) fn was_late(&self) -> bool {
+        self.changed == 0 && self.payload == 2
+    }
+
+    /// The row of a query that always has one.
+    pub(crate) fn only_row(mut self) -> Result<Row, Failure> {
+        self.rows.pop().ok_or_else(failure::unexpected_answer)
+    }
+}
+
 /// What the server's binary log contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Binlog {
     /// Rows, wherever a statement could have another result on a replica; or there is no log.
     Rows,
-    /// Only statements. Read-only replicas run them again, so a change cannot check `read_only`.
+    /// Only statements. Read-only replicas run them again, so a change cannot check `read_only` or its delay.
     Statements,
 }
 
@@ -115,7 +135,7 @@ pub(crate) fn with_checks(text: &str, nonce: &str, binlog: Binlog) -> String {
     }
     match binlog {
         Binlog::Rows if is_change(text) => text.replace(NONCE, &format!("IF({WRITABLE}, {nonce}, NULL)")),
-        Binlog::Statements if is_change(text) => text.replace(NONCE, nonce),
+        Binlog::Statements if is_change(text) => text.replace(UNLESS_LATE, "1").replace(NONCE, nonce),
         Binlog::Rows if text.starts_with("DELETE") => format!("{text} AND {WRITABLE}"),
         _ => text.to_owned(),
     }

@@ -3,21 +3,24 @@
 use fencepost_core::{
     claim::{Holding, Mode, Release},
     error::{Error, Operation},
+    future::boxed,
     record::records,
 };
 
-use self::Step::{Free, HandOver, Leave};
-use crate::{client::Client, templates};
+use self::Step::{Free, HandOver, Leave, LeaveReaders};
+use crate::{client::Client, excerpt::Excerpts, failure::Failure, session::Delivery, statements, templates};
 
 /// A statement that can end a claim by itself. The client tries the likeliest first.
 enum Step {
     Free,
     HandOver,
     Leave,
+    LeaveReaders,
 }
 
 pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let outcome = remove_from_row(client, holding).await;
+    client.connection.idle.forget(holding);
     client.wake_behind(holding);
     outcome
 }
@@ -25,30 +28,47 @@ pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Releas
 async fn remove_from_row(client: &Client, holding: &Holding) -> Result<Release, Error> {
     let name = holding.name();
     let is_waiter = client.waiters.with(name, |lock| lock.is_ours(&holding.owner)) == Some(true);
-    let is_wanted = client.waiters.remove(&holding.owner, name) || client.waiters.is_awaited(name);
+    let has_waited = client.waiters.remove(&holding.owner, name);
     client.session_grants.lock().remove(&(holding.owner, name.clone()));
     let steps: &[Step] = match holding.wants()[0].mode {
         Mode::Exclusive if is_waiter => &[Leave, HandOver, Free],
         // A claim that was cancelled on its way may have joined the queue.
-        Mode::Exclusive if is_wanted => &[HandOver, Free, Leave],
+        Mode::Exclusive if has_waited || client.waiters.is_awaited(name) => &[HandOver, Free, Leave],
         Mode::Exclusive => &[Free, HandOver, Leave],
-        Mode::Shared if is_waiter => &[Leave],
+        _ if is_waiter => &[Leave],
+        // A long queue of readers gets the lock at once.
+        Mode::Shared if has_waited => &[LeaveReaders],
         _ => &[],
     };
     for step in steps {
-        let template = match step {
-            Free => templates::release,
-            HandOver => templates::hand_over,
-            Leave => templates::leave,
-        };
-        // Not repeated: the next holder may have the lock by then, as if this one had lost it.
-        let changed = client.change_once(template(&client.namespace, holding)).await;
-        if changed.map_err(|failure| failure.error(Operation::Release, Some(name)))?.is_some() {
+        if apply(client, holding, step).await? {
             if let HandOver = step {
                 client.waiters.note_hand_over(name);
             }
             return Ok(Release::Released);
         }
     }
-    records::release(client, holding).await
+    let by_record = async { records::release(&Excerpts::around(client, &holding.owner), holding).await };
+    client.in_line(name, boxed(by_record)).await
+}
+
+/// Sends the statement only once: by a second time, the next holder may have the lock, as if this one had lost it.
+async fn apply(client: &Client, holding: &Holding, step: &Step) -> Result<bool, Error> {
+    let namespace = &client.namespace;
+    let name = holding.name();
+    let failed = |failure: Failure| failure.error(Operation::Release, Some(name));
+    let changed = match step {
+        Free => client.change_once(templates::release(namespace, holding)).await.map_err(failed),
+        HandOver => client.change_once(templates::hand_over(namespace, holding)).await.map_err(failed),
+        Leave => {
+            let statement = templates::leave(namespace, holding).into();
+            let leaving = async { client.change_as_waiter(statement, Delivery::Once).await.map_err(failed) };
+            return client.in_last_line(name, boxed(leaving)).await;
+        }
+        LeaveReaders => {
+            let statement = statements::release_among_readers(namespace, holding);
+            client.in_line(name, boxed(async { client.change_once(statement).await.map_err(failed) })).await
+        }
+    };
+    Ok(changed?.is_some())
 }

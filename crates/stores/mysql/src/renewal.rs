@@ -34,6 +34,9 @@ pub(crate) async fn renew(client: &Arc<Client>, claims: &[Arc<Claim>]) -> Vec<Re
         if client.has_lost_session(claim) {
             *answer = Ok(Renewal::Lost(LossReason::SessionExpired));
         }
+        if let Ok(Renewal::Renewed { .. }) = answer {
+            client.connection.idle.note_renewal(claim, client.clock.now());
+        }
     }
     answers
 }
@@ -103,6 +106,7 @@ impl<'a> Round<'a> {
 /// Makes the grant of a session a lease, so that it outlives this client.
 pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Renewal>, Error> {
     client.waiters.remove(claim.owner(), claim.name());
+    client.connection.idle.forget(&claim.holding);
     client.wake_behind(&claim.holding); // another client may release it, so they must poll
     if !client.got_in_session(claim) {
         return Ok(None);

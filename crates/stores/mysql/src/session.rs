@@ -14,12 +14,19 @@ use std::{
     time::Duration,
 };
 
-use fencepost_core::{answer_limit::AnswerLimit, clock::Clock, primary, task};
+use fencepost_core::{
+    answer_limit::AnswerLimit,
+    clock::{Clock, Moment},
+    primary,
+    store::BoxFuture,
+    task,
+};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     failure::{self, Cause, Failure},
+    idle::Idle,
     liveness_lock::LivenessLock,
     prepared::{Statement, StatementCache},
     receipt::{self, Answer, column},
@@ -30,7 +37,9 @@ use crate::{
 /// The most statements that wait for their turn on the connection.
 const QUEUE: usize = 64;
 /// After such a pause the server may have closed the connection.
-const IDLE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time for a ping on a connection that the client doubts, beyond the three round trips of its set-up.
+const PING_WITHIN: Duration = Duration::from_millis(250);
 
 tokio::task_local! {
     static RENEWING: ();
@@ -67,6 +76,7 @@ struct Answers {
 struct Request {
     statement: Statement,
     delivery: Delivery,
+    is_renewal: bool,
     answer: Option<oneshot::Sender<Result<Answer, Failure>>>,
 }
 
@@ -123,8 +133,10 @@ impl Session {
         address: &str,
         timeout: Duration,
         silence: Arc<Silence>,
+        idle: Arc<Idle>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Failure> {
+        let began = clock.now();
         let server = Server::set_up(&mut connection, address).await.map_err(Failure::not_applied)?;
         let (requests, others) = mpsc::channel(QUEUE);
         let (renewals, first) = mpsc::channel(QUEUE);
@@ -133,11 +145,14 @@ impl Session {
         let signal_locks =
             Arc::new(if server.has_signal_locks() { SignalLocks::enabled() } else { SignalLocks::disabled() });
         let cache = StatementCache::new(&server);
+        let used = clock.now();
+        let ping_within = (PING_WITHIN + used.since(began)).min(timeout);
+        let idle_check = clock.sleep_until(idle.next_check(used, used).unwrap_or(Moment::END));
         task::spawn(drive(
             connection,
             cache,
             signal_locks.clone(),
-            Queue { first, others },
+            Queue { first, others, idle, idle_check, used, ping_within },
             answers.clone(),
             silence,
             clock,
@@ -181,14 +196,20 @@ impl Session {
 
     /// Queues a statement whose reply nobody needs. Drops it if the queue is full.
     pub(crate) fn post(&self, statement: Statement) {
-        let _ = self.requests.try_send(Request { statement, delivery: Delivery::Repeatable, answer: None });
+        let _ = self.requests.try_send(Request {
+            statement,
+            delivery: Delivery::Repeatable,
+            is_renewal: false,
+            answer: None,
+        });
     }
 
     /// Sends a statement and waits for its answer.
     pub(crate) async fn send(&self, statement: Statement, delivery: Delivery) -> Result<Answer, Failure> {
         let (answer, answered) = oneshot::channel();
-        let queue = if RENEWING.try_with(|()| ()).is_ok() { &self.renewals } else { &self.requests };
-        if queue.send(Request { statement, delivery, answer: Some(answer) }).await.is_err() {
+        let is_renewal = RENEWING.try_with(|()| ()).is_ok();
+        let queue = if is_renewal { &self.renewals } else { &self.requests };
+        if queue.send(Request { statement, delivery, is_renewal, answer: Some(answer) }).await.is_err() {
             return Err(failure::broken_before());
         }
         answered.await.unwrap_or_else(|_| Err(failure::broken()))
@@ -231,16 +252,35 @@ impl primary::Session for Session {
 struct Queue {
     first: mpsc::Receiver<Request>,
     others: mpsc::Receiver<Request>,
+    idle: Arc<Idle>,
+    /// Set anew only when it fires, so that a statement costs no timer.
+    idle_check: BoxFuture<'static, ()>,
+    /// When the last statement ended.
+    used: Moment,
+    ping_within: Duration,
 }
 
 impl Queue {
-    /// `None` once the session is dropped.
-    async fn next(&mut self) -> Option<Request> {
-        tokio::select! {
-            biased;
-            Some(request) = self.first.recv() => Some(request),
-            request = self.others.recv() => request,
+    /// `None` once the session is dropped, or has been idle for too long.
+    async fn next(&mut self, clock: &dyn Clock) -> Option<Request> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(request) = self.first.recv() => return Some(request),
+                request = self.others.recv() => return request,
+                () = &mut self.idle_check => {}
+            }
+            self.idle_check = clock.sleep_until(self.idle.next_check(self.used, clock.now())?);
         }
+    }
+
+    /// The time limit for a ping before a statement, if the client must send one. A renewal does not risk its
+    /// connection on a server that may be just slow, and full.
+    fn ping_before(&self, request: &Request, now: Moment) -> Option<Duration> {
+        if self.idle.doubts(self.used, now) && !request.is_renewal {
+            return Some(self.ping_within);
+        }
+        (request.delivery == Delivery::Once && now.since(self.used) > PAUSE).then_some(Duration::MAX)
     }
 
     fn close(&mut self) {
@@ -248,9 +288,14 @@ impl Queue {
         self.others.close();
     }
 
-    /// Drops the statements of a closed queue. Dropping the queue would miss one that a caller adds at that moment.
+    /// Refuses the statements that are left. Dropping the queue would miss one that a caller adds at that moment.
     async fn drain(mut self) {
-        let drain = async |queue: &mut mpsc::Receiver<Request>| while queue.recv().await.is_some() {};
+        self.close();
+        let drain = async |queue: &mut mpsc::Receiver<Request>| {
+            while let Some(Request { answer, .. }) = queue.recv().await {
+                let _ = answer.map(|caller| caller.send(Err(failure::broken_before()))); // the caller may have gone
+            }
+        };
         tokio::join!(drain(&mut self.first), drain(&mut self.others));
     }
 }
@@ -264,24 +309,27 @@ async fn drive(
     silence: Arc<Silence>,
     clock: Arc<dyn Clock>,
 ) {
-    let mut used = clock.now();
-    while let Some(Request { mut statement, delivery, answer }) = queue.next().await {
+    while let Some(request) = queue.next(&*clock).await {
+        let sent = clock.now();
+        let ping = queue.ping_before(&request, sent);
+        let Request { mut statement, answer, .. } = request;
         if answer.as_ref().is_some_and(oneshot::Sender::is_closed) {
             continue; // the caller has gone before it was sent
         }
-        let sent = clock.now();
-        let idle = sent.since(used) > IDLE;
         let is_change = receipt::is_change(statement.text());
         let signal = statement.retain_signal(|signal| signal_locks.allows(*signal));
         let exchange = async {
-            if delivery == Delivery::Once && idle && connection.ping().await.is_err() {
+            if let Some(limit) = ping
+                && !matches!(tokio::time::timeout(limit, connection.ping()).await, Ok(Ok(())))
+            {
                 return Err(failure::broken_before());
             }
             cache.exchange(&mut connection, statement).await
         };
         // Without an answer in time, the connection is of no use: a firewall that forgot it drops packets silently.
         let outcome = silence.limit(answers.limit.current(), is_change, exchange).await;
-        used = clock.now();
+        let used = clock.now();
+        queue.used = used;
         match &outcome {
             Ok(_) if used.since(sent) >= answers.limit.timeout() => answers.limit.note_slowness(),
             Ok(answer) if answer.changed > 0 => answers.limit.note_write(),
@@ -301,5 +349,6 @@ async fn drive(
         }
         answers.count.fetch_add(1, Relaxed);
     }
+    queue.drain().await;
     let _ = connection.disconnect().await; // the server would also notice by itself
 }

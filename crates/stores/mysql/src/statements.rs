@@ -17,10 +17,9 @@
 //! evaluate again; `NOW()`, which jumps with daylight saving time.
 
 use fencepost_core::{
-    claim::{Claim, Mode},
+    claim::{Claim, Holding, Mode},
     clock::Sent,
     fence::Fence,
-    listing::PageRequest,
     name::{LockName, Namespace},
     owner::{OWNER_BYTES, Owner},
     record::{Format, Now, Record, StoredHolder, StoredWaiter, records::Seen},
@@ -43,6 +42,9 @@ pub(crate) const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMES
 pub(crate) const TOUCH_TABLE: &str = "UPDATE fencepost_locks SET version = version WHERE 1 = 0";
 
 pub(crate) const COLUMNS: &str = "version, served, fence, owner, ttl, since, expires_at, claimant, others";
+pub(crate) const HOLDER_COLUMNS: &str = "version, served, fence, owner, ttl, since, expires_at, claimant";
+/// Where the queue begins in the column `others`; zero if there is none. A label cannot have these bytes.
+pub(crate) const QUEUE_START: &str = "LOCATE('\"waiters\":', others)";
 /// The column `others` as the functions for JSON need it.
 pub(crate) const OTHERS: &str = "CONVERT(others USING utf8mb4)";
 
@@ -75,6 +77,7 @@ struct Others {
     limit: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     holders: Vec<StoredHolder>,
+    /// The last field, so that a change of the front can leave the rest of the column as it is.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiters: Vec<StoredWaiter>,
 }
@@ -106,6 +109,11 @@ pub(crate) fn at(namespace: &Namespace, name: &LockName) -> String {
 
 fn list(values: impl Iterator<Item = String>) -> String {
     values.collect::<Vec<_>>().join(", ")
+}
+
+/// Reads the whole of one row. The reply has the time also if there is no row.
+pub(crate) fn read(namespace: &Namespace, name: &LockName) -> String {
+    format!("SELECT {NOW}, {COLUMNS} FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {}", at(namespace, name))
 }
 
 /// The fence of a lock that this claim has just got, if it still holds it.
@@ -150,6 +158,27 @@ pub(crate) fn renew_among_others(namespace: &Namespace, claim: &Claim) -> String
     )
 }
 
+/// Confirms an offer of permits that the client has read, unless the claim has another grant by now.
+pub(crate) fn confirm_permits(namespace: &Namespace, claim: &Claim, fence: Fence) -> String {
+    let found = format!("CAST(JSON_EXTRACT({OTHERS}, {}) AS SIGNED)", path_among_others(claim.owner(), "fence"));
+    format!("{} AND {found} = {}", renew_among_others(namespace, claim), fence.get())
+}
+
+/// Removes a reader whose lease has not ended, if other readers stay. So no waiter gets the lock.
+pub(crate) fn release_among_readers(namespace: &Namespace, holding: &Holding) -> String {
+    let path = |field| path_among_others(&holding.owner, field);
+    format!(
+        "UPDATE fencepost_locks SET version = {}, others = JSON_REMOVE({OTHERS}, REPLACE({}, '.owner', '')) \
+         WHERE {} AND JSON_CONTAINS_PATH({OTHERS}, 'one', '$.holders[1]') AND LOCATE('\"limit\":', others) = 0 \
+         AND CAST(JSON_EXTRACT({OTHERS}, {}) AS SIGNED) > {NOW} DIV 1000 AND {}",
+        receipt::applied("version + 1"),
+        path("owner"),
+        at(namespace, holding.name()),
+        path("expires"),
+        has_known_format(),
+    )
+}
+
 /// The condition for a statement that edits the column `others`.
 pub(crate) fn has_known_format() -> String {
     format!("COALESCE(CAST(JSON_EXTRACT({OTHERS}, '$.v') AS SIGNED), 1) = {}", Format::VERSION)
@@ -176,58 +205,20 @@ pub(crate) fn extend() -> String {
     format!("expires_at = GREATEST(expires_at, {NOW} DIV 1000 + ttl)")
 }
 
-/// Whether a client has seen every offer to its waiters. One that looks too late does not see an offer that nobody
-/// confirmed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Offers {
-    AllSeen,
-    MaybeMissed,
-}
-
-/// The rows where a waiter has left the queue since the last look, with their names. If the client has seen all
-/// offers, and somebody holds the lock alone now, nobody else was served, and the queue is left out.
-pub(crate) fn read_served<'a>(
-    namespace: &Namespace,
-    known: impl Iterator<Item = (&'a LockName, u64)>,
-    offers: Offers,
-) -> String {
-    let others = if offers == Offers::AllSeen { "IF(owner IS NULL, others, NULL)" } else { "others" };
-    let rows = known.map(|(name, served)| format!("name = {} AND served <> {served}", bytes(name.as_str())));
-    format!(
-        "SELECT {NOW}, version, served, fence, owner, ttl, since, expires_at, claimant, {others}, name \
-         FROM fencepost_locks WHERE namespace = {} AND ({})",
-        bytes(namespace.as_str()),
-        rows.collect::<Vec<_>>().join(" OR "),
-    )
-}
-
 /// For each liveness lock, whether it is free.
 pub(crate) fn read_liveness_locks(liveness_locks: &[LivenessLock]) -> String {
     format!("SELECT {}", list(liveness_locks.iter().map(|liveness| format!("IS_FREE_LOCK({liveness}) <=> 1"))))
 }
 
-/// The first rows of a page that are in use.
-pub(crate) fn list_used(namespace: &Namespace, request: &PageRequest) -> String {
-    let prefix = request.prefix.as_bytes();
-    format!(
-        "SELECT {NOW}, {COLUMNS}, name FROM fencepost_locks WHERE namespace = {} AND name >= {} AND name < {} \
-         AND name > {} AND (owner IS NOT NULL OR others IS NOT NULL) ORDER BY name LIMIT {}",
-        bytes(namespace.as_str()),
-        bytes(prefix),
-        bytes([prefix, &[u8::MAX]].concat()), // no UTF-8 has this byte
-        bytes(request.after.as_ref().map_or("", LockName::as_str)),
-        request.limit.saturating_add(1),
-    )
-}
-
-/// One row, in the same form.
-pub(crate) fn list_one(namespace: &Namespace, name: &LockName) -> String {
-    format!("SELECT {NOW}, {COLUMNS}, name FROM fencepost_locks WHERE {}", at(namespace, name))
-}
-
 /// Stores the next state of a lock, on condition that the row still has the version that was read; without one, as a
-/// new row.
-pub(crate) fn write(namespace: &Namespace, name: &LockName, versions: Option<[Version; 2]>, record: &Record) -> String {
+/// new row. With `front_end`, the record has the front of the queue, and the row keeps its waiters from that byte on.
+pub(crate) fn write(
+    namespace: &Namespace,
+    name: &LockName,
+    versions: Option<[Version; 2]>,
+    record: &Record,
+    front_end: Option<usize>,
+) -> String {
     let alone = match &record.holders[..] {
         [hold] if hold.mode == Mode::Exclusive => Some(hold),
         _ => None,
@@ -239,7 +230,13 @@ pub(crate) fn write(namespace: &Namespace, name: &LockName, versions: Option<[Ve
         waiters: record.waiters.clone(),
     };
     let is_empty = others.limit.is_none() && others.holders.is_empty() && others.waiters.is_empty();
-    let others = or_null((!is_empty).then(|| json(&others)));
+    let others = match front_end {
+        Some(end) => {
+            let closed = hex_json(&others);
+            format!("CONCAT(x'{}', SUBSTRING(others, {}))", &closed[..closed.len() - hex("]}").len()], end + 1)
+        }
+        None => or_null((!is_empty).then(|| json(&others))),
+    };
     let number = |part: fn(&StoredHolder) -> u64| or_null(alone.map(|hold| part(hold).to_string()));
     let owner = or_null(alone.map(|hold| bytes(hold.owner.as_bytes())));
     let ttl = number(|hold| hold.ttl);

@@ -26,6 +26,7 @@ use crate::{
     client::Client,
     config::{Mode, MysqlConfig, SecuredConfig},
     diagnosis,
+    excerpt::Excerpts,
     failure::{Failure, STORE},
     listener, listing, pruning, release, renewal, session,
 };
@@ -154,7 +155,7 @@ impl Store for MysqlStore {
 
     fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {
         Box::pin(async {
-            let outcome = records::downgrade(&*self.client, claim).await;
+            let outcome = records::downgrade(&Excerpts::around(&self.client, claim.owner()), claim).await;
             self.client.wake_behind(&claim.holding);
             outcome
         })

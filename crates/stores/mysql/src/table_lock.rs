@@ -15,8 +15,8 @@ use tokio::{
 
 use crate::{
     client::Client,
-    connection::Connection,
     receipt::{self, Binlog, column},
+    room::Connections,
 };
 
 /// With a longer TTL, the renewal itself has time to find the table lock.
@@ -38,7 +38,7 @@ pub(crate) async fn found(client: &Arc<Client>, ttl: Duration) {
     client.home.spawn(async move {
         let (counts_until, is_locked) = &mut *asking.table_lock.lock().await;
         if *counts_until <= asking.clock.now() && !answer.is_closed() {
-            *is_locked = waits_for_table(&asking.connection).await == Some(true);
+            *is_locked = waits_for_table(&asking).await == Some(true);
             *counts_until = asking.clock.now().after(ANSWER_LASTS);
         }
         let _ = answer.send(*is_locked); // the renewal may have ended
@@ -49,7 +49,8 @@ pub(crate) async fn found(client: &Arc<Client>, ttl: Duration) {
 }
 
 /// `None` if the server does not tell. A user sees its own connections without the permission `PROCESS`.
-async fn waits_for_table(main: &Connection) -> Option<bool> {
+async fn waits_for_table(client: &Client) -> Option<bool> {
+    let main = &client.connection;
     let session = main.current().filter(|session| session.server.is_direct && !session.server.limits_user)?;
     let query = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {} AND \
@@ -57,7 +58,14 @@ async fn waits_for_table(main: &Connection) -> Option<bool> {
         session.server.connection_id
     );
     let mut second = main.open_second(&session.server.address).await.ok()?;
-    let answer = timeout(main.timeout, receipt::exchange(&mut second, query, Binlog::Rows)).await.ok()?;
+    let asking = async {
+        let used = receipt::exchange(&mut second, Connections::USED.to_owned(), Binlog::Rows).await?;
+        let allowed = receipt::exchange(&mut second, Connections::ALLOWED.to_owned(), Binlog::Rows).await?;
+        // The first connection is busy, and cannot count them.
+        main.room.note_count(Connections::of(used, allowed)?, client.clock.now());
+        receipt::exchange(&mut second, query, Binlog::Rows).await
+    };
+    let answer = timeout(main.timeout, asking).await.ok()?;
     let _ = timeout(main.timeout, second.disconnect()).await; // the server logs a connection that ends otherwise
     column(answer.ok()?.rows.first()?, 0).ok()
 }

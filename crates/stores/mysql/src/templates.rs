@@ -1,4 +1,4 @@
-//! The statements that each turn needs: take or join, read, confirm, and release, hand over or leave.
+//! The statements that each turn needs: take or join, confirm, and release, hand over or leave.
 //!
 //! # Design
 //!
@@ -8,7 +8,7 @@
 use std::sync::LazyLock;
 
 use fencepost_core::{
-    claim::{Claim, Holding},
+    claim::{Claim, Holding, Mode},
     fence::clock::{TAG_BITS, TAGS, TICK_US, Tag},
     name::{LockName, Namespace},
     record::{CONFIRM_WITHIN, Format, MAX_CLAIMS, PLACE_LASTS},
@@ -16,12 +16,12 @@ use fencepost_core::{
 
 use crate::{
     prepared::{ACQUIRE_SIGNAL, RELEASE_SIGNAL, Template},
-    receipt::{self, Window},
+    receipt::{self, UNLESS_LATE, Window},
     signal_lock::{Signal, SignalLock},
-    statements::{COLUMNS, NOW, OTHERS, extend, has_known_format, hex_json},
+    statements::{NOW, OTHERS, QUEUE_START, extend, has_known_format, hex_json},
 };
 
-const ROW: &str = "namespace = :namespace AND name = :name";
+pub(crate) const ROW: &str = "namespace = :namespace AND name = :name";
 const TICKS: Window<&str> = Window { start: ":start" };
 /// A queue of fewer bytes has room for another waiter, since each needs more than 50.
 const SHORT_QUEUE: usize = 50 * MAX_CLAIMS;
@@ -65,7 +65,8 @@ pub(crate) fn take(namespace: &Namespace, claim: &Claim, hex_claimant: &str, tic
         .signal(Signal::Acquire(SignalLock::of(&claim.holding)))
 }
 
-/// Appends a writer or a reader to the queue behind an exclusive holder, unless the row has its owner token already.
+/// Appends a claim to a queue that has room, unless the row has its owner token already. The lock must have an exclusive
+/// holder or a waiter, and be of the claim's kind.
 pub(crate) fn join(namespace: &Namespace, claim: &Claim, hex_claimant: &str) -> Template {
     static TEXT: LazyLock<String> = LazyLock::new(|| {
         let now_ms = format!("{NOW} DIV 1000");
@@ -74,33 +75,45 @@ pub(crate) fn join(namespace: &Namespace, claim: &Claim, hex_claimant: &str) -> 
             "CONCAT('{{\"waiters\":[{{\"owner\":\"', :token, '\",\"mode\":', :mode, ',\"ttl\":', :ttl, \
              ',\"since\":', {now_ms}, ',\"lasts\":', {lasts}, ',\"claimant\":', :claimant, '}}]}}')"
         );
+        let count = |part| format!("JSON_LENGTH({OTHERS}, '$.{part}')");
+        let has_room = format!(
+            "LENGTH(others) < {SHORT_QUEUE} OR {} + IF(owner IS NULL, {}, 1) < {MAX_CLAIMS}",
+            count("waiters"),
+            count("holders"),
+        );
+        let limit = format!("COALESCE(CAST(JSON_EXTRACT({OTHERS}, '$.limit') AS SIGNED), 0)");
         format!(
             "UPDATE fencepost_locks SET version = {}, served = served + {ACQUIRE_SIGNAL}, \
              others = JSON_MERGE_PRESERVE(COALESCE({OTHERS}, '{{\"v\":{}}}'), CONVERT({queue} USING utf8mb4)) \
-             WHERE {ROW} AND owner <> :owner AND expires_at > {now_ms} AND (others IS NULL OR \
-             IF(LENGTH(others) < {SHORT_QUEUE} AND LOCATE(:token, others) = 0 AND JSON_VALID({OTHERS}), {}, 0))",
+             WHERE {ROW} AND {UNLESS_LATE} \
+             AND IF(owner IS NULL, {QUEUE_START} > 0, :limit = 0 AND owner <> :owner AND expires_at > {now_ms}) \
+             AND (others IS NULL OR IF(LOCATE(:token, others) = 0 AND JSON_VALID({OTHERS}), \
+             {} AND ({has_room}) AND (owner IS NOT NULL OR {limit} = :limit), 0))",
             receipt::applied("version + 1"),
             Format::VERSION,
             has_known_format(),
         )
     });
+    let mode = claim.holding.wants()[0].mode;
     for_owner(&TEXT, namespace, &claim.holding)
         .bytes(":token", claim.owner().to_string())
-        .hex(":mode", hex_json(&claim.holding.wants()[0].mode))
+        .hex(":mode", hex_json(&mode))
+        .number(":limit", if let Mode::Permits { of, .. } = mode { of.into() } else { 0 })
         .number(":ttl", claim.ttl.millis())
         .hex(":claimant", hex_claimant.to_owned())
 }
 
-/// Removes a waiter from the queue behind an exclusive holder, where that lets no other waiter in.
+/// Removes a waiter that is behind an exclusive holder or another waiter, so that no other one gets the lock.
 pub(crate) fn leave(namespace: &Namespace, holding: &Holding) -> Template {
     static TEXT: LazyLock<String> = LazyLock::new(|| {
-        let found = format!("JSON_SEARCH({OTHERS}, 'one', CONVERT(:token USING utf8mb4), NULL, '$.waiters[*].owner')");
+        let found = format!("JSON_UNQUOTE({})", path_of_waiter());
         format!(
             "UPDATE fencepost_locks SET version = {}, served = served + 1 + {RELEASE_SIGNAL}, \
              others = IF(JSON_CONTAINS_PATH({OTHERS}, 'one', '$.waiters[1]'), \
-             JSON_REMOVE({OTHERS}, REPLACE(JSON_UNQUOTE({found}), '.owner', '')), NULL) \
-             WHERE {ROW} AND owner <> :owner AND expires_at > {NOW} DIV 1000 \
-             AND IF(JSON_VALID({OTHERS}), {found} IS NOT NULL AND {}, 0)",
+             JSON_REMOVE({OTHERS}, REPLACE({found}, '.owner', '')), NULL) \
+             WHERE {ROW} AND {UNLESS_LATE} AND (owner IS NULL OR owner <> :owner AND expires_at > {NOW} DIV 1000) \
+             AND IF(LOCATE(:token, others) > 0 AND JSON_VALID({OTHERS}), \
+             {found} <> IF(owner IS NULL, '$.waiters[0].owner', '') AND {}, 0)",
             receipt::applied("version + 1"),
             has_known_format(),
         )
@@ -110,11 +123,9 @@ pub(crate) fn leave(namespace: &Namespace, holding: &Holding) -> Template {
         .signal(Signal::Release(SignalLock::of(holding)))
 }
 
-/// Reads one row. The reply has the time also if there is no row.
-pub(crate) fn read(namespace: &Namespace, name: &LockName) -> Template {
-    static TEXT: LazyLock<String> =
-        LazyLock::new(|| format!("SELECT {NOW}, {COLUMNS} FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {ROW}"));
-    for_row(&TEXT, namespace, name)
+/// In a template: the JSON path of the owner token `:token` in the queue, or null.
+pub(crate) fn path_of_waiter() -> String {
+    format!("JSON_SEARCH({OTHERS}, 'one', CONVERT(:token USING utf8mb4), NULL, '$.waiters[*].owner')")
 }
 
 /// Confirms a lock that was offered to a waiter in its current session. The receipt carries the tick of its fence.
@@ -197,6 +208,6 @@ fn for_owner(text: &'static str, namespace: &Namespace, holding: &Holding) -> Te
     for_row(text, namespace, holding.name()).bytes(":owner", holding.owner.as_bytes())
 }
 
-fn for_row(text: &'static str, namespace: &Namespace, name: &LockName) -> Template {
+pub(crate) fn for_row(text: &'static str, namespace: &Namespace, name: &LockName) -> Template {
     Template::new(text).bytes(":namespace", namespace.as_str()).bytes(":name", name.as_str())
 }

@@ -9,11 +9,20 @@ use fencepost_core::{
     mutex::Mutex,
     name::LockName,
     owner::Owner,
-    record::{records::Seen, waiters},
+    record::{
+        CONFIRM_WITHIN,
+        records::Seen,
+        waiters::{self, REFRESH_EVERY},
+    },
 };
 use tokio::sync::Notify;
 
-use crate::{liveness_lock::LivenessLock, pause::Joined, statements::Version};
+use crate::{excerpt::Cut, liveness_lock::LivenessLock, pause::Joined, statements::Version};
+
+/// A waiter with no more than so many before it passes the lock on as soon as a lease has ended.
+const AT_FRONT: u32 = 3;
+/// How much later it does so for each further one.
+const DEFER_FOR_EACH: Duration = Duration::from_millis(20);
 
 type Common = waiters::Waiters<Version, Progress>;
 
@@ -31,6 +40,10 @@ pub(crate) struct Waiters {
 pub(crate) struct Progress {
     /// How many wait before the first waiter of this client.
     ahead: u32,
+    /// Whether that waiter may have lost its place.
+    is_in_doubt: bool,
+    /// When the client must extend the places of its waiters.
+    refresh_at: Option<Moment>,
     /// The time of the last turn, or at which this client's first waiter joined.
     moved: Option<Moment>,
     /// The queue as this client's newest waiter found it.
@@ -67,7 +80,12 @@ struct Lately {
 
 impl Waiters {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { common: Common::new(clock.clone()), clock, lately: Mutex::default(), reordered: Notify::new() }
+        Self {
+            common: Common::without_refresh(clock.clone()),
+            clock,
+            lately: Mutex::default(),
+            reordered: Notify::new(),
+        }
     }
 
     /// Whether a waiter of this client waits for the lock, so that it is in use.
@@ -91,12 +109,33 @@ impl Waiters {
     }
 
     /// Adds a waiter that the store has queued. True if the task that looks for all waiters must be started.
-    pub(crate) fn add(&self, owner: &Owner, name: &LockName, seen: &Seen<Version>) -> bool {
-        let start = self.common.add(owner, name, seen);
-        self.with(name, |lock| lock.own.joined = Some(Joined::of(seen, self.clock.now())));
-        self.count(name, seen);
-        self.came.notify_one(); // again, now that the predecessor is known
-        start
+    pub(crate) fn add(&self, owner: &Owner, name: &LockName, seen: &Seen<Version>, cut: Option<Cut>) -> bool {
+        let queued = cut.map_or(seen.record.waiters.len(), |cut| cut.ahead + 1);
+        self.common.add_noting(owner, name, seen, || {
+            self.with(name, |lock| {
+                lock.own.joined = Some(Joined::of(seen, queued, self.clock.now()));
+                lock.own.refresh_at.get_or_insert(seen.sent.moment().after(REFRESH_EVERY));
+                if lock.own.places.iter().all(|(waiter, _)| waiter != owner) {
+                    lock.own.places.push((*owner, None));
+                }
+            });
+            self.note(name, seen, cut);
+        })
+    }
+
+    /// The first waiter of this client that has a place or an offer.
+    pub(crate) fn first(&self, name: &LockName) -> Option<Owner> {
+        self.with(name, |lock| lock.own.places.first().map(|(waiter, _)| *waiter)).flatten()
+    }
+
+    /// Notes that a waiter no longer has the place that it had.
+    pub(crate) fn forget_place(&self, owner: &Owner, name: &LockName) {
+        self.with(name, |lock| lock.own.places.retain(|(waiter, _)| waiter != owner));
+    }
+
+    /// About how many wait before the first waiter of this client.
+    pub(crate) fn ahead(&self, name: &LockName) -> Option<u32> {
+        self.with(name, |lock| lock.own.ahead)
     }
 
     pub(crate) fn joined(&self, name: &LockName) -> Option<Joined> {
@@ -105,6 +144,7 @@ impl Waiters {
 
     /// Removes a waiter or a grant. True if others waited for the lock.
     pub(crate) fn remove(&self, owner: &Owner, name: &LockName) -> bool {
+        self.forget_place(owner, name);
         let waited = self.common.remove(owner, name);
         if waited && self.is_awaited(name) {
             self.reordered.notify_one();
@@ -113,21 +153,43 @@ impl Waiters {
         self.lately.lock().wanted.remove(owner) || waited
     }
 
-    /// Takes note of a lock as it is now, and wakes the waiters that have left its queue.
-    pub(crate) fn note(&self, name: &LockName, seen: &Seen<Version>) {
-        self.common.note(name, seen);
-        self.count(name, seen);
+    /// Takes note of a lock as it is now, and wakes the waiters that it shows to have left the queue.
+    pub(crate) fn note(&self, name: &LockName, seen: &Seen<Version>, cut: Option<Cut>) {
+        match cut {
+            Some(cut) => self.note_excerpt(name, seen, cut),
+            None => {
+                self.common.note(name, seen);
+                self.note_liveness_locks(name, seen);
+                self.with(name, |lock| {
+                    let others = seen.record.waiters.iter().take_while(|waiter| !lock.is_ours(&waiter.owner));
+                    lock.own.ahead = others.count() as u32;
+                    lock.own.is_in_doubt &= lock.version() != seen.version.as_ref();
+                });
+            }
+        }
+        self.with(name, |lock| _ = lock.own.moved.get_or_insert(self.clock.now()));
+        self.note_places(name, seen, cut);
+        self.plan_look(name, seen);
     }
 
-    fn count(&self, name: &LockName, seen: &Seen<Version>) {
-        let now = self.clock.now();
-        self.with(name, |lock| {
-            lock.own.moved.get_or_insert(now);
-            let others = seen.record.waiters.iter().take_while(|waiter| !lock.is_ours(&waiter.owner));
-            lock.own.ahead = others.count() as u32;
-        });
-        self.note_places(name, seen);
+    /// Waiters leave in their order, as a rule. So if the first one has its place, the others have theirs.
+    fn note_excerpt(&self, name: &LockName, seen: &Seen<Version>, cut: Cut) {
+        self.count_turns(name, seen);
+        self.common.note_holders(name, seen);
         self.note_liveness_locks(name, seen);
+        let is_current = self.with(name, |lock| lock.version() == seen.version.as_ref()) == Some(true);
+        if is_current && self.first(name) == cut.owner {
+            let lost = cut.owner.filter(|owner| !seen.record.holds(owner) && !seen.record.queues(owner));
+            let is_queued = cut.owner.is_some_and(|owner| seen.record.queues(&owner));
+            self.with(name, |lock| {
+                lock.own.ahead = if is_queued { cut.ahead as u32 } else { 0 };
+                lock.own.is_in_doubt = lost.is_some();
+            });
+            if let Some(owner) = lost {
+                self.forget_place(&owner, name);
+                self.bell_of(&owner, name).notify_one();
+            }
+        }
     }
 
     fn note_liveness_locks(&self, name: &LockName, seen: &Seen<Version>) {
@@ -149,39 +211,82 @@ impl Waiters {
         liveness_locks
     }
 
-    /// Takes note that somebody holds a lock alone, and wakes it if it is a waiter of this client.
-    pub(crate) fn note_holder(&self, name: &LockName, seen: &Seen<Version>, holder: &Owner) {
+    /// Takes note of a reply without the queue, and wakes the holders that are waiters of this client.
+    pub(crate) fn note_holders(&self, name: &LockName, seen: &Seen<Version>) {
+        self.count_turns(name, seen);
+        self.common.note_holders(name, seen);
+        self.note_liveness_locks(name, seen);
+        self.plan_look(name, seen);
+        self.reordered.notify_one(); // a waiter may be near the front now
+    }
+
+    /// If a lease or an offer ends unused, the waiters at the front pass the lock on. Those further back step in later:
+    /// all at once, they would keep the next waiter from confirming its own offer.
+    fn plan_look(&self, name: &LockName, seen: &Seen<Version>) {
+        let is_in_doubt = self.with(name, |lock| {
+            if lock.version() == seen.version.as_ref() {
+                lock.defer(DEFER_FOR_EACH.saturating_mul(lock.own.ahead.saturating_sub(AT_FRONT)).min(CONFIRM_WITHIN));
+            }
+            lock.own.is_in_doubt
+        });
+        if is_in_doubt == Some(true) {
+            self.look_soon(name);
+        }
+    }
+
+    /// Moves the first waiter up by those that have left the queue since the last reply.
+    fn count_turns(&self, name: &LockName, seen: &Seen<Version>) {
         let (now, Some(version)) = (self.clock.now(), seen.version) else { return };
-        let mut passed_over = false;
         let turn = self.with(name, |lock| {
-            let before = lock.version().filter(|before| **before <= version)?.served;
-            let served = u32::try_from(version.served.saturating_sub(before)).unwrap_or(u32::MAX);
-            passed_over = served > lock.own.ahead && !lock.is_ours(holder);
+            let before = *lock.version()?;
+            let served = u32::try_from(version.served.saturating_sub(before.served)).unwrap_or(u32::MAX);
+            let has_offer = lock.own.places.first().is_some_and(|(first, _)| seen.record.holds(first));
+            // It may have missed its offer, which only the queue shows (W1). Or the server has lost changes.
+            lock.own.is_in_doubt |= (served > lock.own.ahead && !has_offer) || version < before;
             lock.own.ahead = lock.own.ahead.saturating_sub(served);
-            Some(now.since(lock.own.moved.replace(now)?) / served.max(1))
+            if served == 0 { None } else { Some(now.since(lock.own.moved.replace(now)?) / served) }
         });
         if let Some(turn) = turn.flatten() {
             let mut lately = self.lately.lock();
             lately.turn = (lately.turn + turn) / 2;
         }
-        self.common.note_holder(name, seen, holder);
-        // A waiter of this client may have missed its offer. Only the queue shows that (W1).
-        if passed_over {
-            self.look_soon(name);
-        }
-        self.note_liveness_locks(name, seen);
+    }
+
+    /// About how many wait before the waiter of this client that is nearest to a front.
+    pub(crate) fn least_ahead(&self) -> u32 {
+        self.each(|_, lock| lock.own.ahead).into_iter().min().unwrap_or_default()
     }
 
     /// Estimates the time until the next turn of a waiter of this client, from the recent turns.
     pub(crate) fn next_turn(&self) -> Duration {
-        let ahead = self.each(|_, lock| lock.own.ahead).into_iter().min().unwrap_or_default();
+        let ahead = self.least_ahead();
         let turn = self.lately.lock().turn;
         turn.saturating_mul(ahead) + turn / 4
     }
 
-    /// All locks that this client waits for, with the number of waiters that have left the queue.
-    pub(crate) fn known(&self) -> Vec<(LockName, u64)> {
-        self.each(|name, lock| (name.clone(), lock.version().map_or(0, |version| version.served)))
+    /// All locks that this client waits for, with the number of waiters that have left the queue. That is `None` for a
+    /// lock that the client must read in any case.
+    pub(crate) fn known(&self) -> Vec<(LockName, Option<u64>)> {
+        let now = self.clock.now();
+        self.each(|name, lock| {
+            (name.clone(), lock.version().filter(|_| lock.due() > now).map(|version| version.served))
+        })
+    }
+
+    /// When the client must extend the next places.
+    pub(crate) fn next_refresh(&self) -> Moment {
+        self.each(|_, lock| lock.own.refresh_at).into_iter().flatten().min().unwrap_or(Moment::END)
+    }
+
+    /// The locks whose places the client must extend now, with their waiters.
+    pub(crate) fn to_refresh(&self, now: Moment) -> Vec<(LockName, Vec<Owner>)> {
+        let due = self
+            .each(|name, lock| (lock.own.refresh_at? <= now).then(|| (name.clone(), lock.owners().copied().collect())));
+        due.into_iter().flatten().collect()
+    }
+
+    pub(crate) fn set_refresh(&self, name: &LockName, at: Moment) {
+        self.with(name, |lock| lock.own.refresh_at = Some(at));
     }
 }
 
@@ -209,7 +314,7 @@ mod tests {
     fn w1_a_client_reads_the_queue_after_a_later_waiter_was_served() {
         let clock = Arc::new(ManualClock::new());
         let name = LockName::new("x").unwrap();
-        let [holder, ours, later] = [(); 3].map(|()| Owner::random().unwrap());
+        let [holder, ours] = [(); 2].map(|()| Owner::random().unwrap());
         let mut record = Record::default();
         let now = Now::exact(1_000_000);
         for owner in [holder, ours] {
@@ -222,9 +327,9 @@ mod tests {
             Seen { sent: Sent::now(&*clock), now, version, record: record.clone() }
         };
         let waiters = Waiters::new(clock.clone());
-        waiters.add(&ours, &name, &seen(0));
+        waiters.add(&ours, &name, &seen(0), None);
         assert!(waiters.next_due() > clock.now());
-        waiters.note_holder(&name, &seen(2), &later);
+        waiters.note_holders(&name, &seen(2));
         assert!(waiters.next_due() <= clock.now());
     }
 }

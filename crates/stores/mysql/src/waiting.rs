@@ -6,7 +6,8 @@
 //! **The client asks when the turn may come, by the time that the last turns took, and then less and less,** from every
 //! [`FIRST_LOOK`] to every [`LAST_LOOK`]. So a lock that passes on quickly does so within some milliseconds, and a long
 //! wait costs the server ten short reads a second for each client. The query reads a row only after a waiter has left
-//! its queue. Behind holders in `mode=session`, a second query asks whether their sessions have ended.
+//! its queue or a lease should have ended, and never a long queue. Behind holders in `mode=session`, a second query asks
+//! whether their sessions have ended.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,17 +15,25 @@ use fencepost_core::{
     backoff::Backoff,
     clock::{Moment, Sent},
     error::{Error, Operation},
+    name::{LockName, Namespace},
     record::CONFIRM_WITHIN,
 };
 
 use crate::{
     client::Client,
-    statements::{self, Offers},
+    excerpt::{self, Excerpts},
+    failure::Failure,
+    places,
+    receipt::{Row, column},
+    statements::{self, HOLDER_COLUMNS, NOW, QUEUE_START, bytes},
 };
 
 const FIRST_LOOK: Duration = Duration::from_millis(1);
-/// How long a waiter can sleep after its turn has come.
+/// How long a waiter near the front can sleep after its turn has come.
 pub(crate) const LAST_LOOK: Duration = Duration::from_millis(100);
+/// Further back, it can sleep this long for each waiter before it, up to [`CHECK_EVERY`]. A turn of clients that poll
+/// takes about as long.
+const FOR_EACH_AHEAD: Duration = Duration::from_millis(6);
 /// How long a waiter can sleep after a lost wake-up. It leaves most of an offer's time for the confirmation.
 const CHECK_EVERY: Duration = Duration::from_millis(400);
 /// Waiters ignore an outage as short as this.
@@ -32,16 +41,26 @@ const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 /// The most locks in one query.
 const CHUNK: usize = 250;
 
+/// Whether a client has seen every offer to its waiters. One that looks too late does not see an offer that nobody
+/// confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Offers {
+    AllSeen,
+    MaybeMissed,
+}
+
 /// Runs until nobody waits any more, or the store is closed.
 pub(crate) async fn attend(client: Arc<Client>) {
     tokio::select! {
         () = client.waiters.until_closed() => {}
         () = look_for_all(&client) => {}
+        () = places::keep(&client) => {}
     }
 }
 
 async fn look_for_all(client: &Client) {
-    let pace = || Backoff::new(client.waiters.next_turn().max(FIRST_LOOK), LAST_LOOK);
+    let longest = || FOR_EACH_AHEAD.saturating_mul(client.waiters.least_ahead()).clamp(LAST_LOOK, CHECK_EVERY);
+    let pace = || Backoff::new(client.waiters.next_turn().max(FIRST_LOOK), longest());
     let mut backoff = pace();
     let mut failing_since = None::<Moment>;
     let mut looked = client.clock.now();
@@ -86,16 +105,16 @@ async fn look_for_all(client: &Client) {
 async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
     let mut changed = false;
     for some in client.waiters.known().chunks(CHUNK) {
-        let known = some.iter().map(|(name, served)| (name, *served));
+        let with_queues = offers == Offers::MaybeMissed || some.iter().any(|(_, served)| served.is_none());
         let sent = Sent::now(&*client.clock);
-        let answer = client.connection.call(statements::read_served(&client.namespace, known, offers)).await;
+        let answer = client.connection.call(query(&client.namespace, some, with_queues)).await;
         for row in answer.map_err(|failure| failure.error(Operation::Wait, None))?.rows {
             let Some(name) = statements::name(&row) else { continue };
-            match statements::seen(&row, sent) {
-                Ok(seen) => match seen.record.held_alone_by() {
-                    Some(holder) if offers == Offers::AllSeen => client.waiters.note_holder(&name, &seen, &holder),
-                    _ => client.waiters.note(&name, &seen),
-                },
+            let was_due = some.iter().any(|(known, served)| *known == name && served.is_none());
+            match note(client, &name, row, sent, with_queues) {
+                Ok(Holders::Stale) if was_due => client.waiters.look_soon(&name),
+                Ok(Holders::Missing) => client.waiters.look_soon(&name),
+                Ok(_) => {}
                 Err(_) => client.waiters.wake(Some(&name)),
             }
             changed = true;
@@ -108,5 +127,54 @@ async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
         .iter()
         .filter(|(_, liveness)| ended.contains(liveness))
         .for_each(|(name, _)| client.waiters.look_soon(name));
-    Ok(client.waiters.attend(client, |name, seen| client.waiters.note(name, seen)).await? || changed)
+    let excerpts = Excerpts::around_first_waiters(client);
+    Ok(client.waiters.attend(&excerpts, |name, seen| client.waiters.note(name, seen, excerpts.cut())).await? || changed)
+}
+
+/// The rows whose count of served waiters is not the known one, each with its name and whether its queue is long.
+/// Unless `with_queues`, the reply lacks the queue behind an exclusive holder: nobody else was served.
+fn query(namespace: &Namespace, known: &[(LockName, Option<u64>)], with_queues: bool) -> String {
+    let short = if with_queues { "others" } else { "IF(owner IS NULL, others, NULL)" };
+    let is_long = excerpt::is_long(&excerpt::REACH.to_string());
+    let rows = known.iter().map(|(name, served)| {
+        let has_moved = served.map(|served| format!(" AND served <> {served}")).unwrap_or_default();
+        format!("name = {}{has_moved}", bytes(name.as_str()))
+    });
+    format!(
+        "SELECT {NOW} AS now, {HOLDER_COLUMNS}, IF({is_long}, LEFT(others, {QUEUE_START} - 1), {short}) AS front, name, \
+         ({is_long}) <=> 1 AS cut FROM fencepost_locks WHERE namespace = {} AND ({})",
+        bytes(namespace.as_str()),
+        rows.collect::<Vec<_>>().join(" OR "),
+    )
+}
+
+/// Takes note of a row of the [`query`].
+fn note(client: &Client, name: &LockName, mut row: Row, sent: Sent, with_queues: bool) -> Result<Holders, Failure> {
+    let is_long: bool = column(&row, 11)?;
+    if is_long {
+        let before: Vec<u8> = column(&row, 9)?;
+        excerpt::close_before_queue(&mut row, &before);
+    }
+    let seen = statements::seen(&row, sent)?;
+    if !is_long && (with_queues || seen.record.held_alone_by().is_none()) {
+        client.waiters.note(name, &seen, None);
+    } else {
+        client.waiters.note_holders(name, &seen);
+    }
+    let mut settled = seen.record.clone();
+    let now = seen.now.or_later_by(client.clock.now().since(sent.moment()));
+    let is_settled = settled.attend(now, &[]).is_ok() && settled.holders == seen.record.holders;
+    Ok(match is_settled {
+        _ if is_long && seen.record.holders.is_empty() => Holders::Missing,
+        true => Holders::Live,
+        false => Holders::Stale,
+    })
+}
+
+/// Whether the rules of the record would leave the holders of a lock as they are.
+enum Holders {
+    Live,
+    Stale,
+    /// Nobody holds a lock with a queue, so no lease will end.
+    Missing,
 }

@@ -5,8 +5,9 @@
 //! **A client watches one lock at a time, and polls for the others.** A connection can block on only one. Rejected: a
 //! connection for each lock, which has no bound; `KILL QUERY` against a `SLEEP`, which can hit another's statement.
 //!
-//! **The second connection must not keep another client out.** So the client does without it if its user has a limit,
-//! or half of the server's connections are in use.
+//! **A client opens the second connection only near the front of a queue,** and if the server has [room](crate::room)
+//! and sets its user no limit. A crowd that arrives at once would otherwise double its connections before any client
+//! has counted them. Further back, a client keeps one that it has for some seconds, as the queue may be fast.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,14 +18,16 @@ use tokio::time::{sleep, timeout};
 use crate::{
     client::Client,
     failure::{self, Failure},
-    receipt::{self, Binlog, Row, column},
+    receipt::{self, Binlog, column},
     signal_lock::SignalLock,
 };
 
 /// One statement blocks for so long, also after its waiter has gone. MySQL counts in whole seconds.
 const BLOCK_FOR: Duration = Duration::from_secs(1);
-/// How long the connection stays open without work.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A waiter with fewer others before it is near the front.
+const NEAR: u32 = 16;
+/// How long the connection stays open after it has served a waiter near the front.
+const KEEP_FOR: Duration = Duration::from_secs(5);
 /// How often the client counts the server's connections.
 const COUNT_EVERY: Duration = Duration::from_secs(2);
 /// How long the client polls after a failure, or on a crowded server.
@@ -32,7 +35,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Runs until the store is closed.
 pub(crate) async fn run(client: Arc<Client>) {
-    let mut watcher = Watcher { client: &client, connection: None, count_at: client.clock.now() };
+    let now = client.clock.now();
+    let mut watcher = Watcher { client: &client, connection: None, count_at: now, keep_until: now };
     tokio::select! {
         () = client.waiters.until_closed() => {}
         () = watcher.watch_all() => {}
@@ -45,13 +49,16 @@ struct Watcher<'a> {
     /// The second connection, with the server's address. `None` also while it blocks.
     connection: Option<(String, Conn)>,
     count_at: Moment,
+    keep_until: Moment,
 }
 
 impl Watcher<'_> {
     async fn watch_all(&mut self) {
         let client = self.client;
         loop {
-            if let Some((name, predecessor)) = client.waiters.unwatched(|lock| client.holds_signal(lock)) {
+            let is_kept = self.connection.is_some() && client.clock.now() < self.keep_until;
+            let within = if is_kept { u32::MAX } else { NEAR };
+            if let Some((name, predecessor)) = client.waiters.unwatched(within, |lock| client.holds_signal(lock)) {
                 let outcome = self.watch(&name, &predecessor).await;
                 client.waiters.unwatch(&name);
                 if let Err(failure) = outcome {
@@ -59,10 +66,14 @@ impl Watcher<'_> {
                     self.disconnect().await;
                     sleep(RETRY_AFTER).await;
                 }
-            } else if self.connection.is_none() {
-                client.waiters.reordered.notified().await;
-            } else if timeout(IDLE_TIMEOUT, client.waiters.reordered.notified()).await.is_err() {
+            } else if is_kept {
+                tokio::select! {
+                    () = client.waiters.reordered.notified() => {}
+                    () = client.clock.sleep_until(self.keep_until) => {}
+                }
+            } else {
                 self.disconnect().await;
+                client.waiters.reordered.notified().await;
             }
         }
     }
@@ -73,15 +84,20 @@ impl Watcher<'_> {
         let query = format!("SELECT GET_LOCK('{lock}', {}), RELEASE_LOCK('{lock}')", BLOCK_FOR.as_secs());
         loop {
             let (address, mut connection) = self.take_connection().await?;
-            if !self.client.waiters.watch(name, predecessor) {
+            let now = self.client.clock.now();
+            if self.client.waiters.ahead(name).is_some_and(|ahead| ahead < NEAR) {
+                self.keep_until = now.after(KEEP_FOR);
+            }
+            if now >= self.keep_until || !self.client.waiters.watch(name, predecessor) {
                 self.connection = Some((address, connection));
                 return Ok(());
             }
             let blocking = receipt::exchange(&mut connection, query.clone(), Binlog::Rows);
             let reply = timeout(BLOCK_FOR + self.client.connection.timeout, blocking).await;
-            let row = only_row(reply.map_err(|_| failure::no_answer())??.rows)?;
+            let row = reply.map_err(|_| failure::no_answer())??.only_row()?;
             self.connection = Some((address, connection));
             if column(&row, 0)? {
+                self.keep_until = self.client.clock.now().after(KEEP_FOR);
                 self.client.waiters.wake_behind(name, predecessor);
                 return Ok(());
             }
@@ -94,14 +110,12 @@ impl Watcher<'_> {
         let session = main.current().filter(|session| session.server.has_signal_locks() && !session.server.limits_user);
         let address = session.map(|session| session.server.address.clone());
         let address = address.ok_or_else(|| Failure::unavailable("the connection allows no wake-ups"))?;
-        if self.client.clock.now() >= self.count_at {
-            let used = only_row(main.call("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await?.rows)?;
-            let limit = only_row(main.call("SELECT @@global.max_connections").await?.rows)?;
-            if column::<u64>(&used, 1)? > column::<u64>(&limit, 0)? / 2 {
-                return Err(Failure::unavailable("more than half of `max_connections` are in use"));
-            }
-            self.count_at = self.client.clock.now().after(COUNT_EVERY);
+        let clock = &self.client.clock;
+        if clock.now() >= self.count_at {
+            main.room.note_count(main.count().await?, clock.now());
+            self.count_at = clock.now().after(COUNT_EVERY);
         }
+        main.room.check(clock.now())?;
         match self.connection.take().filter(|(known, _)| *known == address) {
             Some(open) => Ok(open),
             None => Ok((address.clone(), main.open_second(&address).await?)),
@@ -114,8 +128,4 @@ impl Watcher<'_> {
             let _ = timeout(self.client.connection.timeout, connection.disconnect()).await;
         }
     }
-}
-
-fn only_row(mut rows: Vec<Row>) -> Result<Row, Failure> {
-    rows.pop().ok_or_else(failure::unexpected_answer)
 }

@@ -41,7 +41,11 @@ pub struct Lines(PerLock<Line>);
 impl Lines {
     /// Makes a change after those that came before. After a failure, the others go at once: one after the other, each
     /// would wait out the time limit of a silent server (C2).
-    pub(super) async fn in_turn<T, E>(
+    ///
+    /// # Errors
+    /// That of `change`.
+    #[doc(hidden)] // for the MySQL store
+    pub async fn in_turn<T, E>(
         &self,
         name: &LockName,
         clock: &dyn Clock,

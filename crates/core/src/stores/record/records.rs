@@ -277,7 +277,10 @@ pub(crate) fn full<R: Records>(full: Full) -> Error {
     match full {
         Full::Claims => {
             let message = format!("{MAX_CLAIMS} clients hold this lock or wait for it, which is the limit");
-            Error::new(ErrorKind::Unavailable, Operation::Claim, message).not_applied()
+            Error::new(ErrorKind::Unavailable, Operation::Claim, message)
+                .not_applied()
+                .at_limit()
+                .advise("check whether the holder hangs, and try again later; or spread the work over more locks")
         }
         Full::Fences => {
             let message = "the last fence of the lock is so high that none can follow it";

@@ -26,7 +26,8 @@ const AFTER_THE_END: Duration = Duration::from_millis(5);
 /// For this long at most, the client maintains its locks without looking for an offer, which lasts only a second.
 const ATTENDS_FOR: Duration = Duration::from_millis(100);
 /// How often the client extends the places of its waiters.
-const REFRESH_EVERY: Duration = Duration::from_secs(PLACE_LASTS.as_secs() / 3);
+#[doc(hidden)] // for the MySQL store
+pub const REFRESH_EVERY: Duration = Duration::from_secs(PLACE_LASTS.as_secs() / 3);
 
 /// The waiters of one client. `V` is the version of a record, which rises with each change. `P` is the store's own
 /// state for each lock.
@@ -34,6 +35,8 @@ const REFRESH_EVERY: Duration = Duration::from_secs(PLACE_LASTS.as_secs() / 3);
 pub struct Waiters<V, P = ()> {
     clock: Arc<dyn Clock>,
     state: Mutex<State<V, P>>,
+    /// After how long [`attend`](Self::attend) extends a new place.
+    refresh_after: Duration,
     /// Wakes the task that serves all waiters.
     pub came: Notify,
     closed: SetOnce<()>,
@@ -74,6 +77,18 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
         self.waiters.contains_key(owner)
     }
 
+    /// The waiters of this client.
+    #[doc(hidden)]
+    pub fn owners(&self) -> impl Iterator<Item = &Owner> {
+        self.waiters.keys()
+    }
+
+    /// Leaves the next end of a lease to other clients for so long.
+    #[doc(hidden)]
+    pub fn defer(&mut self, span: Duration) {
+        self.look_at = self.look_at.after(span);
+    }
+
     /// Takes the version of a reply. False for an older reply that came late.
     fn accept(&mut self, now: Moment, seen: &Seen<V>) -> bool {
         // Without a version, somebody has deleted the record. With a lower one in a new reply, the server has lost
@@ -88,7 +103,9 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
         true
     }
 
-    fn due(&self) -> Moment {
+    /// When the client must read the lock.
+    #[doc(hidden)]
+    pub fn due(&self) -> Moment {
         self.look_at.min(self.refresh_at)
     }
 }
@@ -97,7 +114,13 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     /// Makes an empty table.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let state = Mutex::new(State { locks: BTreeMap::new(), is_attended: false, last_message: None });
-        Self { clock, state, came: Notify::new(), closed: SetOnce::new() }
+        Self { clock, state, refresh_after: REFRESH_EVERY, came: Notify::new(), closed: SetOnce::new() }
+    }
+
+    /// Makes an empty table for a store that extends the places by itself.
+    #[doc(hidden)]
+    pub fn without_refresh(clock: Arc<dyn Clock>) -> Self {
+        Self { refresh_after: Duration::MAX, ..Self::new(clock) }
     }
 
     /// The waiter's notifier. If the waiter is new, it fires at once, so that the waiter claims and learns its place.
@@ -112,13 +135,19 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
 
     /// Adds a waiter that the store has queued. True if the task that serves all waiters must be started.
     pub fn add(&self, owner: &Owner, name: &LockName, seen: &Seen<V>) -> bool {
+        self.add_noting(owner, name, seen, || self.note(name, seen))
+    }
+
+    /// Like [`add`](Self::add), for a reply that may lack a part of the queue. `note` records it.
+    #[doc(hidden)]
+    pub fn add_noting(&self, owner: &Owner, name: &LockName, seen: &Seen<V>, note: impl FnOnce()) -> bool {
         let mut state = self.state.lock();
         let new = || Awaited {
             waiters: BTreeMap::new(),
             version: None,
             noted: Moment::from_nanos(0),
             look_at: Moment::END,
-            refresh_at: seen.sent.moment().after(REFRESH_EVERY),
+            refresh_at: seen.sent.moment().after(self.refresh_after),
             own: P::default(),
         };
         let lock = state.locks.entry(name.clone()).or_insert_with(new);
@@ -127,7 +156,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         let is_overtaken = lock.version > seen.version || state.last_message >= Some(seen.sent.moment());
         let start = !std::mem::replace(&mut state.is_attended, true);
         drop(state);
-        self.note(name, seen);
+        note();
         if is_overtaken {
             self.look_soon(name);
         }
@@ -167,13 +196,21 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
     /// Like [`note`](Self::note), for a reply that has the holder and not the queue: wakes the holder if it is a waiter
     /// of this client.
     pub fn note_holder(&self, name: &LockName, seen: &Seen<V>, holder: &Owner) {
+        self.note_and_wake(name, seen, [holder].into_iter());
+    }
+
+    /// Like [`note_holder`](Self::note_holder), for all holders in the reply.
+    #[doc(hidden)]
+    pub fn note_holders(&self, name: &LockName, seen: &Seen<V>) {
+        self.note_and_wake(name, seen, seen.record.holders.iter().map(|hold| &hold.owner));
+    }
+
+    fn note_and_wake<'a>(&self, name: &LockName, seen: &Seen<V>, owners: impl Iterator<Item = &'a Owner>) {
         let mut state = self.state.lock();
         let now = self.clock.now();
         let Some(lock) = state.locks.get_mut(name) else { return };
-        if lock.accept(now, seen)
-            && let Some(notifier) = lock.waiters.get(holder)
-        {
-            notifier.notify_one();
+        if lock.accept(now, seen) {
+            owners.filter_map(|owner| lock.waiters.get(owner)).for_each(|notifier| notifier.notify_one());
         }
     }
 

@@ -4,11 +4,11 @@ use fencepost_core::{
     claim::Mode,
     name::LockName,
     owner::Owner,
-    record::{records::Seen, waiters::Awaited},
+    record::{Record, records::Seen, waiters::Awaited},
 };
 
 use super::{Progress, Waiters, Watch};
-use crate::{signal_lock::SignalLock, statements::Version};
+use crate::{excerpt::Cut, signal_lock::SignalLock, statements::Version};
 
 /// The predecessor of this client's first waiter, and the watch on it.
 fn first_predecessor(lock: &Awaited<Version, Progress>) -> Option<(Owner, Option<Watch>)> {
@@ -16,8 +16,24 @@ fn first_predecessor(lock: &Awaited<Version, Progress>) -> Option<(Owner, Option
     Some((predecessor, lock.own.watched.filter(|(watched, _)| *watched == predecessor).map(|(_, watch)| watch)))
 }
 
+/// Each waiter with its predecessor. One that lies before a gap in the record is not the nearest, and does not count.
+fn predecessors(record: &Record, cut: Option<Cut>) -> Vec<(Owner, Option<Owner>)> {
+    let has_gap = |cut: &Cut| record.waiters.get(cut.ahead).map(|waiter| waiter.owner) != cut.owner;
+    let gap = cut.filter(has_gap).map(|cut| cut.front);
+    let mut predecessor = record.held_alone_by();
+    let mut all = Vec::new();
+    for (place, waiter) in record.waiters.iter().enumerate() {
+        predecessor.take_if(|_| Some(place) == gap);
+        all.push((waiter.owner, predecessor));
+        if waiter.mode == Mode::Exclusive {
+            predecessor = Some(waiter.owner);
+        }
+    }
+    all
+}
+
 impl Waiters {
-    pub(super) fn note_places(&self, name: &LockName, seen: &Seen<Version>) {
+    pub(super) fn note_places(&self, name: &LockName, seen: &Seen<Version>, cut: Option<Cut>) {
         self.with(name, |lock| {
             if let Some((_, watch @ Watch::Fired)) = &mut lock.own.watched {
                 *watch = Watch::Missing;
@@ -25,25 +41,25 @@ impl Waiters {
             if lock.version() != seen.version.as_ref() {
                 return; // the reply came late
             }
-            let mut predecessor = seen.record.held_alone_by();
             // A waiter with an offer comes first, and has no predecessor.
-            let offered = seen.record.holders.iter().filter(|holder| lock.is_ours(&holder.owner));
-            lock.own.places = offered.map(|holder| (holder.owner, None)).collect();
-            for waiter in &seen.record.waiters {
-                if lock.is_ours(&waiter.owner) {
-                    lock.own.places.push((waiter.owner, predecessor));
-                }
-                if waiter.mode == Mode::Exclusive {
-                    predecessor = Some(waiter.owner);
-                }
+            let offered = seen.record.holders.iter().map(|holder| (holder.owner, None));
+            let mut ours = offered.chain(predecessors(&seen.record, cut)).filter(|(owner, _)| lock.is_ours(owner));
+            let Some(cut) = cut else {
+                lock.own.places = ours.collect();
+                return;
+            };
+            if let Some(found) = ours.find(|(owner, _)| Some(*owner) == cut.owner) {
+                lock.own.places.iter_mut().filter(|place| place.0 == found.0).for_each(|place| *place = found);
             }
         });
         self.reordered.notify_one();
     }
 
-    /// A predecessor in another client that nobody has watched yet, with its lock.
-    pub(crate) fn unwatched(&self, is_own: impl Fn(SignalLock) -> bool) -> Option<(LockName, Owner)> {
+    /// A predecessor in another client that nobody has watched yet, with its lock. Its waiter has fewer than
+    /// `within` others before it.
+    pub(crate) fn unwatched(&self, within: u32, is_own: impl Fn(SignalLock) -> bool) -> Option<(LockName, Owner)> {
         let found = self.each(|name, lock| match first_predecessor(lock)? {
+            _ if lock.own.ahead >= within => None,
             (predecessor, None) if !is_own(SignalLock::new(name, &predecessor)) => Some((name.clone(), predecessor)),
             _ => None,
         });

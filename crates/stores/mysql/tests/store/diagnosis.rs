@@ -5,8 +5,10 @@ use fencepost_core::{
     store::Store,
 };
 use fencepost_servers::MysqlServer;
+use futures_util::future::join_all;
+use mysql_async::{Conn, prelude::Queryable};
 
-use super::{SOON, TTL, client, eventually, open, says, take};
+use super::{SOON, Start, TTL, client, eventually, ms, open, says, take};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
@@ -91,4 +93,33 @@ async fn a_table_without_its_primary_key_is_reported() {
     assert!(store.diagnose().await.unwrap().iter().all(|finding| finding.check != "tables"));
     server.sql("ALTER TABLE test.fencepost_locks DROP PRIMARY KEY");
     says(&store.diagnose().await.unwrap(), "tables", Severity::Unusable, "no primary key");
+}
+
+on_both_servers!(the_doctor_sees_a_full_server_and_an_old_snapshot);
+
+async fn the_doctor_sees_a_full_server_and_an_old_snapshot(start: Start) {
+    let server = start(&["max_connections=20", "default-time-zone=+05:30"]);
+    let store = client(&server).await;
+    take(&store, "creates the tables", TTL).await;
+    says(&store.diagnose().await.unwrap(), "connections", Severity::Ok, "of 20 connections are in use");
+
+    server.sql("CREATE USER app WITH MAX_USER_CONNECTIONS 1; GRANT ALL ON test.* TO app");
+    let app = open(&format!("{}?sslmode=disable", server.url().replace("root@", "app@"))).await.unwrap();
+    let findings = app.diagnose().await.unwrap();
+    says(&findings, "connections", Severity::Risk, "1 of the 1 that this user may have");
+    says(&findings, "snapshot", Severity::Unseen, "PROCESS");
+
+    let mut dump = Conn::from_url(server.url()).await.unwrap();
+    dump.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT; SELECT 1 FROM fencepost_locks").await.unwrap();
+    // For this user, it is an hour later.
+    let later = server.sql("SELECT UNIX_TIMESTAMP() + 3600").remove(0);
+    server.sql("CREATE USER late; GRANT ALL ON test.* TO late; GRANT PROCESS ON *.* TO late");
+    server.sql(&format!("SET GLOBAL init_connect = 'SET timestamp = {later}'"));
+    let late = open(&server.url().replace("root@", "late@")).await.unwrap();
+    tokio::time::sleep(ms(200)).await; // the server shows its transactions from a cache
+    says(&late.diagnose().await.unwrap(), "snapshot", Severity::Risk, &format!("KILL {}", dump.id()));
+    says(&store.diagnose().await.unwrap(), "snapshot", Severity::Ok, "the oldest transaction");
+
+    let _crowd = join_all((0..13).map(|_| Conn::from_url(server.url()))).await;
+    says(&store.diagnose().await.unwrap(), "connections", Severity::Risk, "raise `max_connections`");
 }

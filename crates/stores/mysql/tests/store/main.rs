@@ -23,6 +23,7 @@ macro_rules! on_both_servers {
 
 mod access;
 mod cleanup;
+mod connections;
 mod diagnosis;
 mod distance;
 mod failover;
@@ -30,6 +31,8 @@ mod fenced;
 mod prepared;
 mod primaries;
 mod proxies;
+mod queues;
+mod relay;
 mod rows;
 mod servers;
 mod sessions;

@@ -41,11 +41,11 @@ async fn no_setting_of_the_server_changes_a_lock() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
-async fn w2_waiters_that_come_at_once_need_two_writes_each() {
+async fn w2_waiters_that_come_at_once_need_one_write_each() {
     const WAITERS: u64 = 60;
     let server = MysqlServer::start();
     let store = client(&server).await;
-    // Waiters for permits read the row and replace it.
+    // The first waiter for permits reads the row and replaces it.
     let permit = || claim_as("x", TTL, Mode::Permits { count: 1, of: 1 });
     granted(&store, &permit()).await;
     let wait = |store: std::sync::Arc<_>| async move { Store::claim(&*store, &permit(), Patience::Queue).await };
@@ -54,7 +54,7 @@ async fn w2_waiters_that_come_at_once_need_two_writes_each() {
         assert!(matches!(claimed, Ok(Claimed::Queued(_))), "{claimed:?}");
     }
     let writes = status(&server, "Com_update");
-    assert!(writes < 3 * WAITERS, "{writes} writes");
+    assert!(writes < WAITERS * 3 / 2, "{writes} writes");
 }
 
 /// Somebody else's transaction can lock the row of one lock for as long as it likes.
@@ -103,7 +103,9 @@ async fn a_locked_table_costs_no_connection() {
     let mut dump = mysql_async::Conn::from_url(server.url()).await.unwrap();
     mysql_async::prelude::Queryable::query_drop(&mut dump, "LOCK TABLES fencepost_locks READ").await.unwrap();
     let error = store.claim(&claim("y", TTL), Patience::Once).await.unwrap_err();
-    assert!(error.to_string().contains("has locked the lock's row or table"), "{error}");
+    // A claim gets this error from an overloaded server too.
+    let error = error.to_string();
+    assert!(error.contains("for the lock's row or table") && !error.contains("mysqldump"), "{error}");
     for renewal in store.renew(&held).await {
         let error = renewal.unwrap_err().to_string();
         assert!(error.contains("locked the table `fencepost_locks`") && error.contains("mysqldump"), "{error}");

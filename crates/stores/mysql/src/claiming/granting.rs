@@ -1,0 +1,101 @@
+//! The single statements that grant a lock.
+
+use fencepost_core::{
+    claim::{Claim, Grant, Mode, Want},
+    clock::{Sent, wall_unix_ms},
+    error::{Error, Operation},
+    fence::{
+        Fence,
+        clock::{Tag, from_parts, tick_at},
+    },
+    record::Record,
+};
+
+use crate::{
+    client::Client,
+    failure::{self, Failure, unless_conflict},
+    liveness_lock::LivenessLock,
+    prepared::Statement,
+    receipt::{Window, column},
+    statements, templates,
+};
+
+/// The statement that can grant a lock by itself.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    Take,
+    Confirm,
+}
+
+pub(super) fn is_exclusive(claim: &Claim) -> bool {
+    claim.holding.wants()[0].mode == Mode::Exclusive
+}
+
+pub(super) fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
+    let holders = record.holders.iter().map(|hold| (&hold.owner, &hold.claimant));
+    let mut all = holders.chain(record.waiters.iter().map(|place| (&place.owner, &place.claimant)));
+    all.any(|(owner, claimant)| {
+        owner == claim.owner() && LivenessLock::of(claimant) != LivenessLock::of(&claim.claimant)
+    })
+}
+
+/// Confirms by one statement the offer that a record shows. A replacement of the row could conflict until it has ended.
+pub(super) async fn confirm_offer(client: &Client, claim: &Claim, record: &Record) -> Result<Option<Grant>, Error> {
+    let offer = record.holders.iter().find(|hold| hold.owner == *claim.owner() && !hold.slots.is_empty());
+    let Some((slots, fence)) = offer.and_then(|offer| Some((offer.slots.clone(), offer.fence?))) else {
+        return grant_in_one_statement(client, claim, Step::Confirm).await;
+    };
+    if is_of_another_session(record, claim) {
+        return Ok(None);
+    }
+    let counted_from = Sent::now(&*client.clock);
+    let answer = client.connection.call(statements::confirm_permits(&client.namespace, claim, fence)).await;
+    if unless_conflict(answer).map_err(of(claim))?.is_none_or(|answer| answer.changed == 0) {
+        return Ok(None);
+    }
+    client.waiters.remove(claim.owner(), claim.name());
+    Ok(Some(Grant { slots: slots.into(), ..Grant::new(counted_from, Some(claim.ttl.get()), Some(fence)) }))
+}
+
+/// Takes or confirms a lock by one statement, if its condition is met.
+pub(super) async fn grant_in_one_statement(client: &Client, claim: &Claim, step: Step) -> Result<Option<Grant>, Error> {
+    let [Want { mode, .. }] = claim.holding.wants() else { return Ok(None) };
+    let ticks = Window::around(tick_at(wall_unix_ms(&*client.clock).saturating_mul(1000)));
+    let statement: Statement = match (step, mode) {
+        (Step::Take, Mode::Exclusive) if !client.waiters.is_awaited(claim.name()) => {
+            let claimant = client.details.of(&claim.claimant, statements::hex_json);
+            templates::take(&client.namespace, claim, &claimant, ticks).into()
+        }
+        (Step::Confirm, Mode::Exclusive) => templates::confirm(&client.namespace, claim, ticks).into(),
+        // The offer may name an earlier session, and a late statement must not write one.
+        (Step::Confirm, _) if LivenessLock::of(&claim.claimant).is_some() => return Ok(None),
+        // Many readers get their offers at once, and each must confirm within a second.
+        (Step::Confirm, Mode::Shared) => statements::renew_among_others(&client.namespace, claim).into(),
+        _ => return Ok(None),
+    };
+    let counted_from = Sent::now(&*client.clock);
+    let answer = unless_conflict(client.connection.call(statement).await).map_err(of(claim))?;
+    let Some(answer) = answer.filter(|answer| answer.changed > 0) else { return Ok(None) };
+    let fence = match ticks.number(&answer) {
+        Some(tick) => from_parts(tick, Tag::of(claim.owner()).get()),
+        None => {
+            let read = client.connection.call(statements::read_fence(&client.namespace, claim)).await;
+            let Some(row) = read.map_err(Failure::outcome_unknown).map_err(of(claim))?.rows.pop() else {
+                return Ok(None);
+            };
+            Fence::new(column(&row, 0).map_err(of(claim))?) // earlier versions give none to a reader before the first writer
+        }
+    };
+    if fence.is_none() && *mode == Mode::Exclusive {
+        return Err(of(claim)(failure::unexpected_answer()));
+    }
+    if let Step::Confirm = step {
+        client.waiters.remove(claim.owner(), claim.name());
+        client.waiters.set_wanted(claim.owner());
+    }
+    Ok(Some(Grant::new(counted_from, Some(claim.ttl.get()), fence)))
+}
+
+pub(super) fn of(claim: &Claim) -> impl Fn(Failure) -> Error {
+    |failure| failure.error(Operation::Claim, Some(claim.name()))
+}

@@ -1,0 +1,214 @@
+//! Reads and changes the row of a lock without moving its whole queue.
+//!
+//! # Design
+//!
+//! **Of a long queue, a client reads the front and the places around its own.** The rules of the record need no more to
+//! pass a lock on. So the traffic of a queue grows with its length, and not with the square of it. Rejected: a row for
+//! each waiter, which released clients cannot see.
+//!
+//! **The server cuts and joins bytes.** The row's version proves that they are those which the client has read.
+//! Rejected: the functions for JSON, each of which parses the whole queue, and some once for each element.
+//!
+//! **A change that reaches beyond the front counts as a conflict,** and the next try reads more.
+
+use std::sync::LazyLock;
+
+use fencepost_core::{
+    claim::Contention,
+    clock::{Clock, Sent},
+    error::{Error, Operation},
+    mutex::Mutex,
+    name::{LockName, Namespace},
+    owner::Owner,
+    record::{Lines, Record, Records, StoredWaiter, records::Seen},
+};
+
+use crate::{
+    client::Client,
+    failure::{self, Failure},
+    prepared::Template,
+    receipt::{Row, column},
+    statements::{self, HOLDER_COLUMNS, NOW, OTHERS, QUEUE_START, Version},
+    templates::{self, ROW},
+};
+
+/// How many bytes a client reads of the front at first, and on each side of its place. A waiter takes about 300.
+pub(crate) const REACH: u64 = 1024;
+/// No row is longer.
+const WHOLE: u64 = 1 << 24;
+/// By how much the reach grows if it was too short.
+const GROWTH: u64 = 3;
+const QUEUE_KEY: &[u8] = b"\"waiters\":";
+/// The place of the column `others` in a row.
+const OTHERS_COLUMN: usize = 9;
+
+/// The records of a client, as far as one operation needs them.
+pub(crate) struct Excerpts<'a> {
+    client: &'a Client,
+    /// The claim whose place is wanted. `None` stands for the client's first waiter at each lock.
+    owner: Option<Owner>,
+    reach: Mutex<u64>,
+    last: Mutex<Option<Cut>>,
+}
+
+/// How a record that lacks some waiters relates to its row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cut {
+    /// If this claim is in the queue, the record has its place.
+    pub(crate) owner: Option<Owner>,
+    /// How many wait before that claim, or in all if it does not wait.
+    pub(crate) ahead: usize,
+    /// So many waiters of the record are the first of the queue. A gap can follow them.
+    pub(crate) front: usize,
+    /// Where the front ends in the column `others`.
+    front_end: usize,
+}
+
+impl<'a> Excerpts<'a> {
+    pub(crate) fn around(client: &'a Client, owner: &Owner) -> Self {
+        Self { owner: Some(*owner), ..Self::around_first_waiters(client) }
+    }
+
+    pub(crate) fn around_first_waiters(client: &'a Client) -> Self {
+        Self { client, owner: None, reach: Mutex::new(REACH), last: Mutex::new(None) }
+    }
+
+    /// The cut of the last record. `None` if it has the whole queue.
+    pub(crate) fn cut(&self) -> Option<Cut> {
+        *self.last.lock()
+    }
+
+    /// Counts the waiters that the last record lacks, too.
+    pub(crate) fn complete(&self, contention: Contention) -> Contention {
+        Contention { ahead: self.cut().map(|cut| cut.ahead as u64).or(contention.ahead), ..contention }
+    }
+
+    async fn read_enough(&self, name: &LockName) -> Result<Seen<Version>, Failure> {
+        let client = self.client;
+        let owner = self.owner.or_else(|| client.waiters.first(name));
+        loop {
+            let reach = *self.reach.lock();
+            let sent = Sent::now(&*client.clock);
+            let row = client.connection.call(query(&client.namespace, name, owner, reach)).await?.only_row()?;
+            if let Some((seen, cut)) = parse(row, sent, owner)? {
+                *self.last.lock() = cut;
+                return client.up_to_date(seen).await;
+            }
+            if reach >= WHOLE {
+                return Err(failure::unexpected_answer());
+            }
+            *self.reach.lock() = reach * GROWTH;
+        }
+    }
+}
+
+impl Records for Excerpts<'_> {
+    type Version = Version;
+
+    const STORE: &'static str = Client::STORE;
+    const FENCE_ADVICE: &'static str = Client::FENCE_ADVICE;
+
+    async fn read(&self, name: &LockName) -> Result<Seen<Version>, Error> {
+        self.read_enough(name).await.map_err(|failure| failure.error(Operation::Claim, Some(name)))
+    }
+
+    async fn replace(&self, name: &LockName, seen: &Seen<Version>, next: &Record) -> Result<Option<Version>, Error> {
+        let Some(cut) = self.cut() else { return self.client.replace(name, seen, next).await };
+        let (front, distant) = seen.record.waiters.split_at(cut.front);
+        let was_in_front = |place: &StoredWaiter| front.iter().any(|before| before.owner == place.owner);
+        if !next.waiters.first().is_some_and(was_in_front) {
+            *self.reach.lock() *= GROWTH; // it may be the turn of waiters that the record lacks
+            return Ok(None);
+        }
+        let Some(kept) = next.waiters.strip_suffix(distant).filter(|kept| kept.iter().all(was_in_front)) else {
+            *self.reach.lock() = WHOLE;
+            return Ok(None);
+        };
+        let new_front = Record { waiters: kept.to_vec(), ..next.clone() };
+        let version = seen.version.map(|found| found.after(&seen.record, next));
+        let written = self.client.write(name, seen, version, &new_front, Some(cut.front_end)).await?;
+        let place = kept.iter().position(|place| Some(place.owner) == cut.owner);
+        let ahead = place.unwrap_or(cut.ahead.saturating_sub(front.len() - kept.len()));
+        *self.last.lock() = Some(Cut { ahead, front: kept.len(), ..cut });
+        Ok(written)
+    }
+
+    fn lines(&self) -> &Lines {
+        self.client.lines()
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        &*self.client.clock
+    }
+}
+
+/// The SQL condition that a queue is too long to be read whole.
+pub(crate) fn is_long(reach: &str) -> String {
+    format!("{QUEUE_START} BETWEEN 1 AND LENGTH(others) - 4 * {reach}")
+}
+
+/// Completes the column `others` of a row that was cut before its queue.
+pub(crate) fn close_before_queue(row: &mut Row, before: &[u8]) {
+    if let Some(others) = row.get_mut(OTHERS_COLUMN) {
+        *others = [before, QUEUE_KEY, b"[]}"].concat().into();
+    }
+}
+
+/// Reads the time, and a row. Of a long queue, it returns the front, the bytes around the owner token or else the last
+/// ones, and the path of the token or else the number of waiters. That is null unless the queue is the row's last part.
+fn query(namespace: &Namespace, name: &LockName, owner: Option<Owner>, reach: u64) -> Template {
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        let is_long = is_long(":reach");
+        let center = format!("COALESCE(NULLIF(LOCATE(:token, others, {QUEUE_START}), 0), LENGTH(others))");
+        format!(
+            "SELECT {NOW} AS now, {HOLDER_COLUMNS}, IF({is_long}, LEFT(others, {QUEUE_START} + :reach), others) AS front, \
+             IF({is_long}, SUBSTRING(others, GREATEST({center} - :reach, 1), 2 * :reach), NULL) AS around, \
+             IF({is_long} AND RIGHT(others, 3) = '}}]}}' AND LOCATE('\"holders\":', others, {QUEUE_START}) = 0, \
+             COALESCE(CAST({} AS CHAR), CAST(JSON_LENGTH({OTHERS}, '$.waiters') AS CHAR)), NULL) AS place \
+             FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {ROW}",
+            templates::path_of_waiter(),
+        )
+    });
+    let token = owner.map_or_else(|| "nobody".to_owned(), |owner| owner.to_string());
+    templates::for_row(&TEXT, namespace, name).bytes(":token", token).number(":reach", reach)
+}
+
+/// `None` if the row has too little of the queue.
+fn parse(mut row: Row, sent: Sent, owner: Option<Owner>) -> Result<Option<(Seen<Version>, Option<Cut>)>, Failure> {
+    let Some(around) = column::<Option<Vec<u8>>>(&row, OTHERS_COLUMN + 1)? else {
+        return Ok(Some((statements::seen(&row, sent)?, None)));
+    };
+    let text: Vec<u8> = column(&row, OTHERS_COLUMN)?;
+    let place: Option<String> = column(&row, OTHERS_COLUMN + 2)?;
+    let start = text.windows(QUEUE_KEY.len()).position(|bytes| bytes == QUEUE_KEY);
+    let (Some(place), Some(start)) = (place, start) else { return Ok(None) };
+    close_before_queue(&mut row, &text[..start]);
+    let mut seen = statements::seen(&row, sent)?;
+    let (mut waiters, front_end) = first_waiters(&text, start);
+    let front = waiters.len();
+    let starts = (0..around.len()).filter(|start| around[*start] == b'{');
+    // No brace within a waiter begins another one, since JSON escapes the quotes of labels.
+    let nearby = starts.map(|start| first_waiters(&around, start).0).find(|nearby| !nearby.is_empty());
+    for place in nearby.unwrap_or_default() {
+        if waiters[..front].iter().all(|known| known.owner != place.owner) {
+            waiters.push(place);
+        }
+    }
+    seen.record.waiters = waiters;
+    let ahead = place.trim_matches(|c: char| !c.is_ascii_digit()).parse().map_err(|_| failure::unexpected_answer())?;
+    let lacks_own = place.contains('$') && !owner.is_some_and(|owner| seen.record.queues(&owner));
+    Ok((front > 0 && !lacks_own).then_some((seen, Some(Cut { owner, ahead, front, front_end }))))
+}
+
+/// The whole waiters that follow each other from the first brace at or after `start`, and where the last one ends.
+fn first_waiters(text: &[u8], start: usize) -> (Vec<StoredWaiter>, usize) {
+    let mut waiters = Vec::new();
+    let mut end = start;
+    while let Some(gap) = text[end..].iter().position(|byte| *byte == b'{') {
+        let mut values = serde_json::Deserializer::from_slice(&text[end + gap..]).into_iter();
+        let Some(Ok(waiter)) = values.next() else { break };
+        waiters.push(waiter);
+        end += gap + values.byte_offset();
+    }
+    (waiters, end)
+}

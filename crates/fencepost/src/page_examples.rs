@@ -11,6 +11,7 @@ macro_rules! pages {
 pages! {
     Readme = "../../../README.md";
     Contributing = "../../../CONTRIBUTING.md";
+    Choosing = "../../../docs/choosing.md";
     Connecting = "../../../docs/connecting.md";
     Fenced = "../../../docs/fenced.md";
     Kubernetes = "../../../docs/stores/kubernetes.md";

@@ -23,6 +23,7 @@
 mod answers;
 mod examples;
 mod page;
+mod questions;
 
 use std::fmt;
 
@@ -30,8 +31,8 @@ use fencepost_core::capabilities::{Capabilities, Class};
 use serde::Serialize;
 
 pub use self::{
-    answers::*,
     page::{markdown, section},
+    questions::TREE,
 };
 
 /// A question.
@@ -99,7 +100,7 @@ pub struct ByHand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Needs {
-    /// Nothing, since it has no lock.
+    /// Nothing, since it takes no lock from a store.
     NoLock,
     /// Any store.
     AnyStore,

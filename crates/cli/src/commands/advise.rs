@@ -87,7 +87,7 @@ fn walk(args: &Advise) -> Result<(Vec<Answered>, &'static Answer), Ending> {
 fn ask(question: &'static Question) -> Result<&'static fencepost::patterns::choosing::Choice, Ending> {
     let mut text = format!("{}\n  {}\n", question.asks, question.since);
     for (number, choice) in (1..).zip(question.choices) {
-        put(&mut text, format_args!("  {number}  {:<8} {}\n", choice.word, choice.says));
+        put(&mut text, format_args!("  {number}  {:<11} {}\n", choice.word, choice.says));
     }
     let mut line = String::new();
     loop {
@@ -133,7 +133,7 @@ impl Judged {
         };
         let scope = if self.scope.is_empty() { String::new() } else { format!(" ({})", self.scope) };
         let verdict = match (needs, self.serves, self.fence) {
-            (Needs::NoLock, ..) => "this needs no lock".to_owned(),
+            (Needs::NoLock, ..) => "this needs no lock from it".to_owned(),
             (_, true, _) => "it is suitable".to_owned(),
             (Needs::Cells, false, _) => "it is not suitable, because it cannot store results".to_owned(),
             (_, false, FenceSource::None(why)) => format!("it is not suitable, because it has no fence: {why}"),

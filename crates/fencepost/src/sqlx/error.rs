@@ -1,8 +1,8 @@
-//! Why a fenced transaction has not committed.
+//! Why a fenced transaction or a transaction lock has failed.
 
 use std::fmt;
 
-/// Why a fenced transaction has not committed. `?` turns the errors of `sqlx` and of locks into it.
+/// Why a fenced transaction or a transaction lock has failed. `?` turns the errors of `sqlx` and of locks into it.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -13,28 +13,31 @@ pub enum Error {
     /// The lease has ended, or its store has failed.
     Lease(crate::Error),
     /// The work has caught an error that ended its transaction, such as a deadlock, or has ended the transaction itself.
+    /// A part of it may be committed, so do not simply repeat it.
     Aborted,
-    /// A row is missing or badly named, or its table is not strict.
+    /// A row is missing or badly named, or its table is not strict. Or the transaction is unfit for a lock.
     Invalid(String),
     /// Another error of the database. If the connection has failed during the commit, the outcome is unknown.
-    Database(sqlx_core::Error),
+    Database(sqlx::Error),
+    /// Another client held the lock until the wait timeout expired. The work has not begun.
+    Busy(crate::Error),
 }
 
 impl Error {
     /// Whether the server has rolled the transaction back in favour of another one.
     pub(super) fn is_conflict(&self) -> bool {
-        let Error::Database(sqlx_core::Error::Database(reply)) = self else { return false };
+        let Error::Database(sqlx::Error::Database(reply)) = self else { return false };
         // MariaDB's snapshot isolation reports error 1020, which has no SQLSTATE of its own.
         #[cfg(feature = "sqlx-mysql")]
-        if reply.try_downcast_ref::<sqlx_mysql::MySqlDatabaseError>().is_some_and(|error| error.number() == 1020) {
+        if reply.try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>().is_some_and(|error| error.number() == 1020) {
             return true;
         }
         matches!(reply.code().as_deref(), Some("40001" | "40P01"))
     }
 }
 
-impl From<sqlx_core::Error> for Error {
-    fn from(error: sqlx_core::Error) -> Self {
+impl From<sqlx::Error> for Error {
+    fn from(error: sqlx::Error) -> Self {
         let Some(reply) = error.as_database_error() else { return Error::Database(error) };
         match reply.code().as_deref().unwrap_or_default() {
             "FP002" | "45FP2" => Error::Stale(reply.message().to_owned()),
@@ -46,7 +49,7 @@ impl From<sqlx_core::Error> for Error {
 
 impl From<crate::Error> for Error {
     fn from(error: crate::Error) -> Self {
-        Error::Lease(error)
+        if error.kind() == crate::ErrorKind::Busy { Error::Busy(error) } else { Error::Lease(error) }
     }
 }
 
@@ -63,10 +66,11 @@ impl fmt::Display for Error {
             Error::WrongLock(reason) => {
                 write!(f, "{reason}; the transaction is rolled back; name each row with the lease of its own lock")
             }
-            Error::Lease(error) => error.fmt(f),
+            Error::Lease(error) | Error::Busy(error) => error.fmt(f),
             Error::Aborted => f.write_str(
-                "the transaction has ended during the work, so `fenced` has not committed it; \
-                 return database errors from the work, and leave the commit to `fenced`",
+                "the transaction has ended during the work, so `fenced` could not check it; a commit of the work's own on \
+                 MySQL stays, and so do statements after the end; return database errors from the work, and leave the \
+                 commit to `fenced`",
             ),
             Error::Invalid(message) => f.write_str(message),
             Error::Database(error) => error.fmt(f),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sqlx_core::{encode::Encode, types::Type};
+use sqlx::{Encode, Type};
 
 use super::{
     Database, Error,
@@ -21,6 +21,9 @@ pub struct Row<'a, DB: Database> {
     key: Vec<(String, Value<DB>)>,
     missing_ok: bool,
 }
+
+/// The version of a row after its advance. `None` if the table does not show who wrote a row.
+pub(super) type Version = Option<i64>;
 
 impl<'a, DB: Database> Row<'a, DB> {
     /// A row of `TABLE` or `SCHEMA.TABLE`. Names are taken as they are, capitals included.
@@ -68,10 +71,12 @@ impl<'a, DB: Database> Row<'a, DB> {
         Ok(self.lease()?.check()?)
     }
 
-    pub(super) async fn advance(&self, db: &mut DB::Connection) -> Result<(), Error> {
+    pub(super) async fn advance(&self, db: &mut DB::Connection, shows_writer: bool) -> Result<Version, Error> {
         self.touch(db).await?;
         let own = i64::from(self.lease()?.fence());
-        match self.read_fence(db).await? {
+        let version = shows_writer.then(|| vec![Part::Sql(DB::VERSION.to_owned())]);
+        let (fence, version) = self.read_fence(db, version).await?.unzip();
+        match fence {
             Some(fence) if fence < own => Err(self.not_strict()),
             Some(fence) if fence > own => {
                 Err(Error::Stale(format!("a row of {} has seen the fence {fence}", self.table)))
@@ -81,22 +86,29 @@ impl<'a, DB: Database> Row<'a, DB> {
                  name a row that exists, or call `missing_ok`",
                 self.table
             ))),
-            _ => Ok(()),
+            _ => Ok(shows_writer.then(|| version.unwrap_or(0))),
         }
     }
 
-    /// Lets the triggers check the row, which stays locked until the transaction ends.
-    pub(super) async fn recheck(&self, db: &mut DB::Connection) -> Result<(), Error> {
-        match self.read_fence(db).await? {
-            Some(0) if self.missing_ok => Err(self.not_strict()),
-            Some(_) if !self.missing_ok => self.touch(db).await,
-            // A newer holder of several locks may have inserted the row with the fence of another one.
-            Some(_) => {
-                self.touch(db).await?;
+    /// Checks that no other holder has reached the row, which stays locked until the transaction ends. New rows have the
+    /// lease of `first`.
+    pub(super) async fn recheck(&self, db: &mut DB::Connection, version: Version, first: &Self) -> Result<(), Error> {
+        let leases = self.named_fence().into_iter().chain(first.named_fence()).collect::<Leases>();
+        let is_own = version.map(|version| DB::is_own(&quoted::<DB>(&self.column), version, &leases));
+        match self.read_fence(db, is_own).await? {
+            Some((0, _)) if self.missing_ok => Err(self.not_strict()),
+            Some((_, 1)) if !self.missing_ok => Ok(()),
+            // Only the store knows whether a newer holder has deleted the row, or has inserted it under another lock.
+            None | Some((_, 1)) => self.confirm_lease().await,
+            Some((fence, _)) if version.is_none() && leases.iter().any(|(_, own)| *own == fence) => {
                 self.confirm_lease().await
             }
-            // No trigger runs for a deleted row.
-            None => self.confirm_lease().await,
+            Some(_) => match self.touch(db).await {
+                Ok(()) if self.missing_ok => self.confirm_lease().await,
+                // A trigger of the user can fail before ours runs.
+                Err(error @ Error::Database(_)) => self.confirm_lease().await.and(Err(error)),
+                checked => checked,
+            },
         }
     }
 
@@ -104,7 +116,7 @@ impl<'a, DB: Database> Row<'a, DB> {
     async fn confirm_lease(&self) -> Result<(), Error> {
         match self.lease()?.renew().await {
             Err(error) if matches!(error.kind(), ErrorKind::Lost(_)) => Err(Error::Stale(format!(
-                "the lease of {} has ended, and a named row of {} is missing or new",
+                "the lease of {} has ended, and a newer holder may have changed a named row of {}",
                 self.lock, self.table
             ))),
             renewed => Ok(renewed.map(drop)?),
@@ -112,10 +124,10 @@ impl<'a, DB: Database> Row<'a, DB> {
     }
 
     /// The trigger sets the column.
-    async fn touch(&self, db: &mut DB::Connection) -> Result<(), Error> {
+    pub(super) async fn touch(&self, db: &mut DB::Connection) -> Result<(), Error> {
         let column = quoted::<DB>(&self.column);
         let start = format!("UPDATE {} SET {column} = {column}", self.quoted_table());
-        let Err(error) = DB::run(db, self.statement(start, "")).await else { return Ok(()) };
+        let Err(error) = DB::run(db, self.statement(vec![Part::Sql(start)], "")).await else { return Ok(()) };
         // A table of 0.1.2 finds no fence in a transaction with several leases.
         match error.as_database_error().and_then(|reply| reply.code()).as_deref() {
             Some("FP010" | "45FP3") => Err(Error::Invalid(format!(
@@ -126,17 +138,26 @@ impl<'a, DB: Database> Row<'a, DB> {
         }
     }
 
-    async fn read_fence(&self, db: &mut DB::Connection) -> Result<Option<i64>, Error> {
-        let start = format!("SELECT {} FROM {}", quoted::<DB>(&self.column), self.quoted_table());
-        match DB::run(db, self.statement(start, " LIMIT 2 FOR UPDATE")).await?[..] {
+    /// Locks the row, and returns its fence and the value of `expression`. Both are 0 in place of null.
+    async fn read_fence(
+        &self,
+        db: &mut DB::Connection,
+        expression: Option<Vec<Part<'static, DB>>>,
+    ) -> Result<Option<(i64, i64)>, Error> {
+        let mut start = vec![Part::Sql(format!("SELECT {}", quoted::<DB>(&self.column)))];
+        if let Some(expression) = expression {
+            start.push(Part::Sql(", ".to_owned()));
+            start.extend(expression);
+        }
+        start.push(Part::Sql(format!(" FROM {}", self.quoted_table())));
+        match &DB::run(db, self.statement(start, " LIMIT 2 FOR UPDATE")).await?[..] {
             [] => Ok(None),
-            [fence] => Ok(Some(fence.unwrap_or(0))),
+            [row] => Ok(Some((row[0].unwrap_or(0), row.get(1).copied().flatten().unwrap_or(0)))),
             _ => Err(Error::Invalid(format!("several rows of {} have this key; name a unique one", self.table))),
         }
     }
 
-    fn statement(&self, start: String, end: &str) -> Vec<Part<'_, DB>> {
-        let mut parts = vec![Part::Sql(start)];
+    fn statement<'s>(&'s self, mut parts: Vec<Part<'s, DB>>, end: &str) -> Vec<Part<'s, DB>> {
         for (place, (column, value)) in self.key.iter().enumerate() {
             let word = if place == 0 { "WHERE" } else { "AND" };
             parts.extend([Part::Sql(format!(" {word} {} = ", quoted::<DB>(column))), Part::Value(value)]);
@@ -145,13 +166,17 @@ impl<'a, DB: Database> Row<'a, DB> {
         parts
     }
 
-    fn quoted_table(&self) -> String {
+    pub(super) fn quoted_table(&self) -> String {
         self.table.splitn(2, '.').map(quoted::<DB>).collect::<Vec<_>>().join(".")
     }
 
     fn lease(&self) -> Result<&'a Lease<Correctness>, Error> {
         self.lease
             .ok_or_else(|| Error::Invalid(format!("{} is not among the locks that were acquired together", self.lock)))
+    }
+
+    fn named_fence(&self) -> Option<(String, i64)> {
+        Some((self.lock.clone(), self.lease?.fence().into()))
     }
 
     fn not_strict(&self) -> Error {
@@ -171,7 +196,7 @@ impl<DB: Database> fmt::Debug for Row<'_, DB> {
 /// The leases of these rows, each once.
 pub(super) fn leases<DB: Database>(rows: &[Row<'_, DB>]) -> Leases {
     let mut leases = Leases::new();
-    for lease in rows.iter().filter_map(|row| Some((row.lock.clone(), row.lease?.fence().into()))) {
+    for lease in rows.iter().filter_map(Row::named_fence) {
         if !leases.contains(&lease) {
             leases.push(lease);
         }

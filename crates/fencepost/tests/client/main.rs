@@ -34,8 +34,10 @@ mod schedules;
 mod scoped;
 mod settings;
 mod several;
+mod table_kinds;
 mod tables;
 mod tls_provider;
+mod transaction_locks;
 mod waiting;
 
 use std::{path::PathBuf, sync::Arc};

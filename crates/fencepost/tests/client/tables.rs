@@ -10,7 +10,7 @@ use fencepost::{
     url::StoreUrl,
 };
 use fencepost_servers::{MysqlServer, PostgresServer};
-use sqlx_core::{executor::Executor, pool::Pool, query_scalar::query_scalar};
+use sqlx::{Executor, Pool, query_scalar};
 
 use super::{held, open, open_on};
 
@@ -121,7 +121,7 @@ macro_rules! keeps_all_promises {
     };
 }
 
-async fn take(locks: &Locks<Correctness>, name: &str) -> Lease<Correctness> {
+pub(crate) async fn take(locks: &Locks<Correctness>, name: &str) -> Lease<Correctness> {
     held(locks.lock(name).ttl(Duration::from_secs(3600)).acquire().await.unwrap())
 }
 
@@ -138,7 +138,7 @@ async fn sqlx_commits_nothing_stale_on_postgres() {
         let url = server.url("postgres");
         let table = postgres::fenced::FencedTable::new("accounts").unwrap().strict();
         keeps_all_promises!(
-            sqlx_postgres::Postgres,
+            sqlx::Postgres,
             url,
             table.install(StoreUrl::parse(&url).unwrap()),
             ["SELECT 1 / 0", "COMMIT"]
@@ -155,7 +155,7 @@ async fn sqlx_commits_nothing_stale_on_mysql_and_mariadb() {
         let table = mysql::fenced::FencedTable::new("accounts").unwrap().strict();
         let patient = StoreUrl::parse(&format!("{url}?timeout=1m")).unwrap();
         // The server does the same to the victim of a deadlock.
-        keeps_all_promises!(sqlx_mysql::MySql, url, table.install(patient), ["ROLLBACK"]);
+        keeps_all_promises!(sqlx::MySql, url, table.install(patient), ["ROLLBACK"]);
     }
 }
 

@@ -1,108 +1,8 @@
-//! The questions and recommendations of the tree.
+//! The recommendations of the tree.
 
-use super::{Answer, ByHand, Choice, Needs, Next, Question, examples};
+use super::{Answer, ByHand, Needs, examples};
 
-/// The first question.
-pub static TREE: &Question = &Question {
-    word: "shared",
-    asks: "Do several processes change the same thing?",
-    since: "Inside one process, a mutex is enough.",
-    choices: &[
-        Choice {
-            word: "no",
-            says: "each has its own data, only reads, or only appends without conflicts",
-            next: Next::Answer(&NO_LOCK),
-        },
-        Choice { word: "yes", says: "two processes can change it at the same time", next: Next::Ask(&NEED) },
-    ],
-};
-
-static NEED: Question = Question {
-    word: "need",
-    asks: "What do the processes share?",
-    since: "Most of these have a solution without a lock.",
-    choices: &[
-        Choice { word: "state", says: "a value, such as a balance, a row or a file", next: Next::Ask(&WHERE) },
-        Choice {
-            word: "request",
-            says: "a request or message that can arrive twice and must take effect once",
-            next: Next::Answer(&ONCE),
-        },
-        Choice { word: "pieces", says: "a queue of tasks, each for one worker", next: Next::Answer(&CLAIM) },
-        Choice { word: "rate", says: "a limit on how often something may happen", next: Next::Answer(&RATE) },
-        Choice { word: "job", says: "one job, or one leader, at a time", next: Next::Ask(&BREACH) },
-        Choice {
-            word: "workflow",
-            says: "a job in a workflow engine, such as Temporal",
-            next: Next::Answer(&WORKFLOW_ID),
-        },
-    ],
-};
-
-static WHERE: Question = Question {
-    word: "conditional",
-    asks: "Does its store have atomic conditional writes?",
-    since: "PostgreSQL, Redis, etcd and ZooKeeper can, in a statement, a script or a transaction. A program that \
-            reads, compares and then writes does it in three.",
-    choices: &[
-        Choice {
-            word: "yes",
-            says: "one store keeps the whole value, and accepts a condition with the write",
-            next: Next::Answer(&CONDITIONAL_UPDATE),
-        },
-        Choice {
-            word: "no",
-            says: "it is a file, a device or a third-party service, or spans stores",
-            next: Next::Ask(&SPLIT),
-        },
-    ],
-};
-
-static SPLIT: Question = Question {
-    word: "split",
-    asks: "Can each part of it belong to one process for a long time?",
-    since: "The owner of a part changes it without asking for each change.",
-    choices: &[
-        Choice {
-            word: "yes",
-            says: "each part has a key, such as an account, a customer or a file",
-            next: Next::Answer(&PARTITION),
-        },
-        Choice { word: "no", says: "every process must be able to change every part", next: Next::Ask(&BREACH) },
-    ],
-};
-
-static BREACH: Question = Question {
-    word: "breach",
-    asks: "What does it cost if two processes do it at once for some seconds?",
-    since: "A lock between processes is a lease. A process that was paused can believe in a lease that has ended. So \
-            a lock makes two at once rare, not impossible.",
-    choices: &[
-        Choice {
-            word: "work",
-            says: "work is done twice, or somebody gets two mails",
-            next: Next::Answer(&EFFICIENCY_LOCK),
-        },
-        Choice { word: "data", says: "data is lost or wrong, or money is spent", next: Next::Ask(&CHECKS) },
-    ],
-};
-
-static CHECKS: Question = Question {
-    word: "checks",
-    asks: "Can the resource reject a write with an older fencing token?",
-    since: "This number is the fence, which rises with each grant of a lock. Only the resource can recognise a late \
-            write.",
-    choices: &[
-        Choice {
-            word: "yes",
-            says: "you control the table, key, file or service, or a proxy for it",
-            next: Next::Answer(&FENCED_LOCK),
-        },
-        Choice { word: "no", says: "it accepts every write", next: Next::Answer(&UNCHECKED) },
-    ],
-};
-
-static NO_LOCK: Answer = Answer {
+pub(super) static NO_LOCK: Answer = Answer {
     word: "no-lock",
     title: "No lock",
     because: "No two processes change the same data. Inside one process, use a mutex, or one task that owns the \
@@ -118,7 +18,7 @@ async fn add(total: &tokio::sync::Mutex<u64>, amount: u64) {
     needs: Needs::NoLock,
 };
 
-static CONDITIONAL_UPDATE: Answer = Answer {
+pub(super) static CONDITIONAL_UPDATE: Answer = Answer {
     word: "conditional-update",
     title: "Conditional update",
     because: "The store compares and changes the value atomically. No update is lost, a dead client blocks nobody, \
@@ -169,29 +69,56 @@ EVAL \"if tonumber(redis.call('GET', KEYS[1]) or '0') < 1 then return 0 end redi
         "Under heavy contention, most attempts fail. Split the value, or give it one owner.",
         "After a lost reply, only a version tells whether the change was applied.",
         "A change across two stores is not atomic.",
+        "If the change needs several statements in PostgreSQL, take a \
+         [transaction lock](choosing.md#transaction-lock) (`--need transaction`).",
     ],
     needs: Needs::NoLock,
 };
 
-static ONCE: Answer = Answer {
+pub(super) static TRANSACTION_LOCK: Answer = Answer {
+    word: "transaction-lock",
+    title: "Transaction lock",
+    because: "PostgreSQL holds the lock until your transaction ends, so no holder can write late. You need no lease, \
+              fence, table or second connection. In Python, call `transaction_lock` of `fencepost.sql`, \
+              `fencepost.django` or `fencepost.sqlalchemy`.",
+    rust: "\
+use fencepost::sqlx::{Error, transaction_lock};
+use std::time::Duration;
+
+/// Needs the feature sqlx-postgres.
+async fn settle(pool: &sqlx::PgPool) -> Result<(), Error> {
+    let mut transaction = pool.begin().await?;
+    transaction_lock(&mut transaction, [\"orders/1001\"], Duration::from_secs(5)).await?;
+    // Read and write through `transaction`.
+    Ok(transaction.commit().await?)
+}",
+    by_hand: &[ByHand {
+        language: "sql",
+        text: "\
+-- Takes the same lock for the name $1. Run it after BEGIN, and read only afterwards.
+SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || '\\x00'::bytea || convert_to($1, 'UTF8')), 'hex'))::bit(64)::bigint);",
+    }],
+    still: &[
+        "It does not exclude a lease of the same name, such as that of `fencepost run`. All writers must take the same \
+         kind of lock.",
+        "It needs the isolation level `READ COMMITTED`. An older snapshot would hide the writes of the last holder.",
+        "A rollback does not undo effects outside the database, such as a mail.",
+        "A paused holder keeps the lock. Limit that with PostgreSQL's `idle_in_transaction_session_timeout`.",
+    ],
+    needs: Needs::NoLock,
+};
+
+pub(super) static ONCE: Answer = Answer {
     word: "once",
     title: "Once for each key",
     because: "Retries of a request share an idempotency key. The first does the work, and the others get its stored \
               result.",
     rust: "\
-use fencepost::{Efficiency, Error, Locks, once::Ran};
+use fencepost::{Efficiency, Error, Locks};
 
-/// Returns the receipt, or `None` for a concurrent request or another payload.
-async fn pay(locks: &Locks<Efficiency>, key: &str, body: &str) -> Result<Option<String>, Error> {
-    match locks.once(key).fingerprint(body).run(charge(body)).await? {
-        Ran::Now(receipt) | Ran::NotKept { value: receipt, .. } => Ok(Some(receipt)),
-        Ran::Repeated(kept) => Ok(Some(kept.value)),
-        Ran::Refused(refusal) => {
-            println!(\"HTTP status {}: {refusal}\", refusal.status());
-            Ok(None)
-        }
-        Ran::Failed(error) => Err(error),
-    }
+/// Fails if the charge fails, and for a concurrent request or another payload.
+async fn pay(locks: &Locks<Efficiency>, key: &str, body: &str) -> Result<String, Error> {
+    locks.once(key).fingerprint(body).run(charge(body)).await?.into_result()
 }
 
 async fn charge(body: &str) -> Result<String, Error> {
@@ -218,7 +145,7 @@ INSERT INTO seen (key, result) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING RETU
     needs: Needs::Cells,
 };
 
-static CLAIM: Answer = Answer {
+pub(super) static CLAIM: Answer = Answer {
     word: "claim",
     title: "Claim",
     because: "The store gives each task to one worker. A dead worker's tasks return to the queue after a timeout.",
@@ -255,7 +182,7 @@ UPDATE pieces SET done = clock_timestamp() WHERE id = $2 AND worker = $1 AND don
     needs: Needs::NoLock,
 };
 
-static RATE: Answer = Answer {
+pub(super) static RATE: Answer = Answer {
     word: "rate",
     title: "Rate limit",
     because: "For each key, the store atomically checks and advances the time of the next allowed call.",
@@ -287,7 +214,7 @@ SET report:due 1 NX EX 900",
     needs: Needs::NoLock,
 };
 
-static PARTITION: Answer = Answer {
+pub(super) static PARTITION: Answer = Answer {
     word: "partition",
     title: "Partition",
     because: "Each shard has a single writer, which holds one lock for all its changes and is notified when the shard \
@@ -320,7 +247,7 @@ async fn own_a_share(locks: &Locks<Correctness>, name: &str) -> Result<(), fence
     needs: Needs::Fence,
 };
 
-static WORKFLOW_ID: Answer = Answer {
+pub(super) static WORKFLOW_ID: Answer = Answer {
     word: "workflow-id",
     title: "Workflow id",
     because: "Give the job a fixed id: Temporal runs only one workflow with that id at a time.",
@@ -341,21 +268,24 @@ except WorkflowAlreadyStartedError:
     needs: Needs::NoLock,
 };
 
-static EFFICIENCY_LOCK: Answer = Answer {
+pub(super) static EFFICIENCY_LOCK: Answer = Answer {
     word: "efficiency-lock",
     title: "Efficiency lock",
     because: "A second holder does no harm, but should be rare.",
     rust: "\
-use fencepost::{Acquired, Locks};
+use fencepost::{ErrorKind, Locks};
 use std::time::Duration;
 
 async fn rebuild_cache(url: &str) -> Result<(), fencepost::Error> {
     let locks = Locks::open(url).await?.for_efficiency();
-    if let Acquired(mut lease) = locks.lock(\"cache\").wait(Duration::ZERO).acquire().await? {
-        lease.run(async { /* the work; dropped if the lease is lost */ }).await?;
-        lease.release().await?;
+    let rebuilt = locks.lock(\"cache\").wait(Duration::ZERO).run(async |_lease| {
+        // The work. It is dropped if the lease is lost.
+        Ok::<_, fencepost::Error>(())
+    });
+    match rebuilt.await {
+        Err(error) if error.kind() == ErrorKind::Busy => Ok(()), // another process does it
+        outcome => outcome,
     }
-    Ok(())
 }",
     by_hand: &[
         ByHand { language: "sh", text: "fencepost run --wait 0s cache -- ./rebuild-cache.sh" },
@@ -375,25 +305,26 @@ EVAL \"if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KE
     needs: Needs::AnyStore,
 };
 
-static FENCED_LOCK: Answer = Answer {
+pub(super) static FENCED_LOCK: Answer = Answer {
     word: "fenced-lock",
     title: "Correctness lock with a fence",
     because: "The lock excludes other clients, and the resource rejects late writes. A new holder advances the \
-              resource's fence, then reads, then writes. The resource checks and writes atomically.",
+              resource's fence, then reads, then writes. The resource checks and writes atomically. If the work \
+              is one PostgreSQL transaction, a transaction lock (`--need transaction`) is simpler and faster.",
     rust: "\
-use fencepost::{Acquired, Locks, patterns::fenced::FencedFile};
+use fencepost::{Locks, patterns::fenced::FencedFile};
 use std::time::Duration;
 
 async fn settle(url: &str) -> Result<(), Box<dyn std::error::Error>> {
     let locks = Locks::open(url).await?.fenced()?;
-    if let Acquired(mut lease) = locks.lock(\"orders/1001\").wait(Duration::from_secs(5)).acquire().await? {
+    locks.lock(\"orders/1001\").wait(Duration::from_secs(5)).run(async |lease| {
         let order = FencedFile::at(\"/var/lib/shop/orders/1001\");
         let before = order.advance(lease.fence())?; // shuts out older holders
         let after = [before.unwrap_or_default().as_slice(), b\"settled\"].concat();
         order.replace(lease.fence(), &after)?; // fails if the fence is stale
-        lease.release().await?;
-    }
-    Ok(())
+        Ok(())
+    })
+    .await
 }",
     by_hand: &[
         ByHand {
@@ -419,23 +350,22 @@ UPDATE orders SET state = 'settled' WHERE id = $2 AND fence = $1;",
     needs: Needs::Fence,
 };
 
-static UNCHECKED: Answer = Answer {
+pub(super) static UNCHECKED: Answer = Answer {
     word: "unchecked",
     title: "Put a check in front, or accept the risk",
     because: "No lock alone makes this safe. Route all writes through a fence check, such as the HTTP layer of \
               `fencepost::patterns::fenced`, or make them idempotent.",
     rust: "\
-use fencepost::{Acquired, Locks};
+use fencepost::Locks;
 use std::time::Duration;
 
 /// Cancelling the work at a loss makes overlaps rare, but not impossible.
 async fn drive(url: &str) -> Result<(), fencepost::Error> {
     let locks = Locks::open(url).await?.fenced()?;
-    if let Acquired(mut lease) = locks.lock(\"robot\").wait(Duration::from_secs(5)).acquire().await? {
-        lease.run(async { /* short steps; call lease.check() between them */ }).await?;
-        lease.release().await?;
-    }
-    Ok(())
+    locks.lock(\"robot\").wait(Duration::from_secs(5)).run(async |lease| {
+        lease.check() // call it between short steps
+    })
+    .await
 }",
     by_hand: &[ByHand { language: "sh", text: "fencepost run --fenced --on-lost kill robot -- ./drive.sh" }],
     still: &[

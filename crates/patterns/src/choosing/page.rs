@@ -46,6 +46,7 @@ pub fn section(answer: &Answer) -> String {
 /// The page in `docs` that has an answer.
 fn page_of(answer: &Answer) -> &'static str {
     match answer.word {
+        "transaction-lock" => "choosing.md",
         "partition" => "primitives.md",
         "fenced-lock" | "unchecked" => "fenced.md",
         "workflow-id" => "temporal.md",

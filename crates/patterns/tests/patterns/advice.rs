@@ -39,6 +39,7 @@ const SQL: &[Sql] = &[
             (2, &["'bob'", "'nobody'", "0"], 0),
         ],
     },
+    Sql { answer: "transaction-lock", tables: "SELECT", steps: &[(0, &["'orders/1001'"], 1)] },
     Sql {
         answer: "once",
         tables: "CREATE TABLE seen (key text PRIMARY KEY, result text NOT NULL)",

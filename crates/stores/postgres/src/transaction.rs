@@ -6,22 +6,20 @@
 //!
 //! ```no_run
 //! # async fn example(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use fencepost_core::{claim::Attempt, limits::Wait, name::{LockName, Namespace}};
+//! use fencepost_core::{limits::Wait, name::{LockName, Namespace}};
 //! use fencepost_postgres::transaction::{self, RowWait};
 //!
 //! let mut transaction = client.transaction().await?;
 //! // One row, which the database locks anyway when it is written.
 //! let orders = "SELECT state FROM orders WHERE id = $1";
-//! if let Attempt::Acquired(order) = transaction::row(&mut transaction, orders, &[&1001_i64], RowWait::No).await? {
-//!     println!("{:?}", order.rows());
-//!     order.execute("UPDATE orders SET state = 'shipped' WHERE id = $1", &[&1001_i64]).await?;
-//! }
+//! let order = transaction::row(&mut transaction, orders, &[&1001_i64], RowWait::No).await?.into_result()?;
+//! println!("{:?}", order.rows());
+//! order.execute("UPDATE orders SET state = 'shipped' WHERE id = $1", &[&1001_i64]).await?;
 //! // Or a name that stands for more than one row.
 //! let namespace = Namespace::default();
 //! let name = LockName::new("stock/recount")?;
-//! if let Attempt::Acquired(held) = transaction::xact(&mut transaction, &namespace, &name, Wait::Once).await? {
-//!     held.execute("UPDATE stock SET counted = actual", &[]).await?;
-//! }
+//! let held = transaction::xact(&mut transaction, &namespace, &name, Wait::Once).await?.into_result()?;
+//! held.execute("UPDATE stock SET counted = actual", &[]).await?;
 //! transaction.commit().await?; // both locks end here
 //! # Ok(())
 //! # }
@@ -29,32 +27,9 @@
 //!
 //! # With `sqlx` or another client
 //!
-//! Send [`TRY_XACT`] with [`advisory_key`] inside the transaction and read its one column; send [`row_sql`] for a row,
-//! below a savepoint, since one that is busy is an error of SQLSTATE `55P03`. With `sqlx`, whose transactions end by
-//! `commit` or `rollback`; one that is dropped goes on until its connection is used again or is back in its pool:
-//!
-//! ```no_run
-//! # mod sqlx { // what `sqlx` calls them
-//! #     pub use sqlx_core::{query::query, query_scalar::query_scalar};
-//! #     pub use sqlx_postgres::PgPool;
-//! # }
-//! # async fn example(pool: &sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
-//! use fencepost_core::name::{LockName, Namespace};
-//! use fencepost_postgres::transaction::{RowWait, TRY_XACT, XactAnswer, advisory_key, row_sql};
-//!
-//! let mut transaction = pool.begin().await?;
-//! let key = advisory_key(&Namespace::default(), &LockName::new("stock/recount")?);
-//! let answer: String = sqlx::query_scalar(TRY_XACT).bind(key).fetch_one(&mut *transaction).await?;
-//! if XactAnswer::read(&answer)? == XactAnswer::Taken {
-//!     let job = row_sql("SELECT id FROM jobs WHERE done_at IS NULL ORDER BY id LIMIT 1", RowWait::Skip);
-//!     if let Some(id) = sqlx::query_scalar::<_, i64>(&job).fetch_optional(&mut *transaction).await? {
-//!         sqlx::query("UPDATE jobs SET done_at = now() WHERE id = $1").bind(id).execute(&mut *transaction).await?;
-//!     }
-//! }
-//! transaction.commit().await?; // both locks end here
-//! # Ok(())
-//! # }
-//! ```
+//! With `sqlx`, call `fencepost::sqlx::transaction_lock`, which takes the same locks as [`xact`]. With another client, send
+//! [`TRY_XACT`] with [`advisory_key`] inside the transaction, and read its one column. For a row, send [`row_sql`] below
+//! a savepoint, since a busy row is an error of SQLSTATE `55P03`.
 //!
 //! # Design
 //!

@@ -6,8 +6,7 @@ use fencepost_postgres::{
     transaction::{self, RowWait, TRY_XACT, XactAnswer, advisory_key, row_sql},
 };
 use fencepost_servers::PostgresServer;
-use sqlx_core::{connection::Connection, query::query, query_scalar::query_scalar, transaction::Transaction};
-use sqlx_postgres::{PgConnection, Postgres};
+use sqlx::{Connection, PgConnection, Postgres, Transaction, query, query_scalar};
 
 use super::{TTL, claim, client, config, granted, migrated, name};
 
@@ -25,7 +24,7 @@ async fn data() -> PostgresServer {
 }
 
 /// The SQLSTATE of a statement that failed.
-fn code(error: &sqlx_core::Error) -> String {
+fn code(error: &sqlx::Error) -> String {
     error.as_database_error().and_then(|error| error.code()).expect("the server refused it").into_owned()
 }
 

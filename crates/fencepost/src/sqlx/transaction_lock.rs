@@ -1,0 +1,174 @@
+//! A lock inside the user's own PostgreSQL transaction.
+//!
+//! # Design
+//!
+//! **The server waits, but only for about two seconds in each request.** `sqlx` does not cancel the statement of a dropped
+//! future, so a longer wait would block the connection for its next user. Rejected: polling, which serves waiters in no order
+//! and leaves the lock idle between two polls.
+//!
+//! **Each request is one simple query.** So it takes one round trip, needs no prepared statements of a pooler, and leaves
+//! no failed transaction behind if the caller drops the future. The text has only numbers of ours in it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fencepost_core::{
+    claim::Contention,
+    clock::{BootClock, Clock},
+    future::boxed,
+};
+use sha2::{Digest, Sha256};
+use sqlx::{Executor, PgConnection, Postgres, QueryBuilder, Row};
+
+use super::Error;
+use crate::{LockName, Namespace, Wait, lock::MAX_NAMES};
+
+const REFUSAL: &str = include_str!("lock_refusal.sql");
+const WAIT: &str = include_str!("lock_wait.sql");
+/// The most that a request asks for. It waits less unless the server's `deadlock_timeout` is very long.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+
+/// Locks `names` until the transaction of `db` ends, by commit, by rollback or with its connection.
+///
+/// The lock and your writes end together, so you need no store, lease or fence. It works behind PgBouncer. It **does not
+/// exclude a lease** of the same name, so all writers of the data must use transaction locks. Python's `transaction_lock`
+/// takes the same locks.
+///
+/// ```no_run
+/// use fencepost::sqlx::{Error, transaction_lock};
+/// use std::time::Duration;
+///
+/// async fn book(pool: &sqlx::PgPool, room: i64, day: &str) -> Result<bool, Error> {
+///     let mut transaction = pool.begin().await?;
+///     transaction_lock(&mut transaction, [format!("rooms/{room}")], Duration::from_secs(5)).await?;
+///     let insert = "INSERT INTO bookings SELECT $1, $2 WHERE NOT EXISTS (SELECT FROM bookings WHERE room = $1 AND day = $2)";
+///     let booked = sqlx::query(insert).bind(room).bind(day).execute(&mut *transaction).await?;
+///     transaction.commit().await?;
+///     Ok(booked.rows_affected() == 1)
+/// }
+/// ```
+///
+/// Name all locks in one call, up to [`MAX_NAMES`]. All clients take them in the same order, so they cannot deadlock. A
+/// transaction can take a lock twice. A rollback to a savepoint frees the locks that came after it.
+///
+/// Waiters queue in the server. After `deadlock_timeout` and one more second, or half of `statement_timeout`, a waiter
+/// goes to the end of the queue.
+///
+/// # Errors
+/// | error | reason |
+/// |---|---|
+/// | [`Error::Busy`] | `wait` is over. The transaction has none of the new locks, keeps its settings, and can go on |
+/// | [`Error::Invalid`] | the names are not valid, no transaction is open, or the server is a standby. Or the isolation level is above `READ COMMITTED`, and would hide the last holder's writes |
+/// | [`Error::Database`] | the server has failed the transaction, for instance after a deadlock between two calls |
+///
+/// # Cancel safety
+/// Safe. The connection stays busy until the request has ended, in about two seconds at most. The transaction may then have
+/// some of the locks.
+pub async fn transaction_lock(
+    db: &mut PgConnection,
+    names: impl IntoIterator<Item = impl AsRef<str>>,
+    wait: impl Into<Wait>,
+) -> Result<(), Error> {
+    transaction_lock_in(db, &Namespace::default(), names, wait).await
+}
+
+/// Like [`transaction_lock`], in a namespace other than the default.
+///
+/// # Errors
+/// As for [`transaction_lock`].
+///
+/// # Cancel safety
+/// As for [`transaction_lock`].
+pub async fn transaction_lock_in(
+    db: &mut PgConnection,
+    namespace: &Namespace,
+    names: impl IntoIterator<Item = impl AsRef<str>>,
+    wait: impl Into<Wait>,
+) -> Result<(), Error> {
+    let locks = by_key(namespace, names)?;
+    boxed(take(db, locks, wait.into())).await
+}
+
+async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait) -> Result<(), Error> {
+    let began = BootClock.now();
+    // The plain statement costs the server less. But it keeps the earlier locks if a later one is busy.
+    let mut query =
+        if locks.len() == 1 || wait == Wait::Forever { try_query(&locks) } else { wait_query(&locks, wait) };
+    loop {
+        let answer: String = db.fetch_one(QueryBuilder::<Postgres>::new(query).sql()).await?.try_get(0)?;
+        let Some(busy) = read_answer(&answer, &locks)? else { return Ok(()) };
+        query = match wait.left_after(BootClock.now().since(began)) {
+            Wait::Once => return Err(Contention { lock: Some(busy), ..Contention::default() }.into_error().into()),
+            left => wait_query(&locks, left),
+        };
+    }
+}
+
+/// The lock that was busy, if any.
+fn read_answer(answer: &str, locks: &BTreeMap<i64, LockName>) -> Result<Option<LockName>, Error> {
+    let refusal = match answer {
+        "taken" => return Ok(None),
+        "outside" => "no transaction is open, so the lock would end at once; call `begin` first",
+        "standby" => "the server is a standby, where a lock excludes no writer; connect to the primary",
+        "snapshot" => {
+            "the transaction's snapshot would hide the writes of the lock's last holder; use the isolation level \
+             READ COMMITTED"
+        }
+        key => match key.parse().ok().and_then(|key| locks.get(&key)) {
+            Some(busy) => return Ok(Some(busy.clone())),
+            None => "the server's reply belongs to another request; close this connection",
+        },
+    };
+    Err(Error::Invalid(refusal.to_owned()))
+}
+
+/// Tries each key in turn, and returns what `lock_wait.sql` does.
+fn try_query(locks: &BTreeMap<i64, LockName>) -> String {
+    let try_key = |key| format!("WHEN NOT pg_catalog.pg_try_advisory_xact_lock('{key}'::bigint) THEN '{key}' ");
+    let tries: String = locks.keys().map(try_key).collect();
+    format!("SELECT coalesce({}, CASE {tries}ELSE 'taken' END)", without_comments(REFUSAL))
+}
+
+fn wait_query(locks: &BTreeMap<i64, LockName>, wait: Wait) -> String {
+    let longest = match wait {
+        Wait::Once => Duration::ZERO,
+        Wait::AtMost(span) => span.min(LONGEST_WAIT),
+        Wait::Forever => LONGEST_WAIT,
+    };
+    let keys: Vec<_> = locks.keys().map(i64::to_string).collect();
+    without_comments(WAIT)
+        .replace("{refusal}", &without_comments(REFUSAL))
+        .replace("{keys}", &keys.join(","))
+        .replace("{ms}", &longest.as_micros().div_ceil(1000).to_string())
+}
+
+fn without_comments(sql: &str) -> String {
+    sql.lines().map(str::trim).filter(|line| !line.starts_with("--")).collect::<Vec<_>>().join(" ")
+}
+
+/// The locks in the order in which all clients take them.
+fn by_key(
+    namespace: &Namespace,
+    names: impl IntoIterator<Item = impl AsRef<str>>,
+) -> Result<BTreeMap<i64, LockName>, Error> {
+    let mut locks = BTreeMap::new();
+    for name in names {
+        let name = LockName::new(name).map_err(|error| Error::Invalid(error.to_string()))?;
+        locks.insert(advisory_key(namespace, &name), name);
+        if locks.len() > MAX_NAMES {
+            return Err(Error::Invalid(format!(
+                "the call names more than {MAX_NAMES} locks; use one for all the work"
+            )));
+        }
+    }
+    if locks.is_empty() {
+        return Err(Error::Invalid("the call names no lock; name at least one".to_owned()));
+    }
+    Ok(locks)
+}
+
+/// The same as `advisory_key` of the PostgreSQL store, which a program with only `sqlx` need not build.
+fn advisory_key(namespace: &Namespace, name: &LockName) -> i64 {
+    let digest =
+        Sha256::new().chain_update(namespace.as_str()).chain_update([0]).chain_update(name.as_str()).finalize();
+    i64::from_be_bytes(std::array::from_fn(|place| digest[place]))
+}

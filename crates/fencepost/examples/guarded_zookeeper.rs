@@ -10,7 +10,7 @@
 
 use std::{error::Error, process::Command};
 
-use fencepost::{Acquired, Locks};
+use fencepost::Locks;
 use fencepost_zookeeper::ZooKeeperGuard;
 
 #[tokio::main(flavor = "current_thread")]
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 pub async fn story(url: &str) -> Result<Vec<String>, Box<dyn Error>> {
     let servers = url.trim_start_matches("zookeeper://");
     let locks = Locks::open(url).await?.fenced()?;
-    let Acquired(mut lease) = locks.lock("stock/4711").acquire().await? else { return Err("busy".into()) };
+    let mut lease = locks.lock("stock/4711").acquire().await?.into_result()?;
     let guard: ZooKeeperGuard = lease.guard().ok_or("the lease is lost")?;
 
     let mut lines = vec![format!("while it is held: {}", written(servers, &guard, "17")?)];

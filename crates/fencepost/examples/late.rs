@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use fencepost::{
-    Acquired, Correctness, Lease, LockName, Locks,
+    Correctness, Lease, LockName, Locks,
     patterns::fenced::{FencedFile, Refused},
 };
 
@@ -40,8 +40,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 async fn take(locks: &Locks<Correctness>) -> Result<Lease<Correctness>, Box<dyn std::error::Error>> {
-    match locks.lock("stock").wait(Duration::from_secs(5)).acquire().await? {
-        Acquired(lease) => Ok(lease),
-        other => Err(format!("{other:?}").into()),
-    }
+    Ok(locks.lock("stock").wait(Duration::from_secs(5)).acquire().await?.into_result()?)
 }

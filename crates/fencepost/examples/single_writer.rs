@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use fencepost::{
-    Acquired, Correctness, Lease, LockName, Locks,
+    Correctness, Lease, LockName, Locks,
     patterns::fenced::{FencedFile, Refused},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -87,8 +87,5 @@ async fn order(owner: &mpsc::Sender<Order>, amount: i64) -> Result<Result<i64, S
 
 /// Takes the account's lease.
 async fn take(locks: &Locks<Correctness>) -> Result<Lease<Correctness>, Failed> {
-    match locks.lock(ACCOUNT).wait(Duration::from_secs(60)).acquire().await? {
-        Acquired(lease) => Ok(lease),
-        other => Err(format!("{other:?}").into()),
-    }
+    Ok(locks.lock(ACCOUNT).wait(Duration::from_secs(60)).acquire().await?.into_result()?)
 }

@@ -3,25 +3,25 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), fencepost::Error> {
-//! use fencepost::{Acquired, Locks};
+//! use fencepost::Locks;
 //!
 //! let locks = Locks::open("memory:election").await?.fenced()?;
 //! let election = locks.election("scheduler")?;
 //! let mut observer = election.observe();
 //! assert_eq!(observer.next().await?, None, "nobody leads yet");
-//! if let Acquired(leadership) = election.campaign("10.0.0.5:8080").acquire().await? {
+//! election.campaign("10.0.0.5:8080").run(async |leadership| {
+//!     // This is dropped if the leadership is lost.
 //!     let leader = observer.next().await?.expect("a leader");
 //!     assert_eq!((leader.term, leader.word.as_str()), (leadership.term(), "10.0.0.5:8080"));
-//!     leadership.run(async { /* lead; dropped if the leadership is lost */ }).await?;
-//!     leadership.resign().await?;
-//! }
-//! # Ok(())
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 //!
 //! | who | calls |
 //! |---|---|
-//! | a candidate | [`Election::campaign`], then [`Campaign::acquire`], which waits until this process leads |
+//! | a candidate | [`Election::campaign`], then [`Campaign::run`] or [`Campaign::acquire`], which wait until this process leads |
 //! | the leader | [`Leadership::run`], [`Leadership::proclaim`], [`Leadership::resign`] |
 //! | anybody | [`Election::observe`], then [`Observer::next`] |
 //!

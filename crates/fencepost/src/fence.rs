@@ -2,19 +2,19 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use fencepost::{Acquired, Locks, patterns::fenced::FencedFile};
+//! use fencepost::{Locks, patterns::fenced::FencedFile};
 //!
 //! let locks = Locks::open("etcd://10.0.0.5:2379").await?.fenced()?;
-//! if let Acquired(mut lease) = locks.lock("counter").acquire().await? {
+//! locks.lock("counter").run(async |lease| {
 //!     let counter = FencedFile::at("/mnt/shared/counter");
 //!     // 1. From now on the file rejects older fences. 2. Read.
 //!     let before = counter.advance(lease.fence())?;
 //!     println!("{before:?}");
 //!     // 3. Write. This is an error if a later holder has advanced the fence.
 //!     counter.replace(lease.fence(), b"42")?;
-//!     lease.release().await?;
-//! }
-//! # Ok(())
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 //!

@@ -35,8 +35,8 @@ pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// [`check`](Lease::check) says whether the lease lasts as far as the client knows. [`lost`](Lease::lost) completes
 /// when it ends. The [`fence`](Lease::fence) lets a resource reject a holder that comes late.
 ///
-/// When you drop a lease, the client stops renewing it and releases the lock in the background (R2). The lock comes
-/// free after the TTL at the latest. You can send a lease to other threads and tasks.
+/// When you drop a lease, the client stops renewing it and releases the lock in the background (R2). If the program
+/// ends first, the lock stays for its TTL; [`LockRequest::run`](crate::lock::LockRequest::run) prevents that. A lease is `Send`.
 #[derive(Debug)]
 #[must_use = "a lease that is dropped is released"]
 pub struct Lease<P, H = Exclusive> {

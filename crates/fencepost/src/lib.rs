@@ -1,6 +1,27 @@
 //! Distributed locks, semaphores and leader election on Redis, Valkey, Redlock, PostgreSQL, MySQL, MariaDB, etcd, ZooKeeper,
 //! Kubernetes, S3, Azure Blob Storage, Deno KV or a local directory.
 //!
+//! ```
+//! use fencepost::Locks;
+//! use std::time::Duration;
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // Between processes: file:/var/lib/app/locks, redis://10.0.0.5, postgres://10.0.0.6/shop, …
+//!     let locks = Locks::open("memory:jobs").await?.for_efficiency();
+//!     locks.lock("nightly-report").wait(Duration::from_secs(5)).run(async |_lease| {
+//!         println!("this process writes the report");
+//!         Ok(())
+//!     })
+//!     .await
+//! }
+//! ```
+//!
+//! [`run`](lock::LockRequest::run) waits for the lock, renews it during the work, and releases it on every return. It drops the
+//! work if the lock is lost. A lock that stays busy is an [`Error`] of the kind [`Busy`](ErrorKind::Busy).
+//!
+//! Add the crate with the feature `ring` or `aws-lc-rs`, which chooses the cryptography for TLS.
+//!
 //! These pages describe the API. [The manual] helps you [choose a store] and set it up, and shows how each behaves under faults.
 //!
 //! # Leases and fences
@@ -25,8 +46,9 @@
 //!
 //! | task | call | module |
 //! |---|---|---|
+//! | Take one lock, several, or a read-write lock | [`Locks::lock`], [`Locks::several`], [`Locks::read_write`] | [`lock`] |
+//! | Lock inside your own PostgreSQL transaction | `sqlx::transaction_lock` | `sqlx` |
 //! | [Protect data by fences](#protect-data-by-fences) | [`Locks::fenced`] | [`fence`] |
-//! | [Exclude a job](#exclude-a-job) | [`Locks::lock`] | [`lock`] |
 //! | [Elect a leader](#elect-a-leader) | [`Locks::election`] | [`election`] |
 //! | Do something once | [`Locks::once`], [`Locks::once_per`], [`Locks::on_schedule`] | [`once`] |
 //! | See whether a job ran, and who broke a lock | [`Locks::jobs`], [`Locks::breaks`] | [`jobs`], [`breaks`] |
@@ -41,67 +63,40 @@
 //! | Open a store by its name | `Locks::open("prod")` | [`config`] |
 //! | Lock without async | [`blocking::Locks::open`] | [`blocking`] |
 //! | Use what only one store has | | [`stores`] |
-//! | Write a store | [`Locks::with_store`] | [`store`] |
 //!
 //! # Protect data by fences
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use fencepost::{Acquired, Locks, patterns::fenced::FencedFile};
+//! use fencepost::{Locks, patterns::fenced::FencedFile};
 //!
 //! let locks = Locks::open("postgres://10.0.0.6/shop").await?.fenced()?;
-//! if let Acquired(mut lease) = locks.lock("orders/1001").acquire().await? {
+//! locks.lock("orders/1001").run(async |lease| {
 //!     let order = FencedFile::at("/mnt/shop/orders/1001");
 //!     let mut history = order.advance(lease.fence())?.unwrap_or_default(); // shuts out older holders, then reads
 //!     history.extend(b"shipped\n");
 //!     order.replace(lease.fence(), &history)?; // fails if a newer holder has come
-//!     lease.release().await?;
-//! }
-//! # Ok(())
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 //!
 //! If the process is paused beyond its lease, another process gets the lock. The file then rejects the late write, because its fence is
 //! older. The module `sqlx` does this for SQL tables, and [`fence`] lists the other resources.
 //!
-//! # Exclude a job
-//!
-//! This lock saves repeated work. It has no fence, so it does not protect data.
-//!
-//! ```
-//! use fencepost::{Acquired, Busy, Locks};
-//! use std::time::Duration;
-//!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), fencepost::Error> {
-//! // Between processes: file:/var/lib/app/locks, redis://10.0.0.5, postgres://10.0.0.6/shop, …
-//! let locks = Locks::open("memory:jobs").await?.for_efficiency();
-//! match locks.lock("nightly-report").wait(Duration::from_secs(5)).acquire().await? {
-//!     Acquired(mut lease) => {
-//!         lease.run(async { /* the job; dropped if the lease is lost */ }).await?;
-//!         lease.release().await?;
-//!     }
-//!     Busy(by) => println!("held by {:?}", by.holder),
-//! }
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! The client renews the lease until you release or drop it. The module [`lock`] also has read-write locks, several locks at once and
-//! re-entrant locks.
-//!
 //! # Elect a leader
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), fencepost::Error> {
-//! # use fencepost::{Acquired, Locks};
+//! # use fencepost::Locks;
 //! let election = Locks::open("memory:leaders").await?.fenced()?.election("scheduler")?;
-//! if let Acquired(leadership) = election.campaign("10.0.0.5:8080").acquire().await? {
-//!     leadership.run(async { /* lead; dropped if the leadership is lost */ }).await?;
-//!     leadership.resign().await?;
-//! }
-//! # Ok(())
+//! election.campaign("10.0.0.5:8080").run(async |leadership| {
+//!     println!("leading in term {}", leadership.term()); // dropped if the leadership is lost
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 //!
@@ -118,7 +113,7 @@
 //! let builder = Locks::builder("memory:test").clock(Arc::new(clock.clone()));
 //! let locks = builder.open().await?.fenced()?;
 //! let request = locks.lock("orders/1001").ttl(Duration::from_secs(30)).manual_renewal();
-//! let lease = request.acquire().await?.acquired().expect("nobody else has it");
+//! let lease = request.acquire().await?.into_result()?;
 //! clock.advance(Duration::from_secs(31));
 //! assert!(lease.check().is_err(), "the lease has ended, and the test did not wait");
 //! # Ok(())
@@ -142,9 +137,8 @@
 //! ```compile_fail,E0599
 //! # async fn example() -> Result<(), fencepost::Error> {
 //! let locks = fencepost::Locks::open("redis://127.0.0.1").await?.for_efficiency();
-//! if let fencepost::Acquired(lease) = locks.lock("orders/1001").acquire().await? {
-//!     lease.fence(); // no method named `fence` found
-//! }
+//! let lease = locks.lock("orders/1001").acquire().await?.into_result()?;
+//! lease.fence(); // no method named `fence` found
 //! # Ok(())
 //! # }
 //! ```
@@ -153,6 +147,7 @@
 //!
 //! | feature | default | adds |
 //! |---|---|---|
+//! | `ring`, `aws-lc-rs` | no | that provider of rustls. Enable one: otherwise TLS uses an adapter of Fencepost's own, and logs a warning |
 //! | `file` | yes | the directory store, `file:` |
 //! | `redis` | yes | Redis and Valkey, with Sentinel, Cluster and Redlock, and the [patterns] that work on your own Redis keys |
 //! | `postgres` | yes | PostgreSQL, and the [patterns] that work on your own tables |
@@ -161,12 +156,15 @@
 //! | `kubernetes` | no | Kubernetes; add `k8s-earliest` unless your program chooses a version for `k8s-openapi` 0.28 |
 //! | `denokv` | no | Deno KV |
 //! | `s3` | no | S3 and Azure Blob Storage, and fenced objects there |
-//! | `sqlx-postgres`, `sqlx-mysql` | no | the module `sqlx`: fenced transactions on your own tables |
+//! | `sqlx-postgres`, `sqlx-mysql` | no | the module `sqlx`: locks inside your own transaction, and fenced transactions |
 //! | `http` | no | a tower layer that rejects requests with an older fence |
 //!
-//! The memory store needs no feature. A feature only adds items and stores; it changes no behaviour.
+//! The memory store needs no feature.
 //!
-//! # Labels and paths
+//! # For authors of stores and tools
+//!
+//! The module [`store`] has the trait that a store implements, with capabilities, layers, URL schemes and diagnoses. [`registry`]
+//! lists the stores of this build. A program that only takes locks needs neither.
 //!
 //! A label such as (C1) or (T2) names one of [the rules] that every store must keep. A path such as `docs/moving.md` names a page of
 //! [the manual].
@@ -242,34 +240,19 @@ pub use crate::{
 #[doc(inline)]
 pub use fencepost_patterns as patterns;
 
-/// The features and guarantees of each store, as data.
-///
-/// ```
-/// use fencepost::{capabilities::FenceSource, registry::SCHEMES};
-///
-/// for store in SCHEMES.iter().map(|scheme| (scheme.capabilities)()) {
-///     match store.fence {
-///         FenceSource::Issued(_) => println!("{} issues fences", store.url),
-///         FenceSource::None(why) => println!("{} does not: {why}", store.url),
-///     }
-/// }
-/// ```
-pub use fencepost_core::capabilities;
-
 /// The requests to a store and their results: holders and waiters, the reason for a loss, and the outcome of a release.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), fencepost::Error> {
-/// use fencepost::{Acquired, LockName, Locks, claim::{LossReason, Release}};
+/// use fencepost::{LockName, Locks, claim::{LossReason, Release}};
 ///
 /// let locks = Locks::open("memory:claim").await?.for_efficiency();
-/// if let Acquired(mut lease) = locks.lock("backup").acquire().await? {
-///     // An administrator breaks the lock.
-///     locks.store().force(&LockName::new("backup")?, None).await?;
-///     assert_eq!(lease.lost().await, LossReason::Deleted);
-///     assert_eq!(lease.release().await?, Release::AlreadyExpired);
-/// }
+/// let mut lease = locks.lock("backup").acquire().await?.into_result()?;
+/// // An administrator breaks the lock.
+/// locks.store().force(&LockName::new("backup")?, None).await?;
+/// assert_eq!(lease.lost().await, LossReason::Deleted);
+/// assert_eq!(lease.release().await?, Release::AlreadyExpired);
 /// # Ok(())
 /// # }
 /// ```
@@ -277,21 +260,6 @@ pub use fencepost_core::claim;
 
 /// The clock that measures deadlines, and a clock that a test advances manually.
 pub use fencepost_core::clock;
-
-/// The checks of `fencepost doctor`: which guarantees a store gives with its current settings.
-///
-/// ```no_run
-/// # async fn example() -> Result<(), fencepost::Error> {
-/// use fencepost::Locks;
-///
-/// let locks = Locks::open("redis://10.0.0.5").await?.for_efficiency();
-/// for finding in locks.store().diagnose().await?.iter().filter(|finding| finding.is_problem()) {
-///     println!("{finding}");
-/// }
-/// # Ok(())
-/// # }
-/// ```
-pub use fencepost_core::diagnosis;
 
 /// The parts of an error: its kind, whether the operation took effect, and whether a retry can help.
 ///
@@ -307,28 +275,6 @@ pub use fencepost_core::error;
 
 /// What the child of a fork must do before it uses locks.
 pub use fencepost_core::fork;
-
-/// Wrappers around a store, for instance to count calls or to inject faults in a test.
-///
-/// ```
-/// use fencepost::{Error, claim::{Holding, Release}, layer::StoreLayer, store::{BoxFuture, Store}};
-/// use std::sync::Arc;
-///
-/// #[derive(Debug)]
-/// struct Logged(Arc<dyn Store>);
-///
-/// impl StoreLayer for Logged {
-///     fn inner(&self) -> &dyn Store {
-///         &*self.0
-///     }
-///
-///     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
-///         println!("release {}", holding.name());
-///         self.0.release(holding)
-///     }
-/// }
-/// ```
-pub use fencepost_core::layer;
 
 /// The memory store, for your own tests.
 ///
@@ -353,32 +299,15 @@ pub use fencepost_core::memory;
 /// The types that record whether a lock is for efficiency or for correctness.
 ///
 /// ```
-/// use fencepost::{Acquired, Error, Locks, purpose::Decided};
+/// use fencepost::{Error, Locks, purpose::Decided};
 ///
 /// /// Takes locks with fences and locks without.
 /// async fn report<P: Decided>(locks: &Locks<P>) -> Result<(), Error> {
-///     let Acquired(mut lease) = locks.lock("report").acquire().await? else { return Ok(()) };
-///     println!("{:?}", lease.issued_fence());
-///     lease.release().await.map(drop)
+///     locks.lock("report").run(async |lease| {
+///         println!("{:?}", lease.issued_fence());
+///         Ok(())
+///     })
+///     .await
 /// }
 /// ```
 pub use fencepost_core::purpose;
-
-/// URL schemes, with which a store from another crate is opened.
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), fencepost::Error> {
-/// use fencepost::{Locks, memory, scheme::Scheme};
-///
-/// // The store's crate exports this.
-/// const SCHEME: Scheme = Scheme { names: &["mine"], ..memory::SCHEME };
-/// let locks = Locks::builder("mine:shop").scheme(SCHEME).open().await?;
-/// # drop(locks);
-/// # Ok(())
-/// # }
-/// ```
-pub use fencepost_core::scheme;
-
-/// The URLs of stores.
-pub use fencepost_core::url;

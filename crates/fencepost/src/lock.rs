@@ -3,27 +3,22 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), fencepost::Error> {
-//! use fencepost::{Acquired, Busy, Locks};
+//! use fencepost::Locks;
 //! use std::time::Duration;
 //!
 //! let locks = Locks::open("memory:lock").await?.fenced()?;
 //! let request = locks.lock("orders/1001").ttl(Duration::from_secs(10)).wait(Duration::from_secs(5));
-//! match request.acquire().await? {
-//!     Acquired(mut lease) => {
-//!         println!("fence {}", lease.fence());
-//!         lease.release().await?;
-//!     }
-//!     Busy(by) => println!("held by {:?}", by.holder),
-//! }
+//! let fence = request.run(async |lease| Ok(lease.fence())).await?;
 //!
-//! let prices = locks.read_write("prices");
-//! let reader = prices.read().acquire().await?;
-//!
-//! if let Acquired(mut both) = locks.several(["accounts/7", "accounts/9"]).acquire().await? {
+//! locks.several(["accounts/7", "accounts/9"]).run(async |both| {
 //!     println!("{:?} {:?}", both.fence("accounts/7"), both.fence("accounts/9"));
-//!     both.release().await?;
-//! }
-//! # drop(reader);
+//!     Ok(())
+//! })
+//! .await?;
+//!
+//! // To keep a lock beyond one function, acquire and release it yourself.
+//! let mut reader = locks.read_write("prices").read().acquire().await?.into_result()?;
+//! reader.release().await?;
 //! # Ok(())
 //! # }
 //! ```

@@ -64,6 +64,10 @@ pub use crate::members::ShardEvent;
 #[deprecated(note = "moved to `fencepost::once`")]
 pub use crate::once::{Begun, Due, NotKept, Ran, Refusal};
 
+// The documentation shows these below `store`. Both paths are fine.
+#[doc(hidden)]
+pub use fencepost_core::{capabilities, diagnosis, layer, scheme, url};
+
 /// Limits with new names.
 macro_rules! renamed {
     ($($path:literal: $old:ident: $type:ty = $new:path;)+) => {$(

@@ -3,15 +3,15 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), fencepost::Error> {
-//! use fencepost::{Acquired, Locks};
+//! use fencepost::Locks;
 //!
 //! let locks = Locks::open("memory:semaphore").await?.fenced()?;
 //! let licences = locks.semaphore("licences", 3);
-//! if let Acquired(mut two) = licences.permits(2).acquire().await? {
+//! licences.permits(2).run(async |two| {
 //!     println!("slots {:?} with fence {}", two.slots(), two.fence());
-//!     two.release().await?;
-//! }
-//! # Ok(())
+//!     Ok(())
+//! })
+//! .await
 //! # }
 //! ```
 //!

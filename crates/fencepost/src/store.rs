@@ -1,4 +1,4 @@
-//! The contract of a store: for stores of your own, and for tools that list and break locks.
+//! For authors of stores and tools: the contract of a store, its capabilities, and how a URL opens it.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -6,7 +6,7 @@
 //! use fencepost::{LockName, Locks, store::Store};
 //!
 //! let locks = Locks::open("memory:store").await?.for_efficiency();
-//! let lease = locks.lock("backup").acquire().await?;
+//! let lease = locks.lock("backup").acquire().await?.into_result()?;
 //! for lock in locks.store().inspect(None).await? {
 //!     println!("{}: {} holders, {} waiters", lock.name, lock.holders.len(), lock.waiters.len());
 //! }
@@ -22,9 +22,10 @@
 //! | [`drift_allowance`] | the part of a TTL that a client must not use, if it renews through the store itself |
 //! | [`cells`] | [`Cells`](cells::Cells), the second half of the contract: small values, changed by compare-and-set |
 //! | [`claim`](crate::claim) | the requests to a store, and their results |
-//! | [`capabilities`](crate::capabilities) | the features and guarantees of a store, as data |
-//! | [`layer`](crate::layer) | wraps a store |
-//! | [`scheme`](crate::scheme), [`url`](crate::url), [`registry`](crate::registry) | how a URL opens a store |
+//! | [`capabilities`] | the features and guarantees of a store, as data |
+//! | [`layer`] | wraps a store |
+//! | [`diagnosis`] | the checks of a server's settings |
+//! | [`scheme`], [`url`], [`registry`](crate::registry) | how a URL opens a store |
 
 pub use fencepost_core::{
     cells,
@@ -35,3 +36,73 @@ pub use fencepost_core::{
 };
 
 pub use crate::pages::Pages;
+
+/// The features and guarantees of each store, as data.
+///
+/// ```
+/// use fencepost::{registry::SCHEMES, store::capabilities::FenceSource};
+///
+/// for store in SCHEMES.iter().map(|scheme| (scheme.capabilities)()) {
+///     match store.fence {
+///         FenceSource::Issued(_) => println!("{} issues fences", store.url),
+///         FenceSource::None(why) => println!("{} does not: {why}", store.url),
+///     }
+/// }
+/// ```
+pub use fencepost_core::capabilities;
+
+/// The checks of `fencepost doctor`: which guarantees a store gives with its current settings.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), fencepost::Error> {
+/// use fencepost::Locks;
+///
+/// let locks = Locks::open("redis://10.0.0.5").await?.for_efficiency();
+/// for finding in locks.store().diagnose().await?.iter().filter(|finding| finding.is_problem()) {
+///     println!("{finding}");
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub use fencepost_core::diagnosis;
+
+/// Wrappers around a store, for instance to count calls or to inject faults in a test.
+///
+/// ```
+/// use fencepost::{Error, claim::{Holding, Release}, store::{BoxFuture, Store, layer::StoreLayer}};
+/// use std::sync::Arc;
+///
+/// #[derive(Debug)]
+/// struct Logged(Arc<dyn Store>);
+///
+/// impl StoreLayer for Logged {
+///     fn inner(&self) -> &dyn Store {
+///         &*self.0
+///     }
+///
+///     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
+///         println!("release {}", holding.name());
+///         self.0.release(holding)
+///     }
+/// }
+/// ```
+pub use fencepost_core::layer;
+
+/// URL schemes, with which a store from another crate is opened.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), fencepost::Error> {
+/// use fencepost::{Locks, memory, store::scheme::Scheme};
+///
+/// // The store's crate exports this.
+/// const SCHEME: Scheme = Scheme { names: &["mine"], ..memory::SCHEME };
+/// let locks = Locks::builder("mine:shop").scheme(SCHEME).open().await?;
+/// # drop(locks);
+/// # Ok(())
+/// # }
+/// ```
+pub use fencepost_core::scheme;
+
+/// The URLs of stores.
+pub use fencepost_core::url;

@@ -3,11 +3,11 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), fencepost::Error> {
-//! use fencepost::{Acquired, Locks, watch::{self, Change}};
+//! use fencepost::{Locks, watch::{self, Change}};
 //!
 //! let locks = Locks::open("memory:watch").await?.for_efficiency();
 //! let before = locks.store().inspect(None).await?;
-//! let Acquired(lease) = locks.lock("backup").acquire().await? else { return Ok(()) };
+//! let lease = locks.lock("backup").acquire().await?.into_result()?;
 //! let after = locks.store().inspect(None).await?;
 //! let changes = watch::changes(&before, &after);
 //! assert!(matches!(&changes[..], [(name, Change::Held(_))] if name.as_str() == "backup"));

@@ -50,18 +50,17 @@ const MAX_CONNECTIONS: usize = 500;
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
-/// use fencepost::{Acquired, LockName, Locks};
+/// use fencepost::{LockName, Locks};
 /// use fencepost_serve::LeaderPage;
 ///
 /// let mut page = LeaderPage::open("127.0.0.1:8081".parse()?, LockName::new("scheduler")?).await?;
 /// let locks = Locks::open("redis://10.0.0.5").await?.for_efficiency();
 /// page.observe(&locks)?;
-/// if let Acquired(leadership) = locks.election("scheduler")?.campaign("10.0.0.5:8080").acquire().await? {
-///     page.leads(leadership.lease().watcher(), leadership.term(), "10.0.0.5:8080", Duration::from_secs(5));
-///     leadership.run(async { /* lead */ }).await?;
-///     page.leads_no_more();
-///     leadership.resign().await?;
-/// }
+/// let leadership = locks.election("scheduler")?.campaign("10.0.0.5:8080").acquire().await?.into_result()?;
+/// page.leads(leadership.lease().watcher(), leadership.term(), "10.0.0.5:8080", Duration::from_secs(5));
+/// leadership.run(async { /* lead */ }).await?;
+/// page.leads_no_more();
+/// leadership.resign().await?;
 /// # Ok(())
 /// # }
 /// ```

@@ -50,16 +50,16 @@ use crate::{
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), fencepost::Error> {
-/// use fencepost::{Acquired, Locks};
+/// use fencepost::Locks;
 ///
 /// let fast = Locks::open("memory:fast").await?.for_efficiency(); // redis://10.0.0.5
 /// let sure = Locks::open("memory:sure").await?.fenced()?; // postgres://10.0.0.6/shop
 /// let locks = fast.fenced_by(&sure)?;
-/// if let Acquired(mut lease) = locks.lock("orders/1001").acquire().await? {
+/// locks.lock("orders/1001").run(async |lease| {
 ///     println!("write with fence {}", lease.fence());
-///     lease.release().await?;
-/// }
-/// # Ok(())
+///     Ok(())
+/// })
+/// .await
 /// # }
 /// ```
 #[derive(Clone, Debug)]

@@ -31,15 +31,15 @@ use crate::{
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), fencepost::Error> {
-/// use fencepost::{Acquired, Locks};
+/// use fencepost::Locks;
 ///
 /// let locks = Locks::open("memory:read-write").await?.fenced()?;
 /// let prices = locks.read_write("prices");
-/// if let Acquired(writer) = prices.write().acquire().await? {
-///     println!("writing with fence {}", writer.fence());
-///     let reader = writer.downgrade().await?;
-///     println!("read back under the same fence, {:?}", reader.fence());
-/// }
+/// let writer = prices.write().acquire().await?.into_result()?;
+/// println!("writing with fence {}", writer.fence());
+/// let mut reader = writer.downgrade().await?;
+/// println!("read back under the same fence, {:?}", reader.fence());
+/// reader.release().await?;
 /// # Ok(())
 /// # }
 /// ```

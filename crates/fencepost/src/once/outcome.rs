@@ -7,7 +7,15 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
 };
 
-/// The outcome of [`Once::run`](super::Once::run).
+/// The outcome of [`Once::run`](super::Once::run). It can be a failure, so the compiler warns if you ignore it:
+///
+/// ```compile_fail
+/// #[deny(unused_must_use)]
+/// async fn pay(locks: &fencepost::Locks<fencepost::Efficiency>) -> Result<(), fencepost::Error> {
+///     locks.once("payment/8e03").run(async { Ok::<_, fencepost::Error>(()) }).await?; // add `.into_result()?`
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug)]
 #[must_use = "the work may have failed or not run: match on this, or call `into_result`"]
 pub enum Ran<T, E> {

@@ -14,9 +14,9 @@ const COPY: &str = "_2";
 /// An interrupted installation of 0.1.3 leaves these triggers, which reject all writes.
 const LEFT_BY_0_1_3: [&str; 3] = ["no_insert", "no_update", "no_delete"];
 
-/// Declares the lowest and the highest hash of a lock. The server pads a short value with zero bytes.
-const BOUNDS: &str =
-    "DECLARE unnamed BINARY(32) DEFAULT X'00'; DECLARE advancers BINARY(32) DEFAULT REPEAT(X'FF', 32);";
+/// The lowest and the highest hash of a lock, which `strict_earlier_fences.sql` reserves.
+const LOWEST_HASH: &str = "REPEAT(X'00', 32)";
+const HIGHEST_HASH: &str = "REPEAT(X'FF', 32)";
 
 /// Rejects a fence without a name in a table that declares its locks. It may be another lock's, and lock the right one out.
 const UNNAMED: &str = "SIGNAL SQLSTATE '45FP5' SET MESSAGE_TEXT = 'the fence names no lock, and this table demands one; CALL fencepost_add_fence(LOCK, FENCE), or upgrade the client'";
@@ -29,6 +29,22 @@ pub(super) struct Script<'a> {
     pub(super) lock: Option<&'a LockPattern>,
     pub(super) prefix: String,
     pub(super) basic_trigger: &'a str,
+}
+
+/// The expressions with which a trigger checks a key. MariaDB sets up all variables of a trigger for each row, also those of
+/// branches that it does not take. With variables in place of these expressions, a large update took twice as long.
+struct Check<'a> {
+    /// `OLD` or `NEW`: the row that has the key.
+    row: &'a str,
+    /// Whether the key has a tombstone, and not a row.
+    is_buried: bool,
+    /// Whether the lock of its fence has advanced the row.
+    kept: &'a str,
+    declared: &'a str,
+    /// The lock that has the row after the write.
+    chosen: &'a str,
+    /// The fence of the write. It is null while the transaction bypasses the check.
+    stated: &'a str,
 }
 
 impl Script<'_> {
@@ -95,7 +111,7 @@ impl Script<'_> {
             prefix = self.prefix,
             if_missing = if_missing,
             ending = ending,
-            keeping = "@fencepost_advancing OR kept AND owner <=> chosen",
+            keeping = "@fencepost_advancing OR OLD.fencepost_advanced AND owner <=> chosen",
             unnamed = UNNAMED,
             declared_fence = fence_of("declared"),
             check_row = self.check_row().trim_end(),
@@ -105,6 +121,14 @@ impl Script<'_> {
     }
 
     fn check_row(&self) -> String {
+        let row = Check {
+            row: "OLD",
+            is_buried: false,
+            kept: "(owner IS NOT NULL AND OLD.fencepost_advanced)",
+            declared: "declared",
+            chosen: "chosen",
+            stated: "stated",
+        };
         format!(
             include_str!("../sql/strict_check_row.sql"),
             column = quoted(self.column),
@@ -112,26 +136,35 @@ impl Script<'_> {
             owner_fence = fence_of("owner"),
             unnamed = UNNAMED,
             chosen_fence = fence_of("chosen"),
-            earlier_fences = self.earlier_fences("OLD").trim_end(),
+            earlier_fences = self.earlier_fences(&row).trim_end(),
         )
     }
 
     fn take_tombstone(&self) -> String {
+        let tombstone = Check {
+            row: "NEW",
+            is_buried: true,
+            kept: "kept",
+            declared: &self.lock_of("NEW"),
+            chosen: "NEW.fencepost_lock",
+            stated: &format!("IF(@fencepost_stated IS NULL, NULL, NEW.{})", quoted(self.column)),
+        };
         format!(
             include_str!("../sql/strict_take_tombstone.sql"),
-            column = quoted(self.column),
+            is_new_key = self.is_key_of("NEW"),
             copies = self.copies(),
             new_key = self.key_of("NEW"),
-            new_lock = self.lock_of("NEW"),
             prefix = self.prefix,
-            earlier_fences = self.earlier_fences("NEW").trim_end(),
+            earlier_fences = self.earlier_fences(&tombstone).trim_end(),
         )
     }
 
     fn move_row(&self) -> String {
         format!(
             include_str!("../sql/strict_move.sql"),
-            bounds = BOUNDS,
+            is_old_key = self.is_key_of("OLD"),
+            unnamed = LOWEST_HASH,
+            advancers = HIGHEST_HASH,
             column = quoted(self.column),
             copies = self.copies(),
             old_key = self.key_of("OLD"),
@@ -140,13 +173,20 @@ impl Script<'_> {
         )
     }
 
-    fn earlier_fences(&self, row: &str) -> String {
+    fn earlier_fences(&self, check: &Check<'_>) -> String {
         format!(
             include_str!("../sql/strict_earlier_fences.sql"),
-            bounds = BOUNDS,
+            unnamed = LOWEST_HASH,
+            advancers = HIGHEST_HASH,
             copies = self.copies(),
-            key = self.key_of(row),
-            prefix = self.prefix
+            former = format_args!("`{}_former`", self.prefix),
+            key = self.key_of(check.row),
+            is_key = self.is_key_of(check.row),
+            buried = check.is_buried,
+            kept = check.kept,
+            declared = check.declared,
+            chosen = check.chosen,
+            stated = check.stated,
         )
     }
 
@@ -159,6 +199,12 @@ impl Script<'_> {
 
     fn key_of(&self, row: &str) -> String {
         self.list(|name, _| format!("{row}.{name}"))
+    }
+
+    /// The condition for the row's records. With `(a, b) = (x, y)`, MariaDB would scan and lock all of them to change one.
+    fn is_key_of(&self, row: &str) -> String {
+        let parts = self.key.iter().zip(1..).map(|(name, place)| format!("key_{place} = {row}.{}", quoted(name)));
+        parts.collect::<Vec<_>>().join(" AND ")
     }
 
     /// The columns for the key in Fencepost's own tables.

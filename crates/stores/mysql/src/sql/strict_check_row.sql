@@ -1,8 +1,6 @@
     -- Chooses the lease for a row that exists, and checks its fence. `stated` is null while the transaction bypasses the check.
-    DECLARE buried BOOLEAN DEFAULT FALSE;
     DECLARE seen BIGINT DEFAULT OLD.{column};
     DECLARE owner VARBINARY(512) DEFAULT IF(seen > 0, OLD.fencepost_lock, NULL);
-    DECLARE kept BOOLEAN DEFAULT owner IS NOT NULL AND OLD.fencepost_advanced;
     DECLARE declared LONGBLOB DEFAULT {old_lock};
     DECLARE chosen LONGBLOB;
     DECLARE stated BIGINT;
@@ -12,7 +10,7 @@
         IF stated IS NOT NULL AND declared IS NOT NULL THEN {unnamed}; END IF;
     ELSE
         SET chosen = COALESCE(declared,
-            IF(NOT @fencepost_advancing AND (kept OR {owner_fence} IS NOT NULL), owner, NULL),
+            IF(NOT @fencepost_advancing AND (OLD.fencepost_advanced OR {owner_fence} IS NOT NULL), owner, NULL),
             CAST(@fencepost_lock AS BINARY));
         SET stated = {chosen_fence};
         IF stated IS NULL THEN CALL fencepost_reject(chosen, NULL, NULL); END IF;

@@ -260,6 +260,12 @@ async fn keys_compare_as_in_the_table(server: &MysqlServer) {
     assert_eq!(under(client, NEW, "INSERT INTO `a``b' //` VALUES (1, 'x', 0); DELETE FROM `a``b' //`").await, ACCEPTED);
     assert_eq!(under(client, OLD, "INSERT INTO `a``b' //` VALUES (1, 'X', 0)").await, STALE_FENCE);
     assert_eq!(under(client, OLD, "INSERT INTO `a``b' //` VALUES (2, 'x', 0)").await, ACCEPTED);
+
+    let other = &mut connect(server, "root").await;
+    for (client, id) in [(client, 3), (other, 4)] {
+        let insert = format!("BEGIN; CALL fencepost_set_fence(1); INSERT INTO `a``b' //` VALUES ({id}, 'x', 0)");
+        assert_eq!(outcome(client, &insert).await, ACCEPTED, "an insert locks only its own key");
+    }
 }
 
 async fn tables_with_unchecked_writes_are_refused(server: &MysqlServer) {

@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use fencepost::{Efficiency, Locks};
 use fencepost_core::files::Files;
+use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    auth::Tokens, cancellable::Cancellable, capacity::Capacity, config::Config, rewriting::Warnings,
-    session_leases::SessionLeases, stopping::Stopping, streams::Streams, watcher::Watcher,
+    auth::Tokens, cancellable::Cancellable, capacity::Capacity, config::Config, parent::ParentLeases,
+    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, watcher::Watcher,
 };
+
+/// How many leases of its parent a private service releases at a time.
+const RELEASES_AT_ONCE: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct App {
@@ -17,6 +21,7 @@ pub(crate) struct App {
     pub(crate) stopping: Stopping,
     pub(crate) tokens: Option<Files<Tokens>>,
     pub(crate) kept: SessionLeases,
+    pub(crate) of_parent: ParentLeases,
     pub(crate) streams: Streams,
     pub(crate) cancellable: Cancellable,
     pub(crate) capacity: Capacity,
@@ -27,7 +32,7 @@ pub(crate) struct App {
 impl App {
     /// Whether there are leases that would end with this process, which their clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
-        self.kept.count() > 0 && self.locks.store().grants_end_with_process()
+        self.kept.count() > 0 && self.locks.store().grants_end_with_process() && !self.of_parent.are_released_at_end()
     }
 
     /// Shortens `remaining` to the stop of the service, if leases end with this process.
@@ -38,6 +43,7 @@ impl App {
 
     /// Stops renewing the detached leases that the service keeps. They end after their TTL, or now if the store has no TTLs.
     pub(crate) async fn leave(&self) {
+        self.release_leases_of_parent().await;
         let left = self.kept.take_all();
         if !left.is_empty() && !self.locks.capabilities().expires {
             let count = left.len();
@@ -49,5 +55,22 @@ impl App {
                 tracing::debug!(%error, "a lease has ended with the service");
             }
         }
+    }
+
+    async fn release_leases_of_parent(&self) {
+        let mut running = FuturesUnordered::new();
+        for (owner, lease) in self.of_parent.take_those_to_release() {
+            if running.len() == RELEASES_AT_ONCE {
+                running.next().await;
+            }
+            running.push(async move {
+                // After a failure, the lease ends with its TTL.
+                let _ = match lease.term {
+                    Some(term) => self.resign(&lease.name, &owner, term).await,
+                    None => self.release(&lease.name, &owner).await,
+                };
+            });
+        }
+        while running.next().await.is_some() {}
     }
 }

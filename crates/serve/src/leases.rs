@@ -183,6 +183,7 @@ impl App {
             // The owner token decides, whatever the mode.
             None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await?,
         };
+        self.of_parent.remove(owner);
         match released {
             Release::Released => Ok(()),
             Release::AlreadyExpired => Err(self.lost(name, owner, "it had expired, or was released before").await),
@@ -191,6 +192,8 @@ impl App {
     }
 
     fn granted(&self, name: &LockName, owner: &Owner, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {
+        let now = self.now();
+        self.of_parent.insert(name, owner, now, now.after(left));
         Granted {
             name: name.to_string(),
             owner: owner.to_string(),

@@ -47,6 +47,7 @@ mod names;
 mod once;
 mod os;
 mod page;
+mod parent;
 mod problem;
 mod rewriting;
 mod router;
@@ -59,6 +60,8 @@ mod view;
 mod watch;
 mod watcher;
 
+#[doc(hidden)]
+pub use crate::parent::AtEnd;
 pub use crate::{
     config::{Config, Listen, Tls},
     leader::LeaderPage,

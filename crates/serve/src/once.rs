@@ -170,7 +170,10 @@ pub(crate) async fn keep(
         drop(app.kept.remove(&lock(&key)?, &owner));
     }
     match kept {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Ok(()) => {
+            app.of_parent.remove(&owner);
+            Ok(StatusCode::NO_CONTENT)
+        }
         Err(why) => Err(app.not_kept(&key, why).await?),
     }
 }

@@ -34,7 +34,9 @@ use crate::{
     capacity::{self, within_file_limit},
     config::{Config, Listen, Tls},
     connection::{Listener, Peer, Stream},
-    health, names, rewriting, router,
+    health, names,
+    parent::AtEnd,
+    rewriting, router,
     stopping::Stopping,
     tls,
 };
@@ -82,9 +84,10 @@ impl Service {
         let (listener, address) = Listener::bind(&config.listen).await?;
         health::recorder();
         let (stop, stopping) = Stopping::channel();
-        let (kept, streams, cancellable, capacity, watcher, warnings) = Default::default();
+        let (kept, of_parent, streams, cancellable, capacity, watcher, warnings) = Default::default();
         let locks = locks.for_efficiency().for_other_processes();
-        let app = App { locks, config, stopping, tokens, kept, streams, cancellable, capacity, watcher, warnings };
+        let app =
+            App { locks, config, stopping, tokens, kept, of_parent, streams, cancellable, capacity, watcher, warnings };
         Ok(Self { app: Arc::new(app), tls: tls.map(Arc::new), listener, address, stop })
     }
 
@@ -118,6 +121,14 @@ impl Service {
             never = set_the_end => never,
             () = self.run_boxed() => {}
         }
+    }
+
+    /// Like [`run`](Service::run), for `fencepost serve --private`, whose only client is its parent process.
+    #[doc(hidden)]
+    pub async fn run_for_parent(self, stop: impl Future<Output = AtEnd>) {
+        let app = self.app.clone();
+        app.of_parent.start_tracking();
+        self.run(async { app.of_parent.decide(stop.await) }).await;
     }
 
     /// In a box, so that this crate compiles the server, and not the program that awaits it.

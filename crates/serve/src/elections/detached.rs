@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, response::IntoResponse};
-use fencepost::{Attempt, Error, Fence, Wait, clock, election::Leader, lock::Owner};
+use fencepost::{Attempt, Error, Fence, LockName, Wait, clock, election::Leader, lock::Owner};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -75,7 +75,10 @@ pub(crate) async fn campaign(
         Attempt::Busy(busy) => return Err(Problem::busy(request.name.as_str(), &busy)),
     };
     let term = leadership.term();
-    let lease = app.hand_over(leadership.into_lease().await.in_any_mode(), ttl).await?;
+    let lease = leadership.into_lease().await.in_any_mode();
+    let owner = *lease.owner();
+    let lease = app.hand_over(lease, ttl).await?;
+    app.of_parent.set_term(&owner, term);
     Ok((StatusCode::CREATED, Json(Elected { lease, term, term_str: term.to_string() })))
 }
 
@@ -94,6 +97,7 @@ pub(crate) async fn renew_leadership(
     let word = checked_value(Some(word))?;
     let holder = app.holder(&name, &owner).await?;
     let granted = app.renew(&name, &owner).await?;
+    app.of_parent.set_term(&owner, term.get());
     let ttl = labels::ttl_of(&holder).min(app.may_be_held(&holder));
     let election = app.locks.election(name.as_str())?;
     let republish = async {
@@ -119,18 +123,25 @@ pub(crate) async fn resign(
     Name(name): Name,
     Body(Incumbent { owner, term, .. }): Body<Incumbent>,
 ) -> Result<StatusCode, Problem> {
-    let election = app.locks.election(name.as_str())?;
-    let withdraw = async {
-        let states = app.locks.store().inspect(Some(&name)).await?;
-        match states.first().and_then(|state| state.holders.first()) {
-            // Everybody can read the term, so it proves nothing.
-            Some(leader) if leader.owner != Some(owner) => Ok(()),
-            // Also after a loss, since the leader value would stay until it expires.
-            _ => election.withdraw(term.get()).await,
-        }
-    };
-    publish(&app, withdraw).await;
-    app.release(&name, &owner).await.map(|()| StatusCode::NO_CONTENT)
+    app.resign(&name, &owner, term.get()).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+impl App {
+    /// Withdraws the leader value, and releases the lease.
+    pub(crate) async fn resign(&self, name: &LockName, owner: &Owner, term: u64) -> Result<(), Problem> {
+        let election = self.locks.election(name.as_str())?;
+        let withdraw = async {
+            let states = self.locks.store().inspect(Some(name)).await?;
+            match states.first().and_then(|state| state.holders.first()) {
+                // Everybody can read the term, so it proves nothing.
+                Some(leader) if leader.owner != Some(*owner) => Ok(()),
+                // Also after a loss, since the leader value would stay until it expires.
+                _ => election.withdraw(term).await,
+            }
+        };
+        publish(self, withdraw).await;
+        self.release(name, owner).await
+    }
 }
 
 /// The lease decides who leads, so a failure to change the leader value does not fail the request.

@@ -5,12 +5,15 @@
 //! **The service ends when its stdin closes.** The system closes that pipe however the parent ends. Rejected:
 //! `PR_SET_PDEATHSIG`, which only Linux has, and which follows a thread of the parent.
 //!
+//! **The parent says on stdin what becomes of its leases.** It can change its mind when it only replaces the service, and
+//! earlier versions of the program ignore the lines. Rejected: a flag.
+//!
 //! **It ignores the signals that it can.** Terminals and systemd signal the parent and the service together, and the parent
 //! needs the service to release its locks.
 
 use std::{
     fs::{self, DirBuilder},
-    io,
+    io::{self, BufRead, Read},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     pin::pin,
@@ -21,25 +24,24 @@ use fencepost::{
     clock::{BootClock, Clock},
     lock::Owner,
 };
-use fencepost_serve::{Config, Listen, Service};
+use fencepost_serve::{AtEnd, Config, Listen, Service};
 
 use super::refused;
 use crate::{arguments::Global, exit::Ending, stdout, take};
 
 /// How long an unreachable store delays the start. The parent waits for it.
 const OPEN_WITHIN: Duration = Duration::from_secs(3);
+/// The service reads stdin in pieces of at most this many bytes.
+const MAX_LINE: u64 = 1024;
 /// The longest path of a socket on macOS, in bytes. Linux allows 107.
 const MAX_SOCKET_PATH: usize = 103;
 
 /// Prints the address on stdout, and serves until stdin closes. The caller has blocked the signals.
 pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending, Ending> {
-    let mut parent_ends = pin!(async {
-        // A read error counts as the end of the pipe.
-        let _ = tokio::task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await;
-    });
+    let mut parent_ends = pin!(async { tokio::task::spawn_blocking(read_until_end).await.unwrap_or(AtEnd::Keep) });
     let locks = tokio::select! {
         locks = take::browse_until(global, BootClock.now().after(OPEN_WITHIN)) => locks?,
-        () = &mut parent_ends => return Ok(Ending::done()),
+        _ = &mut parent_ends => return Ok(Ending::done()),
     };
     let socket = PrivateSocket::prepare()?;
     config.listen = Listen::Unix(socket.0.clone());
@@ -49,8 +51,25 @@ pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending,
     config.remembers_changes = false;
     let service = Service::bind(locks, config).await.map_err(refused)?;
     stdout::hand_over(&format!("{}\n", service.address()))?;
-    service.run(parent_ends).await;
+    service.run_for_parent(parent_ends).await;
     Ok(Ending::done())
+}
+
+/// Reads stdin until it closes. Of the lines `release` and `keep`, the last one counts.
+fn read_until_end() -> AtEnd {
+    let mut at_end = AtEnd::Keep;
+    let mut stdin = io::stdin().lock();
+    loop {
+        let mut line = Vec::new();
+        match (stdin.by_ref().take(MAX_LINE).read_until(b'\n', &mut line), line.trim_ascii()) {
+            (Ok(0), _) => return at_end,
+            // The parent may still run.
+            (Err(_), _) => return AtEnd::Keep,
+            (_, b"release") => at_end = AtEnd::Release,
+            (_, b"keep") => at_end = AtEnd::Keep,
+            _ => {}
+        }
+    }
 }
 
 /// The path for a socket, in a new directory that only this user can enter. Dropping it removes the directory.

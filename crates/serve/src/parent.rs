@@ -1,0 +1,83 @@
+//! The detached leases of a private service's parent process, so that the service can release them when that has ended.
+
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use fencepost::{LockName, clock::Moment, lock::Owner};
+use fencepost_core::mutex::Mutex;
+
+/// What a private service does with the leases of its parent when it ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AtEnd {
+    /// They last until their TTL is over, and another service can renew them.
+    Keep,
+    /// It releases those that it has granted or renewed.
+    Release,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ParentLeases {
+    /// `None` unless the service is private.
+    table: Mutex<Option<Table>>,
+    releases_at_end: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    leases: HashMap<Owner, ParentLease>,
+    /// At this size, the table drops the leases that have expired without a release.
+    prune_at: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct ParentLease {
+    pub(crate) name: LockName,
+    /// For the lease of a leader.
+    pub(crate) term: Option<u64>,
+    ends: Moment,
+}
+
+impl ParentLeases {
+    pub(crate) fn start_tracking(&self) {
+        self.table.lock().get_or_insert_default();
+    }
+
+    /// Notes a grant or a renewal.
+    pub(crate) fn insert(&self, name: &LockName, owner: &Owner, now: Moment, ends: Moment) {
+        let mut table = self.table.lock();
+        let Some(Table { leases, prune_at }) = table.as_mut() else { return };
+        if leases.len() >= *prune_at {
+            leases.retain(|_, lease| lease.ends > now);
+            *prune_at = 2 * leases.len() + 100;
+        }
+        leases.entry(*owner).or_insert_with(|| ParentLease { name: name.clone(), term: None, ends }).ends = ends;
+    }
+
+    pub(crate) fn set_term(&self, owner: &Owner, term: u64) {
+        if let Some(lease) = self.table.lock().as_mut().and_then(|table| table.leases.get_mut(owner)) {
+            lease.term = Some(term);
+        }
+    }
+
+    pub(crate) fn remove(&self, owner: &Owner) {
+        if let Some(table) = self.table.lock().as_mut() {
+            table.leases.remove(owner);
+        }
+    }
+
+    pub(crate) fn decide(&self, at_end: AtEnd) {
+        self.releases_at_end.store(at_end == AtEnd::Release, Relaxed);
+    }
+
+    pub(crate) fn are_released_at_end(&self) -> bool {
+        self.releases_at_end.load(Relaxed)
+    }
+
+    /// Removes and returns the leases that the service must release as it ends.
+    pub(crate) fn take_those_to_release(&self) -> HashMap<Owner, ParentLease> {
+        self.table.lock().take().filter(|_| self.are_released_at_end()).unwrap_or_default().leases
+    }
+}

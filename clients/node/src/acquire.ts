@@ -1,4 +1,5 @@
 import { randomUUID } from "node:crypto";
+import type { Activities } from "./activities.js";
 import { BusyError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { toSpan } from "./options.js";
 import { pause } from "./stopwatch.js";
@@ -14,6 +15,7 @@ const CANCEL_TIMEOUT_MS = 5000;
 
 /** A request for a lease, and what to do with its reply. */
 export interface Acquisition<T> {
+  activities: Activities;
   endpoint: Endpoint;
   operation: "take" | "campaign" | "begin";
   fields: object;
@@ -26,16 +28,15 @@ export interface Acquisition<T> {
 }
 
 /** Waits for a lease. An abort rejects at once; the client then releases a late grant in the background. */
-export function acquire<T>(acquisition: Acquisition<T>, waitMs = Infinity, signal?: AbortSignal): Promise<T> {
-  if (!signal) return waitFor(acquisition, waitMs);
+export function acquire<T>(acquisition: Acquisition<T>, waitMs = Infinity, callers?: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
-    signal.throwIfAborted();
-    const abort = () => reject(signal.reason);
-    signal.addEventListener("abort", abort);
+    callers?.throwIfAborted();
+    const { signal, end } = acquisition.activities.begin(callers);
+    signal.addEventListener("abort", () => reject(signal.reason));
     waitFor(acquisition, waitMs, signal)
       .then((result) => (signal.aborted ? acquisition.discard(result) : resolve(result)))
       .catch(reject)
-      .finally(() => signal.removeEventListener("abort", abort));
+      .finally(end);
   });
 }
 
@@ -45,7 +46,7 @@ export function isLateGrant(error: unknown): boolean {
 }
 
 /** Repeats the request through cut connections, and without a wait timeout also through outages. */
-async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal?: AbortSignal): Promise<T> {
+async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: AbortSignal): Promise<T> {
   const { endpoint, operation } = acquisition;
   const { transport } = endpoint;
   const deadline = performance.now() + waitMs;
@@ -73,12 +74,10 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal?: 
   }
 }
 
-async function request(acquisition: Acquisition<unknown>, waitMs: number, signal?: AbortSignal): Promise<Reply> {
+async function request(acquisition: Acquisition<unknown>, waitMs: number, signal: AbortSignal): Promise<Reply> {
   const { endpoint, operation, delayMs = 0 } = acquisition;
   const fields = { ...acquisition.fields, wait: toSpan(waitMs) };
   const timeoutMs = waitMs + delayMs + TIMEOUT_MS;
-  if (!signal) return endpoint.post(operation, fields, { timeoutMs });
-
   signal.throwIfAborted();
   const { transport, service } = endpoint;
   const id = randomUUID();

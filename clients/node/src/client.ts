@@ -1,6 +1,7 @@
 import { hostname } from "node:os";
 import { type Acquisition, acquire, isLateGrant } from "./acquire.js";
-import { failure, warn } from "./errors.js";
+import { Activities } from "./activities.js";
+import { BusyError, FencepostError, failure, warn } from "./errors.js";
 import { parseGrant } from "./grant.js";
 import { type Jsonified, throughJson } from "./json.js";
 import { type Leadership, type Lease, type ReleaseOperation, RenewedLease, type Run } from "./lease.js";
@@ -13,12 +14,17 @@ import type {
   OnceOptions,
   OpenOptions,
   ScheduleOptions,
+  SeveralOptions,
 } from "./options.js";
 import { toFields } from "./options.js";
-import { privateService } from "./private-service.js";
-import { awaitTick, repeat } from "./repeat.js";
-import { serviceAt } from "./service.js";
+import { repeat } from "./repeat.js";
+import { type Service, serviceAt } from "./service.js";
+import { type Several, SeveralLeases } from "./several.js";
+import { privateService } from "./sharing.js";
+import { pause, Stopwatch } from "./stopwatch.js";
+import { localTimeZone, Ticks } from "./ticks.js";
 import { Endpoint, type Reply, Transport } from "./transport.js";
+import { RETRY_MS } from "./watchdog.js";
 
 /** `begin` of a job can wait for a tick that is this near. It is also the default pause between attempts. */
 const TICK_DELAY_MS = 10_000;
@@ -29,18 +35,20 @@ export interface Leader {
   value: string;
 }
 
-/** A client of `fencepost serve`. One is enough for a process, and it needs no closing. */
-export class Fencepost {
+/** A client of `fencepost serve`. One is enough for a process, and the process can exit without closing it. */
+export class Fencepost implements AsyncDisposable {
   #transport: Transport;
   readonly #client: string;
+  readonly #activities = new Activities();
+  #closed: Promise<void> | undefined;
   #hasWarned = false;
 
   /**
    * Opens a store, such as `redis://10.0.0.5`, through a private service. That is a child process which only this user
-   * can reach. It ends with this process, and does not keep it alive.
+   * can reach. It ends with this process, releases its locks then, and does not keep it alive.
    */
   static async open(store: string, options: OpenOptions = {}): Promise<Fencepost> {
-    const service = await privateService(store, options);
+    const service = await privateServiceWithin(store, options);
     const locks = new Fencepost("http://localhost", { client: options.client });
     // A request that meets a dying service fails over to its successor.
     locks.#transport = new Transport([service, service]);
@@ -73,6 +81,23 @@ export class Fencepost {
     return this.#lock(name, options);
   }
 
+  /**
+   * Like `withLock`, for several locks: all or none. The wait timeout is for all of them together. Calls that name the
+   * same locks in any order do not deadlock.
+   */
+  async withSeveral<T>(
+    names: Iterable<string>,
+    options: SeveralOptions,
+    work: (several: Several) => T | PromiseLike<T>,
+  ): Promise<T> {
+    return (await this.#several(names, options)).run(work);
+  }
+
+  /** Like `lock`, for several locks. */
+  several(names: Iterable<string>, options: SeveralOptions = {}): Promise<Several> {
+    return this.#several(names, options);
+  }
+
   /** Like `withLock`, for the leadership of an election. */
   async withLeadership<T>(
     name: string,
@@ -93,14 +118,15 @@ export class Fencepost {
    */
   async lead(name: string, options: LeadOptions, work: (leadership: Leadership) => unknown): Promise<void> {
     const { onError, ...others } = options;
-    await repeat(name, options, async () => {
-      const leadership = await this.#campaign(name, others);
-      return () => leadership.runUntil(options.signal, work).then(() => "done");
+    await repeat(name, options, this.#activities, async (signal) => {
+      const leadership = await this.#campaign(name, { ...others, signal });
+      return () => leadership.runUntil(signal, work).then(() => "done");
     });
   }
 
   /** Returns who leads an election, if anybody does. */
   async leader(name: string): Promise<Leader | undefined> {
+    this.#activities.check();
     const { body } = await new Endpoint(this.#transport, "elections", name).get();
     const leader = body.leader as { term_str: string; word: string } | null;
     return leader ? { term: BigInt(leader.term_str), value: leader.word } : undefined;
@@ -125,39 +151,63 @@ export class Fencepost {
 
   /**
    * Runs `work` at each tick of a schedule, on one of the hosts that make this call. Runs never overlap. It goes on
-   * after failed runs and outages, and returns when `signal` aborts.
+   * after failed runs and outages, and returns when `signal` aborts. A run that this stops counts as failed.
    *
    * @throws InvalidRequestError if the schedule or an option is wrong.
    */
   async schedule(name: string, options: ScheduleOptions, work: (run: Run) => unknown): Promise<void> {
     const { onError, signal, waitMs, ...others } = options;
-    const terms = { ...others, timeZone: options.timeZone ?? Intl.DateTimeFormat().resolvedOptions().timeZone };
+    const terms = { ...others, timeZone: options.timeZone ?? localTimeZone() };
     if (typeof options.cron !== "string") throw failure("invalid", "set the option cron, such as '0 3 * * *'");
     const endpoint = new Endpoint(this.#transport, "jobs", name);
+    const ticks = new Ticks(endpoint, toFields(terms), waitMs);
     const accept = async (reply: Reply) => {
-      const { due, tick_unix_ms, attempt, warning } = reply.body;
-      if (typeof warning === "string") warn(warning);
+      const { due, tick_unix_ms, attempt } = reply.body;
+      ticks.warnOnce("begin", reply);
+      ticks.markHandled(Number(tick_unix_ms));
       if (!due) return undefined;
       const lease = await this.#hold(endpoint, reply, "finish");
       return Object.assign(lease, { tick: new Date(Number(tick_unix_ms)), attempt: Number(attempt) });
     };
     const delayMs = TICK_DELAY_MS + (options.retryPauseMs ?? TICK_DELAY_MS);
     let runHasFailed = false;
-    await repeat(name, options, async () => {
+    await repeat(name, options, this.#activities, async (stop) => {
       // The service decides whether a failed run gets another attempt.
-      if (!runHasFailed) await awaitTick(endpoint, toFields(terms), signal);
+      if (!runHasFailed) await ticks.untilDue(stop);
       runHasFailed = false;
-      const begin = () => this.#acquire(endpoint, "begin", { ...terms, waitMs, signal }, accept, delayMs);
-      // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.
-      const run = await begin().catch((error) => (isLateGrant(error) ? begin() : Promise.reject(error)));
+      const begin = () => this.#acquire(endpoint, "begin", { ...terms, waitMs, signal: stop }, accept, delayMs);
+      const run = await begin().catch((error) => {
+        if (error instanceof BusyError) ticks.markHandled();
+        // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.
+        return isLateGrant(error) ? begin() : Promise.reject(error);
+      });
       if (!run) return undefined;
       return async () => {
         runHasFailed = true;
-        await run.runUntil(signal, work);
+        await run.runUntil(stop, work).finally(() => ticks.markRunEnded());
         runHasFailed = false;
         return "again";
       };
     });
+  }
+
+  /**
+   * Ends this client. Waits fail with the code `closed`, `lead` and `schedule` return, and leases are lost and released.
+   * Running work gets up to 10 s to end first. The private service ends with its last client. Further calls do nothing.
+   */
+  close(): Promise<void> {
+    this.#closed ??= this.#activities.close().then(async () => {
+      await Promise.all([...new Set(this.#transport.services)].map((service) => service.close()));
+    });
+    return this.#closed;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #several(names: Iterable<string>, options: SeveralOptions): Promise<SeveralLeases> {
+    return SeveralLeases.take(names, options, (name, rest) => this.#lock(name, rest));
   }
 
   async #lock(name: string, options: LockOptions): Promise<RenewedLease> {
@@ -183,7 +233,8 @@ export class Fencepost {
   ): Promise<T> {
     const fields = { ...toFields(others), client: this.#client };
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
-    return acquire({ endpoint, operation, fields, delayMs, accept, discard }, waitMs, signal);
+    const activities = this.#activities;
+    return acquire({ activities, endpoint, operation, fields, delayMs, accept, discard }, waitMs, signal);
   }
 
   #hold(endpoint: Endpoint, reply: Reply, releaseOperation: ReleaseOperation, fields = {}): Promise<RenewedLease> {
@@ -195,6 +246,21 @@ export class Fencepost {
           "check fences at the resource, or use a store with TTLs",
       );
     }
-    return new RenewedLease(endpoint, grant, releaseOperation, fields).start();
+    return new RenewedLease(endpoint, grant, releaseOperation, fields).start(this.#activities);
+  }
+}
+
+/** Tries again while the store is unreachable, until `waitMs` is over. */
+async function privateServiceWithin(store: string, options: OpenOptions): Promise<Service> {
+  const began = new Stopwatch();
+  for (let isFirst = true; ; isFirst = false) {
+    try {
+      return await privateService(store, options);
+    } catch (error) {
+      const isUnreachable = error instanceof FencepostError && error.code === "unavailable";
+      if (!(isUnreachable && began.elapsedMs < (options.waitMs ?? 0))) throw error;
+      if (isFirst) warn(`the wait for the store goes on: ${error.message}`);
+      await pause(RETRY_MS);
+    }
   }
 }

@@ -1,12 +1,12 @@
 #!/usr/bin/env node
-// `npx fencepost`: runs the program of this platform's package. Those packages cannot declare the command themselves:
+// The package's command: runs the program of this platform's package. Those packages cannot declare it themselves:
 // npm links none if two of them claim the name.
 
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
 import { isatty } from "node:tty";
 import { messageOf } from "./errors.js";
-import { packagedProgram } from "./private-service.js";
+import { packagedProgram } from "./program.js";
 
 function fail(error: unknown): void {
   console.error(`fencepost: ${messageOf(error)}`);

@@ -4,11 +4,11 @@ export class FencepostError extends Error {
 
   /**
    * The service's kind of problem, such as `busy` or `other-payload`. The client adds `unreachable` if no reply came
-   * from the service, and `unexpected` if the reply is not one of Fencepost's.
+   * from the service, `unexpected` if the reply is not one of Fencepost's, and `closed` after `close`.
    */
   readonly code: string;
 
-  constructor(code: string, message: string, options?: ErrorOptions) {
+  constructor(code: string, message: string, options?: { cause?: unknown }) {
     super(message, options);
     this.code = code;
   }

@@ -18,4 +18,6 @@ export type {
   OnceOptions,
   OpenOptions,
   ScheduleOptions,
+  SeveralOptions,
 } from "./options.js";
+export type { Several } from "./several.js";

@@ -1,3 +1,4 @@
+import { type Activities, forwardAbort } from "./activities.js";
 import { failure, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
 import { pause, Stopwatch } from "./stopwatch.js";
@@ -57,6 +58,9 @@ export class RenewedLease implements Lease {
   #outcome: Outcome = "not_started";
   #released = false;
   #lossReported = false;
+  /** The release by the client's `close`, until the holder has learnt of it. */
+  #closing: Promise<LeaseLostError | undefined> | undefined;
+  #unlist: (() => void) | undefined;
 
   /** Requests about the lease have `fields` beside the owner token. */
   constructor(endpoint: Endpoint, grant: Grant, releaseOperation: ReleaseOperation, fields: object) {
@@ -89,7 +93,9 @@ export class RenewedLease implements Lease {
   }
 
   async release(): Promise<void> {
-    const loss = await this.#end();
+    const closing = this.#closing;
+    this.#closing = undefined;
+    const loss = await (closing ?? this.#end());
     // `await using` would wrap the same loss twice in a SuppressedError.
     if (loss && !this.#lossReported) throw loss;
   }
@@ -98,9 +104,10 @@ export class RenewedLease implements Lease {
     return this.release();
   }
 
-  async start(): Promise<this> {
+  async start(activities: Activities): Promise<this> {
     try {
       await this.#watchdog.start();
+      this.#unlist = activities.add(() => this.#close());
       return this;
     } catch (error) {
       await this.#end();
@@ -111,11 +118,13 @@ export class RenewedLease implements Lease {
 
   /** Runs `work`, and releases the lock only when it has ended. A loss takes precedence over the work's outcome. */
   async run<T>(work: (lease: this) => T | PromiseLike<T>): Promise<T> {
+    if (this.#released) this.check(); // the client was closed just after the grant
     let result: T;
     this.#outcome = "failed";
     try {
       result = await work(this);
-      this.#outcome = "succeeded";
+      // Work that was told to stop may have returned half done.
+      if (!this.#signal?.aborted) this.#outcome = "succeeded";
     } catch (error) {
       const loss = await this.#end();
       throw loss && loss !== error ? failure("lost", loss.message, error) : error;
@@ -126,16 +135,11 @@ export class RenewedLease implements Lease {
   }
 
   /** Like `run`, and `stop` aborts the lease's signal too. */
-  async runUntil(stop: AbortSignal | undefined, work: (lease: this) => unknown): Promise<void> {
-    // In Node 20, `AbortSignal.any` would leak memory with each run.
+  async runUntil(stop: AbortSignal, work: (lease: this) => unknown): Promise<void> {
     const either = new AbortController();
-    const ended = new AbortController();
-    for (const signal of [this.signal, stop]) {
-      if (signal?.aborted) either.abort(signal.reason);
-      signal?.addEventListener("abort", () => either.abort(signal.reason), { signal: ended.signal });
-    }
+    const unlink = forwardAbort([this.signal, stop], either);
     this.#signal = either.signal;
-    await this.run(work).finally(() => ended.abort());
+    await this.run(work).finally(unlink);
   }
 
   /** Stores the result of `once`, which frees its key. Repeats the request while the lease lasts. */
@@ -145,6 +149,7 @@ export class RenewedLease implements Lease {
       try {
         await this.#endpoint.post("keep", { ...this.#identity, result });
         this.#released = true;
+        this.#unlist?.();
         return;
       } catch (error) {
         if (error instanceof UnavailableError && this.#watchdog.remainingMs > 0) {
@@ -155,6 +160,12 @@ export class RenewedLease implements Lease {
         throw error;
       }
     }
+  }
+
+  /** The client closes. Running work keeps the lock until it has ended, or until the TTL is over. */
+  #close(): void {
+    this.#watchdog.giveUp("its client was closed");
+    if (this.#outcome === "not_started" && !this.#released) this.#closing = this.#end();
   }
 
   /** Releases the lock, and returns the loss if there was one. */
@@ -168,6 +179,8 @@ export class RenewedLease implements Lease {
     } catch (error) {
       if (error instanceof LeaseLostError) return loss ?? error;
       if (!loss) warn(`${this.name} may stay locked until its TTL is over: ${messageOf(error)}`);
+    } finally {
+      this.#unlist?.();
     }
     return loss;
   }

@@ -17,6 +17,13 @@ export interface OpenOptions {
   client?: string | undefined;
   /** The path of the program `fencepost`. The default is the one in this platform's npm package. */
   program?: string | undefined;
+  /**
+   * Whether other clients get this process's locks as soon as it has ended. The default is true. Turn it off if child
+   * processes can work on after this one: the locks then stay held for their TTL.
+   */
+  takeover?: boolean | undefined;
+  /** How long to try again while the store is unreachable. `Infinity` sets no limit. By default, `open` tries for 3 s. */
+  waitMs?: number | undefined;
 }
 
 export interface AcquireOptions {
@@ -28,9 +35,12 @@ export interface AcquireOptions {
   signal?: AbortSignal | undefined;
 }
 
-export interface LockOptions extends AcquireOptions {
+export interface SeveralOptions extends AcquireOptions {
   /** The longest time to hold the lock. By default there is no limit. */
   maxHoldMs?: number | undefined;
+}
+
+export interface LockOptions extends SeveralOptions {
   /** Holds the lock as one of several readers. */
   shared?: boolean | undefined;
   /** Takes this many permits of a semaphore. Needs `of`. */
@@ -66,14 +76,16 @@ export interface Repeating {
 export interface LeadOptions extends Omit<CampaignOptions, "waitMs" | "signal">, Repeating {}
 
 export interface ScheduleOptions extends Omit<AcquireOptions, "signal">, Repeating {
-  /** Five fields as in a crontab, or six with the seconds first, or a word such as `@daily`. */
+  /** Five fields as in a crontab, or six with the seconds first, or a word such as `@daily`. `;` separates several. */
   cron: string;
-  /** A name such as `Europe/Berlin`. The default is this process's time zone. */
+  /** A name such as `Europe/Berlin`, or an offset such as `+08:00`. The default is this process's time zone. */
   timeZone?: string | undefined;
   /** How often the hosts together try a tick whose run fails. The default is 1. */
   attempts?: number | undefined;
   /** The pause before another attempt. The default is 10 s. */
   retryPauseMs?: number | undefined;
+  /** How late a run may start before the job counts as overdue. The default is 5 minutes. */
+  allowedDelayMs?: number | undefined;
   /** The longest time of a run. By default there is no limit. */
   maxHoldMs?: number | undefined;
 }
@@ -93,6 +105,7 @@ const FIELDS = new Map([
   ["timeZone", "time_zone"],
   ["attempts", "attempts"],
   ["retryPauseMs", "retry_pause"],
+  ["allowedDelayMs", "allowed_delay"],
 ]);
 
 /** Translates options into the fields of a request. The service checks their values. */

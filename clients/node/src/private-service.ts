@@ -1,17 +1,18 @@
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { existsSync, rmdirSync, rmSync } from "node:fs";
 import { Agent, type RequestOptions } from "node:http";
-import { createRequire } from "node:module";
 import type { Socket } from "node:net";
-import { dirname, join, resolve } from "node:path";
+import { dirname } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { closed } from "./activities.js";
 import { failure, messageOf, warn } from "./errors.js";
-import type { OpenOptions } from "./options.js";
-import { AGENT_OPTIONS, type Service } from "./service.js";
+import { AGENT_OPTIONS } from "./service.js";
 
 /** The service gives up on its store earlier. This limit is for a program that hangs. */
 const START_TIMEOUT_MS = 60_000;
+/** A service that is told to end may still wait for its store. This limit too is for a program that hangs. */
+const END_TIMEOUT_MS = 15_000;
 /** A request can fail this long before Node reports that the service has died. */
 const EXIT_NOTICE_MS = 100;
 
@@ -23,58 +24,36 @@ const PROBLEMS = new Map([
   [78, "store"],
 ]);
 
-/** The services of this process by their settings, so that repeated calls of `open` leak no processes. */
-const SERVICES = new Map<string, PrivateService>();
-
-/** Returns the running `fencepost serve --private` for a store. */
-export async function privateService(store: string, { namespace, program }: OpenOptions): Promise<Service> {
-  // An unset variable must not select the default store, which excludes no other host.
-  if (typeof store !== "string" || /^$|^https?:|\0/.test(store)) {
-    throw failure("invalid", "name a store, such as redis://10.0.0.5; for a service's URL, call new Fencepost(url)");
-  }
-  // As in the other languages, the variable comes before the configuration's default.
-  const chosen = store === "default" ? (process.env.FENCEPOST_STORE ?? store) : store;
-  const settings = { FENCEPOST_STORE: chosen, FENCEPOST_NAMESPACE: namespace ?? process.env.FENCEPOST_NAMESPACE };
-  const key = JSON.stringify([settings, program, process.cwd()]);
-  const service = SERVICES.get(key) ?? new PrivateService(program ?? packagedProgram(), settings);
-  SERVICES.set(key, service);
-  try {
-    await service.locate();
-  } catch (error) {
-    SERVICES.delete(key);
-    throw error;
-  }
-  return service;
-}
-
-/** Returns the path of the program in this platform's package. */
-export function packagedProgram(): string {
-  const name = `fencepost-${process.platform}-${process.arch}`;
-  // A bundle that is an ES module has no __filename.
-  const from = typeof __filename === "string" ? __filename : resolve(process.argv[1] ?? "index.js");
-  try {
-    return join(dirname(createRequire(from).resolve(`${name}/package.json`)), "fencepost");
-  } catch (error) {
-    const advice = "install it beside fencepost, or set the option `program`, or call new Fencepost(url) for a service";
-    throw failure("unsupported", `the package ${name} with the program is missing; ${advice}`, error);
-  }
+/** How to start a service. A restart must find the same store. */
+export interface Settings {
+  program: string;
+  /** Other users can read the arguments of a process, but not its environment. */
+  variables: NodeJS.ProcessEnv;
+  cwd: string;
+  takeover: boolean;
 }
 
 /** A child process that ends with this one. If it dies, the next request starts another. */
-class PrivateService implements Service {
-  readonly name = "the private service";
+export class PrivateService {
   readonly #spawn: () => ChildProcessWithoutNullStreams;
   #child: ChildProcessWithoutNullStreams | undefined;
   #started: Promise<RequestOptions> | undefined;
   #socketPath: string | undefined;
+  #hasEnded = false;
 
-  constructor(program: string, settings: NodeJS.ProcessEnv) {
-    // Other users can read the arguments of a process, but not its environment. A restart must find the same store.
-    const options = { env: { ...process.env, ...settings }, cwd: process.cwd() };
-    this.#spawn = () => spawn(program, ["serve", "--private"], options);
+  constructor({ program, variables, cwd, takeover }: Settings) {
+    // In a process group of its own, the service outlives a kill of ours, and can release the locks.
+    const options = { env: { ...process.env, ...variables }, cwd, detached: true };
+    this.#spawn = () => {
+      const child = spawn(/* turbopackIgnore: true */ program, ["serve", "--private"], options);
+      child.stdin?.on("error", () => {}); // its exit says more
+      if (takeover) child.stdin?.write("release\n");
+      return child;
+    };
   }
 
   locate(): Promise<RequestOptions> {
+    if (this.#hasEnded) return Promise.reject(closed());
     this.#started ??= this.#start().catch((error) => {
       this.#retire();
       throw error;
@@ -85,7 +64,20 @@ class PrivateService implements Service {
   async recover(): Promise<void> {
     await sleep(EXIT_NOTICE_MS);
     // Cleaners of temporary files can remove the socket of a running service.
-    if (this.#socketPath && !existsSync(this.#socketPath)) this.#retire();
+    if (this.#socketPath && !existsSync(/* turbopackIgnore: true */ this.#socketPath)) this.#retire();
+  }
+
+  /** Ends the service for good, and waits until it has exited. */
+  async end(): Promise<void> {
+    this.#hasEnded = true;
+    const child = this.#child;
+    this.#child = undefined;
+    if (child?.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
+    const timer = setTimeout(() => child.kill("SIGKILL"), END_TIMEOUT_MS);
+    child.ref();
+    child.stdin.end();
+    await new Promise((resolve) => child.once("exit", resolve));
+    clearTimeout(timer);
   }
 
   async #start(): Promise<RequestOptions> {
@@ -104,9 +96,9 @@ class PrivateService implements Service {
     return { socketPath, path: "", agent: new Agent(AGENT_OPTIONS) };
   }
 
-  /** A service that still runs ends when its stdin closes. */
+  /** A service that still runs ends when its stdin closes. It must keep the leases, which its successor renews. */
   #retire(): void {
-    this.#child?.stdin?.destroy();
+    this.#child?.stdin?.end("keep\n");
     this.#child = this.#started = this.#socketPath = undefined;
   }
 }

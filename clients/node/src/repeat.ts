@@ -1,32 +1,39 @@
-import { BusyError, FencepostError, messageOf, UnavailableError, warn } from "./errors.js";
+import type { Activities } from "./activities.js";
+import { BusyError, FencepostError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import type { Repeating } from "./options.js";
-import { pause, Stopwatch } from "./stopwatch.js";
-import type { Endpoint } from "./transport.js";
+import { pause } from "./stopwatch.js";
 
 /** The pause after an error, so that work which fails at once leaves the lock to others. */
 const PAUSE_MS = 1000;
-/** Timers stand still while the machine sleeps, so a wait for a tick reads the clocks this often. */
-const READ_CLOCKS_MS = 10_000;
 /** No later attempt can overcome these problems. */
-const FATAL = new Set(["invalid", "unauthorized", "forbidden", "not-found", "method", "mismatch"]);
+const FATAL = new Set(["invalid", "unauthorized", "forbidden", "not-found", "method", "mismatch", "closed"]);
 
 type Next = "again" | "done";
 
-/** Calls `acquire` and then the work that it returns, until that work is done or the signal aborts. */
+type Acquire = (stop: AbortSignal) => Promise<(() => Promise<Next>) | undefined>;
+
+/** Calls `acquire` and then the work that it returns, until that work is done, the signal aborts or the client closes. */
 export async function repeat(
   name: string,
-  { signal, onError = (error) => warn(`${name} has failed, and goes on: ${messageOf(error)}`) }: Repeating,
-  acquire: () => Promise<(() => Promise<Next>) | undefined>,
+  options: Repeating,
+  activities: Activities,
+  acquire: Acquire,
 ): Promise<void> {
+  const { onError = (error) => warn(`${name} has failed, and goes on: ${messageOf(error)}`) } = options;
+  const { signal, end } = activities.begin(options.signal);
+  await repeatUntil(signal, onError, acquire).finally(end);
+}
+
+async function repeatUntil(signal: AbortSignal, onError: (error: unknown) => void, acquire: Acquire): Promise<void> {
   let isInOutage = false;
-  while (!signal?.aborted) {
+  while (!signal.aborted) {
     let work: (() => Promise<Next>) | undefined;
     try {
-      work = await acquire();
+      work = await acquire(signal);
       isInOutage = false;
       if ((await work?.()) === "done") return;
     } catch (error) {
-      if (signal?.aborted && (error === signal.reason || (error as Error | null)?.name === "AbortError")) return;
+      if (signal.aborted && isCausedByStop(error, signal.reason)) return;
       if (!work && error instanceof FencepostError && FATAL.has(error.code)) throw error;
       const isUsual = !work && (error instanceof BusyError || (error instanceof UnavailableError && isInOutage));
       isInOutage = !work && error instanceof UnavailableError;
@@ -36,10 +43,9 @@ export async function repeat(
   }
 }
 
-/** Sleeps until the next tick. The service reads the schedule, and its clock decides. */
-export async function awaitTick(job: Endpoint, fields: object, signal?: AbortSignal): Promise<void> {
-  const { body } = await job.failOver(() => job.post("next", fields));
-  const asked = new Stopwatch();
-  const leftMs = () => Number(body.remaining_ms) - asked.elapsedMs;
-  while (leftMs() > 0 && !signal?.aborted) await pause(Math.min(Math.ceil(leftMs()), READ_CLOCKS_MS), signal);
+function isCausedByStop(error: unknown, reason: unknown): boolean {
+  const isClosed = reason instanceof FencepostError && reason.code === "closed";
+  return (
+    error === reason || (error as Error | null)?.name === "AbortError" || (isClosed && error instanceof LeaseLostError)
+  );
 }

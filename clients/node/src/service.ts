@@ -1,4 +1,4 @@
-import http from "node:http";
+import http, { type RequestOptions } from "node:http";
 import https from "node:https";
 import { urlToHttpOptions } from "node:url";
 import { failure } from "./errors.js";
@@ -12,9 +12,11 @@ export interface Service {
   /** How messages name it. */
   readonly name: string;
   /** Returns where requests go. Their paths follow `path`. */
-  locate(): http.RequestOptions | Promise<http.RequestOptions>;
+  locate(): RequestOptions | Promise<RequestOptions>;
   /** Called after a request got no reply, before the next attempt. */
   recover?(): Promise<void>;
+  /** Frees what this client has opened. Call it once. */
+  close(): void | Promise<void>;
 }
 
 /** A service that somebody else runs. */
@@ -35,5 +37,6 @@ export function serviceAt(url: string | URL, { token, agent }: ClientOptions): S
     agent: agent ?? new (protocol === "https:" ? https : http).Agent(AGENT_OPTIONS),
     headers: token ? { authorization: `Bearer ${token.trim()}` } : {},
   };
-  return { name: `the service at ${parsed.origin}`, locate: () => options };
+  const close = () => (agent ? undefined : options.agent.destroy());
+  return { name: `the service at ${parsed.origin}`, locate: () => options, close };
 }

@@ -49,6 +49,12 @@ export class Watchdog {
     clearTimeout(this.#timer);
   }
 
+  /** Ends the renewals, and reports that as a loss. */
+  giveUp(reason: string): void {
+    this.#lose(this.#lossBecause(reason));
+    clearTimeout(this.#timer);
+  }
+
   /** Returns the loss, if any. It reads the clocks, since no timer has run yet just after a pause. */
   poll(): LeaseLostError | undefined {
     if (this.remainingMs === 0) {

@@ -10,6 +10,7 @@ import fencepost.Lease;
 import fencepost.LeaseLostException;
 import fencepost.Options;
 import fencepost.Run;
+import fencepost.Several;
 import java.io.BufferedReader;
 import java.io.FileInputStream;
 import java.io.IOException;
@@ -101,6 +102,11 @@ final class Driver extends Thread {
                 try (Lease lease = locks.lock(name, options.onLoss(loss -> report("lost", Map.of())))) {
                     return followSteps(lease);
                 }
+            case "several":
+                try (Several all = locks.several(List.of(name.split(" ")), options)) {
+                    List<String> fences = all.names().stream().map(each -> Long.toString(all.fence(each))).toList();
+                    return followSteps(Map.of("fence", String.join(",", fences)), all::check);
+                }
             case "campaign":
                 try (Lease lease = locks.campaign(name, given.has("value") ? text(given, "value") : "", options)) {
                     return followSteps(lease);
@@ -183,6 +189,10 @@ final class Driver extends Thread {
         } else if (lease instanceof Run run) {
             held.putAll(Map.of("tick", run.tick().toEpochMilli(), "attempt", run.attempt()));
         }
+        return followSteps(held, lease::check);
+    }
+
+    private String followSteps(Map<String, Object> held, Runnable check) throws IOException {
         report("held", held);
         boolean wasInterrupted = false;
         while (true) {
@@ -190,6 +200,8 @@ final class Driver extends Thread {
                 JsonObject step = steps.take();
                 if (text(step, "do").equals("throw")) {
                     throw new IOException("Work");
+                } else if (text(step, "do").equals("crash")) {
+                    throw new StackOverflowError("Work");
                 } else if (step.has("result")) {
                     if (wasInterrupted) {
                         currentThread().interrupt(); // as well-behaved work does
@@ -199,7 +211,7 @@ final class Driver extends Thread {
                     long blockMs = step.get("ms").getAsLong();
                     new CompletableFuture<>().completeOnTimeout("", blockMs, TimeUnit.MILLISECONDS).join();
                 }
-                report("checked", Map.of("holds", holds(lease)));
+                report("checked", Map.of("holds", holds(check)));
             } catch (InterruptedException loss) {
                 wasInterrupted = true;
                 report("lost", Map.of());
@@ -248,6 +260,7 @@ final class Driver extends Thread {
                 case "payload" -> options.payload(text(given, option));
                 case "attempts" -> options.attempts(given.get(option).getAsInt());
                 case "retryPauseMs" -> options.retryPause(time(given, option));
+                case "allowedDelayMs" -> options.allowedDelay(time(given, option));
                 default -> options;
             };
         }
@@ -262,9 +275,9 @@ final class Driver extends Thread {
         }
     }
 
-    private static boolean holds(Lease lease) {
+    private static boolean holds(Runnable check) {
         try {
-            lease.check();
+            check.run();
             return true;
         } catch (LeaseLostException loss) {
             return false;

@@ -9,6 +9,7 @@ import { Fencepost, FencepostError, type Leadership, type Lease, type Run } from
 import type { Command, Event, Start, Step } from "../src/protocol.js";
 
 type Report = (event: Event["event"], fields?: object) => void;
+type Held = Pick<Lease, "signal" | "check"> & Partial<Omit<Leadership & Run, "fence">> & { fence: bigint | string };
 
 const steps = new EventEmitter().setMaxListeners(0);
 
@@ -46,6 +47,11 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
       await using lease = await locks.lock(name, options);
       return await work(lease);
     }
+    case "several":
+      return locks.withSeveral(name.split(" "), options, (several) => {
+        const fence = several.names.map((each) => several.fence(each)).join();
+        return followSteps(id, { fence, signal: several.signal, check: () => several.check() }, report);
+      });
     case "campaign":
       return locks.withLeadership(name, options, work);
     case "once":
@@ -65,7 +71,7 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
   }
 }
 
-async function followSteps(id: number, lease: Lease & Partial<Leadership & Run>, report: Report): Promise<string> {
+async function followSteps(id: number, lease: Held, report: Report): Promise<string> {
   lease.signal.addEventListener("abort", () => report("lost"));
   const { term, slots, tick, attempt } = lease;
   report("held", {
@@ -77,7 +83,7 @@ async function followSteps(id: number, lease: Lease & Partial<Leadership & Run>,
   });
   for await (const [step] of on(steps, `${id}`) as AsyncIterable<[Step]>) {
     if (step.do === "return") return step.result;
-    if (step.do === "throw") break;
+    if (step.do === "throw" || step.do === "crash") break;
     if (step.do === "cancel") continue;
     if (step.do === "block") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, step.ms);
     report("checked", { holds: resultOrCode(() => lease.check()) !== "lost" });

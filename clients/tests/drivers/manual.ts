@@ -6,3 +6,4 @@ declare function cleanUp(tick: Date, signal: AbortSignal): Promise<void>;
 declare function reprice(total: number): Promise<number>;
 declare function render(): Promise<void>;
 declare function charge(): Promise<{ receipt: string }>;
+declare function transfer(signal: AbortSignal): Promise<void>;

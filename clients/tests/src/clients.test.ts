@@ -8,6 +8,7 @@ import { FEATURES } from "./features.js";
 import { MANUAL } from "./manual.js";
 import { SCHEDULES } from "./schedules.js";
 import { Servers } from "./servers.js";
+import { SEVERAL } from "./several.js";
 
 for (const language of Object.keys(LANGUAGES) as Language[]) {
   describe(language, () => {
@@ -25,7 +26,7 @@ for (const language of Object.keys(LANGUAGES) as Language[]) {
       }
     };
     describe("cases that mostly wait", { concurrency: 6 }, () =>
-      define({ ...FEATURES, ...SCHEDULES, ...DEPLOYMENTS, ...FAULTS }),
+      define({ ...FEATURES, ...SEVERAL, ...SCHEDULES, ...DEPLOYMENTS, ...FAULTS }),
     );
     // These would use up the margins of the others.
     describe("cases that keep the machine busy", { concurrency: 3 }, () => define({ ...MANUAL, ...CANCELLING }));

@@ -65,6 +65,8 @@ export const DEPLOYMENTS: Cases = {
     await candidate.expect("held");
     candidate.send({ do: "throw" });
     await candidate.expect("held");
+    candidate.send({ do: "crash" });
+    await candidate.expect("held");
     await ask(service, "/break", "a", {});
     await candidate.expect("lost");
     await candidate.end().expect("held");

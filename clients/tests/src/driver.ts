@@ -19,9 +19,12 @@ export class Driver {
   readonly #events = new EventEmitter().setMaxListeners(0);
   #calls = 0;
 
-  constructor(readonly language: Language) {
+  constructor(
+    readonly language: Language,
+    variables = {},
+  ) {
     const [program, ...args] = LANGUAGES[language];
-    this.process = spawn(program, args);
+    this.process = spawn(program, args, { env: { ...process.env, ...variables } });
     this.process.stderr.on("data", (text) => {
       this.warnings += text;
     });

@@ -33,7 +33,11 @@ export const MANUAL: Cases = {
     assert.equal(leader.errors + standby.errors, "");
   },
 
-  async "the manual's fenced write fails if its holder is paused after the read"({ client, servers, service }) {
+  async "the manual's fenced write fails after a newer holder's read or delete, and updates a row twice"({
+    client,
+    servers,
+    service,
+  }) {
     const { url } = await servers.postgres();
     const query = async (sql: string) => {
       const database = new pg.Client(url);
@@ -42,6 +46,9 @@ export const MANUAL: Cases = {
     };
     await query("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1001, 100)");
     await run(`${process.env.FENCEPOST}`, ["--store", url, "fence-table", "--strict", "orders"]);
+    await query(`CREATE TABLE updates (total int);
+      CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO updates VALUES (NEW.total); RETURN NEW; END';
+      CREATE TRIGGER note AFTER UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION note()`);
     const start = () => new Example(servers.test, client.language, "fenced", service, { DATABASE_URL: url });
     const total = async () => (await query("SELECT total FROM orders")).rows[0].total;
 
@@ -58,6 +65,14 @@ export const MANUAL: Cases = {
     assert.equal(await total(), 100);
     next.process.stdin.end("120\n");
     await eventually(async () => (await total()) === 120);
+    const { rows } = await query("SELECT total FROM updates ORDER BY total");
+    assert.equal(rows.map((row) => row.total).join(), "100,100,120", "an advance for each holder, and one write");
+
+    const last = start();
+    assert.equal(await last.line(), "read 120");
+    await query("SELECT fencepost_bypass_fence(); DELETE FROM orders");
+    last.process.stdin.end("1\n");
+    await eventually(() => last.errors.includes("order 1001 was not changed"));
   },
 };
 

@@ -4,13 +4,14 @@ import assert from "node:assert/strict";
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { before, describe, it } from "node:test";
+import webpack from "webpack";
 import { run, Servers } from "./servers.js";
 
 const LOCK = `Fencepost.open("file:" + process.cwd() + "/locks").then((locks) => locks.withLock("a", {}, (lease) => lease.name))`;
 const IMPORT = `import { Fencepost } from "fencepost";`;
 const REQUIRE = `const { Fencepost } = require("fencepost");`;
 
-describe("the npm packages", { concurrency: 2, timeout: 120_000 }, () => {
+describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
   // Beside the tests, so that it cannot find their packages.
   const cwd = mkdtempSync(resolve("../project-"));
   const output = async (program: string, ...args: string[]) => (await run(program, args, { cwd })).stdout.trim();
@@ -46,9 +47,29 @@ describe("the npm packages", { concurrency: 2, timeout: 120_000 }, () => {
     assert.equal(await output(process.execPath, "--no-experimental-require-module", program), "a true");
   });
 
-  it("package: Jest loads it with its default settings", async () => {
-    write("lock.test.js", `${REQUIRE} test("locks", () => expect(${LOCK}).resolves.toBe("a"), 60_000);`);
-    await output("jest", "--cacheDirectory", "jest-cache");
+  const files = process.env.ALL_CLIENT_TESTS ? 100 : 4;
+  it(`package: Jest runs ${files} files with its default settings, and only one service at a time`, async () => {
+    const children = `require("fs").readFileSync("/proc/self/task/" + process.pid + "/children", "utf8").match(/\\d+/g)`;
+    const forgetful = `test("locks", async () => {
+      await (await require("fencepost").Fencepost.open("memory:tests")).lock("a", { waitMs: 0 });
+      jest.resetModules();
+      const { Fencepost, BusyError } = require("fencepost");
+      await expect((await Fencepost.open("memory:tests")).lock("a", { waitMs: 0 })).rejects.toThrow(BusyError);
+      expect(${children}).toHaveLength(1);
+    }, 60_000);`;
+    for (let file = 1; file < files; file++) write(`${file}.test.js`, forgetful);
+    write("manual.test.js", readFileSync("jest-example.js", "utf8"));
+    await output("jest", "--runInBand", "--testTimeout", "60000", "--cacheDirectory", "jest-cache");
+  });
+
+  it("package: webpack bundles it without a warning, and the bundle finds the program", async () => {
+    const entry = `./${write("entry.mjs", `${IMPORT} console.log(await ${LOCK});`)}`;
+    const config = { context: cwd, entry, target: "node", mode: "none", output: { path: `${cwd}/webpack` } } as const;
+    const stats = await new Promise<webpack.Stats | undefined>((resolve, reject) => {
+      webpack(config, (error, result) => (error ? reject(error) : resolve(result)));
+    });
+    assert.equal(stats?.toString("errors-warnings").trim(), "webpack compiled successfully");
+    assert.equal(await output(process.execPath, "webpack/main.js"), "a");
   });
 
   it("package: a bundle that is an ES module finds the program", async () => {
@@ -61,7 +82,9 @@ describe("the npm packages", { concurrency: 2, timeout: 120_000 }, () => {
     it(`package: TypeScript finds its types with --module ${settings}`, async () => {
       const text = `${IMPORT} export const name: Promise<string> = ${LOCK};`;
       const files = ["cts", "mts"].map((ending) => write(`${settings.split(" ")[0]}.${ending}`, text));
-      const flags = `--noEmit --strict --skipLibCheck --target es2020 --lib es2020 --types node --module ${settings}`;
+      // A check of all declarations is slow, so only the oldest settings get it.
+      const check = settings === "commonjs" ? "--skipDefaultLibCheck" : "--skipLibCheck";
+      const flags = `--noEmit --strict ${check} --target es2020 --lib es2020 --types node --module ${settings}`;
       await output("tsc", ...flags.split(" "), "--typeRoots", resolve("node_modules/@types"), ...files);
     });
   }

@@ -1,7 +1,8 @@
 // `Fencepost.open` in Node, with the program from its npm package.
 
 import assert from "node:assert/strict";
-import type { ChildProcess } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { describe, it, type TestContext } from "node:test";
@@ -9,7 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost } from "fencepost";
 import { Driver } from "./driver.js";
 import { Example } from "./manual.js";
-import { eventually, run, Servers, who } from "./servers.js";
+import { eventually, read, run, Servers, who } from "./servers.js";
 
 describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
   it("private: it is one child without the URL in its arguments, and ends with a killed parent", async (test) => {
@@ -20,6 +21,35 @@ describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
     assert.equal(statSync(dirname(socket)).mode & 0o777, 0o700);
     client.process.kill("SIGKILL");
     await eventually(() => hasEnded(pid) && !existsSync(dirname(socket)));
+  });
+
+  for (const [how, code] of [
+    ["process.exit", "process.exit()"],
+    ["an uncaught error", "setTimeout(() => { throw 0; })"],
+    ["Ctrl-C", "process.kill(0, 'SIGINT')"],
+    ["a kill of its process group", "process.kill(0, 'SIGKILL')"],
+  ]) {
+    it(`private: all locks of a process are free after ${how}`, async (test) => {
+      const { observer, tookMs } = await holdAndEnd(test, {}, `${code}`);
+      test.diagnostic(`its service had ended after ${tookMs} ms`);
+      assert.deepEqual(await read(observer, "/v1/locks"), []);
+      assert.equal((await read<{ leader: unknown }>(observer, "/v1/elections/leader")).leader, null);
+    });
+  }
+
+  it("private: without takeover, the locks stay for their TTL", async (test) => {
+    const { observer } = await holdAndEnd(test, { takeover: false }, "process.exit()");
+    assert.equal((await read<object[]>(observer, "/v1/locks")).length, 4);
+  });
+
+  it("private: with waitMs, open outlasts an outage of the store", async (test) => {
+    const redis = await new Servers(test).redis();
+    await redis.kill();
+    const opening = Fencepost.open(redis.url, { waitMs: Infinity });
+    await once(process, "warning");
+    await redis.launch();
+    await using locks = await opening;
+    await locks.withLock("a", {}, () => {});
   });
 
   it("private: the default store is that of FENCEPOST_STORE", async (test) => {
@@ -56,6 +86,7 @@ describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
     rmSync(dirname(socket), { recursive: true });
     await (await client.hold(store, "b", { waitMs: 0 })).finish();
     await eventually(() => hasEnded(pid));
+    assert.equal((await who(observer, "a")).holders.length, 1, "a service that is only replaced releases nothing");
   });
 
   it("private: a leader resigns and exits if SIGTERM reaches its service too, as under systemd", async (test) => {
@@ -81,6 +112,31 @@ describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
     await assert.rejects(Fencepost.open(withPassword), fails("UnavailableError", /cannot open the store/));
   });
 });
+
+/** A process in a group of its own takes each kind of lease, and ends by `code`. Returns when its service has ended. */
+async function holdAndEnd(test: TestContext, options: object, code: string) {
+  const servers = new Servers(test);
+  const { url } = await servers.redis();
+  const observer = await servers.service(url);
+  const program = `require("fencepost").Fencepost.open("${url}", ${JSON.stringify(options)}).then(async (locks) => {
+    const ttlMs = 600_000;
+    await locks.lock("lock", { ttlMs });
+    await locks.campaign("leader", { ttlMs });
+    await new Promise((begun) => locks.once("key", { ttlMs }, () => new Promise(begun)));
+    await new Promise((begun) => locks.schedule("job", { cron: "* * * * * *", ttlMs }, () => new Promise(begun)));
+    process.stdin.once("data", () => { ${code} });
+    console.log("holding");
+  })`;
+  const parent = spawn(process.execPath, ["--eval", program], { detached: true });
+  test.after(() => parent.kill("SIGKILL"));
+  await once(parent.stdout, "data");
+  const { pid } = await serviceOf(parent);
+  parent.stdin.write("\n");
+  await once(parent, "exit");
+  const began = performance.now();
+  await eventually(() => hasEnded(pid));
+  return { observer, tookMs: Math.round(performance.now() - began) };
+}
 
 async function setUp(test: TestContext) {
   const servers = new Servers(test);

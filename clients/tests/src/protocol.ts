@@ -13,6 +13,7 @@ export interface Options {
   cron?: string;
   attempts?: number;
   retryPauseMs?: number;
+  allowedDelayMs?: number;
 }
 
 /** Where a client connects. */
@@ -30,12 +31,13 @@ export interface Target {
 /**
  * Begins a call. `scoped` is `await using` or try-with-resources; in Java it learns of a loss by a callback. In `future`
  * and `task`, Java's work returns a `CompletableFuture` or a `FutureTask`. `cancelMany` cancels 1,000 calls at random
- * moments, and returns how many got no lock.
+ * moments, and returns how many got no lock. For `several`, spaces separate the names, and commas the fences.
  */
 export interface Start extends Target {
   do:
     | "withLock"
     | "scoped"
+    | "several"
     | "campaign"
     | "once"
     | "leader"
@@ -49,9 +51,9 @@ export interface Start extends Target {
   options: Options;
 }
 
-/** `block` keeps the work's thread busy for `ms`, and then checks the lease without yielding. */
+/** `block` keeps the work's thread busy for `ms`, and then checks the lease without yielding. `crash` throws Java's `Error`. */
 export type Step =
-  { do: "return"; result: string } | { do: "block"; ms: number } | { do: "throw" | "check" | "cancel" };
+  { do: "return"; result: string } | { do: "block"; ms: number } | { do: "throw" | "crash" | "check" | "cancel" };
 
 export type Command = { id: number } & (Start | Step);
 

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import type { Cases } from "./case.js";
-import type { Call } from "./driver.js";
-import type { Event } from "./protocol.js";
+import { type Call, Driver } from "./driver.js";
+import type { Event, Target } from "./protocol.js";
 import { atFirst, relay } from "./relay.js";
 import { eventually, read, who } from "./servers.js";
 
@@ -26,17 +26,64 @@ export const SCHEDULES: Cases = {
     for (const host of hosts) host.end().send({ do: "cancel" });
   },
 
-  async "a failed run gets another attempt, and the stop ends the job"({ client, service }) {
+  async "a failed run gets another attempt, even after Java's Error, and the stop ends the job"({ client, service }) {
     const job = client.start("schedule", service, "a", { cron: oneNearTick(), attempts: 2, retryPauseMs: 100 });
     const { tick } = await job.expect("held");
-    job.send({ do: "throw" });
+    job.send({ do: "crash" });
     const second = await job.expect("held");
     assert.deepEqual([second.tick, second.attempt], [tick, 2]);
+    job.end();
+    await eventually(async () => (await outcomes(service)).includes("succeeded"));
     job.send({ do: "cancel" });
-    await job.expect("lost");
-    await job.end().expect("returned");
-    const { runs } = await read<{ runs: { outcome: string }[] }>(service, "/v1/jobs/a");
-    assert.deepEqual(runs.map(({ outcome }) => outcome).sort(), ["failed", "succeeded"]);
+    await job.expect("returned");
+    assert.deepEqual(await outcomes(service), ["succeeded", "failed"]);
+  },
+
+  async "a stopped run is no success, and a host that starts later finishes the tick"({ client, service }) {
+    const options = { cron: oneNearTick(), attempts: 3, retryPauseMs: 100 };
+    const deploy = async (old: Call) => {
+      old.send({ do: "cancel" });
+      await old.expect("lost");
+      await old.end().expect("returned"); // as work does that stops after some of its items
+    };
+    const first = client.start("schedule", service, "a", options);
+    const { tick } = await first.expect("held");
+    const second = client.start("schedule", service, "a", options);
+    await eventually(async () => (await who(service, "a")).waiters.length === 1);
+    await deploy(first);
+    assert.equal((await second.expect("held")).attempt, 2);
+    await deploy(second);
+    // A wait timeout turns no attempt off.
+    const third = client.start("schedule", service, "a", { ...options, waitMs: 0 });
+    const last = await third.expect("held");
+    assert.deepEqual([last.tick, last.attempt], [tick, 3]);
+    third.end();
+    await eventually(async () => (await outcomes(service)).join() === "succeeded,failed,failed");
+    third.send({ do: "cancel" });
+  },
+
+  async "a job that starts during an outage runs the tick that came meanwhile"({ client, service }) {
+    await service.kill();
+    const at = new Date(Date.now() + 15_000);
+    const job = client.start("schedule", service, "in-outage", { cron: oneNearTick(at) });
+    await eventually(() => Date.now() > at.getTime() + 1000);
+    await service.launch();
+    assert.equal((await job.expect("held")).tick, at.setMilliseconds(0));
+    job.send({ do: "cancel" });
+    job.end();
+  },
+
+  async "a job takes a fixed offset, several schedules and a delay, and warns once of Spring's days"({
+    client,
+    service,
+  }) {
+    // Both mean 8 hours east of Greenwich.
+    using own = new Driver(client.language, client.language === "java" ? { TZ: "GMT+08" } : { TZ: "GMT-8" });
+    const hours = [0, 1].map((later) => (new Date().getUTCHours() + 8 + later) % 24);
+    const schedules = `0 0 9 1-7 * MON; * * ${hours} * * *`;
+    const job = own.start("schedule", service, "a", { cron: schedules, allowedDelayMs: 60_000 });
+    for (let round = 0; round < 2; round++) await job.expect("held").then(() => job.end());
+    assert.equal(own.warnings.split("\n").filter((line) => line.includes("Spring")).length, 1, own.warnings);
   },
 
   async "a run that is cancelled before its start leaves no failure"({ client, servers, service }) {
@@ -77,9 +124,13 @@ export const SCHEDULES: Cases = {
 };
 
 /** A schedule with one tick that is near, so that no later tick can take its place. */
-function oneNearTick(): string {
-  const at = new Date(Date.now() + 15_000);
+function oneNearTick(at = new Date(Date.now() + 15_000)): string {
   return `${at.getSeconds()} ${at.getMinutes()} * * * *`;
+}
+
+/** The newest first. */
+async function outcomes(service: Target): Promise<string[]> {
+  return (await read<{ runs: { outcome: string }[] }>(service, "/v1/jobs/a")).runs.map(({ outcome }) => outcome);
 }
 
 /** Holds back the first reply to `begin` until `deliver` is called. */

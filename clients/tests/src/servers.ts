@@ -121,6 +121,13 @@ export class Servers {
     return this.#start(port, process.env.FENCEPOST ?? "fencepost", args);
   }
 
+  /** A web server in Node that reads `PORT` and `HOSTNAME`. */
+  async node(args: string[], options: SpawnOptionsWithoutStdio): Promise<Server> {
+    const port = await freePort();
+    const env = { ...options.env, PORT: `${port}`, HOSTNAME: "127.0.0.1" };
+    return this.#start(port, process.execPath, args, { ...options, env });
+  }
+
   /** nginx with the block of the manual, before one or more services. */
   async nginx(...services: Server[]): Promise<Server> {
     const port = await freePort();
@@ -158,8 +165,8 @@ export class Servers {
     return this.#start(port, "nginx", ["-e", "stderr", "-p", this.folder, "-c", `${port}.conf`]);
   }
 
-  #start(port: number, program: string, args: string[]): Promise<Server> {
-    const server = new Server(port, program, args);
+  #start(port: number, program: string, args: string[], options = {}): Promise<Server> {
+    const server = new Server(port, program, args, options);
     this.test.after(() => server.kill());
     return server.launch();
   }

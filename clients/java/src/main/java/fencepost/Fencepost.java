@@ -5,14 +5,19 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import fencepost.Transport.Reply;
+import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.net.http.HttpClient;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.ZoneId;
+import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BooleanSupplier;
 import java.util.function.Function;
 
 /** A client of {@code fencepost serve}. Thread-safe: one is enough for a process, and it needs no closing. */
@@ -65,6 +70,16 @@ public final class Fencepost {
         return lock(name, options).run(work);
     }
 
+    /**
+     * Like {@link #lock}, for several locks: all or none. The wait timeout is for all of them together. Calls that name
+     * the same locks in any order do not deadlock.
+     *
+     * @throws LeaseLostException if the client lost one of the locks while it waited for another
+     */
+    public Several several(Collection<String> names, Options options) throws InterruptedException {
+        return Several.take(this, names, options);
+    }
+
     /** Like {@link #lock}: waits until this candidate leads. Observers then see {@code value}, such as its address. */
     public Leadership campaign(String name, String value, Options options) throws InterruptedException {
         Endpoint endpoint = new Endpoint(transport, "elections", name);
@@ -75,8 +90,8 @@ public final class Fencepost {
     }
 
     /**
-     * Starts a job that runs {@code task} whenever this candidate leads. After a loss or an exception, it campaigns
-     * again. It resigns and ends when the task returns, or when the job is closed.
+     * Starts a job that runs {@code task} whenever this candidate leads. After a loss or anything that the task
+     * throws, it campaigns again. It resigns and ends when the task returns, or when the job is closed.
      */
     public Job lead(String name, String value, Options options, Task<? super Leadership> task) {
         return Job.start(name, new Endpoint(transport, "elections", name)::get, new Job.Rounds<Leadership>() {
@@ -86,7 +101,7 @@ public final class Fencepost {
             }
 
             @Override
-            public boolean run(Leadership leadership) throws Exception {
+            public boolean run(Leadership leadership, BooleanSupplier isStopped) throws Exception {
                 return leadership.run(lease -> {
                     task.run(leadership);
                     return false;
@@ -127,7 +142,8 @@ public final class Fencepost {
 
     /**
      * Starts a job that runs {@code task} at each tick of a schedule, on one of the hosts that make this call. Runs
-     * never overlap. {@code cron} has five fields as in a crontab, or six with the seconds first.
+     * never overlap. {@code cron} has five fields as in a crontab, or six with the seconds first. A semicolon
+     * separates several schedules. A run that the job's end interrupts counts as failed.
      *
      * @throws InvalidRequestException if the service refuses the schedule
      */
@@ -140,13 +156,8 @@ public final class Fencepost {
         Options zoned = options.toFields().has("time_zone") ? options : options.timeZone(ZoneId.systemDefault());
         Options terms = zoned.with("schedule", new JsonPrimitive(cron));
         Endpoint endpoint = new Endpoint(transport, "jobs", name);
-        Function<Reply, Run> leaseOf = reply -> {
-            JsonObject body = reply.body();
-            if (body.has("warning")) {
-                Lease.LOG.log(Level.WARNING, body.get("warning").getAsString());
-            }
-            return body.has("owner") ? new Run(endpoint, readGrant(reply), body) : null;
-        };
+        Function<Reply, Run> leaseOf =
+                reply -> reply.body().has("owner") ? new Run(endpoint, readGrant(reply), reply.body()) : null;
         long delayMs = TICK_DELAY_MS + terms.millis("retry_pause").orElse(TICK_DELAY_MS);
         Ticks ticks = new Ticks(new Acquisition<>(endpoint, "begin", fields(terms), delayMs, leaseOf), terms, task);
         return Job.start(name, ticks::askForNext, ticks);
@@ -185,7 +196,7 @@ public final class Fencepost {
             return this;
         }
 
-        /** Sets how listings name this client. The default is its address, as the service sees it. */
+        /** Sets how listings name this client. The default is the host name and the process id. */
         public Builder client(String name) {
             this.client = name;
             return this;
@@ -208,7 +219,18 @@ public final class Fencepost {
             HttpClient chosen = http != null
                     ? http
                     : HttpClient.newBuilder().connectTimeout(Duration.ofMillis(Transport.TIMEOUT_MS)).build();
-            return new Fencepost(new Transport(chosen, urls, token), client, gson);
+            return new Fencepost(new Transport(chosen, urls, token), client != null ? client : processName(), gson);
+        }
+
+        /** Returns null if the host name is unknown; listings then show the address. InetAddress could wait for DNS. */
+        private static String processName() {
+            String host;
+            try {
+                host = Files.readString(Path.of("/proc/sys/kernel/hostname")).strip();
+            } catch (IOException notLinux) {
+                host = System.getenv().getOrDefault("HOSTNAME", System.getenv("COMPUTERNAME"));
+            }
+            return host == null ? null : host + " pid " + ProcessHandle.current().pid();
         }
     }
 }

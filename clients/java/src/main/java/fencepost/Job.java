@@ -2,6 +2,7 @@ package fencepost;
 
 import java.lang.System.Logger.Level;
 import java.util.Set;
+import java.util.function.BooleanSupplier;
 
 /**
  * A candidate or a scheduled job, on a thread of its own. It logs errors and goes on. It keeps the JVM alive until it
@@ -20,6 +21,8 @@ public final class Job implements AutoCloseable {
     private final Thread thread;
     private final Thread shutdownHook = new Thread(this::close);
     private volatile boolean isClosed;
+    /** Whether another thread has closed the job. A task that closes its own job is not cut short. */
+    private volatile boolean isStopped;
 
     /** What a job repeats. */
     interface Rounds<L extends Lease> {
@@ -27,7 +30,7 @@ public final class Job implements AutoCloseable {
         L acquire() throws InterruptedException;
 
         /** Does the work and releases the lease. Returns whether the job goes on. */
-        boolean run(L lease) throws Exception;
+        boolean run(L lease, BooleanSupplier isStopped) throws Exception;
     }
 
     private Job(String name, Rounds<?> rounds) {
@@ -60,6 +63,7 @@ public final class Job implements AutoCloseable {
         if (Thread.currentThread() == thread) {
             return;
         }
+        isStopped = true;
         thread.interrupt();
         try {
             thread.join(CLOSE_TIMEOUT_MS);
@@ -91,10 +95,10 @@ public final class Job implements AutoCloseable {
             try {
                 lease = rounds.acquire();
                 isInOutage = false;
-                if (lease != null && !rounds.run(lease)) {
+                if (lease != null && !rounds.run(lease, () -> isStopped)) {
                     return;
                 }
-            } catch (Exception error) {
+            } catch (Exception | Error error) { // a StackOverflowError of one run must not end all later ones
                 if (isClosed && error instanceof InterruptedException) {
                     return;
                 }

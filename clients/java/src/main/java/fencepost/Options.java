@@ -77,10 +77,15 @@ public final class Options {
         return with("payload", new JsonPrimitive(payload));
     }
 
-    /** For {@code schedule}: sets the time zone. The default is that of the JVM. */
+    /** For {@code schedule}: sets the time zone, a region or a fixed offset. The default is that of the JVM. */
     public Options timeZone(ZoneId zone) {
-        boolean isUtc = zone.normalized().equals(ZoneOffset.UTC); // its id can be Z
-        return with("time_zone", new JsonPrimitive(isUtc ? "UTC" : zone.getId()));
+        ZoneId normalized = zone.normalized();
+        if (normalized.equals(ZoneOffset.UTC)) {
+            return with("time_zone", new JsonPrimitive("UTC")); // its id can be Z
+        }
+        // An id such as GMT+08:00 means the opposite in POSIX, so the service takes only +08:00.
+        boolean isRegion = ZoneId.getAvailableZoneIds().contains(zone.getId());
+        return with("time_zone", new JsonPrimitive((isRegion ? zone : normalized).getId()));
     }
 
     /** For {@code schedule}: sets how often the hosts together try a tick whose run fails. The default is 1. */
@@ -91,6 +96,15 @@ public final class Options {
     /** For {@code schedule}: sets the pause before another attempt. The default is 10 s. */
     public Options retryPause(Duration pause) {
         return with("retry_pause", span(pause));
+    }
+
+    /** For {@code schedule}: sets how late a run may start before the job is overdue. The default is 5 minutes. */
+    public Options allowedDelay(Duration delay) {
+        return with("allowed_delay", span(delay));
+    }
+
+    Options withWaitMs(long limitMs) {
+        return new Options(fields, limitMs, lossCallback);
     }
 
     Options with(String field, JsonPrimitive value) {

@@ -1,17 +1,33 @@
 package fencepost;
 
 import com.google.gson.JsonObject;
+import com.google.gson.JsonPrimitive;
 import fencepost.Transport.Reply;
+import java.lang.System.Logger.Level;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 
-/** The rounds of a scheduled job: sleep until the next tick, ask the service whether to run, and run. */
+/** The rounds of a scheduled job: sleep until a tick may need this host, ask the service whether to run, and run. */
 final class Ticks implements Job.Rounds<Run> {
     /** Timers stand still while the machine sleeps, so a wait for a tick reads the clocks this often. */
     private static final long READ_CLOCKS_MS = 10_000;
+    /** The pause before the client asks again for a tick that it did not get to run. */
+    private static final long ASK_AGAIN_MS = 1000;
 
     private final Acquisition<Run> begin;
     private final Options options;
     private final Task<? super Run> task;
+    private final Stopwatch started = new Stopwatch();
+    /** The last warning of each operation. The service repeats them at each tick. */
+    private final Map<String, String> warnings = new HashMap<>();
+    /** The latest tick for which {@code begin} has answered. */
+    private long handled = Long.MIN_VALUE;
+    /** The tick for which the job calls {@code begin} now. */
+    private long awaited = Long.MIN_VALUE;
+    /** Null before this host's first run. */
+    private Stopwatch sinceRun;
     private boolean runHasFailed;
 
     Ticks(Acquisition<Run> begin, Options options, Task<? super Run> task) {
@@ -24,40 +40,107 @@ final class Ticks implements Job.Rounds<Run> {
     Reply askForNext() throws InterruptedException {
         Endpoint job = begin.endpoint();
         JsonObject fields = options.toFields();
-        return job.failOver(() -> job.post("next", fields, Transport.TIMEOUT_MS));
+        Reply reply = job.failOver(() -> job.post("next", fields, Transport.TIMEOUT_MS));
+        warnOnce("next", reply.body());
+        return reply;
     }
 
     @Override
     public Run acquire() throws InterruptedException {
         // The service decides whether a failed run gets another attempt.
         if (!runHasFailed) {
-            long sleepMs = askForNext().body().get("remaining_ms").getAsLong();
-            for (Stopwatch asked = new Stopwatch(); asked.elapsedMs() < sleepMs; ) {
-                TimeUnit.MILLISECONDS.sleep(Math.min(sleepMs - asked.elapsedMs(), READ_CLOCKS_MS));
-            }
+            sleepUntilDue();
         }
         runHasFailed = false;
         try {
-            return begin.await(options).lease();
+            return begin();
         } catch (UnavailableException error) {
             if (!Acquisition.isLateGrant(error)) {
                 throw error;
             }
             // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.
-            return begin.await(options).lease();
+            return begin();
         }
     }
 
     @Override
-    public boolean run(Run run) throws Exception {
+    public boolean run(Run run, BooleanSupplier isStopped) throws Exception {
         runHasFailed = true;
-        run.run(lease -> {
-            run.markStarted();
-            task.run(run);
-            run.markSucceeded();
-            return null;
-        });
+        try {
+            run.run(lease -> {
+                if (isStopped.getAsBoolean()) {
+                    return null; // it uses up no attempt
+                }
+                run.markStarted();
+                task.run(run);
+                // A task that was told to stop may have returned half done.
+                if (!isStopped.getAsBoolean()) {
+                    run.markSucceeded();
+                }
+                return null;
+            });
+        } finally {
+            sinceRun = new Stopwatch();
+        }
         runHasFailed = false;
         return true;
+    }
+
+    /** Returns at the next tick, or at once if the latest one has begun or was missed. */
+    private void sleepUntilDue() throws InterruptedException {
+        while (true) {
+            // A service before 0.1.4 sends only the next tick and the time until then.
+            JsonObject next = askForNext().body();
+            long latest = number(next, "latest_tick_unix_ms", Long.MIN_VALUE);
+            boolean isJoinable = next.has("joinable") && next.get("joinable").getAsBoolean();
+            if (isJoinable || latest > handled && hasMissed(number(next, "elapsed_ms", Long.MAX_VALUE))) {
+                sleep(latest > handled ? 0 : ASK_AGAIN_MS);
+                awaited = latest;
+                return;
+            }
+            long recheckMs = number(next, "recheck_ms", -1);
+            if (recheckMs < 0) {
+                sleep(next.get("remaining_ms").getAsLong());
+                awaited = next.get("tick_unix_ms").getAsLong();
+                return;
+            }
+            sleep(recheckMs);
+        }
+    }
+
+    /** Whether a tick came during an outage, or during this host's own run and within the wait timeout of its end. */
+    private boolean hasMissed(long elapsedMs) {
+        long waitedMs = sinceRun == null ? 0 : elapsedMs - sinceRun.elapsedMs();
+        return elapsedMs <= started.elapsedMs() && waitedMs <= options.waitMs();
+    }
+
+    private Run begin() throws InterruptedException {
+        try {
+            Acquisition.Result<Run> begun = begin.await(options);
+            warnOnce("begin", begun.reply().body());
+            handled = Math.max(handled, number(begun.reply().body(), "tick_unix_ms", awaited));
+            return begun.lease();
+        } catch (BusyException busy) {
+            handled = Math.max(handled, awaited);
+            throw busy;
+        }
+    }
+
+    private void warnOnce(String operation, JsonObject reply) {
+        String warning = reply.get("warning") instanceof JsonPrimitive text ? text.getAsString() : null;
+        if (warning != null && !warnings.containsValue(warning)) {
+            warnings.put(operation, warning);
+            Lease.LOG.log(Level.WARNING, warning);
+        }
+    }
+
+    private static long number(JsonObject object, String field, long otherwise) {
+        return object.get(field) instanceof JsonPrimitive value ? value.getAsLong() : otherwise;
+    }
+
+    private static void sleep(long timeMs) throws InterruptedException {
+        for (Stopwatch began = new Stopwatch(); began.elapsedMs() < timeMs; ) {
+            TimeUnit.MILLISECONDS.sleep(Math.min(timeMs - began.elapsedMs(), READ_CLOCKS_MS));
+        }
     }
 }

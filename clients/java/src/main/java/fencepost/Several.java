@@ -1,0 +1,148 @@
+package fencepost;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Consumer;
+
+/**
+ * Several held locks. If one is lost, all count as lost. The first loss interrupts the thread that took them, unless
+ * {@link Options#onLoss} names a callback. Thread-safe.
+ */
+public final class Several implements AutoCloseable {
+    /** As in the other languages. */
+    private static final int MAX_NAMES = 1000;
+    /** The store may not answer in less, and a busy lock would look like an outage. The client then tries once. */
+    private static final long MIN_WAIT_MS = 250;
+    /** All clients of Fencepost take locks in this order, so no two wait for each other. */
+    private static final Comparator<String> BY_BYTES =
+            Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
+
+    private final List<String> names;
+    private final List<Lease> leases = new CopyOnWriteArrayList<>();
+    private final Thread holder = Thread.currentThread();
+
+    // The monitor guards these.
+    /** Null while the client takes the locks: a loss must then end the wait. */
+    private Consumer<LeaseLostException> callback;
+    private boolean reportsLoss = true;
+    private boolean hasInterrupted;
+
+    private Several(Collection<String> names) {
+        if (names.isEmpty() || names.size() > MAX_NAMES) {
+            throw new InvalidRequestException("pass 1 to " + MAX_NAMES + " names");
+        }
+        if (new HashSet<>(names).size() < names.size()) {
+            throw new InvalidRequestException("the list names a lock twice; name each lock once");
+        }
+        this.names = names.stream().sorted(BY_BYTES).toList();
+    }
+
+    static Several take(Fencepost locks, Collection<String> names, Options options) throws InterruptedException {
+        Several several = new Several(names);
+        Options each = options.onLoss(several::reportLoss);
+        Stopwatch began = new Stopwatch();
+        try {
+            for (String name : several.names) {
+                several.leases.add(locks.lock(name, each));
+                if (options.waitMs() != Long.MAX_VALUE) {
+                    long leftMs = options.waitMs() - began.elapsedMs();
+                    each = each.withWaitMs(leftMs < MIN_WAIT_MS ? 0 : leftMs);
+                }
+            }
+            synchronized (several) {
+                several.callback = options.lossCallback();
+            }
+            several.check();
+            return several;
+        } catch (InterruptedException interrupted) {
+            boolean isFromLoss = several.hasInterrupted();
+            LeaseLostException loss = several.end();
+            if (isFromLoss && loss != null) {
+                throw loss;
+            }
+            throw interrupted;
+        } catch (RuntimeException | Error error) {
+            several.end();
+            throw error;
+        }
+    }
+
+    /** Returns the names of the locks, in the order in which the client took them. */
+    public List<String> names() {
+        return names;
+    }
+
+    /**
+     * Returns the fencing token of one of the locks.
+     *
+     * @throws FencepostException if the store issued none, so that no write goes unfenced
+     */
+    public long fence(String name) {
+        if (!names.contains(name)) {
+            throw new InvalidRequestException(name + " is not one of these locks");
+        }
+        return leases.get(names.indexOf(name)).fence();
+    }
+
+    /** Like {@link Lease#check}, for all locks. */
+    public void check() {
+        leases.forEach(Lease::check);
+    }
+
+    /** Like {@link Lease#close}, for all locks. */
+    @Override
+    public void close() {
+        LeaseLostException loss = end();
+        if (loss != null) {
+            throw loss;
+        }
+    }
+
+    private void reportLoss(LeaseLostException loss) {
+        Consumer<LeaseLostException> chosen;
+        synchronized (this) {
+            if (!reportsLoss) {
+                return;
+            }
+            reportsLoss = false;
+            chosen = callback;
+            if (chosen == null) {
+                hasInterrupted = true;
+                holder.interrupt();
+                return;
+            }
+        }
+        chosen.accept(loss);
+    }
+
+    private synchronized boolean hasInterrupted() {
+        return hasInterrupted;
+    }
+
+    /** Releases the locks at the same time, since each release can wait for its timeout. Returns a loss or null. */
+    private LeaseLostException end() {
+        synchronized (this) {
+            reportsLoss = false;
+            if (hasInterrupted && Thread.currentThread() == holder) {
+                hasInterrupted = false;
+                Thread.interrupted();
+            }
+        }
+        List<CompletableFuture<LeaseLostException>> releases = new ArrayList<>();
+        leases.forEach(lease -> releases.add(CompletableFuture.supplyAsync(lease::end, Background::execute)));
+        LeaseLostException first = null;
+        for (CompletableFuture<LeaseLostException> release : releases) {
+            LeaseLostException loss = release.join();
+            first = first != null ? first : loss;
+        }
+        return first;
+    }
+}

@@ -1,0 +1,71 @@
+import { type FencepostError, failure } from "./errors.js";
+
+/** Work that ignores its signal must not block `close`. */
+const CLOSE_TIMEOUT_MS = 10_000;
+
+/** A call that its caller or `close` can stop. */
+export interface Call {
+  readonly signal: AbortSignal;
+  end(): void;
+}
+
+/** The calls and leases of one client, so that `close` can stop them and await their end. */
+export class Activities {
+  readonly #open = new Set<(reason: FencepostError) => void>();
+  #isClosed = false;
+  #onIdle: (() => void) | undefined;
+
+  /** Throws if the client is closed. */
+  check(): void {
+    if (this.#isClosed) throw closed();
+  }
+
+  /** Lists an activity until the returned function is called. */
+  add(stop: (reason: FencepostError) => void): () => void {
+    this.#open.add(stop);
+    return () => {
+      this.#open.delete(stop);
+      if (this.#open.size === 0) this.#onIdle?.();
+    };
+  }
+
+  /** Lists a call. Its signal aborts with `signal`, and at `close`. */
+  begin(signal: AbortSignal | undefined): Call {
+    this.check();
+    const either = new AbortController();
+    const unlink = forwardAbort([signal], either);
+    const remove = this.add((reason) => either.abort(reason));
+    const end = () => {
+      unlink();
+      remove();
+    };
+    return { signal: either.signal, end };
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    const reason = closed();
+    for (const stop of [...this.#open]) stop(reason);
+    if (this.#open.size === 0) return;
+    let timer: NodeJS.Timeout | undefined;
+    await new Promise<void>((resolve) => {
+      this.#onIdle = resolve;
+      timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
+    });
+    clearTimeout(timer);
+  }
+}
+
+export function closed(): FencepostError {
+  return failure("closed", "the client is closed; open another one");
+}
+
+/** Aborts `target` with each of the signals, until the returned function is called. In Node 20, `AbortSignal.any` leaks. */
+export function forwardAbort(signals: readonly (AbortSignal | undefined)[], target: AbortController): () => void {
+  const abort = () => target.abort(signals.find((signal) => signal?.aborted)?.reason);
+  if (signals.some((signal) => signal?.aborted)) abort();
+  for (const signal of signals) signal?.addEventListener("abort", abort);
+  return () => {
+    for (const signal of signals) signal?.removeEventListener("abort", abort);
+  };
+}

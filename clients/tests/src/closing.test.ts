@@ -1,0 +1,63 @@
+// `close` in Node.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readdirSync, readFileSync } from "node:fs";
+import { describe, it } from "node:test";
+import { Worker } from "node:worker_threads";
+import { Fencepost, type Lease } from "fencepost";
+import { eventually, read, Servers, who } from "./servers.js";
+
+/** The child processes of all threads, zombies too. */
+const children = () =>
+  readdirSync("/proc/self/task").flatMap(
+    (task) => readFileSync(`/proc/self/task/${task}/children`, "utf8").match(/\d+/g) ?? [],
+  );
+
+describe("close", { timeout: 90_000 }, () => {
+  it("close: the private service ends with its last client, and leaves no zombie in a worker", async () => {
+    const [first, second] = await Promise.all([Fencepost.open("memory:a"), Fencepost.open("memory:a")]);
+    assert.equal(children().length, 1);
+    await first.lock("a");
+    await Promise.all([first.close(), first.close()]);
+    await assert.rejects(first.lock("a"), { code: "closed" });
+    await second.withLock("a", { waitMs: 0 }, () => {});
+    await second.close();
+    assert.deepEqual(children(), []);
+
+    const program = `require("fencepost").Fencepost.open("memory:a").then((locks) => locks.close())`;
+    assert.deepEqual(await once(new Worker(program, { eval: true, execArgv: [] }), "exit"), [0]);
+    assert.deepEqual(children(), []);
+  });
+
+  it("close: it ends waits, leaders and jobs, and releases a lock only after its work", async (test) => {
+    const service = await new Servers(test).service("memory:closing");
+    const errors: unknown[] = [];
+    const onError = (error: unknown) => errors.push(error);
+    await using other = new Fencepost(service.url, { token: service.token });
+    await other.lock("busy");
+    const locks = new Fencepost(service.url, { token: service.token });
+    const bare = await locks.lock("bare");
+    let working = 0;
+    let holdersAtStop = 0;
+    const work = async (lease: Lease) => {
+      working++;
+      await once(lease.signal, "abort");
+      const { holders } = await who(service, lease.name);
+      holdersAtStop += holders.length;
+    };
+    const calls = Promise.all([
+      assert.rejects(locks.lock("busy"), { code: "closed" }),
+      assert.rejects(locks.withLock("working", {}, work), { name: "LeaseLostError", message: /closed/ }),
+      locks.lead("leading", { onError }, work),
+      locks.schedule("running", { cron: "* * * * * *", onError }, work),
+      locks.schedule("sleeping", { cron: "0 0 29 2 *", onError }, work),
+    ]);
+    await eventually(async () => working === 3 && (await who(service, "busy")).waiters.length === 1);
+    await locks.close();
+    const left = await read<{ name: string }[]>(service, "/v1/locks");
+    await calls;
+    assert.deepEqual([left.map(({ name }) => name), holdersAtStop, errors], [["busy"], 3, []]);
+    await assert.rejects(bare.release(), { name: "LeaseLostError" });
+  });
+});

@@ -1,0 +1,66 @@
+// Several locks at once.
+
+import assert from "node:assert/strict";
+import type { Cases } from "./case.js";
+import type { Target } from "./protocol.js";
+import { ask, eventually, read, who } from "./servers.js";
+
+const held = async (service: Target) => (await read<{ name: string }[]>(service, "/v1/locks")).map(({ name }) => name);
+
+export const SEVERAL: Cases = {
+  async "several locks are taken in the order of their bytes, each with its fence"({ client, service }) {
+    // In UTF-16, which both languages sort by, the second comes first.
+    const [first, second] = ["\uff21", "\u{1f512}"];
+    const blocker = await client.hold(service, second);
+    const both = client.start("several", service, `${second} ${first}`);
+    await eventually(async () => (await who(service, second)).waiters.length === 1);
+    assert.equal((await who(service, first)).holders.length, 1);
+    await blocker.finish();
+    const { fence } = await both.expect("held");
+    const holders = await Promise.all([first, second].map(async (name) => (await who(service, name)).holders[0]));
+    assert.equal(fence, holders.map((holder) => holder?.fence_str).join());
+    await both.finish();
+    assert.deepEqual(await held(service), []);
+  },
+
+  async "several locks are all or none: at a timeout, a cancellation, a loss and an error"({ client, service }) {
+    const blocker = await client.hold(service, "b");
+    const wait = async () => {
+      const call = client.start("several", service, "a b", { ttlMs: 6000 });
+      await eventually(async () => (await who(service, "b")).waiters.length === 1);
+      return call;
+    };
+    const leavesNothing = async () => {
+      assert.deepEqual(await held(service), ["b"]);
+      await eventually(async () => (await who(service, "b")).waiters.length === 0);
+    };
+    await client.start("several", service, "a b", { waitMs: 3000 }).expectError("Busy");
+    await leavesNothing();
+    const cancelled = await wait();
+    cancelled.send({ do: "cancel" });
+    await cancelled.expectError("Cancelled");
+    await leavesNothing();
+    const losing = await wait();
+    await ask(service, "/break", "a", {});
+    await losing.expectError("LeaseLost");
+    await leavesNothing();
+    await blocker.finish();
+    const throwing = client.start("several", service, "a b");
+    await throwing.expect("held");
+    throwing.send({ do: "throw" });
+    await throwing.expectError("Work");
+    assert.deepEqual(await held(service), []);
+    for (const names of ["a a", "a \u0001"])
+      await client.start("several", service, names).expectError("InvalidRequest");
+  },
+
+  async "the loss of one of several locks stops the work, and the others stay until its end"({ client, service }) {
+    const call = client.start("several", service, "a b", { ttlMs: 6000 });
+    await call.expect("held");
+    await ask(service, "/break", "b", {});
+    await call.expect("lost");
+    assert.deepEqual(await held(service), ["a"]);
+    await call.end().expectError("LeaseLost");
+    assert.deepEqual(await held(service), []);
+  },
+};

@@ -16,8 +16,9 @@ export function packagedProgram(): string {
       cause ??= error;
     }
   }
-  // Next.js evaluates this expression at build time, and copies the file into its standalone output. Keep it in one piece.
-  const traced = join(process.cwd(), "node_modules", `fencepost-${process.platform}-${process.arch}`, "fencepost");
+  // Next.js evaluates this expression at build time, and copies the file into its standalone output. Keep it in one piece,
+  // and without `process.cwd()`, which Turbopack does not follow in packages.
+  const traced = resolve(`node_modules/fencepost-${process.platform}-${process.arch}/fencepost`);
   if (existsSync(traced)) return traced;
   const advice = "install it beside fencepost, or set the option `program`, or call new Fencepost(url) for a service";
   throw failure("unsupported", `the package ${name} with the program is missing; ${advice}`, cause);

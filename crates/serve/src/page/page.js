@@ -456,6 +456,8 @@ function readAddress() {
 addEventListener("hashchange", readAddress);
 $("changes").open = matchMedia("(min-width: 64rem)").matches;
 readAddress();
-setInterval(() => rows.forEach((row) => row.tick()), 1000);
+setInterval(() => {
+  for (const row of rows.values()) row.tick();
+}, 1000);
 followLocks();
 followChanges();

@@ -14,9 +14,9 @@ from fencepost._callers import current_caller
 from fencepost._calls import run_async as run
 from fencepost._decorators import NameFrom, Naming, as_current, is_success
 from fencepost._failures import PAUSE, Failures, OnError
-from fencepost._leases import logging_errors
+from fencepost._leases import BaseLock, logging_errors
 from fencepost._options import Span, options
-from fencepost._requests import BaseLocks
+from fencepost._requests import BaseLocks, Request
 from fencepost._scheduled import Expressions, Scheduled, Zone
 from fencepost._tasks import cancellations
 from fencepost.errors import Error
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 
-class Jobs(BaseLocks["Lock"]):
+class Jobs(BaseLocks[Request]):
     """The methods of `aio.Locks` that run jobs."""
 
     _lease: type[Lease]
@@ -134,7 +134,9 @@ class Jobs(BaseLocks["Lock"]):
         After a loss, an outage or an exception, it campaigns again, and passes the error to `on_error` or the log.
         It resigns when `work` returns, or when you cancel it. The other options are those of `Election.campaign`.
         """
-        request = self.election(name).campaign(word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels)
+        request: BaseLock[Any] = self.election(name).campaign(
+            word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels
+        )
         failures = Failures(name, on_error)
         while True:
             native = await _acquire(request._begin, failures)

@@ -13,9 +13,9 @@ from fencepost._callers import current_caller
 from fencepost._calls import run, run_until
 from fencepost._decorators import NameFrom, OncePer, as_current, finished, is_success
 from fencepost._failures import PAUSE, Failures, OnError
-from fencepost._leases import logging_errors
+from fencepost._leases import BaseLock, logging_errors
 from fencepost._options import Span, options
-from fencepost._requests import BaseLocks
+from fencepost._requests import BaseLocks, Request
 from fencepost._scheduled import Expressions, Scheduled, Zone
 from fencepost._warnings import warn_of_blocked_loop
 from fencepost.errors import Error, Invalid
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 
-class Jobs(BaseLocks["Lock"]):
+class Jobs(BaseLocks[Request]):
     """The methods of `Locks` that run jobs."""
 
     _lease: type[Lease]
@@ -148,7 +148,9 @@ class Jobs(BaseLocks["Lock"]):
         It resigns and returns when `work` returns as the leader. Setting `stop` ends the campaign, and `work` can watch
         that event too. The other options are those of `Election.campaign`.
         """
-        request = self.election(name).campaign(word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels)
+        request: BaseLock[Any] = self.election(name).campaign(
+            word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels
+        )
         failures = Failures(name, on_error)
         _check(work, "lead")
         while native := _acquire(request._begin, stop, failures):

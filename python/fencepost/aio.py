@@ -236,7 +236,7 @@ class Cell:
         await self.update(lambda _: value)
 
 
-class Locks(Jobs):
+class Locks(Jobs[Lock]):
     """Locks on one store. Made by `fencepost.aio.open`, and the attribute `aio` of other locks."""
 
     _request = Lock

@@ -210,7 +210,7 @@ class Cell:
         self.update(lambda _: value)
 
 
-class Locks(Jobs):
+class Locks(Jobs[Lock]):
     """Locks on one store. Made by `fencepost.open`."""
 
     _request = Lock

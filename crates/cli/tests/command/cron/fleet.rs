@@ -1,9 +1,12 @@
 //! Three hosts and 20 jobs, through deployments, kills and restarts of the store.
 
-use std::{collections::BTreeMap, fs, thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use fencepost::clock::{BootClock, instant, wall_unix_ms};
-use rustix::process::Signal;
+use rustix::{
+    fs::{FlockOperation, flock},
+    process::Signal,
+};
 use serde_json::Value;
 
 use super::{Host, write};
@@ -19,7 +22,7 @@ const OUTAGE: Duration = Duration::from_secs(3);
 #[ignore = "needs Redis; load; alone"]
 fn each_tick_has_exactly_one_recorded_success() {
     let (server, world) = World::on_redis(&["--appendonly", "yes", "--appendfsync", "always"]);
-    let job = |number| format!("*/30 * * * * * sleep 2; echo {number} $FENCEPOST_TICK >> done\n");
+    let job = |number| format!("*/30 * * * * * flock --shared gate echo {number} $FENCEPOST_TICK >> done\n");
     write(&world, &(0..JOBS).map(job).collect::<String>());
     let start = || {
         let host = Host::start(&world, &FLAGS);
@@ -35,51 +38,51 @@ fn each_tick_has_exactly_one_recorded_success() {
     let mut hosts = [(); 3].map(|()| start());
     let first = (wall_unix_ms(&BootClock) + 2000).next_multiple_of(INTERVAL_MS);
     let ticks = Vec::from_iter((0..5).map(|round| first + round * INTERVAL_MS));
-    let mut seen = BTreeMap::new();
+    let gate = fs::File::create(world.directory.path().join("gate")).unwrap();
     for (round, &tick) in ticks.iter().enumerate() {
+        let await_all = |outcome| {
+            eventually(|| {
+                thread::sleep(Duration::from_millis(500));
+                runs_of(&world, tick).iter().all(|runs| runs.iter().any(|run| run["outcome"] == outcome))
+            });
+        };
+        // No run ends before the fault is over.
+        flock(&gate, FlockOperation::LockExclusive).unwrap();
         thread::sleep(Duration::from_millis((tick - 500).saturating_sub(wall_unix_ms(&BootClock))));
-        let is_running = |host: &Host| host.log().contains(&format!("runs the tick {}", instant(tick)));
+        // The first two faults come across the tick, and the others during its runs.
         if round >= 2 {
-            eventually(|| hosts.iter().any(is_running));
+            await_all("running");
         }
         match round {
-            // Across the tick, and then during its runs.
             0 | 2 => deploy(&mut hosts),
             1 | 3 => restart_store(),
             _ => {
                 hosts.iter().for_each(|host| host.process.signal(Signal::KILL));
                 hosts = [(); 3].map(|()| start());
+                eventually(|| runs_of(&world, tick).iter().all(|runs| runs.len() > 1));
             }
         }
-        eventually(|| {
-            thread::sleep(Duration::from_millis(500));
-            seen.extend(history(&world));
-            seen.values().filter(|run| run["tick_unix_ms"] == tick && run["outcome"] == "succeeded").count() >= JOBS
-        });
+        flock(&gate, FlockOperation::Unlock).unwrap();
+        await_all("succeeded");
     }
     drop(hosts.map(Host::stop));
-    seen.extend(history(&world));
 
     let done = fs::read_to_string(world.directory.path().join("done")).unwrap();
-    for tick in ticks {
-        let runs = || seen.iter().filter(|(_, run)| run["tick_unix_ms"] == tick);
-        let mut successes =
-            Vec::from_iter(runs().filter(|(_, run)| run["outcome"] == "succeeded").map(|((job, _), _)| job));
-        assert_eq!(successes.len(), JOBS, "{seen:#?}");
-        successes.dedup();
-        assert_eq!(successes.len(), JOBS, "{seen:#?}");
-        assert!(
-            (0..JOBS).all(|number| done.lines().any(|line| line == format!("{number} {}", instant(tick)))),
-            "{done}"
-        );
-        println!("{}: {} runs, {} to their end", instant(tick), runs().count(), done.matches(&instant(tick)).count());
+    for (round, tick) in ticks.into_iter().enumerate() {
+        let jobs = runs_of(&world, tick);
+        for runs in &jobs {
+            assert_eq!(runs.iter().filter(|run| run["outcome"] == "succeeded").count(), 1, "{runs:#?}");
+            assert!(runs[0]["attempt"] != 1 || ![2, 4].contains(&round), "the fault has missed {runs:#?}");
+        }
+        let tick = instant(tick);
+        assert!((0..JOBS).all(|number| done.lines().any(|line| line == format!("{number} {tick}"))), "{done}");
+        println!("{tick}: {} runs, {} to their end", jobs.concat().len(), done.matches(&tick).count());
     }
-    assert!(seen.values().any(|run| run["attempt"] != 1), "no fault has hit a run");
 }
 
-/// All recorded runs, by their job and their start.
-fn history(world: &World) -> Vec<((String, u64), Value)> {
+/// The recorded runs of this tick, for each of the jobs.
+fn runs_of(world: &World, tick: u64) -> Vec<Vec<Value>> {
     let jobs: Vec<Value> = serde_json::from_str(&world.finish(&["jobs", "--json"]).with_code(0).stdout).unwrap();
-    let runs = jobs.iter().flat_map(|job| job["runs"].as_array().unwrap().iter().map(move |run| (job, run)));
-    runs.map(|(job, run)| ((job["name"].to_string(), run["started_unix_ms"].as_u64().unwrap()), run.clone())).collect()
+    let runs = |place: usize| jobs.get(place).into_iter().flat_map(|job| job["runs"].as_array().unwrap());
+    (0..JOBS).map(|place| runs(place).filter(|run| run["tick_unix_ms"] == tick).cloned().collect()).collect()
 }

@@ -1,10 +1,12 @@
 """Rate limits for all processes together, in a directory, Redis or PostgreSQL.
 
-They count as those of the Rust library do, so both can share a limit.
+They count as those of the Rust library do, so both can share a limit. Expired keys leave by themselves, unless you
+pass `cleanup=False`. In PostgreSQL, the role needs `DELETE` for that.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from dataclasses import dataclass
@@ -14,6 +16,8 @@ from fencepost import _native
 from fencepost._calls import run
 from fencepost._options import Span
 from fencepost.errors import Invalid
+
+_IDLE = 0  # libpq's status of a connection outside a transaction
 
 
 class Rate:
@@ -51,12 +55,13 @@ class Decision:
 class FileRates:
     """Rate limits of one host, with a file for each key."""
 
-    def __init__(self, directory: str | os.PathLike[str]) -> None:
+    def __init__(self, directory: str | os.PathLike[str], *, cleanup: bool = True) -> None:
+        self._cleans_up = cleanup
         self._directory = os.path.abspath(directory)
 
     def ask(self, key: str, rate: Rate, count: int = 1) -> Decision:
         """Ask for `count` requests, all or none."""
-        return Decision(*run(rate._native.ask_directory(self._directory, key, rate._checked(count))))
+        return Decision(*run(rate._native.ask_directory(self._directory, key, rate._checked(count), self._cleans_up)))
 
 
 class _Script:
@@ -86,11 +91,13 @@ class AsyncRedisRates(_Script):
 class PostgresRates:
     """Rate limits in a table, through a psycopg connection with `autocommit`."""
 
-    def __init__(self, connection: Any, table: str) -> None:
+    def __init__(self, connection: Any, table: str, *, cleanup: bool = True) -> None:
         if not connection.autocommit:
             raise Invalid("all other clients would wait for this connection's commit; connect with `autocommit=True`")
         self._connection = connection
-        self._create, self._count, self._look = map(_for_psycopg, _native.rate_statements(table))
+        *statements, self._cleanup = _native.rate_statements(table)
+        self._create, self._count, self._look = map(_for_psycopg, statements)
+        self._cleans_up = cleanup
 
     def create_table(self) -> None:
         """Create the table unless it exists."""
@@ -103,9 +110,18 @@ class PostgresRates:
         cost = interval * rate._checked(count)
         ahead = self._micros_ahead(self._count, {"1": key, "2": cost, "3": burst})
         if ahead is not None:
+            if ahead <= cost:  # the key was new or had expired
+                self._clean_up_now_and_then()
             return rate._decide(True, max(burst - ahead, 0))
         ahead = self._micros_ahead(self._look, {"1": key, "2": burst}) or 0
         return rate._decide(False, max(min(ahead, burst) + cost - burst, 1))
+
+    def _clean_up_now_and_then(self) -> None:
+        """Remove some expired keys in one call of 64. In a transaction, their rows would stay locked."""
+        if self._cleans_up and os.urandom(1)[0] % 64 == 0 and self._connection.info.transaction_status == _IDLE:
+            # The request is counted in any case.
+            with contextlib.suppress(self._connection.Error), self._connection.cursor() as cursor:
+                cursor.execute(self._cleanup)
 
     def _micros_ahead(self, statement: str, values: dict[str, object]) -> int | None:
         with self._connection.cursor() as cursor:

@@ -33,9 +33,13 @@ impl Rate {
         fields(bindings::decide(self.0, allowed, micros))
     }
 
-    fn ask_directory(&self, directory: PathBuf, key: String, count: u32) -> Call {
+    fn ask_directory(&self, directory: PathBuf, key: String, count: u32, cleanup: bool) -> Call {
         let rate = self.0;
-        on_files(move || Ok(fields(Rates::open(directory)?.ask(&key, rate, count)?)))
+        on_files(move || {
+            let rates = Rates::open(directory)?;
+            let rates = if cleanup { rates } else { rates.without_cleanup() };
+            Ok(fields(rates.ask(&key, rate, count)?))
+        })
     }
 }
 
@@ -48,8 +52,9 @@ fn fields(decision: Decision) -> (bool, u32, f64) {
 }
 
 #[pyfunction]
-pub(crate) fn rate_statements(table: &str) -> [String; 3] {
-    bindings::rate_statements(table)
+pub(crate) fn rate_statements(table: &str) -> [String; 4] {
+    let [create, count, look] = bindings::rate_statements(table);
+    [create, count, look, bindings::rate_cleanup(table)]
 }
 
 #[pyfunction]

@@ -101,6 +101,23 @@ def test_a_rate_allows_its_burst(ask: Any, namespace: str) -> None:
         ask(namespace, rate, 4)
 
 
+@pytest.mark.parametrize("driver", [psycopg, psycopg2])
+def test_expired_rate_keys_leave_unless_that_is_turned_off(driver: Any, servers: Servers) -> None:
+    table = f"rates $1 5% of {driver.__name__}"
+    with contextlib.closing(driver.connect(servers["postgres"].url)) as connection:
+        connection.autocommit = True
+        cursor = connection.cursor()
+
+        def rows_after(rates: PostgresRates, keys: range) -> int:
+            rates.create_table()
+            assert all(rates.ask(str(key), Rate(1000, 1)) for key in keys)
+            cursor.execute(f'SELECT count(*) FROM "{table}"')
+            return int(cursor.fetchone()[0])
+
+        assert rows_after(PostgresRates(connection, table, cleanup=False), range(300)) == 300
+        assert rows_after(PostgresRates(connection, table), range(300, 2000)) < 1200
+
+
 def test_the_examples_of_the_manual_work(redis_url: str, tmp_path: Path) -> None:
     names = {"locks": fencepost.open("memory:examples"), "client": redis.Redis.from_url(redis_url)}
     run(recipe("Files and Redis keys").replace("/var/lib/shop", str(tmp_path)), **names)

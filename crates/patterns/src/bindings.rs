@@ -25,3 +25,8 @@ pub fn rate_statements(table: &str) -> [String; 3] {
     let rates = Rates::of(table);
     [rates.script(), rates.ask, rates.look]
 }
+
+/// The statement that removes some expired keys. The caller must not be in a transaction.
+pub fn rate_cleanup(table: &str) -> String {
+    crate::rate::postgres::cleanup(&Rates::of(table).table, "true")
+}

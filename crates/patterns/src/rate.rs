@@ -13,9 +13,9 @@
 //! If a wall clock jumps forward, a burst gets through early. If it jumps back, no more than the burst is denied: a
 //! time that is further ahead cannot be right, and is set back to the burst.
 //!
-//! Redis forgets a key whose time has passed. PostgreSQL keeps a row for each key, and a directory a file. If keys come and go, as
-//! the addresses of clients do, clean up regularly: `DELETE FROM table WHERE due < clock_timestamp()`, or remove the files that have
-//! not changed for longer than a whole burst takes to come back.
+//! A key whose time has passed leaves by itself, so keys may come and go as the addresses of clients do. Redis expires it.
+//! In PostgreSQL and in a directory, one in 64 requests for a new or expired key also examines some hundred others, and
+//! removes the expired ones. `without_cleanup` turns that off.
 
 pub mod file;
 #[cfg(feature = "postgres")]
@@ -26,6 +26,12 @@ pub mod redis;
 use std::{fmt, time::Duration};
 
 use fencepost_core::error::{Error, ErrorKind, Operation};
+
+/// Whether a request that may have added a key also removes expired ones. A step examines at least twice as many keys
+/// as such requests add between two steps.
+fn is_cleanup_due() -> bool {
+    fencepost_core::cleanup::chance() < 1.0 / 64.0
+}
 
 /// A rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -76,6 +76,11 @@ pub(crate) fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
+/// Whether an open file has no name any more.
+pub(crate) fn is_removed(file: &Metadata) -> bool {
+    file.nlink() == 0
+}
+
 pub(crate) fn create_new(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }

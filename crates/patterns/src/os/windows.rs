@@ -1,6 +1,10 @@
 //! Windows. The resources in files rely on syncing a directory and on replacing an open file, so they refuse to work.
 
-use std::{fs::File, io, path::Path};
+use std::{
+    fs::{File, Metadata},
+    io,
+    path::Path,
+};
 
 pub(crate) fn open_or_create(_path: &Path) -> io::Result<File> {
     Err(unsupported())
@@ -8,6 +12,10 @@ pub(crate) fn open_or_create(_path: &Path) -> io::Result<File> {
 
 pub(crate) fn try_lock(_file: &File) -> io::Result<bool> {
     Err(unsupported())
+}
+
+pub(crate) fn is_removed(_file: &Metadata) -> bool {
+    false
 }
 
 pub(crate) fn create_new(_path: &Path, _mode: u32) -> io::Result<File> {

@@ -1,19 +1,29 @@
 //! Rate limits in a directory of one host, with one small file for each.
 
 use std::{
+    fs::{self, File},
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
 };
 
-use fencepost_core::clock::{BootClock, Clock};
+use fencepost_core::{
+    cleanup::{STEP, names_from},
+    clock::{BootClock, Clock},
+};
 
-use super::{Decision, Rate};
-use crate::file_lock;
+use super::{Decision, Rate, is_cleanup_due};
+use crate::{file_lock, os};
+
+/// The file that says where the cleanup continues. No key has a file with a dot.
+const POSITION: &str = ".cleanup";
 
 /// Rate limits in a directory, by key. Calls block for a moment: each locks, reads and writes one file, but does not
-/// wait for the disk.
+/// wait for the disk. Now and then, a call also removes the files of expired keys.
 #[derive(Clone, Debug)]
-pub struct Rates(PathBuf);
+pub struct Rates {
+    directory: PathBuf,
+    cleans_up: bool,
+}
 
 impl Rates {
     /// The rate limits in this directory, which is created if necessary.
@@ -23,7 +33,13 @@ impl Rates {
     pub fn open(directory: impl Into<PathBuf>) -> io::Result<Self> {
         let directory = directory.into();
         std::fs::create_dir_all(&directory)?;
-        Ok(Self(directory))
+        Ok(Self { directory, cleans_up: true })
+    }
+
+    /// Keeps the files of expired keys.
+    #[must_use]
+    pub fn without_cleanup(self) -> Self {
+        Self { cleans_up: false, ..self }
     }
 
     /// Requests `count` calls, all or none. Keys have up to 200 bytes as encoded for a file name.
@@ -32,23 +48,71 @@ impl Rates {
     /// [`io::ErrorKind::InvalidInput`] if the key is empty or too long; [`io::ErrorKind::TimedOut`] if another process
     /// stopped in the middle of a call; errors of the system. Nothing was counted.
     pub fn ask(&self, key: &str, rate: Rate, count: u32) -> io::Result<Decision> {
-        let path = self.0.join(file_lock::file_name(key)?);
-        match rate.deny_above_burst(count) {
-            Some(denied) => Ok(denied),
-            None => step(&path, rate, count, &BootClock.boot_id()?),
+        let path = self.directory.join(file_lock::file_name(key)?);
+        if let Some(denied) = rate.deny_above_burst(count) {
+            return Ok(denied);
         }
+        let boot = BootClock.boot_id()?;
+        let decision = step(&path, rate, count, &boot)?;
+        let had_whole_burst = decision == Decision::Through { left: rate.burst - count };
+        if self.cleans_up && had_whole_burst && is_cleanup_due() {
+            let _ = clean_up(&self.directory, &boot); // the request is counted in any case
+        }
+        Ok(decision)
     }
 }
 
+/// Examines the next files, and removes those of expired keys. A small directory needs no position.
+fn clean_up(directory: &Path, boot: &str) -> io::Result<()> {
+    let path = directory.join(POSITION);
+    let position = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
+    let (names, next) = names_from(directory, position, STEP)?;
+    for name in names.iter().filter(|name| !name.as_encoded_bytes().contains(&b'.')) {
+        let _ = remove_if_expired(&directory.join(name), boot); // it may be another user's
+    }
+    if next == position {
+        Ok(())
+    } else {
+        file_lock::open_or_create(&path)?.write_all(format!("{next:020}").as_bytes())
+    }
+}
+
+/// A file that is in use, or has another content than a key's, stays.
+fn remove_if_expired(path: &Path, boot: &str) -> io::Result<()> {
+    if !fs::symlink_metadata(path).is_ok_and(|found| found.is_file() && found.len() < 100) {
+        return Ok(());
+    }
+    let file = File::open(path)?;
+    if !file_lock::try_lock(&file)? {
+        return Ok(());
+    }
+    let text = io::read_to_string(&file)?;
+    let stored = text.split_once(' ').filter(|(_, due)| due.len() == 20);
+    let Some((of, Ok(due))) = stored.map(|(of, due)| (of, due.parse::<u64>())) else { return Ok(()) };
+    let found = file.metadata()?;
+    let now = BootClock.of_host().as_nanos() / 1000;
+    let age = BootClock.wall().duration_since(found.modified()?).unwrap_or_default();
+    let is_from_earlier_boot = of != boot && age.as_micros() > now.into();
+    // If another cleanup has removed this file, the path can have a new one.
+    if (due < now || is_from_earlier_boot) && !os::is_removed(&found) { fs::remove_file(path) } else { Ok(()) }
+}
+
 fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision> {
-    let mut file = file_lock::open_or_create(path)?;
-    file_lock::wait_for(&file)?;
+    let (mut file, found) = loop {
+        let file = file_lock::open_or_create(path)?;
+        file_lock::wait_for(&file)?;
+        let found = file.metadata()?;
+        // A cleanup may have removed the file while this call waited for it.
+        if !os::is_removed(&found) {
+            break (file, found);
+        }
+    };
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     let now = (BootClock.of_host().as_nanos() / 1000) as i64; // 292,000 years
     // A restart or an invalid file resets the limit. Another boot id need not mean a restart: systemd-nspawn, LXC and
     // Proxmox give each container its own. The file's age and its stored time then decide.
-    let age = BootClock.wall().duration_since(file.metadata()?.modified()?).unwrap_or_default();
+    let age = BootClock.wall().duration_since(found.modified()?).unwrap_or_default();
     let is_from_this_boot = |due| age.as_micros() <= now as u128 && due <= now + rate.ahead_micros();
     let remembered = text.split_once(' ').and_then(|(of, due)| {
         let due: i64 = due.parse().ok()?;
@@ -85,6 +149,22 @@ mod tests {
         let rate = Rate::new(1, Duration::from_secs(1), 1).unwrap();
         let asked = Rates::open(directory.path()).unwrap().ask("a", rate, 1);
         assert_eq!(asked.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[test]
+    fn a_call_that_has_waited_for_a_removed_file_counts_in_the_new_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().canonicalize().unwrap().join("rate");
+        let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
+        let cleanup = file_lock::open_or_create(&path).unwrap();
+        file_lock::wait_for(&cleanup).unwrap();
+        std::thread::scope(|threads| {
+            threads.spawn(|| assert_eq!(step(&path, hourly, 1, "now").unwrap(), Decision::Through { left: 0 }));
+            std::thread::sleep(Duration::from_millis(100)); // if the call comes later, the test proves less
+            fs::remove_file(&path).unwrap();
+            drop(cleanup);
+        });
+        assert!(matches!(step(&path, hourly, 1, "now").unwrap(), Decision::Denied { .. }));
     }
 
     #[test]

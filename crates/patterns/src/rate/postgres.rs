@@ -1,17 +1,25 @@
 //! Rate limits in PostgreSQL, with one row for each in a table of yours.
+//!
+//! # Design
+//!
+//! **The cleanup examines random pages of the table.** That needs no position and no change of the table. Rejected: an
+//! index on `due`, which each request would have to update.
 
 use tokio_postgres::{GenericClient, Statement, ToStatement};
 
-use super::{Decision, Rate};
+use super::{Decision, Rate, is_cleanup_due};
 use crate::atomic::postgres::{PgResult, quoted_table};
 
 /// A table of rate limits, by key. Each call prepares its statement, unless they were [prepared](Rates::prepare) once
 /// for a client.
+///
+/// Expired rows leave by themselves if the role has `DELETE` on the table. Without it, they stay, and limits still work.
 #[derive(Clone, Debug)]
 pub struct Rates<S = String> {
-    table: String,
+    pub(crate) table: String,
     pub(crate) ask: S,
     pub(crate) look: S,
+    cleanup: Option<String>,
 }
 
 impl Rates {
@@ -33,7 +41,9 @@ impl Rates {
             "WITH set_back AS (UPDATE {table} SET due = {latest} WHERE key = $1 AND due > {latest})
              SELECT {MICROS_AHEAD} FROM {table} AS rates WHERE key = $1"
         );
-        Self { table, ask, look }
+        // In a transaction of the caller, the deleted rows would stay locked.
+        let cleanup = Some(cleanup(&table, "transaction_timestamp() = statement_timestamp()"));
+        Self { table, ask, look, cleanup }
     }
 
     /// The same with prepared statements, for this client and its transactions only. Another client returns an
@@ -41,18 +51,24 @@ impl Rates {
     pub async fn prepare<C: GenericClient>(&self, client: &C) -> PgResult<Rates<Statement>> {
         let ask = client.prepare(&self.ask).await?;
         let look = client.prepare(&self.look).await?;
-        Ok(Rates { table: self.table.clone(), ask, look })
+        Ok(Rates { table: self.table.clone(), ask, look, cleanup: self.cleanup.clone() })
     }
 }
 
 impl<S: ToStatement + Send + Sync> Rates<S> {
+    /// Keeps the rows of expired keys.
+    #[must_use]
+    pub fn without_cleanup(self) -> Self {
+        Self { cleanup: None, ..self }
+    }
+
     /// The SQL that makes the table. It can be run again.
     pub fn script(&self) -> String {
         format!("CREATE TABLE IF NOT EXISTS {} (key text PRIMARY KEY, due timestamptz NOT NULL);\n", self.table)
     }
 
     /// Requests `count` calls, all or none. This is one statement; if it denies the request, a second one computes
-    /// the wait.
+    /// the wait. Now and then, a second one removes expired rows.
     ///
     /// Do not call it inside a transaction: all others that ask for the same key would wait for its end.
     ///
@@ -65,12 +81,43 @@ impl<S: ToStatement + Send + Sync> Rates<S> {
         let cost = rate.interval_micros() * i64::from(count);
         let ahead = rate.ahead_micros();
         if let Some(row) = client.query_opt(&self.ask, &[&key, &cost, &ahead]).await? {
-            return Ok(rate.decide(true, (ahead - row.try_get::<_, i64>(0)?).max(0)));
+            let now_ahead: i64 = row.try_get(0)?;
+            if let Some(cleanup) = self.cleanup.as_ref().filter(|_| now_ahead <= cost && is_cleanup_due()) {
+                let _ = client.batch_execute(cleanup).await; // the request is counted in any case
+            }
+            return Ok(rate.decide(true, (ahead - now_ahead).max(0)));
         }
         let now_ahead =
             client.query_opt(&self.look, &[&key, &ahead]).await?.map(|row| row.try_get::<_, i64>(0)).transpose()?;
         Ok(rate.decide(false, (now_ahead.unwrap_or_default().min(ahead) + cost - ahead).max(1)))
     }
+}
+
+/// Deletes the expired rows in about four pages, if `condition` holds. It waits neither for a row nor for the disk, and
+/// raises no error.
+pub(crate) fn cleanup(table: &str, condition: &str) -> String {
+    let block = format!(
+        "DECLARE
+             pages bigint;
+         BEGIN
+             IF {condition} THEN
+                 pages := pg_relation_size({name}) / current_setting('block_size')::bigint;
+                 DELETE FROM {table} WHERE key = ANY (ARRAY(
+                     SELECT key FROM {table} TABLESAMPLE SYSTEM (400.0 / greatest(pages, 4))
+                     WHERE due < clock_timestamp() LIMIT 1000 FOR UPDATE SKIP LOCKED
+                 ));
+                 SET LOCAL synchronous_commit = off;
+             END IF;
+         EXCEPTION WHEN OTHERS THEN
+             NULL;
+         END",
+        name = literal(table)
+    );
+    format!("DO {}", literal(&block))
+}
+
+fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }
 
 const MICROS_AHEAD: &str = "(extract(epoch FROM rates.due - clock_timestamp()) * 1000000)::bigint";

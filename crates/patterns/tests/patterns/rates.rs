@@ -156,3 +156,62 @@ fn a_rate_in_a_directory_lets_no_more_through() {
     let directory = tempfile::tempdir().unwrap();
     put_to_the_test(Where::File(directory.path().join("rates")));
 }
+
+fn hourly() -> Rate {
+    Rate::new(1, Duration::from_secs(3600), 1).unwrap()
+}
+
+/// Its keys expire at once.
+fn fleeting() -> Rate {
+    Rate::new(1, Duration::from_micros(1), 1).unwrap()
+}
+
+#[test]
+fn the_files_of_expired_keys_level_off() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = || std::fs::read_dir(&directory).unwrap().count();
+    let rates = rate::file::Rates::open(directory.path()).unwrap();
+    let is_through = |rates: &rate::file::Rates, key: String, rate| {
+        matches!(rates.ask(&key, rate, 1).unwrap(), Decision::Through { .. })
+    };
+    std::fs::write(directory.path().join("foreign"), "some 0").unwrap();
+    let keeping = rates.clone().without_cleanup();
+    assert!((0..300).all(|key| is_through(&keeping, format!("live-{key}"), hourly())));
+    assert!((0..1000).all(|key| is_through(&keeping, format!("old-{key}"), fleeting())));
+    assert_eq!(files(), 1301);
+    assert!((0..4000).all(|key| is_through(&rates, format!("new-{key}"), fleeting())));
+    assert!(files() < 1800, "{} files", files());
+    assert!(!(0..300).any(|key| is_through(&rates, format!("live-{key}"), hourly())));
+    assert!(directory.path().join("foreign").exists());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_rows_of_expired_keys_level_off() {
+    let server = Database::new();
+    let name = r"it's $$ \ rates";
+    let table = format!("\"{name}\"");
+    let rates = rate::postgres::Rates::of(name);
+    let client = client(&server.url()).await;
+    client.batch_execute(&rates.script()).await.unwrap();
+    let rates = rates.prepare(&client).await.unwrap();
+    let rows = async || client.query_one(&format!("SELECT count(*) FROM {table}"), &[]).await.unwrap().get::<_, i64>(0);
+    let new_keys = async |rates: &rate::postgres::Rates<_>, prefix: &str, count: u32| {
+        for key in 0..count {
+            let decision = rates.ask(&client, &format!("{prefix}-{key}"), fleeting(), 1).await.unwrap();
+            assert!(matches!(decision, Decision::Through { .. }));
+        }
+    };
+    assert!(matches!(rates.ask(&client, "live", hourly(), 1).await.unwrap(), Decision::Through { .. }));
+    new_keys(&rates.clone().without_cleanup(), "kept", 300).await;
+    client.batch_execute("BEGIN").await.unwrap();
+    new_keys(&rates, "in a transaction", 300).await;
+    let deny = format!("COMMIT; CREATE ROLE app; GRANT SELECT, INSERT, UPDATE ON {table} TO app; SET ROLE app");
+    client.batch_execute(&deny).await.unwrap();
+    new_keys(&rates, "denied", 300).await;
+    assert_eq!(rows().await, 901);
+    client.batch_execute("RESET ROLE").await.unwrap();
+    new_keys(&rates, "new", 3000).await;
+    assert!(rows().await < 1500, "{} rows", rows().await);
+    assert!(matches!(rates.ask(&client, "live", hourly(), 1).await.unwrap(), Decision::Denied { .. }));
+}

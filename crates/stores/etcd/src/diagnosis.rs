@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
+    cleanup,
     diagnosis::{self, Finding, Severity},
     error::ErrorKind,
 };
@@ -12,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    api::{StatusResponse, below, created_by, put, txn, txn_if},
+    api::{RangeRequest, StatusResponse, below, created_by, put, txn, txn_if},
     client::Client,
     failure::{Cause, Failure},
 };
@@ -34,6 +35,8 @@ const NEARLY_FULL: f64 = 0.9;
 const HEARTBEAT: f64 = 0.1;
 /// The size limit for the metrics. Those of etcd are far smaller.
 const MAX_METRICS: u64 = 4 << 20;
+/// From so many revisions on, a history without any compaction counts as a risk. They take some tens of megabytes.
+const LONG_HISTORY: i64 = 100_000;
 /// The number of keys that are searched for claims of the other recipe.
 const KEYS_TO_SEARCH: i64 = 1000;
 
@@ -53,6 +56,7 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
     });
     findings.push(disk(metrics.as_deref()));
     findings.push(permissions(client).await);
+    findings.push(leftovers(client).await);
     findings.extend(other_recipe(client).await);
     Ok(findings)
 }
@@ -127,6 +131,33 @@ async fn permissions(client: &Client) -> Finding {
         Err(failure) if failure.cause != Cause::Full => Finding::unseen("rights", failure.message()),
         _ => Finding::ok("rights", "this user may do all that locks need"),
     }
+}
+
+/// Only the history piles up. etcd refuses to read the first revision once it has compacted any.
+async fn leftovers(client: &Client) -> Finding {
+    let first = RangeRequest { key: client.keys.namespace().to_vec(), revision: 1, ..Default::default() };
+    match client.connection.range(first).await {
+        Ok(reply) => uncompacted(reply.header.map_or(0, |header| header.revision)),
+        Err(failure) if failure.message().contains("compacted") => {
+            Finding::ok(cleanup::CHECK, "each grant stays in etcd's history, which has been compacted before")
+        }
+        Err(failure) => Finding::unseen(cleanup::CHECK, failure.message()),
+    }
+}
+
+fn uncompacted(revisions: i64) -> Finding {
+    let found = format!("each grant stays in etcd's history, whose {revisions} revisions were never compacted");
+    let found = Finding::ok(cleanup::CHECK, found);
+    if revisions < LONG_HISTORY {
+        return found;
+    }
+    found
+        .matters(
+            Severity::Risk,
+            "the history fills the default quota after some million locks, and etcd then refuses new ones",
+        )
+        .change("set `--auto-compaction-retention`")
+        .shown_by("store-is-full")
 }
 
 /// Warns in the log if clients use different recipes.
@@ -244,6 +275,11 @@ fn number(metrics: &str, name: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_history_without_a_compaction_is_a_risk() {
+        assert_eq!([10, LONG_HISTORY].map(|revisions| uncompacted(revisions).severity), [Severity::Ok, Severity::Risk]);
+    }
 
     #[test]
     fn the_changelogs_decide_which_version_has_which_fault() {

@@ -52,7 +52,7 @@ const SWEEP_ONE_IN: f64 = 32.0;
 /// the stored cells have expired.
 const SWEEP_SAMPLE: usize = 128;
 /// A client does not list more cells than this, since the reply would be too long.
-const MAX_SWEPT: i32 = 100_000;
+pub(crate) const MAX_SWEPT: i32 = 100_000;
 
 /// The node of a cell.
 struct Found {

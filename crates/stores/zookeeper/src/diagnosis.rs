@@ -1,16 +1,18 @@
 //! Checks the ensemble and its settings for risks to locks, as far as the protocol shows them.
 
 use fencepost_core::{
+    cleanup,
     diagnosis::{self, Finding, Severity},
     limits::Ttl,
 };
 
 use crate::{
+    cells::MAX_SWEPT,
     client::Client,
     failure::{self, Failure},
     session::{Session, timeout_finding},
     version,
-    wire::{Code, Done, Lifetime, Node, Request, Step},
+    wire::{Code, Done, Lifetime, Node, Request, Stat, Step},
 };
 
 /// The node with the list of the servers, since version 3.5.
@@ -31,7 +33,24 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
         version::finding(&reports, is_alone),
         timeout_finding(Ttl::DEFAULT.get(), session.timeout),
         permissions(client, &session).await?,
+        leftovers(client, &session).await,
     ])
+}
+
+/// The servers remove unused locks, so only cells can pile up.
+async fn leftovers(client: &Client, session: &Session) -> Finding {
+    let cells = match session.find::<Stat>(Request::exists(&client.keys.cells())).await {
+        Ok(found) => found.map_or(0, |stat| stat.children),
+        Err(failure) => return Finding::unseen(cleanup::CHECK, failure.message()),
+    };
+    let found =
+        Finding::ok(cleanup::CHECK, format!("{cells} cells; clients remove expired ones, up to {MAX_SWEPT} cells"));
+    if cells <= MAX_SWEPT {
+        return found;
+    }
+    found
+        .matters(Severity::Risk, "expired results pile up in the memory of the servers")
+        .change("run `fencepost prune` regularly, or keep results for a shorter time")
 }
 
 /// Checks the client's permissions with a transaction that creates an ephemeral node and then fails on purpose, so it

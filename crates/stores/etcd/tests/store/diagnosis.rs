@@ -26,6 +26,11 @@ async fn the_number_of_members_and_a_silent_one_are_reported() {
     assert!(found.iter().all(|finding| finding.check != "reachable"));
     assert!(findings(&cluster.url()).await.iter().all(|finding| finding.check != "clusters"));
     let other = EtcdCluster::start(1);
+    says(&findings(&other.url()).await, "leftovers", Severity::Ok, "never compacted");
+    for command in [&["put", "a", "1"][..], &["compact", "2"]] {
+        other.etcdctl(command);
+    }
+    says(&findings(&other.url()).await, "leftovers", Severity::Ok, "has been compacted");
     let mixed = findings(&format!("etcd://{},{}", cluster.address(1), other.address(0))).await;
     says(&mixed, "clusters", Severity::Efficiency, "different clusters");
     // Without the leader, the store could not open until the others have elected one.

@@ -18,6 +18,7 @@ async fn a_single_server_and_missing_permissions_are_reported_and_nothing_is_mad
     says(&found, "servers", Severity::Risk, "run three servers");
     says(&found, "session-timeout", Severity::Ok, "30s");
     says(&found, "version", Severity::Ok, "3.");
+    says(&found, "leftovers", Severity::Ok, "0 cells");
     let other = ZooKeeperServer::start();
     let with_another = findings(&format!("zookeeper://{},{}", place.server.address(), other.address())).await;
     says(&with_another, "servers", Severity::Efficiency, "form one cluster");

@@ -9,7 +9,7 @@ import time
 import traceback
 from collections import Counter
 
-from benchmark import counts, growth, hot, page, peers, release, servers
+from benchmark import counts, fleet, growth, hot, page, peers, release, servers
 from benchmark.contenders import PEERS
 
 
@@ -40,6 +40,11 @@ def _parser() -> argparse.ArgumentParser:
     command.set_defaults(run=_counts)
     command.add_argument("store", choices=["redis-always", "postgres", "mariadb", "mysql"])
     command.add_argument("--hot", action="store_true", help="queue up for the same lock again, instead of a new one")
+
+    command = commands.add_parser("fleet", help="print what a fleet costs a shared database", description=fleet.__doc__)
+    command.set_defaults(run=_fleet)
+    command.add_argument("store", choices=fleet.DEFAULT_CONNECTIONS)
+    command.add_argument("--small", action="store_true", help="the form of ./test")
 
     command = commands.add_parser("peers", help="use scripts/compare", description=peers.__doc__)
     command.set_defaults(run=_peers)
@@ -103,6 +108,12 @@ def _counts(options: argparse.Namespace) -> None:
         _warm_up, *queues = counts.hand_overs(server, names)
         for counted, times in Counter(counted for queue in queues for counted in queue).most_common():
             print(f"{times:2} times {counted}")
+
+
+def _fleet(options: argparse.Namespace) -> None:
+    runs = fleet.measure(options.store, small=options.small)
+    print(fleet.report({options.store: runs}).strip())
+    sys.exit("\n".join(fleet.excesses(runs)) or None)
 
 
 def _peers(options: argparse.Namespace) -> None:

@@ -1,4 +1,4 @@
-"""Measures the sections of docs/performance.md, and writes each figure between its marks."""
+"""Measures the sections of docs/performance.md and docs/sizing.md, and writes each figure between its marks."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmark import chart, hot
+from benchmark import chart, fleet, hot
 from benchmark.contenders import PEERS
 from benchmark.servers import STORES, Server, start
 from benchmark.tables import cell, table
 from benchmark.worker import program
 
-PAGES = ["docs/performance.md", "README.md", "README.ko.md"]
+PAGES = ["docs/performance.md", "docs/sizing.md", "README.md", "README.ko.md"]
 HEADLINE = ["redis", "postgres", "mariadb", "zookeeper"]  # the stores of the README and of the chart
 ROUNDS = 3
 
@@ -128,6 +128,10 @@ def _crash() -> Parts:
     return {"crash-run": medians["run: fencepost"], "crash-library": medians["library: before a waiter"]}
 
 
+def _fleet() -> Parts:
+    return {"fleet": fleet.report({store: fleet.measure(store) for store in fleet.DEFAULT_CONNECTIONS})}
+
+
 SECTIONS = {
     "free": _free,
     "hot": _hot,
@@ -135,6 +139,7 @@ SECTIONS = {
     "rslock": _rslock,
     "transfers": _transfers,
     "crash": _crash,
+    "fleet": _fleet,
     "chart": _chart,
 }
 

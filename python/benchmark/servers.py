@@ -54,12 +54,18 @@ STORES = {
 IN_MEMORY = {"postgres": f"max_connections=2100 shared_buffers=128MB max_wal_size=1GB {STATISTICS}"}
 
 
+def _cannot_restart() -> None:
+    raise RuntimeError("this store has no server")
+
+
 @dataclass
 class Server:
     """A running server."""
 
     url: str
     parent: int | None = None
+    restart: Callable[[], None] = _cannot_restart
+    """Kills an SQL server, and starts it again after two seconds."""
 
     @property
     def scheme(self) -> str:
@@ -104,22 +110,24 @@ class Server:
 
 
 @contextlib.contextmanager
-def start(name: str, *, in_memory: bool = False) -> Iterator[Server]:
+def start(name: str, *, in_memory: bool = False, **overrides: str) -> Iterator[Server]:
     """Run one of `STORES`. With the variable `SERVERS_ON_DISK`, its data is in `TMPDIR`.
 
     With `in_memory`, it does not wait for a disk, which would hide the differences between clients.
+    `overrides` are variables for the example `with`.
     """
     store = STORES[name]
     if store.kind == "directory":
         with tempfile.TemporaryDirectory(dir="/dev/shm" if in_memory else None) as directory:
             yield Server(f"file:{directory}")
         return
-    command = [os.environ["FENCEPOST_WITH"], store.kind, "sh", "-c", 'echo "$FENCEPOST_STORE"; exec cat']
+    script = 'echo "$FENCEPOST_STORE"; if read -r _; then exit "$RESTART_AFTER_EXIT"; fi'
+    command = [os.environ["FENCEPOST_WITH"], store.kind, "sh", "-c", script]
     if in_memory:
         variables = {"SERVER_SETTINGS": IN_MEMORY.get(name, ""), "TMPDIR": "/dev/shm"}
     else:
         variables = {"SERVER_SETTINGS": store.settings}
-    with _serve(command, _JAVA_OPTIONS=JAVA, **variables) as server:
+    with _serve(command, _JAVA_OPTIONS=JAVA, RESTART_AFTER_EXIT="85", **variables | overrides) as server:
         if server.scheme == "postgres":
             fencepost.migrate(server.url)
             server._admin("CREATE EXTENSION pg_stat_statements")
@@ -177,4 +185,11 @@ def _serve(command: list[str], **variables: str) -> Iterator[Server]:
         url = process.stdout.readline().strip()
         if not url:
             raise RuntimeError(f"{command[:2]} did not start; scripts/install-test-tools --ci installs it")
-        yield Server(url, process.pid)
+
+        def restart() -> None:
+            assert process.stdout
+            print(file=process.stdin, flush=True)
+            if not process.stdout.readline():
+                raise RuntimeError("the server did not start again")
+
+        yield Server(url, process.pid, restart)

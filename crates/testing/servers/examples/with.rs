@@ -6,14 +6,26 @@
 //!
 //! `SERVER_SETTINGS` has further settings for a single server, separated by spaces. A database of PostgreSQL is empty, so
 //! run `sh -c 'fencepost migrate && …'` there.
+//!
+//! `POOLER_SETTINGS` puts a PgBouncer with these settings before a single PostgreSQL server. If the command exits with the
+//! code in `RESTART_AFTER_EXIT`, a single SQL server is killed and started again, and so is the command.
 #![allow(clippy::print_stderr)] // it is a command itself
 
 use std::{
+    any::Any,
     env,
     process::{Command, ExitCode},
+    thread,
+    time::Duration,
 };
 
-use fencepost_servers::set_up::{self, SetUp};
+use fencepost_servers::{
+    MysqlServer, PgBouncer, PostgresServer,
+    set_up::{self, SetUp},
+};
+
+/// How long a server is down in a restart.
+const DOWN_FOR: Duration = Duration::from_secs(2);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -34,11 +46,41 @@ fn run() -> ExitCode {
     }
     let settings = env::var("SERVER_SETTINGS").unwrap_or_default();
     let servers = set_up.start(&settings.split_whitespace().collect::<Vec<_>>());
-    match Command::new(&program).args(words).env("FENCEPOST_STORE", set_up.url(servers.store_url())).status() {
-        Ok(status) => ExitCode::from(status.code().and_then(|code| code.try_into().ok()).unwrap_or(1)),
-        Err(error) => {
-            eprintln!("{program}: {error}");
-            ExitCode::from(127)
+    let single: &dyn Any = &*servers;
+    let pooler = env::var("POOLER_SETTINGS").ok().zip(single.downcast_ref::<PostgresServer>());
+    let pooler = pooler.map(|(settings, server)| {
+        PgBouncer::before(server.address(), 20, &settings.split_whitespace().collect::<Vec<_>>())
+    });
+    let url = set_up.url(pooler.as_ref().map_or_else(|| servers.store_url(), |pooler| pooler.url("postgres")));
+    let restart_after: Option<u8> = env::var("RESTART_AFTER_EXIT").ok().and_then(|code| code.parse().ok());
+    let mut command = Command::new(&program);
+    command.args(words).env("FENCEPOST_STORE", url);
+    loop {
+        let code = match command.status() {
+            Ok(status) => status.code().and_then(|code| code.try_into().ok()).unwrap_or(1),
+            Err(error) => {
+                eprintln!("{program}: {error}");
+                127
+            }
+        };
+        if Some(code) != restart_after || !restart(single) {
+            return ExitCode::from(code);
         }
     }
+}
+
+/// Returns `false` unless it is a single SQL server.
+fn restart(server: &dyn Any) -> bool {
+    if let Some(server) = server.downcast_ref::<PostgresServer>() {
+        server.kill();
+        thread::sleep(DOWN_FOR);
+        server.launch();
+    } else if let Some(server) = server.downcast_ref::<MysqlServer>() {
+        server.kill();
+        thread::sleep(DOWN_FOR);
+        server.launch();
+    } else {
+        return false;
+    }
+    true
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, LockName, Locks, LocksBuilder, Namespace, Wait,
+    capabilities::FreedOnDeath,
     claim::Mode,
     clock::{BootClock, Clock, Moment},
     error::Operation,
@@ -265,6 +266,17 @@ fn url(global: &Global) -> Result<String, Ending> {
 fn builder<'a>(global: &Global, url: &'a str, namespace: Namespace) -> LocksBuilder<'a> {
     let builder = Locks::builder(url).namespace(namespace);
     if global.verbose > 0 { builder.observed() } else { builder }
+}
+
+/// Closes the store after a command's locks are released. Some stores then remove old records, now and then.
+///
+/// Stores that end a session at their close stay open, since that would cost each command a round trip. So do those
+/// without cells, which have no old records.
+pub(crate) async fn finish(locks: &Locks<Efficiency>) {
+    let store = locks.store();
+    if store.cells().is_some() && store.capabilities().freed_on_death != FreedOnDeath::AfterSession {
+        store.close().await;
+    }
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ use crate::{
     long_wait::LongWait,
     readable::Readable,
     supervisor::{End, Outcome, Supervisor},
-    take::{WaitingTime, on_terms},
+    take::{self, WaitingTime, on_terms},
 };
 
 #[derive(Debug, Args)]
@@ -144,6 +144,7 @@ impl Invocation<'_> {
             Ok(Err(error)) => error.into(),
             Err(interrupted) => interrupted,
         };
+        let _ = self.supervisor.unless_interrupted(take::finish(&locks)).await; // the command's own ending counts
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 

@@ -163,6 +163,7 @@ impl Invocation<'_> {
                 ending
             }
         };
+        let _ = self.supervisor.unless_interrupted(take::finish(locks)).await; // the command's own ending counts
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 

@@ -1,6 +1,6 @@
 //! `prune`, and `ls` in pages.
 
-use std::{fs, os::unix::process::CommandExt, thread, time::Duration};
+use std::{fs, os::unix::process::CommandExt, path::Path, thread, time::Duration};
 
 use fencepost::{LockName, Locks};
 use fencepost_core::cells::{Change, Expected};
@@ -36,6 +36,26 @@ fn prune_removes_only_old_unused_names() {
     }
     assert_eq!(names(&world, &[]), ["held"]);
     world.finish(&job).with_code(75);
+}
+
+/// One command in 16 makes a step. The chance that 400 make none is below one in a billion.
+#[test]
+fn short_commands_remove_an_expired_result() {
+    let world = World::new();
+    let result = Path::new(world.store.trim_start_matches("file:")).join("fencepost/.cells");
+    let has_result =
+        || fs::read_dir(&result).unwrap().any(|file| file.unwrap().path().to_string_lossy().contains("receipt"));
+    for subcommand in ["run", "once"] {
+        let keeping = format!("--store={}?cleanup=no", world.store);
+        world.finish(&[&keeping, "once", "--keep=1s", "receipt", "--", "true"]).with_code(0);
+        assert!(has_result());
+        thread::sleep(Duration::from_secs(1));
+        let is_gone_after = |number: u32| {
+            world.finish(&[subcommand, &format!("job-{number}"), "--", "true"]).with_code(0);
+            !has_result()
+        };
+        assert!((0..400).any(is_gone_after), "{subcommand}");
+    }
 }
 
 /// A new name needs the lock on the range file (`.floor`), which `prune` takes for each file.

@@ -11,6 +11,7 @@ from collections import Counter
 
 from benchmark import counts, fleet, growth, hot, page, peers, release, servers
 from benchmark.contenders import PEERS
+from benchmark.transactions import report as report_transactions
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -35,6 +36,12 @@ def _parser() -> argparse.ArgumentParser:
     command.add_argument("--distance", type=float, default=0, metavar="MS", help="an added round trip")
     command.add_argument("--seconds", type=float, default=1, help="for each line")
     command.add_argument("--peers", action="store_true", help="also measure other locks, and one UPDATE")
+
+    command = commands.add_parser("transactions", help="print transfers in Python under row locks, and ours")
+    command.set_defaults(run=_transactions)
+    command.add_argument("--clients", type=_positive, default=8)
+    command.add_argument("--rounds", type=_positive, default=3)
+    command.add_argument("--seconds", type=float, default=2, help="for each method and round")
 
     command = commands.add_parser("counts", help="print what the server does for single hand-overs")
     command.set_defaults(run=_counts)
@@ -100,6 +107,11 @@ def _hot(options: argparse.Namespace) -> None:
                 loads = hot.measure(server, contender, count, [options.load], options.seconds, options.distance)
                 figures = [f"{value:.1f} {name}" for load in loads.values() for name, value in load.items()]
                 print(f"{contender}, {count:2} processes: {', '.join(figures)}", flush=True)
+
+
+def _transactions(options: argparse.Namespace) -> None:
+    with servers.start("postgres") as server:
+        print(report_transactions(server.url, options.clients, options.rounds, options.seconds).strip())
 
 
 def _counts(options: argparse.Namespace) -> None:

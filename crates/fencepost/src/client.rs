@@ -59,6 +59,8 @@ pub(crate) struct Client {
     /// For each barrier, the parties of this client that have stopped waiting, and that the store may still count.
     pub(crate) leaving: PerLock<Mutex<Vec<String>>>,
     pub(crate) outage_warning: LastWarning,
+    /// By how much the remaining times that the store lists can be too long.
+    pub(crate) precision: Duration,
     closed: SetOnce<()>,
 }
 
@@ -76,6 +78,7 @@ impl Client {
         store.report_losses(reporter.clone());
         let is_shared = !reporter.is_declared(Property::InProcess);
         let can_be_taken_over = is_shared && store.capabilities().expires && Process::this().is_some();
+        let precision = reporter.precision();
         let cleaner = Cleaner::new(store.clone(), clock.clone(), runtime.clone());
         let watchdog = Watchdog::start(store.clone(), clock.clone(), cleaner.clone(), losses, reporter, &runtime);
         Ok(Arc::new(Self {
@@ -95,6 +98,7 @@ impl Client {
             lookouts: PerLock::default(),
             leaving: PerLock::default(),
             outage_warning: LastWarning::default(),
+            precision,
             closed: SetOnce::new(),
         }))
     }

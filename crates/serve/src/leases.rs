@@ -243,9 +243,7 @@ impl App {
         if most.is_zero() {
             return Err(Problem::lost(name.as_str(), "the longest time to hold it is over"));
         }
-        // etcd returns whole seconds, and rounds up. No store says how exact it is, so any whole second counts as rounded.
-        let rounded = if expires_in.subsec_nanos() == 0 { Duration::from_secs(1) } else { Duration::ZERO };
-        Ok(self.left(asked_at, expires_in.saturating_sub(rounded)).min(most))
+        Ok(self.left(asked_at, expires_in.saturating_sub(self.locks.precision())).min(most))
     }
 
     /// The rest of `span`, which the store began to count at `from` or later.

@@ -8,27 +8,16 @@
 //! ZooKeeper and a row in PostgreSQL have nothing in common; casting the store itself, which fails as soon as a layer
 //! is around it.
 
-use std::{
-    any::Any,
-    fmt,
-    future::Future,
-    panic::RefUnwindSafe,
-    pin::Pin,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU8, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+mod reports;
 
-use tokio::sync::{Notify, mpsc};
+use std::{any::Any, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
+pub use self::reports::{LossReporter, LossWitness, Losses, Property};
 use crate::{
     capabilities::{Capabilities, FreedOnDeath},
     cells::Cells,
     claim::{
-        Claim, Claimed, Forced, Grant, Holder, Holding, LockState, LossReason, Patience, Release, Renewal,
-        SERVICE_KEEPS_LABEL,
+        Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal, SERVICE_KEEPS_LABEL,
     },
     diagnosis::Finding,
     error::{Error, ErrorKind, Operation},
@@ -310,125 +299,4 @@ fn unsupported(store: &Capabilities, what: &str, name: &LockName) -> Error {
         .on_lock(name)
         .in_store(store.store)
         .advise("use a store that does, as listed in docs/primitives.md")
-}
-
-/// Where a store reports losses and doubts. Reports are dropped until the client sets a reporter, since nobody holds
-/// anything yet.
-#[derive(Debug, Default)]
-pub struct Losses(OnceLock<LossReporter>);
-
-impl Losses {
-    /// Sets the reporter, for [`Store::report_losses`].
-    pub fn report_to(&self, to: LossReporter) {
-        // The client calls it once, so there is no second reporter.
-        let _ = self.0.set(to);
-    }
-
-    /// See [`LossReporter::lost`].
-    pub fn lost(&self, owner: Owner, reason: LossReason) {
-        if let Some(reporter) = self.0.get() {
-            reporter.lost(owner, reason);
-        }
-    }
-
-    /// See [`LossReporter::doubt`].
-    pub fn doubt(&self) {
-        if let Some(reporter) = self.0.get() {
-            reporter.doubt();
-        }
-    }
-
-    /// See [`LossReporter::missed_wake_up`].
-    pub fn missed_wake_up(&self) {
-        if let Some(reporter) = self.0.get() {
-            reporter.missed_wake_up();
-        }
-    }
-
-    pub(crate) fn reporter(&self) -> Option<&LossReporter> {
-        self.0.get()
-    }
-}
-
-/// Reports losses from a store to the client. It also reports a *doubt*: an event, such as a failover, after which any
-/// grant may be lost.
-#[derive(Clone, Debug)]
-pub struct LossReporter {
-    losses: mpsc::UnboundedSender<(Owner, LossReason)>,
-    doubts: Arc<Notify>,
-    witnesses: Vec<Arc<dyn LossWitness>>,
-    /// A bit for each declared [`Property`].
-    properties: Arc<AtomicU8>,
-}
-
-/// A fact about a store that changes what the client does. The store declares it in [`Store::report_losses`], which
-/// every layer passes on. [`Capabilities`] cannot take a new field, and a layer may reword their texts.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub enum Property {
-    /// The locks end with this process, so no other process can take them over after a crash.
-    InProcess = 1,
-    /// A part of a lost grant can remain and keep others out, as in a move between two stores.
-    PartialLoss = 2,
-}
-
-/// A layer that learns of each loss that the store below it reports, before the client does.
-pub trait LossWitness: fmt::Debug + Send + Sync + RefUnwindSafe {
-    /// Takes note of a loss.
-    fn lost(&self, owner: Owner, reason: LossReason);
-
-    /// Takes note of a [missed wake-up](LossReporter::missed_wake_up).
-    fn missed_wake_up(&self) {}
-}
-
-impl LossReporter {
-    /// A reporter, and the receiver of its reports. There is at most one report for each grant, so the queue is
-    /// bounded.
-    pub fn channel() -> (Self, mpsc::UnboundedReceiver<(Owner, LossReason)>) {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        (Self { losses: sender, doubts: Arc::default(), witnesses: Vec::new(), properties: Arc::default() }, receiver)
-    }
-
-    /// Declares to the client that the store has this property.
-    #[doc(hidden)]
-    pub fn declare(&self, property: Property) {
-        self.properties.fetch_or(property as u8, Relaxed);
-    }
-
-    /// Whether the store has declared this property.
-    #[doc(hidden)]
-    pub fn is_declared(&self, property: Property) -> bool {
-        self.properties.load(Relaxed) & property as u8 != 0
-    }
-
-    /// Makes the reporter notify `witness` too.
-    pub fn seen_by(mut self, witness: Arc<dyn LossWitness>) -> Self {
-        self.witnesses.push(witness);
-        self
-    }
-
-    /// Reports the loss of the grant of `owner`. The client ignores it if it does not hold that grant.
-    pub fn lost(&self, owner: Owner, reason: LossReason) {
-        self.witnesses.iter().for_each(|witness| witness.lost(owner, reason));
-        // A closed receiver means that the client is gone and nobody holds anything.
-        let _ = self.losses.send((owner, reason));
-    }
-
-    /// Reports that every grant is in doubt, because another server has taken over or messages may be lost. The client
-    /// then renews all grants at once, and so finds the lost ones.
-    pub fn doubt(&self) {
-        self.doubts.notify_one();
-    }
-
-    /// Reports that no message notified a waiter of its turn, so that it slept until the fallback check (W1).
-    pub fn missed_wake_up(&self) {
-        tracing::debug!("the fallback check found a waiter asleep at a free lock");
-        self.witnesses.iter().for_each(|witness| witness.missed_wake_up());
-    }
-
-    /// Completes when the store is in doubt. Several doubts count as one. Cancel safe.
-    pub async fn doubted(&self) {
-        self.doubts.notified().await;
-    }
 }

@@ -52,6 +52,7 @@ struct Inner {
     clock: Arc<dyn Clock>,
     cleaner: Cleaner,
     has_partial_losses: bool,
+    reporter: LossReporter,
     schedule: Mutex<Schedule>,
     changed: Notify,
 }
@@ -80,11 +81,13 @@ impl Watchdog {
         runtime: &Handle,
     ) -> Self {
         let has_partial_losses = reporter.is_declared(Property::PartialLoss);
+        reporter.set_has_leases(false);
         let shared = Arc::new(Inner {
             store,
             clock,
             cleaner,
             has_partial_losses,
+            reporter: reporter.clone(),
             schedule: Mutex::default(),
             changed: Notify::new(),
         });
@@ -98,6 +101,7 @@ impl Watchdog {
         let owner = *state.claim.owner();
         let mut schedule = self.0.schedule.lock();
         schedule.insert(&state, &self.0.changed);
+        self.0.reporter.set_has_leases(true);
         let early = schedule.early_losses.iter().find(|(lost, _)| *lost == owner).map(|(_, reason)| *reason);
         if let Some(reason) = early {
             self.0.advance(&mut schedule, owner, Event::Revoked(reason));
@@ -126,7 +130,9 @@ impl Watchdog {
         let mut schedule = self.0.schedule.lock();
         schedule.unreleased.remove(owner);
         schedule.half_lost.remove(owner);
-        schedule.remove(owner).is_some()
+        let was_held = schedule.remove(owner).is_some();
+        self.0.reporter.set_has_leases(!schedule.leases.is_empty());
+        was_held
     }
 
     /// Notes a grant that the store may still have, until it is forgotten again.

@@ -22,8 +22,6 @@ fn a_lease_is_taken_checked_renewed_and_released_on_every_kind_of_store() {
 
         let renewed = world.post("/v1/locks/orders%2F1001/renew", &mine);
         assert!((4000..=5000).contains(&renewed.json()["remaining_ms"].as_u64().unwrap()), "{renewed:?}");
-        // The service takes exactly 5 s for a rounded time, and answers with a second less.
-        std::thread::sleep(std::time::Duration::from_millis(2));
         let checked = world.post("/v1/locks/orders%2F1001/check", &mine);
         assert!((4000..=5000).contains(&checked.json()["remaining_ms"].as_u64().unwrap()), "{checked:?}");
         assert_eq!(checked.json()["fence"], lease["fence"]);

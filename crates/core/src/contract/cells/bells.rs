@@ -43,6 +43,12 @@ impl Bells {
         }
     }
 
+    /// Whether no task waits.
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// Wakes all tasks, since messages may have been lost.
     pub fn ring_all(&self) {
         self.0.lock().values().for_each(|notifier| notifier.notify.notify_waiters());

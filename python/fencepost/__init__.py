@@ -9,11 +9,12 @@ with locks.lock("orders/42", ttl=30, wait=5) as lease:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from fencepost import _native, aio
 from fencepost._calls import run
 from fencepost._decorators import current_lease
+from fencepost._metrics import MetricEvent, metrics, on_metric
 from fencepost._options import Span
 from fencepost._process import opens
 from fencepost._scheduled import Tick, current_tick
@@ -50,6 +51,7 @@ __all__ = [
     "LockWarning",
     "Locks",
     "Lost",
+    "MetricEvent",
     "MissingRow",
     "NoResult",
     "Stale",
@@ -62,6 +64,7 @@ __all__ = [
     "current_tick",
     "metrics",
     "migrate",
+    "on_metric",
     "open",
 ]
 
@@ -75,6 +78,7 @@ def open(
     password: str | Callable[[], str] | None = None,
     wait: Span | None = 0,
     lazy: bool = False,
+    metric_groups: Sequence[str] = (),
 ) -> Locks:
     """Open the store that `url` names, for instance `file:/var/lib/app/locks` or `redis://10.0.0.5`.
 
@@ -86,10 +90,11 @@ def open(
     With a name, the default of `namespace` is that of the file.
     `password` can be a function, which another thread calls at each login. `wait` is how long to try to connect.
     With `lazy`, the first use connects, so a module can open the store while it is unreachable.
+    `metric_groups` are prefixes of names, and give the metrics of locks the label `group`.
 
     After a fork, the child opens the store again by itself.
     """
-    client = _native.Client(url, namespace, fenced, takeover, password)
+    client = _native.Client(url, namespace, fenced, takeover, password, metric_groups)
     opens(client)
     if not (lazy and client.is_known()):  # a URL that no store knows fails without a connection
         run(client.connect(wait))
@@ -99,8 +104,3 @@ def open(
 def migrate(url: str = "default", *, password: str | Callable[[], str] | None = None) -> None:
     """Create the tables that a PostgreSQL store needs, or upgrade them. For other stores it does nothing."""
     run(_native.migrate(url, password))
-
-
-def metrics() -> dict[str, float]:
-    """Return the metrics of this process, with the names that they have in Prometheus."""
-    return _native.metrics_now()

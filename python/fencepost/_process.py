@@ -13,7 +13,7 @@ import threading
 import traceback
 from collections.abc import Callable
 
-from fencepost import _native, _os
+from fencepost import _metrics, _native, _os
 from fencepost._transactions import watch_sqlalchemy
 
 _process = os.getpid()
@@ -31,7 +31,7 @@ def opens(client: _native.Client) -> None:
 
 
 def forward_log() -> None:
-    """Pass the log records of the Rust runtime on to `logging`, which it cannot call without the GIL."""
+    """Pass on the log records and metrics of the Rust runtime, which cannot call Python without the GIL."""
     global _forwarder, _has_called
     if os.getpid() != _process:
         _notice_fork()
@@ -49,7 +49,10 @@ def forward_log() -> None:
 
 
 def _forward(wait: bool) -> None:
-    while records := _native.next_records(wait):
+    while any(fetched := _native.next_records(wait)):
+        records, samples = fetched
+        for series, value in samples:
+            _metrics.deliver(series, value)
         for level, name, message in records:
             logger = _nearest_logger(name)
             if logger.isEnabledFor(level):

@@ -8,7 +8,7 @@ import functools
 import inspect
 import json
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -421,9 +421,10 @@ async def open(
     takeover: bool = True,
     password: str | Callable[[], str] | None = None,
     wait: Span | None = 0,
+    metric_groups: Sequence[str] = (),
 ) -> Locks:
     """Open the store that `url` names, like `fencepost.open`."""
-    client = _native.Client(url, namespace, fenced, takeover, password)
+    client = _native.Client(url, namespace, fenced, takeover, password, metric_groups)
     opens(client)
     await run(client.connect(wait))
     return Locks(client)

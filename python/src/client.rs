@@ -92,6 +92,7 @@ where
 #[pymethods]
 impl Client {
     #[new]
+    #[pyo3(signature = (url, namespace, fenced, takeover, password, metric_groups = Vec::new()))]
     fn new(
         py: Python<'_>,
         url: String,
@@ -99,10 +100,11 @@ impl Client {
         fenced: bool,
         takeover: bool,
         password: Option<Password>,
+        metric_groups: Vec<String>,
     ) -> PyResult<Self> {
         let store = Store::new(url, namespace, fenced, takeover, password.map(|password| password.0))
             .map_err(|error| errors::raised(py, &error))?;
-        Ok(Self(Arc::new(store)))
+        Ok(Self(Arc::new(store.with_metric_groups(metric_groups))))
     }
 
     fn connect(&self, mut wait: Option<Span>) -> Call {

@@ -21,6 +21,7 @@ mod monitoring;
 mod os;
 mod password;
 mod patterns;
+mod recorder;
 mod recording;
 mod sandbox;
 mod scheduled;
@@ -43,8 +44,9 @@ mod _native {
         call::{Call, Mailbox, Ticket},
         client::{Client, ReadWrite, Reentrant, is_lock_name},
         lease::Lease,
-        monitoring::{end_log, metrics_now, next_records},
+        monitoring::{end_log, next_records},
         patterns::{FencedFile, Rate, fence_key, rate_statements},
+        recorder::{describe_series, metrics_now, want_samples},
         recording::Recording,
         sandbox::{advance_sandbox, begin_sandbox, break_in_sandbox, end_sandbox},
         scheduled::{Schedule, TickRun, Timer},
@@ -69,6 +71,7 @@ mod _native {
     fn init() {
         crate::forks::notice_fork();
         crate::monitoring::install();
+        crate::recorder::install();
     }
 
     /// Call it in the child of a fork.

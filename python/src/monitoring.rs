@@ -1,18 +1,12 @@
-//! Log records and metrics, for Python to fetch.
+//! Log records and the changes of metrics, for Python to fetch.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::VecDeque,
     fmt::{self, Write},
-    sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Condvar, Mutex, MutexGuard, PoisonError},
 };
 
 use fencepost::fork::PerProcess;
-use metrics::{
-    Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
-};
 use pyo3::prelude::*;
 use tracing::{
     Event, Level, Subscriber,
@@ -21,48 +15,78 @@ use tracing::{
     subscriber::Interest,
 };
 
+use crate::locked;
+
 /// How many records can wait for Python. Beyond that, the oldest ones are dropped.
 const MAX_RECORDS: usize = 1_000;
+/// The same for samples. A lock makes four to ten.
+const MAX_SAMPLES: usize = 100_000;
 
 /// A log record: the level as `logging` counts, the name of the logger, and the message.
 type Record = (u8, String, String);
+/// A change of a metric: the number of its series, and a value.
+pub(crate) type Sample = (usize, f64);
 
-static LOG: PerProcess<Log> = PerProcess::new(Log::default);
-static SERIES: PerProcess<Mutex<HashMap<Key, Arc<Series>>>> = PerProcess::new(Mutex::default);
+static OUTBOX: PerProcess<Outbox> = PerProcess::new(Outbox::default);
 
-/// Collects log records and metrics from now on.
+/// Collects log records from now on.
 pub(crate) fn install() {
-    // These cannot fail, since nobody else installs any: the module has its own copy of both libraries.
+    // This cannot fail, since nobody else installs one: the module has its own copy of the library.
     let _ = tracing::subscriber::set_global_default(ToPython);
-    let _ = metrics::set_global_recorder(ToPython);
 }
 
 #[derive(Default)]
-struct Log {
-    records: Mutex<(VecDeque<Record>, bool)>,
+struct Outbox {
+    pending: Mutex<Pending>,
     changed: Condvar,
 }
 
-impl Log {
-    fn records(&self) -> MutexGuard<'_, (VecDeque<Record>, bool)> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+#[derive(Default)]
+struct Pending {
+    records: VecDeque<Record>,
+    samples: VecDeque<Sample>,
+    has_dropped_samples: bool,
+    has_ended: bool,
+}
+
+impl Outbox {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        locked(&self.pending)
     }
 }
 
-/// Fetches log records. With `wait` it waits for some, except after `end_log`.
+/// Fetches log records and samples. With `wait` it waits for some, except after `end_log`.
 #[pyfunction]
-pub(crate) fn next_records(py: Python<'_>, wait: bool) -> Vec<Record> {
+pub(crate) fn next_records(py: Python<'_>, wait: bool) -> (Vec<Record>, Vec<Sample>) {
     py.detach(|| {
-        let log = LOG.get();
-        let waited = log.changed.wait_while(log.records(), |(records, ended)| wait && records.is_empty() && !*ended);
-        waited.unwrap_or_else(PoisonError::into_inner).0.drain(..).collect()
+        let outbox = OUTBOX.get();
+        let must_wait = |pending: &mut Pending| {
+            wait && pending.records.is_empty() && pending.samples.is_empty() && !pending.has_ended
+        };
+        let mut pending =
+            outbox.changed.wait_while(outbox.pending(), must_wait).unwrap_or_else(PoisonError::into_inner);
+        (pending.records.drain(..).collect(), pending.samples.drain(..).collect())
     })
 }
 
 #[pyfunction]
 pub(crate) fn end_log() {
-    LOG.get().records().1 = true;
-    LOG.get().changed.notify_all();
+    OUTBOX.get().pending().has_ended = true;
+    OUTBOX.get().changed.notify_all();
+}
+
+/// Queues a sample for Python's hook.
+pub(crate) fn post(sample: Sample) {
+    let mut pending = OUTBOX.get().pending();
+    if pending.samples.len() == MAX_SAMPLES {
+        pending.samples.pop_front();
+        if !std::mem::replace(&mut pending.has_dropped_samples, true) {
+            let warning = "the hook of `on_metric` is too slow, so it misses events; make it faster";
+            pending.records.push_back((30, "fencepost".to_owned(), warning.to_owned()));
+        }
+    }
+    pending.samples.push_back(sample);
+    OUTBOX.get().changed.notify_all();
 }
 
 struct ToPython;
@@ -87,12 +111,12 @@ impl Subscriber for ToPython {
         };
         // `fencepost_redis::room` belongs to the logger `fencepost.redis.room`.
         let name = event.metadata().target().replace("::", ".").replacen('_', ".", 1);
-        let mut records = LOG.get().records();
-        if records.0.len() == MAX_RECORDS {
-            records.0.pop_front();
+        let mut pending = OUTBOX.get().pending();
+        if pending.records.len() >= MAX_RECORDS {
+            pending.records.pop_front();
         }
-        records.0.push_back((level, name, text.message + &text.fields));
-        LOG.get().changed.notify_all();
+        pending.records.push_back((level, name, text.message + &text.fields));
+        OUTBOX.get().changed.notify_all();
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
@@ -122,83 +146,4 @@ impl Visit for Text {
             name => write!(self.fields, " {name}={value:?}"),
         };
     }
-}
-
-/// A counter, or the number and the sum of a histogram's values.
-#[derive(Default)]
-struct Series {
-    count: AtomicU64,
-    sum: Mutex<f64>,
-    is_histogram: bool,
-}
-
-impl CounterFn for Series {
-    fn increment(&self, by: u64) {
-        self.count.fetch_add(by, Ordering::Relaxed);
-    }
-
-    fn absolute(&self, count: u64) {
-        self.count.fetch_max(count, Ordering::Relaxed);
-    }
-}
-
-impl HistogramFn for Series {
-    fn record(&self, value: f64) {
-        self.count.fetch_add(1, Ordering::Relaxed);
-        *self.sum.lock().unwrap_or_else(PoisonError::into_inner) += value;
-    }
-}
-
-fn all_series() -> MutexGuard<'static, HashMap<Key, Arc<Series>>> {
-    SERIES.get().lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn series(key: &Key, is_histogram: bool) -> Arc<Series> {
-    let mut all = all_series();
-    if let Some(series) = all.get(key) {
-        return series.clone();
-    }
-    let series = Arc::new(Series { is_histogram, ..Series::default() });
-    all.insert(key.clone(), series.clone());
-    series
-}
-
-impl Recorder for ToPython {
-    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(series(key, false))
-    }
-
-    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::noop()
-    }
-
-    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(series(key, true))
-    }
-}
-
-/// All metrics of this process, named as in Prometheus.
-#[pyfunction]
-pub(crate) fn metrics_now() -> BTreeMap<String, f64> {
-    let mut values = BTreeMap::new();
-    for (key, series) in all_series().iter() {
-        let labels: Vec<_> = key.labels().map(|label| format!("{}={:?}", label.key(), label.value())).collect();
-        let name = key.name();
-        let labels = labels.join(",");
-        let count = series.count.load(Ordering::Relaxed) as f64;
-        if series.is_histogram {
-            let sum = *series.sum.lock().unwrap_or_else(PoisonError::into_inner);
-            values.insert(format!("{name}_count{{{labels}}}"), count);
-            values.insert(format!("{name}_sum{{{labels}}}"), sum);
-        } else {
-            values.insert(format!("{name}{{{labels}}}"), count);
-        }
-    }
-    values
 }

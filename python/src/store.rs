@@ -42,6 +42,7 @@ pub(crate) struct Store {
     fenced: bool,
     /// Whether others on this host may release its locks when this process has ended.
     takeover: bool,
+    metric_groups: Vec<String>,
     locks: PerProcess<OnceLock<Locks<Efficiency>>>,
     connecting: PerProcess<tokio::sync::Mutex<()>>,
     is_closed: PerProcess<AtomicBool>,
@@ -83,11 +84,17 @@ impl Store {
             knows_namespace,
             fenced,
             takeover,
+            metric_groups: Vec::new(),
             locks: PerProcess::new(OnceLock::new),
             password,
             connecting: PerProcess::new(Default::default),
             is_closed: PerProcess::new(AtomicBool::default),
         })
+    }
+
+    pub(crate) fn with_metric_groups(mut self, prefixes: Vec<String>) -> Self {
+        self.metric_groups = prefixes;
+        self
     }
 
     /// Whether the URL names a kind of store that this build has.
@@ -138,7 +145,7 @@ impl Store {
     }
 
     async fn connect(self: &Arc<Self>, wait: Wait) -> Result<Locks<Efficiency>, Error> {
-        let mut builder = Locks::builder(&self.url).wait(wait).observed();
+        let mut builder = Locks::builder(&self.url).wait(wait).metric_groups(&self.metric_groups);
         if self.knows_namespace {
             builder = builder.namespace(self.namespace.clone());
         }

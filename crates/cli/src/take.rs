@@ -249,9 +249,9 @@ pub(crate) async fn browse_until(global: &Global, until: Moment) -> Result<Locks
 
 /// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later, and does not warn of `memory:`.
 #[cfg(feature = "serve")]
-pub(crate) async fn open_for_others(global: &Global) -> Result<Locks, Ending> {
+pub(crate) async fn open_for_others(global: &Global, metric_groups: &[String]) -> Result<Locks, Ending> {
     let url = global.store()?;
-    Ok(builder(global, &url, global.namespace()?).observed().wait(Wait::Forever).open().await?)
+    Ok(builder(global, &url, global.namespace()?).metric_groups(metric_groups).wait(Wait::Forever).open().await?)
 }
 
 /// The store's URL. It warns of the memory store, which excludes no other process.

@@ -75,6 +75,7 @@ impl Locks {
             layers: Vec::new(),
             password: None,
             observed: false,
+            metric_groups: Vec::new(),
             wait: Wait::Once,
         }
     }
@@ -146,6 +147,12 @@ impl<P: Purpose> Locks<P> {
     /// [`ErrorKind::InvalidInput`] if the name is not valid; [`ErrorKind::Unsupported`] if the store has no cells.
     pub fn on_schedule(&self, name: impl AsRef<str>, schedule: Schedule) -> Result<Scheduled<P>, Error> {
         Scheduled::new(self.client.clone(), name.as_ref(), schedule)
+    }
+
+    /// For the service: by how much the remaining times that the store lists can be too long.
+    #[doc(hidden)]
+    pub fn precision(&self) -> Duration {
+        self.client.precision
     }
 
     /// The recorded runs of jobs.
@@ -333,6 +340,7 @@ pub struct LocksBuilder<'a> {
     layers: Vec<Layer>,
     password: Option<Secret>,
     observed: bool,
+    metric_groups: Vec<String>,
     wait: Wait,
 }
 
@@ -395,6 +403,13 @@ impl LocksBuilder<'_> {
         self
     }
 
+    /// Like [`observed`](Self::observed), and gives the metrics of locks the label `group`. Its value is the longest of
+    /// these prefixes that the lock's name begins with, or else `other`.
+    pub fn metric_groups(mut self, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.metric_groups.extend(prefixes.into_iter().map(Into::into));
+        self.observed()
+    }
+
     /// How long opening waits for a store that is unreachable or read-only, as during a restart or a switchover. The
     /// default is one try. [`Wait::Forever`] gives up after [`OUTAGE_TIMEOUT`](crate::lock::OUTAGE_TIMEOUT).
     pub fn wait(mut self, limit: impl Into<Wait>) -> Self {
@@ -423,7 +438,7 @@ impl LocksBuilder<'_> {
         };
         let mut store = outage::open_within(self.wait, &*self.clock, open).await?;
         if self.observed {
-            store = Arc::new(Observed::new(store, self.clock.clone()));
+            store = Arc::new(Observed::with_groups(store, self.clock.clone(), self.metric_groups));
         }
         let store = self.layers.into_iter().fold(store, |store, wrap| wrap(store));
         Ok(Locks::on(Client::start(store, self.clock)?))

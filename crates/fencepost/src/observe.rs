@@ -25,11 +25,17 @@
 //! | `fencepost_acquired_total` | counter | locks | `store` | locks that the client got |
 //! | `fencepost_busy_total` | counter | attempts | `store` | attempts that found the lock held and gave up or began to wait |
 //! | `fencepost_waited_seconds` | histogram | seconds | `store` | time in the queue, for each lock that the client got after waiting |
+//! | `fencepost_waits_total` | counter | waits | `store`, `outcome` | waits in a queue that have ended: `acquired`, `gave_up` (timed out or cancelled) or `failed` |
+//! | `fencepost_waiters` | gauge | waits | `store` | waits that go on now |
+//! | `fencepost_slow_waiters` | gauge | waits | `store` | those of them that have lasted more than 10 s |
+//! | `fencepost_holders` | gauge | leases | `store` | leases that the client has now |
 //! | `fencepost_held_seconds` | histogram | seconds | `store` | time from getting a lock to its release or loss |
 //! | `fencepost_renewals_total` | counter | leases | `store` | renewals that extended a lease |
 //! | `fencepost_lost_total` | counter | leases | `store`, `reason` | leases that ended before the client released them, except by `max_hold` |
 //! | `fencepost_missed_wakeups_total` | counter | waiters | `store` | waiters that slept at a free lock until the fallback check, because no message came |
 //! | `fencepost_errors_total` | counter | errors | `store`, `operation`, `kind` | calls to the store that failed |
+//!
+//! With [groups of names](crate::LocksBuilder::metric_groups), the metrics of locks also have the label `group`.
 //!
 //! Traces, through `tracing`, on the target `fencepost`: a span `claim`, `turn` and `release` for each call, with the
 //! field `lock`. Neither ever carries an owner token.
@@ -38,6 +44,12 @@
 //!
 //! **The metrics come from a layer around the store,** which you choose when you open it. Rejected: counters inside
 //! each store, which would differ from store to store.
+//!
+//! **The user lists the groups.** Rejected: a label with the name or its first part, since ids in names would make a
+//! series each.
+
+mod series;
+mod wait;
 
 use std::{
     collections::HashMap,
@@ -61,12 +73,18 @@ use fencepost_core::{
 };
 use tracing::Instrument;
 
+use self::{
+    series::{Counted, Groups, Series},
+    wait::observe_wait,
+};
+
 /// A store that reports metrics and traces of its calls.
 #[derive(Debug)]
 pub struct Observed {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     cells: ObservedCells,
+    groups: Groups,
     grants: Arc<OpenGrants>,
 }
 
@@ -75,6 +93,8 @@ struct OpenGrants(Mutex<HashMap<Owner, OpenGrant>>);
 
 #[derive(Debug)]
 struct OpenGrant {
+    series: Arc<Series>,
+    _holder: Counted,
     since: Moment,
     /// The deadline of the lease. `None` if it does not expire.
     deadline: Option<Moment>,
@@ -105,38 +125,49 @@ impl LossWitness for MissedWakeUps {
 impl Observed {
     /// Wraps `store`.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
-        Self { cells: ObservedCells(store.clone()), store, clock, grants: Arc::default() }
+        Self::with_groups(store, clock, Vec::new())
+    }
+
+    pub(crate) fn with_groups(store: Arc<dyn Store>, clock: Arc<dyn Clock>, prefixes: Vec<String>) -> Self {
+        let groups = Groups::new(store.capabilities().store, prefixes);
+        Self { cells: ObservedCells(store.clone()), store, clock, groups, grants: Arc::default() }
     }
 
     fn label(&self) -> &'static str {
         self.store.capabilities().store
     }
 
-    fn granted(&self, owner: &Owner, grant: &Grant) {
-        let deadline = grant.ttl.map(|ttl| deadline(grant.counted_from.moment(), ttl));
-        self.open_grants().insert(*owner, OpenGrant { since: self.clock.now(), deadline, reported: None });
-        metrics::counter!("fencepost_acquired_total", "store" => self.label()).increment(1);
+    fn granted(&self, claim: &Claim, grant: &Grant) {
+        let series = self.groups.of(claim.name());
+        series.counter("fencepost_acquired_total").increment(1);
+        let open = OpenGrant {
+            series: series.clone(),
+            _holder: series.count_in("fencepost_holders"),
+            since: self.clock.now(),
+            deadline: grant.ttl.map(|ttl| deadline(grant.counted_from.moment(), ttl)),
+            reported: None,
+        };
+        self.open_grants().insert(*claim.owner(), open);
     }
 
-    fn renewed(&self, owner: &Owner, renewal: &Renewal) {
+    fn renewed(&self, claim: &Claim, renewal: &Renewal) {
         match *renewal {
             Renewal::Renewed { counted_from, ttl } => {
-                metrics::counter!("fencepost_renewals_total", "store" => self.label()).increment(1);
-                if let Some(OpenGrant { deadline: Some(until), .. }) = self.open_grants().get_mut(owner) {
+                self.groups.of(claim.name()).counter("fencepost_renewals_total").increment(1);
+                if let Some(OpenGrant { deadline: Some(until), .. }) = self.open_grants().get_mut(claim.owner()) {
                     *until = deadline(counted_from.moment(), ttl);
                 }
             }
-            Renewal::Lost(reason) => self.ended(owner, Some(reason)),
+            Renewal::Lost(reason) => self.ended(claim.owner(), Some(reason)),
         }
     }
 
     fn ended(&self, owner: &Owner, lost: Option<LossReason>) {
-        let Some(OpenGrant { since, reported, .. }) = self.open_grants().remove(owner) else { return };
-        let held = self.clock.now().since(since).as_secs_f64();
-        metrics::histogram!("fencepost_held_seconds", "store" => self.label()).record(held);
+        let Some(OpenGrant { series, since, reported, .. }) = self.open_grants().remove(owner) else { return };
+        series.histogram("fencepost_held_seconds").record(self.clock.now().since(since));
         if let Some(reason) = lost {
             let reason = format!("{:?}", reported.unwrap_or(reason));
-            metrics::counter!("fencepost_lost_total", "store" => self.label(), "reason" => reason).increment(1);
+            series.counter_by("fencepost_lost_total", "reason", reason).increment(1);
         }
     }
 
@@ -159,9 +190,9 @@ impl StoreLayer for Observed {
         let observed = async move {
             let answer = self.noted(self.store.claim(claim, patience).await)?;
             match &answer {
-                Claimed::Granted(grant) => self.granted(claim.owner(), grant),
+                Claimed::Granted(grant) => self.granted(claim, grant),
                 Claimed::Busy(_) | Claimed::Queued(_) => {
-                    metrics::counter!("fencepost_busy_total", "store" => self.label()).increment(1);
+                    self.groups.of(claim.name()).counter("fencepost_busy_total").increment(1);
                 }
             }
             Ok(answer)
@@ -172,11 +203,9 @@ impl StoreLayer for Observed {
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
         let span = tracing::debug_span!(target: "fencepost", "turn", lock = %claim.name());
         let observed = async move {
-            let since = self.clock.now();
-            let grant = self.noted(self.store.turn(claim).await)?;
-            let waited = self.clock.now().since(since).as_secs_f64();
-            metrics::histogram!("fencepost_waited_seconds", "store" => self.label()).record(waited);
-            self.granted(claim.owner(), &grant);
+            let series = self.groups.of(claim.name());
+            let grant = self.noted(observe_wait(series, &*self.clock, claim, self.store.turn(claim)).await)?;
+            self.granted(claim, &grant);
             Ok(grant)
         };
         Box::pin(observed.instrument(span))
@@ -187,7 +216,7 @@ impl StoreLayer for Observed {
             let answers = self.store.renew(claims).await;
             for (claim, answer) in claims.iter().zip(&answers) {
                 match answer {
-                    Ok(renewal) => self.renewed(claim.owner(), renewal),
+                    Ok(renewal) => self.renewed(claim, renewal),
                     Err(error) => count_error(self.label(), error),
                 }
             }
@@ -197,7 +226,7 @@ impl StoreLayer for Observed {
 
     fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {
         Box::pin(async move {
-            self.noted(self.store.downgrade(claim).await).inspect(|renewal| self.renewed(claim.owner(), renewal))
+            self.noted(self.store.downgrade(claim).await).inspect(|renewal| self.renewed(claim, renewal))
         })
     }
 

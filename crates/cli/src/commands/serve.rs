@@ -40,6 +40,9 @@ pub(crate) struct Serve {
     /// After INT or TERM: how long clients have to end their work before the service releases their locks
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10s")]
     grace: Duration,
+    /// Give the metrics of locks whose names begin with this the label `group`; can be repeated
+    #[arg(long = "metric-group", value_name = "PREFIX")]
+    metric_groups: Vec<String>,
     /// Serve only the parent process: print the address of a socket that only this user can reach, ignore signals, and end when stdin closes
     #[arg(long, conflicts_with_all = ["listen", "tokens", "tls_cert", "tls_key", "plaintext", "hosts", "grace"])]
     private: bool,
@@ -68,7 +71,7 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
         }
         let signals = Signals::of(held).map_err(|error| Ending::internal(error.to_string()))?;
         let locks = tokio::select! {
-            locks = take::open_for_others(global) => locks?,
+            locks = take::open_for_others(global, &args.metric_groups) => locks?,
             signal = signals.next_end() => return Err(Ending::interrupted(signal)),
         };
         let say = |line: String| {

@@ -68,11 +68,13 @@ pub struct Holding {
     /// Not compared or cloned. The flag is here because [`Release`] has no variant for it, and every layer passes the
     /// holding on.
     unclear_release: AtomicBool,
+    /// Not compared. See [`Holding::standing_by`].
+    is_standby: bool,
 }
 
 impl Clone for Holding {
     fn clone(&self) -> Self {
-        Self::new(self.owner, self.wants.clone())
+        Self { is_standby: self.is_standby, ..Self::new(self.owner, self.wants.clone()) }
     }
 }
 
@@ -109,7 +111,19 @@ impl From<Vec<Want>> for Wants {
 
 impl Holding {
     fn new(owner: Owner, wants: Wants) -> Self {
-        Self { owner, wants, unclear_release: AtomicBool::new(false) }
+        Self { owner, wants, unclear_release: AtomicBool::new(false), is_standby: false }
+    }
+
+    /// Marks a claim that is meant to wait for long, as a candidate's is. Metrics do not count it as a waiter.
+    #[doc(hidden)]
+    pub fn standing_by(self) -> Self {
+        Self { is_standby: true, ..self }
+    }
+
+    /// Whether the claim is [standing by](Self::standing_by).
+    #[doc(hidden)]
+    pub fn is_standby(&self) -> bool {
+        self.is_standby
     }
 
     /// One lock, held alone.

@@ -146,3 +146,53 @@ async fn one_of_each(locks: Locks<Correctness>) {
     second.release().await.unwrap();
     locks.close().await;
 }
+
+#[test]
+fn waits_behind_a_hung_holder_show_in_their_group_and_candidates_do_not() {
+    let recorder = DebuggingRecorder::new();
+    let snapshotter = recorder.snapshotter();
+    // A snapshot has the changes since the one before.
+    let mut totals = HashMap::<String, f64>::new();
+    let mut expect = |expected: &[(&str, f64)]| {
+        for (key, _, _, value) in snapshotter.snapshot().into_vec() {
+            let labels = key.key().labels().skip(1).map(|label| label.value());
+            let name = [key.key().name()].into_iter().chain(labels).collect::<Vec<_>>().join(" ");
+            *totals.entry(name.replace("fencepost_", "")).or_default() += match value {
+                DebugValue::Counter(count) => count as f64,
+                DebugValue::Gauge(level) => level.0,
+                DebugValue::Histogram(_) => 0.0,
+            };
+        }
+        for (name, value) in expected {
+            assert_eq!(totals.get(*name).unwrap_or(&0.0), value, "{name} in {totals:?}");
+        }
+    };
+    let work = async {
+        let clock = ManualClock::new();
+        let builder = Locks::builder("memory:hung").clock(Arc::new(clock.clone()));
+        let locks = builder.metric_groups(["orders", "orders/eu/"]).open().await.unwrap().fenced().unwrap();
+        let take = |name: &str| locks.lock(name).ttl(Duration::from_secs(3600));
+        let mut hung = held(take("orders/eu/1").acquire().await.unwrap());
+        let _leader = held(take("scheduler").acquire().await.unwrap());
+        let patient = tokio::spawn(take("orders/eu/1").acquire());
+        let hasty = tokio::spawn(take("orders/eu/1").wait(Duration::from_secs(5)).acquire());
+        let _candidate = tokio::spawn(locks.election("scheduler").unwrap().campaign("b").acquire());
+        let settle = || tokio::time::sleep(Duration::from_secs(1)); // the paused time passes when all tasks wait
+        settle().await;
+        expect(&[("holders orders/eu/", 1.0), ("holders other", 1.0), ("busy_total other", 1.0)]);
+        expect(&[("waiters orders/eu/", 2.0), ("waiters other", 0.0), ("slow_waiters orders/eu/", 0.0)]);
+
+        clock.advance(Duration::from_secs(11));
+        assert!(matches!(hasty.await.unwrap().unwrap(), Attempt::Busy(_)));
+        settle().await;
+        expect(&[("waits_total orders/eu/ gave_up", 1.0), ("waiters orders/eu/", 1.0)]);
+        expect(&[("slow_waiters orders/eu/", 1.0), ("slow_waiters other", 0.0)]);
+
+        hung.release().await.unwrap();
+        held(patient.await.unwrap().unwrap()).release().await.unwrap();
+        expect(&[("waits_total orders/eu/ acquired", 1.0), ("holders orders/eu/", 0.0)]);
+        expect(&[("waiters orders/eu/", 0.0), ("slow_waiters orders/eu/", 0.0)]);
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    metrics::with_local_recorder(&recorder, || runtime.block_on(work));
+}

@@ -43,6 +43,9 @@ pub(crate) trait AnyLease {
     /// The descriptors that hold the locks for as long as any process has them open, on stores where locks are files.
     fn descriptors(&self) -> io::Result<Vec<OwnedFd>>;
 
+    /// Renews the first lease now.
+    fn renew(&self) -> BoxFuture<'_, Result<Option<Duration>, Error>>;
+
     /// Releases the locks. For several locks, it returns [`Release::HeldByOther`] if another client holds any of them.
     fn release(self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>>;
 }
@@ -82,6 +85,10 @@ impl<H: Hold> AnyLease for Lease<Efficiency, H> {
 
     fn descriptors(&self) -> io::Result<Vec<OwnedFd>> {
         self.descriptor().into_iter().collect()
+    }
+
+    fn renew(&self) -> BoxFuture<'_, Result<Option<Duration>, Error>> {
+        Box::pin(Lease::renew(self))
     }
 
     fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>> {
@@ -124,6 +131,10 @@ impl AnyLease for Several<Efficiency> {
 
     fn descriptors(&self) -> io::Result<Vec<OwnedFd>> {
         self.leases().iter().filter_map(Lease::descriptor).collect()
+    }
+
+    fn renew(&self) -> BoxFuture<'_, Result<Option<Duration>, Error>> {
+        Box::pin(self.leases()[0].renew())
     }
 
     fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>> {

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use fencepost::{
-    Efficiency, Error, Locks,
+    Efficiency, Error, LockName, Locks,
     capabilities::{Class, FenceSource},
     diagnosis::{self, Finding, Severity},
 };
 use serde::Serialize;
 
-use self::trial::Trial;
+use self::trial::{Trial, forbids_all_locks};
 use crate::{
-    arguments::Global,
+    arguments::{Global, values::name},
     display,
     exit::{self, Ending},
     listing::view::aligned,
@@ -26,9 +26,12 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// Exit with code 78 if the store is not good for this; without the flag, only if this client cannot take locks
+    /// Exit with code 78 if the store is not good for this; without the flag, only if this client can take no lock
     #[arg(long, value_name = "CLASS")]
     need: Option<Need>,
+    /// Try this lock, for a user who may take only certain names; by default `fencepost-doctor-UID`
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    lock: Option<LockName>,
 }
 
 /// What locks are for.
@@ -67,7 +70,7 @@ struct Diagnosis {
 pub(crate) fn doctor(global: &Global, args: &Doctor) -> Ending {
     // Log only with `--verbose`. The warnings from opening the store are findings too, and would appear twice.
     let _silence = (global.verbose == 0).then(|| tracing::dispatcher::set_default(&tracing::Dispatch::none()));
-    let trial = Trial::new();
+    let trial = Trial::new(args.lock.clone());
     // Runs in a process like that of `run`, so that a login fails here if it fails there.
     trial.job(global).supervise(async |supervisor| {
         let locks = supervisor
@@ -78,7 +81,11 @@ pub(crate) fn doctor(global: &Global, args: &Doctor) -> Ending {
         locks.close().await;
         let diagnosis = diagnosis??;
         let printed = stdout::show(global, &diagnosis, Diagnosis::for_people);
-        if printed.exit_code != 0 || args.need.unwrap_or(Need::Efficiency).is_met_by(diagnosis.class) {
+        let passes = match args.need {
+            Some(need) => need.is_met_by(diagnosis.class),
+            None => diagnosis.class.is_some() || diagnosis.may_allow_some_names(),
+        };
+        if printed.exit_code != 0 || passes {
             return Ok(printed);
         }
         Ok(Ending { answered: true, ..Ending::coded("unsupported", exit::UNSUPPORTED) }.saying(diagnosis.verdict()))
@@ -106,7 +113,7 @@ impl Need {
 impl Diagnosis {
     async fn of(global: &Global, locks: &Locks<Efficiency>, trial: &Trial) -> Result<Self, Error> {
         let mut findings = locks.store().diagnose().await?;
-        findings.extend(trial.finding(global, locks, &findings).await);
+        trial.add_to(&mut findings, global, locks).await;
         let facts = locks.capabilities();
         let no_fence = match facts.fence {
             FenceSource::None(why) => Some(why),
@@ -123,9 +130,17 @@ impl Diagnosis {
         })
     }
 
+    /// Whether only the permissions for names are in the way of locks.
+    fn may_allow_some_names(&self) -> bool {
+        self.class.is_none() && !self.findings.iter().any(forbids_all_locks)
+    }
+
     fn verdict(&self) -> String {
         let store = self.store;
         match self.class {
+            None if self.may_allow_some_names() => {
+                format!("{store}: this client cannot take all locks; try one of its names with `--lock NAME`")
+            }
             None => format!("{store}: clients cannot take locks with the current settings"),
             Some(_) if !self.cannot_see.is_empty() => {
                 format!("{store}: cannot see whether it is safe for correctness ({})", self.cannot_see.join(", "))

@@ -92,3 +92,20 @@ fn clients_warn_of_older_functions_and_migrate_keeps_newer_ones() {
     assert!(migrate().contains("up to date"));
     assert_eq!(warnings(), "");
 }
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_user_who_may_lock_only_some_names_passes_and_can_try_one() {
+    let (server, _) = World::on_redis(&[]);
+    server.cli(&["ACL", "SETUSER", "billing", "on", "nopass", "~*billing*", "&*", "+@all"]);
+    let world = World::on(format!("redis://billing:any@{}", server.address()));
+    world.finish(&["run", "billing", "--", "true"]).with_code(0);
+    let report = world.finish(&["doctor"]).with_code(0).stdout;
+    assert!(report.starts_with("Redis: this client cannot take all locks; try one"), "{report}");
+    world.finish(&["doctor", "--need", "efficiency"]).with_code(78);
+    let report = world.finish(&["doctor", "--need", "efficiency", "--lock", "billing"]).with_code(0).stdout;
+    assert!(report.contains("handed it over"), "{report}");
+    world.finish(&["doctor", "--lock", "payroll"]).with_code(78);
+    server.cli(&["ACL", "SETUSER", "billing", "-set"]);
+    world.finish(&["doctor"]).with_code(78);
+}

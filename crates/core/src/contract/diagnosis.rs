@@ -17,6 +17,8 @@ use crate::{capabilities::Class, quorum::Quorum};
 
 /// A difference of clocks, in milliseconds, that NTP would not allow.
 const CLOCKS_APART: u64 = 1000;
+/// The effect of a [`Finding::denies_names`].
+const ONLY_SOME_NAMES: &str = "this client can take only the locks that its permissions name, if there are any";
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -74,6 +76,18 @@ impl Finding {
     /// set wrongly.
     pub fn cannot_see(check: &'static str, why: impl Into<String>, effect: impl Into<String>) -> Self {
         Self::ok(check, why).matters(Severity::Unseen, effect)
+    }
+
+    /// A finding for a client that may not use the whole namespace, on a server that can permit single names.
+    #[doc(hidden)]
+    pub fn denies_names(check: &'static str, found: impl Into<String>) -> Self {
+        Self::ok(check, found).matters(Severity::Unusable, ONLY_SOME_NAMES)
+    }
+
+    /// Whether this is a [`denies_names`](Self::denies_names).
+    #[doc(hidden)]
+    pub fn may_allow_some_names(&self) -> bool {
+        self.effect.as_deref() == Some(ONLY_SOME_NAMES)
     }
 
     /// Whether this finding leaves it open if the store can lose a grant.

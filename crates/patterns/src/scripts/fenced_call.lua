@@ -19,4 +19,4 @@ end
 
 if seen and older(fence, seen) then return {0, seen} end
 if seen ~= fence then redis.call('SET', KEYS[2], fence) end
-return {1, redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))}
+return {1, redis.call(ARGV[2], KEYS[1], (table.unpack or unpack)(ARGV, 3))}

@@ -121,12 +121,12 @@ async fn permissions(client: &Client) -> Finding {
     let success = vec![put(&key, b"", 0), below(&all).limited(1).op()];
     let tried = client.connection.txn(txn_if(vec![never], success)).await;
     match tried {
-        Err(failure) if failure.kind == ErrorKind::PermissionDenied => Finding::ok("rights", failure.message())
-            .matters(Severity::Unusable, "this user cannot take, renew or release locks")
-            .change(format!(
+        Err(failure) if failure.kind == ErrorKind::PermissionDenied => {
+            Finding::denies_names("rights", failure.message()).change(format!(
                 "etcdctl role grant-permission ROLE --prefix=true readwrite {}",
                 String::from_utf8_lossy(&all)
-            )),
+            ))
+        }
         // A full database refuses the transaction as well. `alarms` reports that.
         Err(failure) if failure.cause != Cause::Full => Finding::unseen("rights", failure.message()),
         _ => Finding::ok("rights", "this user may do all that locks need"),

@@ -32,15 +32,17 @@ async fn permissions(api: &Arc<Api>) -> Result<Finding, Error> {
         let reply: Value = api.parse(&api.call(reviews.create(&PostParams::default(), review.into())).await?)?;
         missing.extend((reply["status"]["allowed"] != true).then_some(verb));
     }
-    let (severity, effect) = match missing.first() {
+    let list = missing.join(", ");
+    let found = format!("this client may not {list} Leases in `{namespace}`");
+    let finding = match missing.first() {
         None => return Ok(Finding::ok("rights", format!("this client may use Leases in `{namespace}`"))),
-        Some(&"list" | &"watch") => (Severity::Risk, "listings need list, and waiters poll without watch"),
-        Some(_) => (Severity::Unusable, "it cannot take locks, except those that a Role names in `resourceNames`"),
+        Some(&"list" | &"watch") => {
+            Finding::ok("rights", found).matters(Severity::Risk, "listings need list, and waiters poll without watch")
+        }
+        // A Role can name locks in `resourceNames`.
+        Some(_) => Finding::denies_names("rights", found),
     };
-    let missing = missing.join(", ");
-    Ok(Finding::ok("rights", format!("this client may not {missing} Leases in `{namespace}`"))
-        .matters(severity, effect)
-        .change(format!("bind a Role that grants {missing} on `leases` in the API group `coordination.k8s.io`")))
+    Ok(finding.change(format!("bind a Role that grants {list} on `leases` in the API group `coordination.k8s.io`")))
 }
 
 /// A dry run finds a missing namespace, a quota or an admission policy.

@@ -218,9 +218,19 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
             lacks_command().because(Cause::UnknownCommand)
         }
         _ if text.contains("command called from") => lacks_command(),
+        _ if text.contains("script") => script_failed(text),
         code => Failure::new(ErrorKind::Misconfigured, Applied::Unknown, format!("Redis refused the command: {code}"))
             .advise("docs/stores/redis.md lists the commands that the server must allow"),
     }
+}
+
+/// The error of a script, without its long hexadecimal words: the script's hash, or an owner token that it quotes.
+fn script_failed(text: &str) -> Failure {
+    let is_token = |word: &str| word.split(|c: char| !c.is_ascii_hexdigit()).any(|digits| digits.len() >= 40);
+    let words: Vec<_> = text.split(' ').map(|word| if is_token(word) { "…" } else { word }).collect();
+    let message = format!("a script failed in Redis: {}", one_line(&words.join(" ")));
+    Failure::new(ErrorKind::Misconfigured, Applied::Unknown, message)
+        .advise("the server must let scripts call TIME and the other commands that docs/stores/redis.md lists")
 }
 
 /// Whether one side refused the other one's certificate or settings in a TLS handshake.
@@ -340,6 +350,14 @@ mod tests {
             Ok(Value::ServerError(error)) => ServerError::into(error),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn the_error_of_a_script_is_shown_without_an_owner_token() {
+        let token = "0f".repeat(20);
+        let error = format!("ERR Error running script (call to {token}): @user_script:31: bad value '1-{token}'");
+        let message = answered(&server_error(&error)).message().to_owned();
+        assert!(message.contains("@user_script:31: bad value") && !message.contains(&token), "{message}");
     }
 
     #[test]

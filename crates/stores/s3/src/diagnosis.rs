@@ -35,7 +35,7 @@ async fn permissions_finding(connection: &Arc<Connection>, found: Option<Stored>
     let lacks =
         |found, severity, effect, cure: String| Ok(Finding::ok("rights", found).matters(severity, effect).change(cure));
     if let Some(cure) = denial(probe::check_writes(connection, found).await)? {
-        return lacks("this client may not write", Severity::Unusable, "this client cannot take locks", cure);
+        return Ok(Finding::denies_names("rights", "this client may not write").change(cure));
     }
     let Some(cure) = denial(connection.list(probe::PATH, None).await)? else {
         return Ok(Finding::ok("rights", "this client may read, list and write, and the server honours conditions"));

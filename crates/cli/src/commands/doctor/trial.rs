@@ -1,22 +1,29 @@
-//! Takes one lock as `run` does. The settings can all be right while a claim still fails.
+//! Takes one lock as `run` does, renews it, and hands it over to a waiter. The settings can all be right while one of
+//! these steps fails.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use clap::Parser;
 use fencepost::{
-    Attempt, Efficiency, Error, Locks,
+    Attempt, Efficiency, Error, ErrorKind, LockName, Locks, Ttl,
+    claim::{Claim, Claimant, Claimed, Holding, Patience},
+    clock,
     diagnosis::{Finding, Severity},
+    lock::Owner,
 };
 
 use crate::{
     arguments::{Global, Guarded, Taking, Wanted},
     guardian::Job,
+    held::AnyLease,
     take::{self, WaitingTime},
 };
 
 const CHECK: &str = "trial";
 /// How long the trial waits if another `doctor` holds the lock.
 const WAIT: Duration = Duration::from_secs(3);
+/// How long the waiter waits for the hand-over. Stores that poll need some seconds.
+const HAND_OVER_WITHIN: Duration = Duration::from_secs(15);
 
 /// The arguments of the `run` that `doctor` imitates. It starts no command.
 #[derive(Parser)]
@@ -27,17 +34,33 @@ pub(super) struct Trial {
     taking: Taking,
     #[command(flatten)]
     guarded: Guarded,
+    /// Whether the user has chosen the lock.
+    #[arg(skip)]
+    is_chosen: bool,
+}
+
+/// Why the trial has not come to its end.
+enum Stop {
+    /// Another client has the lock.
+    Busy,
+    /// The step, as a verb, and its error.
+    Failed(&'static str, Error),
 }
 
 impl Trial {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(chosen: Option<LockName>) -> Self {
         // The name includes the user's id, since the file of a lock in a directory belongs to its first user.
         let name = format!("fencepost-doctor-{}", rustix::process::geteuid().as_raw());
-        Self::parse_from(["run", &name, "--", "true"])
+        let mut trial = Self::parse_from(["run", &name, "--", "true"]);
+        if let Some(name) = chosen {
+            trial.wanted.names = vec![name];
+            trial.is_chosen = true;
+        }
+        trial
     }
 
     pub(super) fn job<'a>(&'a self, global: &'a Global) -> Job<'a> {
-        let Self { wanted, taking, guarded } = self;
+        let Self { wanted, taking, guarded, .. } = self;
         Job {
             global,
             names: &wanted.names,
@@ -49,40 +72,81 @@ impl Trial {
         }
     }
 
-    /// Runs the trial. `None` if the `findings` already say that clients cannot take locks.
-    pub(super) async fn finding(
-        &self,
-        global: &Global,
-        locks: &Locks<Efficiency>,
-        findings: &[Finding],
-    ) -> Option<Finding> {
-        if findings.iter().any(|finding| finding.severity == Severity::Unusable) {
-            return None;
+    /// Runs the trial and adds its result, unless the `findings` already say that it must fail.
+    pub(super) async fn add_to(&self, findings: &mut Vec<Finding>, global: &Global, locks: &Locks<Efficiency>) {
+        let denies_names = findings.iter().any(Finding::may_allow_some_names);
+        if findings.iter().any(forbids_all_locks) || denies_names && !self.is_chosen {
+            return;
         }
         if findings.iter().any(may_not_be_primary) {
-            return Some(Finding::unseen(CHECK, "not tried, because a write to a replica can stop its replication"));
+            let why = "not tried, because a write to a replica can stop its replication";
+            return findings.push(Finding::unseen(CHECK, why));
         }
-        let name = &self.wanted.names[0];
-        Some(match self.take_and_release(global, locks).await {
-            Ok(true) => Finding::ok(CHECK, format!("this client has taken and released the lock `{name}`")),
-            Ok(false) => Finding::unseen(CHECK, format!("the lock `{name}` is busy")),
-            Err(error) => Finding::ok(CHECK, "this client could not take and release a lock")
+        let name = self.name();
+        let result = match self.run(global, locks).await {
+            Ok(()) => {
+                let found = format!("this client has taken and released the lock `{name}`");
+                Finding::ok(CHECK, found + ", renewed it, and handed it over")
+            }
+            Err(Stop::Busy) => Finding::unseen(CHECK, format!("the lock `{name}` is busy")),
+            Err(Stop::Failed("take", error)) if error.kind() == ErrorKind::PermissionDenied && !self.is_chosen => {
+                Finding::denies_names(CHECK, error.to_string())
+            }
+            Err(Stop::Failed(step, error)) => Finding::ok(CHECK, format!("this client could not {step} a lock"))
                 .matters(Severity::Unusable, error.to_string()),
-        })
+        };
+        if !result.is_problem() {
+            // The user has asked about a name that the permissions allow.
+            let limits = findings.iter_mut().filter(|finding| finding.may_allow_some_names());
+            limits.for_each(|limit| limit.severity = Severity::Risk);
+        }
+        findings.push(result);
     }
 
-    /// Returns whether the lock was granted.
-    async fn take_and_release(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<bool, Error> {
-        let Self { wanted, taking, .. } = self;
+    fn name(&self) -> &LockName {
+        &self.wanted.names[0]
+    }
+
+    async fn run(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<(), Stop> {
+        let holding = Holding::exclusive(self.name().clone(), Owner::random().map_err(failed("take"))?);
+        let waiter = Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::new(Claimant::here()) };
+        let handed_over = hand_over(locks, self.take(global, locks).await?, &waiter).await;
+        let released = locks.store().release(&waiter.holding).await;
+        handed_over.and(released.map(drop).map_err(failed("release")))
+    }
+
+    async fn take(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<Box<dyn AnyLease>, Stop> {
         // The first try has no limit but the store's own, so that a slow store does not fail.
         for wait in [Duration::ZERO, WAIT] {
-            let attempt = take::acquire(global, locks, wanted, taking, WaitingTime::begin(Some(wait))).await?;
-            if let Attempt::Acquired(held) = attempt {
-                return held.release().await.map(|_| true);
+            let attempt = take::acquire(global, locks, &self.wanted, &self.taking, WaitingTime::begin(Some(wait)));
+            if let Attempt::Acquired(held) = attempt.await.map_err(failed("take"))? {
+                return Ok(held);
             }
         }
-        Ok(false)
+        Err(Stop::Busy)
     }
+}
+
+/// Renews the lease, and passes the lock to `waiter`. The store's own calls show when the waiter is in the queue.
+async fn hand_over(locks: &Locks<Efficiency>, held: Box<dyn AnyLease>, waiter: &Claim) -> Result<(), Stop> {
+    held.renew().await.map_err(failed("renew"))?;
+    let claimed = locks.store().claim(waiter, Patience::Queue).await.map_err(failed("wait for"))?;
+    if !matches!(claimed, Claimed::Queued(_)) {
+        return Err(Stop::Busy); // another client has broken the lock
+    }
+    let turn = clock::within(&**locks.clock(), HAND_OVER_WITHIN, locks.store().turn(waiter));
+    let (grant, released) = tokio::join!(turn, held.release());
+    released.map_err(failed("release"))?;
+    grant.ok_or(Stop::Busy)?.map(drop).map_err(failed("hand over"))
+}
+
+fn failed(step: &'static str) -> impl FnOnce(Error) -> Stop {
+    move |error| Stop::Failed(step, error)
+}
+
+/// Whether the client can take no lock, whatever its name.
+pub(super) fn forbids_all_locks(finding: &Finding) -> bool {
+    finding.severity == Severity::Unusable && !finding.may_allow_some_names()
 }
 
 /// Whether the server may be a replica or a former primary that takes writes.

@@ -91,7 +91,7 @@ async fn a_server_of_another_ca_is_refused() {
     fs::write(other.path("namespace"), "locks").unwrap();
     fs::write(other.path("token"), "hunter2").unwrap();
     let url = format!("kubernetes://?service_account={}&server=https://{}", other.at(""), SERVER.address());
-    fails(open(&(url + "&timeout=20s")).await, ErrorKind::Misconfigured, "check the CA");
+    fails(open(&(url + "&timeout=20s")).await, ErrorKind::Misconfigured, "must have the CA that signed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -77,7 +77,8 @@ pub(crate) async fn of(connection: &Connection, keys: &Keys, in_cluster: bool) -
             }
             "NOPERM" if reason.contains("to access") => {
                 let pattern = keys.acl_pattern();
-                return denies(format!("the ACL does not allow the keys `{pattern}`"), format!("allow `~{pattern}`"));
+                let found = Finding::denies_names("rights", format!("the ACL does not allow the keys `{pattern}`"));
+                limits.push(found.change(format!("allow `~{pattern}`")));
             }
             _ if command == LISTS && forbids(&refusal) => limits.push(
                 Finding::ok("rights", "this user cannot run SCAN")

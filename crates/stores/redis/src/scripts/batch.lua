@@ -27,5 +27,5 @@ end
 local letters = table.concat(answers)
 if #to_delete == 0 then return letters end
 -- The DEL comes last: after it, a full server would no longer refuse a SET.
-local is_refused = type(call('DEL', unpack(to_delete))) == 'table'
+local is_refused = type(call('DEL', (table.unpack or unpack)(to_delete))) == 'table'
 return (letters:gsub('d', is_refused and 'e' or 'y'))

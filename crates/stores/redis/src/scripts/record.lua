@@ -27,8 +27,9 @@ local function is_ours(value)
 end
 
 -- A time in ms as 14 digits. '%f' is much slower than '%d', which takes only 32 bits on some servers.
+-- Lua 5.4 refuses a fraction for '%d'.
 local function digits(ms)
-  return string.format('%07d%07d', ms / 1e7, ms % 1e7)
+  return string.format('%07d%07d', math.floor(ms / 1e7), ms % 1e7)
 end
 
 -- Sends a message to a client. Returns the number of receivers, or nil if the server refuses.

@@ -310,6 +310,11 @@ impl Claims {
         self.state.lock().locks.contains_key(name)
     }
 
+    /// Whether this client holds, awaits or watches anything.
+    pub(crate) fn need_messages(&self) -> bool {
+        self.losses.are_wanted() || !self.cells.is_empty() || !self.state.lock().waiters.is_empty()
+    }
+
     /// Whether the lock probably has a queue.
     pub(crate) fn is_contended(&self, name: &LockName) -> bool {
         self.is_awaited(name) || self.hot.contains(name, self.clock.now())

@@ -22,6 +22,7 @@ use crate::{
     batch::BatchSender,
     claims::Claims,
     connection::request::{Delivery, Reply},
+    demand::ListenerState,
     failure::Failure,
     keys::Keys,
     record,
@@ -43,8 +44,7 @@ pub(crate) struct Client {
     /// Each grant has a fence from the server's clock. Set before the first claim.
     pub(crate) fenced: AtomicBool,
     pub(crate) home: Home,
-    /// The task that listens for messages was started.
-    pub(crate) listens: AtomicBool,
+    pub(crate) listener: ListenerState,
     details: Particulars,
 }
 
@@ -62,7 +62,7 @@ impl Client {
             clock,
             fenced: AtomicBool::new(false),
             home: Home::here(),
-            listens: AtomicBool::new(false),
+            listener: ListenerState::default(),
             details: Particulars::default(),
         })
     }

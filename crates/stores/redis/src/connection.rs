@@ -4,6 +4,7 @@
 //! drops a broken connection, and the next command connects again.
 
 pub(crate) mod answer;
+mod idle;
 pub(crate) mod link;
 mod probe;
 mod replicas;
@@ -24,7 +25,7 @@ use std::{
 
 use fencepost_core::{
     answer_limit::AnswerLimit,
-    clock::Clock,
+    clock::{Clock, Moment},
     future::{boxed, erased},
     mutex::Mutex,
     single_flight::SingleFlight,
@@ -61,6 +62,7 @@ const PIPELINED: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Connection {
     route: Box<dyn Route>,
+    clock: Arc<dyn Clock>,
     settings: AsyncConnectionConfig,
     limit: AnswerLimit,
     /// Whether the client has sent a write on the current connection.
@@ -93,6 +95,8 @@ struct Current {
     connection: Option<Link>,
     /// Rises with each new connection, so a late failure does not drop the connection that has replaced the failed one.
     generation: u64,
+    /// When a request last took the connection.
+    used_at: Moment,
     closed: bool,
 }
 
@@ -109,7 +113,8 @@ impl Connection {
             connect_timeout: config.connect_timeout,
             current: Mutex::default(),
             timeouts: AtomicU32::new(0),
-            connecting: SingleFlight::reconnecting(clock),
+            connecting: SingleFlight::reconnecting(clock.clone()),
+            clock,
             // The default is harmless: without random numbers, the client cannot make owner tokens or claim a lock.
             next_tag: getrandom::u64().unwrap_or_default().into(),
             had_a_master: AtomicBool::new(false),
@@ -383,6 +388,9 @@ impl Connection {
     }
 
     async fn connect(&self) -> Result<(Link, u64), Failure> {
+        if let Some(current) = self.check_idle_connection().await {
+            return Ok(current);
+        }
         // The limit of the `redis` crate does not cover the look-up of the host name.
         let connecting = tokio::time::timeout(self.connect_timeout, self.route.connect(&self.settings));
         let (mut connection, server) = connecting.await.unwrap_or_else(|_| Err(self.no_answer()))?;
@@ -401,6 +409,7 @@ impl Connection {
             return Err(Failure::closed());
         }
         current.generation += 1;
+        current.used_at = self.clock.now();
         // These two calls reset the limit to the timeout. `note_request` raises it for the first write.
         self.limit.note_connection();
         self.limit.note_write();
@@ -412,13 +421,19 @@ impl Connection {
         Ok((connection, current.generation))
     }
 
+    /// The connection, unless there is none or it needs a check.
     fn current(&self) -> Result<Option<(Link, u64)>, Failure> {
+        let now = self.clock.now();
         let mut current = self.current.lock();
         if current.closed {
             return Err(Failure::closed());
         }
         // A request on an ended connection is never sent, but its failure would look like a lost reply.
         current.connection.take_if(|link| link.driver.has_ended());
+        if current.is_idle(now) {
+            return Ok(None);
+        }
+        current.used_at = now;
         Ok(current.connection.clone().map(|connection| (connection, current.generation)))
     }
 

@@ -56,6 +56,7 @@ mod client;
 mod cluster;
 mod config;
 mod connection;
+mod demand;
 mod diagnosis;
 mod failure;
 mod fenced;

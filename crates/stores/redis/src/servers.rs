@@ -205,6 +205,13 @@ impl Servers {
         }
     }
 
+    /// Closes a cluster's connections for messages. The next subscription connects again.
+    pub(crate) fn end_subscriptions(&self) {
+        if let Self::Cluster { subscriptions, .. } = self {
+            subscriptions.close();
+        }
+    }
+
     pub(crate) fn close(&self) {
         match self {
             Self::One { connection, sentinels } => {

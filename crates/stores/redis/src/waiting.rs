@@ -15,7 +15,7 @@
 mod heartbeat;
 mod listener;
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use fencepost_core::{name::LockName, owner::Owner};
 
@@ -28,10 +28,7 @@ use crate::{
 
 /// Starts to listen for messages, unless the client does so already.
 pub(crate) fn listen(client: &Arc<Client>) {
-    if client.listens.load(Relaxed) {
-        return; // the usual case, since each grant calls this
-    }
-    if !client.claims.is_closed() && !client.listens.swap(true, Relaxed) {
+    if client.listener.demand() && !client.claims.is_closed() {
         client.home.spawn(listener::run(client.clone()));
     }
 }

@@ -155,11 +155,11 @@ pub(crate) fn is_unexplained(error: &RedisError) -> bool {
 /// How often the client pings a connection for messages, which can be dead without having been closed.
 pub(crate) const PING_EVERY: Duration = Duration::from_secs(5);
 
-/// Completes when a connection for messages no longer answers within `limit`.
-pub(crate) async fn until_dead(mut sink: PubSubSink, clock: &dyn Clock, limit: Duration) {
+/// Completes when a connection for messages no longer answers within `limit`. It pings only while `is_needed`.
+pub(crate) async fn until_dead(mut sink: PubSubSink, clock: &dyn Clock, limit: Duration, is_needed: impl Fn() -> bool) {
     loop {
         clock::sleep(clock, PING_EVERY).await;
-        if !matches!(tokio::time::timeout(limit, sink.ping::<Value>()).await, Ok(Ok(_))) {
+        if is_needed() && !matches!(tokio::time::timeout(limit, sink.ping::<Value>()).await, Ok(Ok(_))) {
             return;
         }
     }

@@ -68,6 +68,9 @@ async fn try_round(client: &QuorumClient, claim: &Claim, patience: Patience) -> 
     if patience == Patience::Queue {
         client.listen(); // a waiter needs messages, and connecting takes as long as the round
     }
+    if client.nodes.iter().any(|node| node.connection.is_open() && node.connection.is_idle()) {
+        boxed(client.check_connections()).await;
+    }
     let admitted = client.admission.claims.acquire().await;
     let round = client.rounds.next(claim.owner());
     let situation = Situation { is_fenced: client.is_fenced(), holds_already: client.won(claim.owner()).is_some() };

@@ -14,7 +14,9 @@ use fencepost_core::{
     name::LockName,
     owner::Owner,
     quorum::Quorum,
+    task,
 };
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::watch;
 
 use super::{
@@ -97,6 +99,15 @@ impl QuorumClient {
     /// Starts to listen for messages from every server. A holder learns by them that somebody broke its lock (L4).
     pub(super) fn listen(&self) {
         self.nodes.iter().for_each(|node| waiting::listen(&node.client));
+    }
+
+    /// Waits until a quorum of the connections is checked or replaced. After a pause, a round has no time for that.
+    pub(super) async fn check_connections(&self) {
+        let checks = self.nodes.iter().map(|node| {
+            let connection = node.connection.clone();
+            task::spawn(async move { connection.open().await })
+        });
+        checks.collect::<FuturesUnordered<_>>().take(self.quorum.needed()).count().await;
     }
 
     /// The error of an operation that no quorum answered. A permanent failure comes before a temporary one.

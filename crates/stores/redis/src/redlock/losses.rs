@@ -23,7 +23,7 @@ pub(super) fn pass_on(nodes: &[Arc<Node>], spare: usize, to: &LossReporter) -> J
     let (sender, mut receiver) = mpsc::channel(REPORTS);
     let mut tasks = JoinSet::new();
     for node in nodes {
-        let (reporter, mut reports) = LossReporter::channel();
+        let (reporter, mut reports) = to.branch();
         node.client.claims.losses.report_to(reporter.clone().seen_by(Arc::new(MissedWakeUps(to.clone()))));
         let sender = sender.clone();
         let index = node.index;

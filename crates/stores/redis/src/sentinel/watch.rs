@@ -107,9 +107,11 @@ impl Listener {
                 }
             }
         };
+        // An idle client stays subscribed, so that its next claim goes to no deposed master.
+        let is_in_use = || self.connection.upgrade().is_some_and(|connection| !connection.is_idle());
         tokio::select! {
             () = following => {}
-            () = until_dead(sink, &*self.clock, limit) => {}
+            () = until_dead(sink, &*self.clock, limit, is_in_use) => {}
         }
         Ok(())
     }

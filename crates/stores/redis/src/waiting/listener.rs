@@ -5,6 +5,9 @@
 //! **After each gap in the messages, the client renews all its leases at once.** It may have missed that a lock was
 //! broken, and the new connection may lead to a server that never had a grant. Rejected: waiting for each lease's next
 //! renewal. That is up to a third of its TTL, in which two clients may hold the lock.
+//!
+//! **The listener ends when the client no longer holds, awaits or watches anything.** So an idle client has one
+//! connection and sends nothing. The next grant or wait starts it again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +29,7 @@ use crate::{
     connection::{
         Subscriber,
         request::{Delivery, Request},
-        server::until_dead,
+        server::{PING_EVERY, until_dead},
     },
     failure::{Failure, forbids},
 };
@@ -36,29 +39,50 @@ const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// Waiters ignore an outage as short as this.
 const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
-/// Runs until the store is closed. The three parts are independent, so a slow connection to one master delays no
-/// hand-over and no heartbeat at another.
+/// Runs until the store is closed or idle. The three parts are independent, so a slow connection to one master delays
+/// no hand-over and no heartbeat at another.
 pub(super) async fn run(client: Arc<Client>) {
+    let claims = &client.claims;
     let gap = Notify::new();
-    tokio::select! {
-        () = client.claims.closed.wait() => {}
-        () = listen(&client, &gap) => {}
-        never = receive_from_shards(&client, &gap) => never,
-        never = keep_sending_heartbeats(&client, &gap) => never,
+    loop {
+        tokio::select! {
+            () = claims.closed.wait() => return,
+            () = until_idle(&client) => {}
+            never = listen(&client, &gap) => never,
+            never = receive_from_shards(&client, &gap) => never,
+            never = keep_sending_heartbeats(&client, &gap) => never,
+        }
+        client.servers.end_subscriptions();
+        claims.why_disconnected.send_replace(None);
+        // A ban on messages stays known, so that the client warns of it only once.
+        if *claims.messages.borrow() == Messages::Received {
+            claims.messages.send_replace(Messages::Disconnected);
+        }
+        if client.listener.stop() {
+            return;
+        }
     }
 }
 
-async fn listen(client: &Client, gap: &Notify) {
+async fn until_idle(client: &Client) {
+    loop {
+        clock::sleep(&*client.clock, PING_EVERY).await;
+        if !client.listener.take_demand() && !client.claims.need_messages() {
+            return;
+        }
+    }
+}
+
+async fn listen(client: &Client, gap: &Notify) -> ! {
     let claims = &client.claims;
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
     let mut disconnected_since = None;
-    let mut is_first_try = true;
-    let mut polls = false;
+    let mut polls = *claims.messages.borrow() == Messages::Forbidden;
     loop {
         if polls {
             clock::sleep(&*client.clock, TRY_AGAIN).await; // the heartbeats come often enough to replace the messages
         }
-        let may_have_missed_a_loss = !std::mem::take(&mut is_first_try);
+        let may_have_missed_a_loss = client.listener.begin_try();
         let connected = connect(client).await;
         claims.why_disconnected.send_replace(connected.as_ref().err().cloned());
         match connected {
@@ -75,7 +99,7 @@ async fn listen(client: &Client, gap: &Notify) {
                 gap.notify_one(); // without a connection, the client may have missed a message about any lock
                 tokio::select! {
                     () = receive(client, stream) => {}
-                    () = until_dead(sink, &*client.clock, client.servers.connect_timeout()) => {}
+                    () = until_dead(sink, &*client.clock, client.servers.connect_timeout(), || claims.need_messages()) => {}
                     () = client.servers.until_master_replaced(&server, &client.channel) => {}
                 }
                 claims.messages.send_replace(Messages::Disconnected);

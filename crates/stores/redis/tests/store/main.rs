@@ -11,6 +11,7 @@ mod fences;
 mod full;
 mod holding;
 mod hot_locks;
+mod idle;
 mod newer_servers;
 mod opening;
 mod permissions;

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
+import textwrap
+import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -38,3 +42,16 @@ def locks(url: str, namespace: str) -> Iterator[fencepost.Locks]:
 def redis_locks(redis_url: str, namespace: str) -> Iterator[fencepost.Locks]:
     with closing(fencepost.open(redis_url, namespace=namespace)) as opened:
         yield opened
+
+
+def python(text: str) -> None:
+    """Runs a program, which must succeed."""
+    ended = subprocess.run([sys.executable, "-c", textwrap.dedent(text)], capture_output=True, text=True, timeout=60)
+    assert ended.returncode == 0, ended.stderr
+
+
+def until(holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 30
+    while not holds():
+        assert time.monotonic() < deadline, "the event has not come"
+        time.sleep(0.01)

@@ -1,4 +1,4 @@
-//! The programs below `crates/`, `a32f471c/` and `243f52de/` compile, and the quick tests among them pass. README.md says what they are.
+//! The programs below `crates/`, `a32f471c/`, `243f52de/` and `9373bad5/` compile, and the quick tests among them pass. README.md says what they are.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ mod service;
 mod uses;
 
 use a32f471c::client::faults;
+use release_0_1_3::service::world;
 
 mod a32f471c {
     pub(crate) mod client {
@@ -34,6 +35,19 @@ mod release_0_1_2 {
         mod guarded_zookeeper;
         mod late;
         mod single_writer;
+    }
+}
+
+#[path = "9373bad5"]
+mod release_0_1_3 {
+    mod client {
+        mod calendar;
+        mod schedules;
+    }
+    pub(crate) mod service {
+        mod cancelling;
+        mod ticks;
+        pub(crate) mod world;
     }
 }
 

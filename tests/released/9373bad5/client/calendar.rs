@@ -1,0 +1,102 @@
+//! Which instants are the ticks of a schedule.
+
+use fencepost::{ErrorKind, clock::instant, once::Schedule};
+
+const HOUR_MS: u64 = 3_600_000;
+const NEW_YEAR_2026_MS: u64 = 1_767_225_600_000;
+
+/// The ticks after the start of a day of 2026, in UTC. Each one must be the latest until the next.
+fn ticks<const N: usize>(expression: &str, zone: &str, day_of_year: u64) -> [String; N] {
+    let schedule = Schedule::new(expression, zone).unwrap();
+    let mut tick = NEW_YEAR_2026_MS + (day_of_year - 1) * 24 * HOUR_MS - 1;
+    [(); N].map(|()| {
+        tick = schedule.next_tick(tick).unwrap();
+        let next = schedule.next_tick(tick).unwrap();
+        for now in [tick, tick + 999, tick.midpoint(next), next - 1] {
+            assert_eq!(schedule.latest_tick(now), Some(tick), "{schedule} at {}", instant(now));
+        }
+        instant(tick)[5..16].to_owned()
+    })
+}
+
+#[test]
+fn weekends_and_months_follow_the_calendar() {
+    assert_eq!(ticks("0 3 * * mon-fri", "UTC", 2), ["01-02T03:00", "01-05T03:00"]);
+    assert_eq!(ticks("0 0 31 * *", "UTC", 2), ["01-31T00:00", "03-31T00:00", "05-31T00:00"]);
+    assert_eq!(ticks("0 0 29 2 *", "UTC", 1), ["02-29T00:00", "02-29T00:00"]);
+    assert_eq!(ticks("@monthly", "Asia/Kolkata", 1), ["01-31T18:30", "02-28T18:30"]);
+    assert_eq!(ticks("5/30 0 * * *", "UTC", 1), ["01-01T00:05", "01-01T00:35"]);
+    for sunday in ["0 0 * * 0", "0 0 * * 7", "0 0 * * SUN", "@weekly"] {
+        assert_eq!(ticks(sunday, "UTC", 1), ["01-04T00:00"], "{sunday}");
+    }
+    assert_eq!(ticks("0 0 * * 6-7", "UTC", 1), ["01-03T00:00", "01-04T00:00", "01-10T00:00"]);
+    assert_eq!(ticks("@midnight", "UTC", 1), ["01-01T00:00", "01-02T00:00"]);
+}
+
+#[test]
+fn either_day_field_may_match_unless_one_begins_with_a_star() {
+    assert_eq!(ticks("0 0 6 * MON", "UTC", 1), ["01-05T00:00", "01-06T00:00", "01-12T00:00"]);
+    assert_eq!(ticks("0 0 */2 * MON", "UTC", 1), ["01-05T00:00", "01-19T00:00"]);
+}
+
+/// On 29 March, Berlin's clocks go from 02:00 to 03:00, at 01:00 UTC.
+#[test]
+fn a_time_in_the_skipped_hour_has_one_tick_right_after_it() {
+    assert_eq!(ticks("30 2 * * *", "Europe/Berlin", 87), ["03-28T01:30", "03-29T01:00", "03-30T00:30"]);
+    assert_eq!(ticks("0,30 2,3 * * *", "Europe/Berlin", 88), ["03-29T01:00", "03-29T01:30", "03-30T00:00"]);
+    assert_eq!(ticks("30 * * * *", "Europe/Berlin", 88), ["03-29T00:30", "03-29T01:30", "03-29T02:30"]);
+    // Santiago skips midnight.
+    assert_eq!(ticks("@daily", "America/Santiago", 248), ["09-05T04:00", "09-06T04:00", "09-07T03:00"]);
+}
+
+/// On 25 October, Berlin's clocks go from 03:00 to 02:00, at 01:00 UTC.
+#[test]
+fn a_fixed_time_in_the_repeated_hour_has_one_tick_and_an_interval_goes_on() {
+    for zone in ["Europe/Berlin", "CET-1CEST,M3.5.0,M10.5.0/3"] {
+        assert_eq!(ticks("30 2 * * *", zone, 297), ["10-24T00:30", "10-25T00:30", "10-26T01:30"]);
+        assert_eq!(ticks("30 2,14 * * *", zone, 298), ["10-25T00:30", "10-25T13:30"]);
+        assert_eq!(ticks("@hourly", zone, 298), ["10-25T00:00", "10-25T01:00", "10-25T02:00"]);
+        assert_eq!(ticks("*/30 2 * * *", zone, 298), ["10-25T00:00", "10-25T00:30", "10-25T01:00", "10-25T01:30"]);
+    }
+}
+
+#[test]
+fn each_minute_around_a_change_of_the_clocks_lies_between_two_successive_ticks() {
+    for expression in ["30 2 * * *", "15,45 1-3 * * *", "*/20 * * * *", "10 */2 * * *"] {
+        let schedule = Schedule::new(expression, "Europe/Berlin").unwrap();
+        for midnight in [87, 297].map(|days| NEW_YEAR_2026_MS + days * 24 * HOUR_MS) {
+            for now in (midnight - HOUR_MS..midnight + 3 * HOUR_MS).step_by(60_000) {
+                let latest = schedule.latest_tick(now).unwrap();
+                let next = schedule.next_tick(now).unwrap();
+                assert!(latest <= now && now < next, "{schedule} at {}", instant(now));
+                assert_eq!(schedule.next_tick(latest), Some(next), "{schedule} at {}", instant(now));
+                assert_eq!(schedule.latest_tick(next - 1), Some(latest), "{schedule} at {}", instant(now));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_bad_schedule_says_what_is_wrong() {
+    for (expression, zone, message) in [
+        ("", "UTC", "it needs 5 fields, and has 0"),
+        ("0 3 * *", "UTC", "it needs 5 fields, and has 4"),
+        ("0 24 * * *", "UTC", "the hour is \"24\", but takes 0 to 23"),
+        ("*/0 * * * *", "UTC", "the minute is \"*/0\""),
+        ("0 3 * * * root", "UTC", "the day of the week is \"root\""),
+        ("0 3 * * é\u{1b}", "UTC", "the day of the week is \"é\\u{1b}\""),
+        ("@reboot", "UTC", "the names are @hourly"),
+        ("0 0 30 2 *", "UTC", "never matches"),
+        (&"1,".repeat(300), "UTC", "the limit is 512"),
+        ("@daily", "Europe/Berln", "the time zone \"Europe/Berln\" is unknown"),
+        ("@daily", "UTC+2", "is unknown"),
+        ("@daily", "../zoneinfo/UTC", "is unknown"),
+        ("@daily", "localtime", "is unknown"),
+        ("@daily", "", "is unknown"),
+    ] {
+        let error = Schedule::new(expression, zone).unwrap_err();
+        assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains(message), "{error}");
+    }
+    let schedule = Schedule::new("@daily", "Europe/Berlin").unwrap();
+    assert_eq!((schedule.latest_tick(u64::MAX), schedule.next_tick(u64::MAX)), (None, None));
+}

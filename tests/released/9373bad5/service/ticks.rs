@@ -1,0 +1,110 @@
+//! Scheduled jobs.
+
+use std::{thread, time::Duration};
+
+use fencepost::clock::{BootClock, instant, wall_unix_ms};
+use fencepost_servers::RedisServer;
+use serde_json::{Value, json};
+
+use crate::world::{Answer, World};
+
+/// The body of `begin` with a daily schedule whose ticks are half a day away.
+fn daily(mut more: Value) -> String {
+    let hour = instant(wall_unix_ms(&BootClock) + 12 * 3_600_000)[11..13].to_owned();
+    more["schedule"] = format!("0 {hour} * * *").into();
+    more.to_string()
+}
+
+fn finish(world: &World, begun: &Answer, outcome: &str) -> u16 {
+    let body = json!({ "owner": begun.json()["owner"], "outcome": outcome, "exit_code": 3 });
+    world.post("/v1/jobs/ci/report/finish", &body.to_string()).status
+}
+
+#[test]
+fn a_client_without_a_timer_learns_the_next_tick_and_takes_nothing() {
+    let world = World::new();
+    let body = daily(json!({}));
+    let next = world.post("/v1/jobs/ci/report/next", &body).json();
+    assert!((10 * 3_600_000..=12 * 3_600_000).contains(&next["remaining_ms"].as_u64().unwrap()), "{next}");
+    let begun = world.post("/v1/jobs/ci/report/begin", &body);
+    assert_eq!((begun.status, &begun.json()["next_tick_unix_ms"]), (201, &next["tick_unix_ms"]));
+    assert_eq!(world.post("/v1/jobs/a/next", &daily(json!({ "ttl": "1ms" }))).problem()["field"], "ttl");
+}
+
+#[test]
+fn one_client_runs_the_tick_and_the_others_learn_why_they_do_not() {
+    let world = World::new();
+    let body = daily(json!({ "client": "web-1" }));
+    let begin = || world.post("/v1/jobs/ci/report/begin", &body);
+    let first = begin();
+    assert_eq!((first.status, &first.json()["due"], &first.json()["attempt"]), (201, &json!(true), &json!(1)));
+    let [tick, next] = ["tick_unix_ms", "next_tick_unix_ms"].map(|field| first.json()[field].as_u64().unwrap());
+    assert_eq!(Duration::from_millis(next - tick), Duration::from_secs(24 * 3600));
+    let other = begin();
+    assert_eq!((other.status, &other.json()["due"], &other.json()["reason"]), (200, &json!(false), &json!("running")));
+    let mine = json!({ "owner": first.json()["owner"] }).to_string();
+    assert_eq!(world.post("/v1/locks/ci/report/renew", &mine).status, 200);
+    assert_eq!(world.get("/v1/jobs/ci/report").json()["runs"][0]["outcome"], "running");
+
+    assert_eq!(["succeeded", "succeeded", "failed"].map(|outcome| finish(&world, &first, outcome)), [204, 204, 410]);
+    assert_eq!(world.post("/v1/locks/ci/report/renew", &mine).status, 410);
+    assert_eq!(begin().json()["reason"], "succeeded");
+    let run = &world.get("/v1/jobs/ci/report").json()["last_success"];
+    assert_eq!((&run["exit_code"], &run["labels"]), (&json!(3), &json!({ "client": "web-1" })));
+    let elsewhere = world.post("/v1/jobs/ci/report/begin", &daily(json!({ "time_zone": "Atlantic/Cape_Verde" })));
+    assert!(elsewhere.json()["warning"].as_str().unwrap().contains("Atlantic/Cape_Verde"), "{elsewhere:?}");
+}
+
+#[test]
+fn a_run_that_has_not_started_uses_up_no_attempt() {
+    let world = World::new();
+    let body = daily(json!({}));
+    let begin = || world.post("/v1/jobs/ci/report/begin", &body);
+    let unused = begin();
+    assert_eq!([(); 2].map(|()| finish(&world, &unused, "not_started")), [204, 204]);
+    assert_eq!(world.get("/v1/jobs/ci/report").json()["runs"], json!([]));
+    let used = begin();
+    assert_eq!((used.status, &used.json()["attempt"]), (201, &json!(1)));
+    assert_eq!(finish(&world, &unused, "succeeded"), 410);
+    assert_eq!(finish(&world, &used, "succeeded"), 204);
+    finish(&world, &used, "not_started");
+    assert_eq!(begin().json()["reason"], "succeeded");
+    assert_eq!(world.get("/v1/jobs/ci/report").json()["runs"][0]["outcome"], "succeeded");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_waiting_client_of_another_service_takes_over_from_one_that_vanished() {
+    let server = RedisServer::start();
+    let [one, other] = [(); 2].map(|()| World::on(&server.url()));
+    let body = daily(json!({ "attempts": 3, "retry_pause": "10ms" }));
+    let begin = |world: &World| world.post("/v1/jobs/ci/report/begin", &body);
+    let vanished = begin(&one);
+    let second = thread::scope(|scope| {
+        let waiter = scope.spawn(|| begin(&other));
+        let mine = json!({ "owner": vanished.json()["owner"] }).to_string();
+        assert_eq!(one.post("/v1/locks/ci/report/release", &mine).status, 204);
+        waiter.join().unwrap()
+    });
+    assert_eq!((second.status, &second.json()["attempt"]), (201, &json!(2)));
+    assert_eq!(finish(&one, &vanished, "succeeded"), 410);
+    assert_eq!(finish(&one, &second, "failed"), 204);
+    assert_eq!(finish(&other, &begin(&one), "failed"), 204);
+    assert_eq!(begin(&other).json()["reason"], "failed");
+    let runs = one.get("/v1/jobs/ci/report").json()["runs"].take();
+    assert_eq!([0, 1, 2].map(|place| runs[place]["outcome"].clone()), ["failed", "failed", "vanished"]);
+}
+
+#[test]
+fn a_bad_field_is_named_and_a_job_may_be_called_like_an_operation() {
+    let world = World::new();
+    for (body, field) in [
+        (json!({ "schedule": "0 24 * * *" }).to_string(), "schedule"),
+        (daily(json!({ "time_zone": "Berlin" })), "time_zone"),
+        (daily(json!({ "attempts": 0 })), "attempts"),
+    ] {
+        let refused = world.post("/v1/jobs/a/begin", &body);
+        assert_eq!((refused.status, &refused.problem()["field"]), (400, &json!(field)));
+    }
+    assert_eq!(world.get("/v1/jobs/a/begin").json()["name"], "a/begin");
+}

@@ -1,9 +1,11 @@
 # Turns a tag such as v0.1.4 into a release of this repository, with the files of ./release and the image.
+# A run by hand builds and tries the same files, and publishes nothing.
 name: Release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -25,16 +27,18 @@ jobs:
           fetch-depth: 0 # the trial of an upgrade builds earlier releases
           persist-credentials: false
       - name: Compare the tag with the version
+        if: github.event_name == 'push'
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the tools
         run: |
           git config --global --add safe.directory "$PWD"
+          apt-get update # the image has no package lists
           scripts/install-test-tools --all
           apt-get install -y --no-install-recommends dnsmasq-base gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
       - run: ./release
       - name: Pack the files, since an artifact keeps no permissions
-        run: tar -cf files.tar Dockerfile .dockerignore target/release-files
+        run: tar -cf files.tar Cargo.toml Dockerfile .dockerignore target/release-files
       - uses: actions/upload-artifact@v4
         with:
           name: files
@@ -53,13 +57,14 @@ jobs:
       - name: Build the image
         run: |
           tar -xpf files.tar
-          version=${GITHUB_REF_NAME#v}
+          version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
           docker build --tag "fencepost:$version" .
           docker run --rm "fencepost:$version" --version
           cd target/release-files
           docker save "fencepost:$version" | gzip >"fencepost-$version-image.tar.gz"
           sha256sum "fencepost-$version-image.tar.gz" >>SHA256SUMS
       - name: Create the release
+        if: github.event_name == 'push'
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -7,17 +7,17 @@ async fn refund(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let lock = lease.name().as_str();
     let fence = i64::from(lease.fence());
-    let touch = "UPDATE orders SET fence = fence WHERE id = $1 RETURNING id";
 
     let advance = db.transaction().await?;
     advance.execute("SELECT fencepost_advance($1, $2)", &[&lock, &fence]).await?;
-    advance.query_one(touch, &[&order]).await?;
+    advance.query_one("UPDATE orders SET fence = fence WHERE id = $1 RETURNING id", &[&order]).await?;
     advance.commit().await?;
 
     let work = db.transaction().await?;
     work.execute("SELECT fencepost_add_fence($1, $2)", &[&lock, &fence]).await?;
     let total: i64 = work.query_one("SELECT total FROM orders WHERE id = $1", &[&order]).await?.get(0);
     work.execute("INSERT INTO refunds VALUES ($1, $2)", &[&order, &total]).await?;
-    work.query_one(touch, &[&order]).await?; // fails if a newer holder has changed or deleted the order
+    let check = "SELECT FROM orders WHERE id = $1 AND fence = $2 FOR NO KEY UPDATE";
+    work.query_opt(check, &[&order, &fence]).await?.ok_or("a newer holder has reached the order")?;
     Ok(work.commit().await?)
 }

@@ -192,7 +192,6 @@ async fn the_recipe_commits_no_refund_that_rests_on_a_stale_read() {
     };
     let raced =
         tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(refund(&mut db, &lease, 2), overtake) });
-    let error = raced.await.unwrap().0.unwrap_err().downcast::<tokio_postgres::Error>().unwrap();
-    assert_eq!(error.code().unwrap().code(), postgres::fenced::STALE_FENCE);
+    assert_eq!(raced.await.unwrap().0.unwrap_err().to_string(), "a newer holder has reached the order");
     assert_eq!(server.value("postgres", "SELECT array_agg(id) FROM refunds"), "{1}");
 }

@@ -171,7 +171,7 @@ impl<P: Purpose> Campaign<P> {
         loop {
             let wait = self.options.wait.left_after(client.clock.now().since(started));
             let options = LeaseOptions { wait, ..self.options.clone() };
-            let holding = |owner: Owner| Holding::exclusive(self.election.name.clone(), owner).standing_by();
+            let holding = |owner: Owner| Holding::exclusive(self.election.name.clone(), owner).standing_by(true);
             let mut lease = match acquire_lease(client.clone(), options, holding).await? {
                 Attempt::Acquired(lease) => lease,
                 Attempt::Busy(busy) => return Ok(Attempt::Busy(busy)),

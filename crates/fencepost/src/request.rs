@@ -49,6 +49,7 @@ pub struct LockRequest<P, H = Exclusive> {
     options: LeaseOptions,
     /// Lets an [`RwLock`](crate::lock::RwLock) count its readers.
     role: Option<Role>,
+    is_standby: bool,
     kind: PhantomData<fn() -> (P, H)>,
 }
 
@@ -104,7 +105,7 @@ pub(crate) use lease_options;
 impl<P: Purpose, H: Hold> LockRequest<P, H> {
     pub(crate) fn new(client: Arc<Client>, name: &str, mode: Mode) -> Self {
         let want = LockName::new(name).map(|name| Want { name, mode });
-        Self { client, want, options: LeaseOptions::default(), role: None, kind: PhantomData }
+        Self { client, want, options: LeaseOptions::default(), role: None, is_standby: false, kind: PhantomData }
     }
 
     /// Makes [`acquire`](LockRequest::acquire) fail with `error`.
@@ -123,6 +124,12 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
     pub(crate) fn in_role(mut self, role: Role) -> Self {
         self.role = Some(role);
         self
+    }
+
+    /// For a host that waits for a scheduled job. Metrics do not count it as a waiter.
+    #[doc(hidden)]
+    pub fn standing_by(self) -> Self {
+        Self { is_standby: true, ..self }
     }
 
     lease_options!();
@@ -158,9 +165,9 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
     /// can delay other requests of this client. If the client is connecting at that moment, renewals wait too. In a directory it keeps
     /// its turn, and all others wait. Spawn a task instead.
     pub async fn acquire(self) -> Result<Attempt<Lease<P, H>>, Error> {
-        let Self { client, want, options, role, .. } = self;
+        let Self { client, want, options, role, is_standby, .. } = self;
         let want = want?;
-        let attempt = acquire_lease(client, options, |owner| Holding::one(want, owner)).await?;
+        let attempt = acquire_lease(client, options, |owner| Holding::one(want, owner).standing_by(is_standby)).await?;
         Ok(match (attempt, role) {
             (Attempt::Acquired(lease), Some(role)) => Attempt::Acquired(lease.in_role(role)),
             (attempt, _) => attempt,

@@ -116,8 +116,8 @@ impl Holding {
 
     /// Marks a claim that is meant to wait for long, as a candidate's is. Metrics do not count it as a waiter.
     #[doc(hidden)]
-    pub fn standing_by(self) -> Self {
-        Self { is_standby: true, ..self }
+    pub fn standing_by(self, is_standby: bool) -> Self {
+        Self { is_standby, ..self }
     }
 
     /// Whether the claim is [standing by](Self::standing_by).

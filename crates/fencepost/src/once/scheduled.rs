@@ -265,7 +265,7 @@ impl<P: Purpose> Scheduled<P> {
     }
 
     async fn acquire(&self, wait: Wait) -> Result<Attempt<Lease<P>>, Error> {
-        let holding = |owner| Holding::exclusive(self.terms.name.clone(), owner);
+        let holding = |owner| Holding::exclusive(self.terms.name.clone(), owner).standing_by(true);
         acquire_lease(self.terms.client.clone(), LeaseOptions { wait, ..self.options.clone() }, holding).await
     }
 

@@ -3,8 +3,8 @@
 --
 -- patience  'once'   answer busy and leave nothing behind
 --           'queue'  take a place in the queue, or keep it; an error if 10,000 wait already
--- a_hears   the client has its connection for messages; a waiter without one counts as alive for ten seconds
--- a_in_session  the grant lasts as long as the client's connection for messages, and not for a TTL
+-- a_hears   the client listens for messages; any other waiter counts as alive for ten seconds
+-- a_in_session  the grant lasts as long as the client's connection, and not for a TTL
 --
 -- Returns what `claim` returns, as JSON.
 --

@@ -15,7 +15,7 @@ CREATE OR REPLACE FUNCTION fencepost.session_number() RETURNS integer LANGUAGE s
     UPDATE fencepost.state SET sessions = sessions + 1 RETURNING (1073741824 + sessions % 1073741824)::integer
 $$;
 
--- Whether a client's connection for messages is alive. That connection holds an advisory lock with two keys: the oid of
+-- Whether a listening client's connection is alive. That connection holds an advisory lock with two keys: the oid of
 -- the table of locks, which no other program uses, and the client's number. The connection itself would get its own
 -- lock again, so a setting identifies it.
 CREATE OR REPLACE FUNCTION fencepost.is_alive(client integer) RETURNS boolean LANGUAGE sql AS $$

@@ -76,7 +76,7 @@ async fn w2_a_change_wakes_all_waiters_on_one_connection() {
     assert_eq!(server.value("postgres", connections), "2", "one for each client");
 }
 
-/// A wait for a cell continues after its connection for messages has ended.
+/// A wait for a cell continues after its connection has ended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn w1_a_wait_for_a_cell_outlives_its_connection() {
@@ -111,7 +111,7 @@ async fn w1_a_wait_for_a_cell_outlives_its_connection() {
     within(SOON, "the wait ends", task).await.unwrap().unwrap();
 }
 
-/// Waiters for locks and for cells share one connection for messages. Behind a pooler, a waiter for a cell polls.
+/// Waiters for locks and for cells share one connection. Behind a pooler, a waiter for a cell polls.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn cells_and_locks_share_one_connection_for_messages_and_poll_behind_a_pooler() {
@@ -160,7 +160,7 @@ async fn no_version_comes_twice_although_a_cell_was_forgotten() {
     assert!(refused.contains("versions"), "{refused}");
 }
 
-/// The caller waits for a connection for messages, which the server rejects.
+/// The caller waits for a subscription, which the server refuses.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn closing_ends_a_wait_for_a_change_while_messages_cannot_come() {

@@ -220,7 +220,7 @@ async fn t2_a_clock_that_went_back_costs_one_ttl() {
     within(SOON, "a dead holder's lock passes on", b.turn(&waiter)).await.unwrap();
 }
 
-/// The lock is released before the first waiter's connection for messages is there, while the second one has one.
+/// The lock is released before the first waiter's client listens, while the second one's does.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn w3_a_waiter_that_does_not_listen_yet_keeps_its_turn() {

@@ -50,10 +50,12 @@ async fn keeps_leases(site: &dyn Site, crowd: Crowd) -> Verdict {
     let holder = locks(site).await;
     let clients = join_all((0..CLIENTS).map(|_| locks(site))).await;
     drop(take(&holder, "first write", LONG).await);
-    let _slow_disk = site.delay_flushes(crowd.flush); // the rule also applies without one
+    let slow_disk = site.delay_flushes(crowd.flush);
     let kinds = [Kind::Writers, Kind::ReadersBehindWriter, Kind::WritersBehindReader, Kind::Permits, Kind::Several];
     let kinds = kinds.into_iter().filter(|kind| has(site, kind.needs()));
-    let crowd = Crowd { waiters: (crowd.waiters * site.crowd() / 100).max(CLIENTS), ..crowd };
+    // Without a slow disk, a larger crowd would only test the processor, which all tests share.
+    let percent = if slow_disk.is_ok() { site.crowd() } else { site.crowd().min(25) };
+    let crowd = Crowd { waiters: (crowd.waiters * percent / 100).max(CLIENTS), ..crowd };
     join_all(kinds.map(|kind| keeps_lease(&holder, &clients, kind, crowd))).await;
     Ok(())
 }

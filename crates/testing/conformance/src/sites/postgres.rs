@@ -77,7 +77,8 @@ impl Hosted for PostgresSite {
             }
             Tampering::PlantForeign(name) => {
                 self.sql(&format!(
-                    "INSERT INTO fencepost.locks (namespace, name, fence, owner) VALUES ('{}', '{name}', 1, 'foreign')",
+                    "INSERT INTO fencepost.locks (namespace, name, fence, owner) VALUES ('{}', '{name}', 1, 'foreign') \
+                     ON CONFLICT (namespace, name) DO UPDATE SET owner = excluded.owner",
                     self.server.namespace
                 ));
             }

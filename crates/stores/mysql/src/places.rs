@@ -3,17 +3,20 @@
 //! # Design
 //!
 //! **A statement overwrites the digits of the field `lasts`.** It needs no read and no version, so it cannot conflict.
-//! Rejected: `JSON_SET`, which parses the queue twice for each place; replacing the row, which a moving queue never lets
-//! succeed.
+//! Rejected: `JSON_SET`, which parses the queue twice for each place.
+//!
+//! **A client with very many places first tries once to replace the row.** That spares the server a search for each, and
+//! few clients can have so many. It cannot be the only way, since a moving queue never lets it succeed.
 
 use std::time::Duration;
 
 use fencepost_core::{
     backoff::jitter,
-    error::ErrorKind,
+    error::{Error, ErrorKind},
+    future::boxed,
     name::{LockName, Namespace},
     owner::Owner,
-    record::{PLACE_LASTS, waiters::REFRESH_EVERY},
+    record::{PLACE_LASTS, Records, records::Seen, waiters::REFRESH_EVERY},
 };
 
 use crate::{
@@ -26,6 +29,8 @@ use crate::{
 
 /// The most places in one statement. The row stays locked while the server searches for each.
 const CHUNK: usize = 16;
+/// From so many places on, a client tries to replace the row.
+const MANY: usize = 128;
 /// The longest pause after a failure.
 const RETRY_WITHIN: Duration = Duration::from_secs(1);
 /// The length of a time in milliseconds, from 2001 to 2286.
@@ -58,6 +63,10 @@ pub(crate) async fn keep(client: &Client) {
 
 /// Wakes the waiters that have no place. To find them, the client halves a chunk.
 async fn extend_or_wake(client: &Client, name: &LockName, owners: &[Owner]) -> Result<(), Failure> {
+    // After an error, the statements meet it too.
+    if owners.len() >= MANY && client.in_line(name, boxed(replace_row(client, name, owners))).await.unwrap_or(false) {
+        return Ok(());
+    }
     let mut chunks: Vec<_> = owners.chunks(CHUNK).map(<[Owner]>::to_vec).collect();
     while let Some(mut chunk) = chunks.pop() {
         chunk.retain(|owner| client.waiters.with(name, |lock| lock.is_ours(owner)) == Some(true));
@@ -71,6 +80,18 @@ async fn extend_or_wake(client: &Client, name: &LockName, owners: &[Owner]) -> R
         }
     }
     Ok(())
+}
+
+/// False if the row has changed since the client read it.
+async fn replace_row(client: &Client, name: &LockName, owners: &[Owner]) -> Result<bool, Error> {
+    let seen = client.read(name).await?;
+    let mut record = seen.record.clone();
+    if record.attend(seen.now, owners).is_err() || record == seen.record {
+        return Ok(false);
+    }
+    let Some(version) = client.replace(name, &seen, &record).await? else { return Ok(false) };
+    client.waiters.note(name, &Seen { version: Some(version), record, ..seen }, None);
+    Ok(true)
 }
 
 /// Extends all these places. False if one is missing, and nothing was changed.

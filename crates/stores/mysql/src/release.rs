@@ -7,14 +7,18 @@ use fencepost_core::{
     record::records,
 };
 
-use self::Step::{Free, HandOver, Leave, LeaveReaders};
-use crate::{client::Client, excerpt::Excerpts, failure::Failure, session::Delivery, statements, templates};
+use self::Step::{Free, HandOver, Leave, LeaveIfJoined, LeaveReaders};
+use crate::{
+    client::Client, excerpt::Excerpts, failure::Failure, prepared::Statement, session::Delivery, statements, templates,
+};
 
 /// A statement that can end a claim by itself. The client tries the likeliest first.
 enum Step {
     Free,
     HandOver,
     Leave,
+    /// As `Leave`, for a claim that was cancelled on its way. It may also be a holder, who must not stand behind waiters.
+    LeaveIfJoined,
     LeaveReaders,
 }
 
@@ -32,9 +36,8 @@ async fn remove_from_row(client: &Client, holding: &Holding) -> Result<Release, 
     client.session_grants.lock().remove(&(holding.owner, name.clone()));
     let steps: &[Step] = match holding.wants()[0].mode {
         Mode::Exclusive if is_waiter => &[Leave, HandOver, Free],
-        // A claim that was cancelled on its way may have joined the queue.
-        Mode::Exclusive if has_waited || client.waiters.is_awaited(name) => &[HandOver, Free, Leave],
-        Mode::Exclusive => &[Free, HandOver, Leave],
+        Mode::Exclusive if has_waited || client.waiters.is_awaited(name) => &[HandOver, Free, LeaveIfJoined],
+        Mode::Exclusive => &[Free, HandOver, LeaveIfJoined],
         _ if is_waiter => &[Leave],
         // A long queue of readers gets the lock at once.
         Mode::Shared if has_waited => &[LeaveReaders],
@@ -57,6 +60,9 @@ async fn apply(client: &Client, holding: &Holding, step: &Step) -> Result<bool, 
     let namespace = &client.namespace;
     let name = holding.name();
     let failed = |failure: Failure| failure.error(Operation::Release, Some(name));
+    let in_line = |statement: Statement| {
+        client.in_line(name, boxed(async move { client.change_once(statement).await.map_err(failed) }))
+    };
     let changed = match step {
         Free => client.change_once(templates::release(namespace, holding)).await.map_err(failed),
         HandOver => client.change_once(templates::hand_over(namespace, holding)).await.map_err(failed),
@@ -65,10 +71,8 @@ async fn apply(client: &Client, holding: &Holding, step: &Step) -> Result<bool, 
             let leaving = async { client.change_as_waiter(statement, Delivery::Once).await.map_err(failed) };
             return client.in_last_line(name, boxed(leaving)).await;
         }
-        LeaveReaders => {
-            let statement = statements::release_among_readers(namespace, holding);
-            client.in_line(name, boxed(async { client.change_once(statement).await.map_err(failed) })).await
-        }
+        LeaveIfJoined => in_line(templates::leave(namespace, holding).into()).await,
+        LeaveReaders => in_line(statements::release_among_readers(namespace, holding).into()).await,
     };
     Ok(changed?.is_some())
 }

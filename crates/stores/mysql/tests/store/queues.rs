@@ -209,6 +209,28 @@ async fn w3_a_client_extends_its_own_places_without_moving_the_queue(start: Star
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MariaDB"]
+async fn w3_a_client_with_very_many_places_extends_them_by_one_write() {
+    let server = without_time(MysqlServer::start());
+    let mut admin = Conn::from_url(server.url()).await.unwrap();
+    let clock = Arc::new(ManualClock::new());
+    let config = config(&as_app(&server.url()));
+    let store = Arc::new(MysqlStore::open_with_clock(&config, &Namespace::default(), clock.clone()).await.unwrap());
+    take(&store, "x", LONG).await;
+    for _ in 0..128 {
+        queued(&store, &claim("x", LONG)).await;
+    }
+    let fresh = waiters(&mut admin).await;
+    let mut aged = fresh.clone();
+    aged.iter_mut().for_each(|waiter| waiter["lasts"] = json!(1_700_000_020_000_u64));
+    set_waiters(&mut admin, &aged).await;
+    let updates = status(&server, "Com_update");
+    clock.advance(Duration::from_secs(10));
+    eventually(SOON * 4, "all places last longer", async || waiters(&mut admin).await == fresh).await;
+    assert_eq!(status(&server, "Com_update") - updates, 1);
+}
+
 /// All clients of a queue notice the end of a lease.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
@@ -236,6 +258,25 @@ async fn w2_a_waiter_far_back_leaves_an_ended_lease_to_those_before_it_at_first(
         waiters(&mut admin).await.len() < 61
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MariaDB"]
+async fn w2_a_release_does_not_wait_for_the_tasks_that_arrive() {
+    let server = without_time(MysqlServer::start());
+    let store = open(&as_app(&server.url())).await.unwrap();
+    let holder = take(&store, "x", LONG).await;
+    queued(&store, &claim_as("x", LONG, Mode::Shared)).await; // no single statement passes the lock to a reader
+    let arrived = std::cell::Cell::new(0);
+    let arrive = async |_| {
+        queued(&store, &claim("x", LONG)).await;
+        arrived.set(arrived.get() + 1);
+    };
+    tokio::select! {
+        biased;
+        _ = join_all((0..100).map(arrive)) => panic!("the release came last"),
+        _ = release(&store, &holder) => assert!(arrived.get() < 50, "{arrived:?}"),
+    }
 }
 
 on_both_servers!(c2_a_full_queue_refuses_at_once);

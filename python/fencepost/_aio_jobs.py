@@ -77,8 +77,10 @@ class Jobs(BaseLocks[Request]):
                 except BaseException as error:
                     await run(attempt.finish(succeeded=is_success(error)))
                     raise
-                # A function that returns after a cancellation may have left work undone.
-                await run(attempt.finish(succeeded=cancellations(task) <= cancelled_before))
+                # A function that returns after a cancellation may have left work undone. Before 3.13, a task
+                # group with a failed child also leaves a cancellation behind, so the count proves nothing.
+                was_stopped = sys.version_info >= (3, 13) and cancellations(task) > cancelled_before
+                await run(attempt.finish(succeeded=not was_stopped))
                 return result
 
         return naming.note(self._client, run_if_due)
@@ -168,8 +170,16 @@ async def _call(work: Callable[[Lease], Awaitable[object]], lease: Lease) -> Non
     with as_current(lease):
         pending = work(lease)
         # A plain function has done its work by now, so it must not count as failed.
-        if inspect.isawaitable(pending):
+        if not inspect.isawaitable(pending):
+            return
+        try:
             await pending
+        except asyncio.CancelledError as error:
+            # The work has awaited a cancelled task of its own. That must not end the loop.
+            task = asyncio.current_task()
+            if sys.version_info >= (3, 11) and task and not cancellations(task):
+                raise RuntimeError("the work has passed on the cancellation of another task") from error
+            raise
 
 
 async def until_lost(lease: Lease, work: Callable[[], Awaitable[Result]]) -> Result:

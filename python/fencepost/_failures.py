@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Callable, Iterator
 from typing import Optional
 
@@ -39,6 +40,11 @@ class Failures:
             yield
         except Exception as error:
             self._report(error)
+        except SystemExit as request:
+            # It would end another thread without a word, and the job with it.
+            if threading.current_thread() is threading.main_thread():
+                raise
+            self._report(RuntimeError(f"the work called sys.exit({request.code!r}); let it return instead"))
 
     def _report(self, error: Exception) -> None:
         if self._on_error:

@@ -40,7 +40,7 @@ def current_tick() -> Tick:
     """Return the tick of the innermost running function of `schedule` or `on_schedule`."""
     tick = _tick.get(None)
     if tick is None:
-        raise Invalid("no function with `@on_schedule` runs here")
+        raise Invalid("no work of `@on_schedule` or `schedule` runs here")
     return tick
 
 

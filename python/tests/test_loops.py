@@ -130,3 +130,16 @@ def test_an_error_that_no_retry_cures_ends_the_loop(fencepost_store: MemoryStore
         locks.schedule("a", DAILY, print, attempts=2, max_hold=1, stop=Event())
     with pytest.raises(fencepost.Invalid, match=r"locks\.aio\.lead"):
         locks.lead("a", asyncio.sleep)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(("is_async", "ending"), [(False, SystemExit), (True, asyncio.CancelledError)])
+def test_work_that_exits_or_passes_on_a_cancellation_ends_no_candidate(
+    fencepost_store: MemoryStore, is_async: bool, ending: type[BaseException]
+) -> None:
+    errors: list[Exception] = []
+
+    def work(_: object) -> bool:
+        raise ending
+
+    with host(fencepost_store.locks, "lead", "a", work=work, is_async=is_async, on_error=errors.append):
+        until(lambda: len(errors) >= 2)

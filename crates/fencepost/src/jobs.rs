@@ -149,7 +149,8 @@ pub enum Outcome {
     Failed,
     /// The lease was lost before the work ended.
     LeaseLost,
-    /// It no longer holds its lock, and has recorded no end: the process died, or could not reach the store.
+    /// It no longer holds its lock, and has recorded no end: the process died or could not reach the store, or the store
+    /// did not confirm its success.
     Vanished,
 }
 

@@ -8,7 +8,7 @@ mod retired;
 mod shell;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     convert::Infallible,
     future::pending,
     path::PathBuf,
@@ -18,7 +18,7 @@ use std::{
 };
 
 use clap::Args;
-use fencepost::clock::{BootClock, Clock, Moment};
+use fencepost::clock::{BootClock, Clock, Moment, wall_unix_ms};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use nix::libc::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use tokio::sync::{SetOnce, watch};
@@ -27,10 +27,12 @@ use self::{
     crontab::{Crontab, Entry},
     job::Host,
     options::Options,
+    retired::{Change, Schedules},
 };
 use crate::{
     arguments::{Global, values::span},
     exit::{self, Ending},
+    os::fork::was_ignored,
     signals::Signals,
     supervisor::Launcher,
     take::WaitingTime,
@@ -69,6 +71,9 @@ pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
         return ending;
     }
     global.warn_of_local_directory();
+    if was_ignored(SIGHUP) && global.warns() {
+        exit::say("warning: HUP is ignored, as under nohup, so it cannot reload the file; start with setsid instead");
+    }
     Launcher::supervise(global, async |launcher, signals| {
         let host = Host { global, launcher, locks: SetOnce::new(), stop: SetOnce::new() };
         let ending = cron.serve(&host, signals, crontab).await;
@@ -84,7 +89,9 @@ type Jobs = BTreeMap<String, watch::Sender<Rc<Entry>>>;
 
 impl Cron {
     fn load(&self, global: &Global) -> Result<Crontab, String> {
-        let crontab = Crontab::load(&self.file, &self.defaults)?;
+        let mut crontab = Crontab::load(&self.file, &self.defaults)?;
+        let now = wall_unix_ms(&BootClock);
+        crontab.entries.values_mut().for_each(|entry| entry.loaded_unix_ms = now);
         if global.warns() {
             crontab.warnings.iter().for_each(|warning| exit::say(&format!("warning: {warning}")));
         }
@@ -94,12 +101,13 @@ impl Cron {
     async fn serve(&self, host: &Host<'_>, signals: &Signals, crontab: Crontab) -> Ending {
         let mut jobs = Jobs::new();
         let mut tasks = FuturesUnordered::new();
-        let (names, changed_names) = watch::channel(BTreeSet::new());
-        let mut connection = pin!(self.connect(host, changed_names));
+        let (schedules, changed_schedules) = watch::channel(Schedules::new());
+        let mut connection = pin!(self.connect(host, changed_schedules));
         let mut loaded = Some(crontab);
         let ending = loop {
             if let Some(crontab) = loaded.take() {
-                names.send_replace(crontab.entries.keys().cloned().collect());
+                let entries = crontab.entries.iter();
+                schedules.send_replace(entries.map(|(name, entry)| (name.clone(), entry.schedule.clone())).collect());
                 tasks.extend(replace(&mut jobs, crontab).into_iter().map(|entries| host.keep(entries)));
             }
             tokio::select! {
@@ -138,25 +146,31 @@ impl Cron {
         }
     }
 
-    /// Opens the store. Then it reports each version of the file, with the jobs that have left it.
+    /// Opens the store. Then it reports each version of the file, with the jobs that have left it or have a new schedule.
     async fn connect(
         &self,
         host: &Host<'_>,
-        mut names: watch::Receiver<BTreeSet<String>>,
+        mut schedules: watch::Receiver<Schedules>,
     ) -> Result<Infallible, Ending> {
         let locks = host.launcher.open(self.fenced, WaitingTime::begin(Some(CONNECT_WITHIN))).await?;
         let _ = host.locks.set(locks.clone()); // nothing else sets it
         let file = self.file.display();
-        while names.changed().await.is_ok() {
-            let current = names.borrow_and_update().clone();
+        while schedules.changed().await.is_ok() {
+            let current = schedules.borrow_and_update().clone();
             match retired::find(&locks, &self.file, &current).await {
-                Ok(retired) => {
-                    for name in retired {
-                        let quoted = shlex::try_quote(&name).unwrap_or_default();
-                        host.say(&format!(
-                            "warning: {file} no longer has the job {name}, which will count as overdue; when no host has it \
-                             any more, run `fencepost forget-job {quoted}`"
-                        ));
+                Ok(changes) => {
+                    for (name, change) in changes {
+                        let cure = format!("run `fencepost forget-job {}`", shlex::try_quote(&name).unwrap_or_default());
+                        host.say(&match change {
+                            Change::Removed => format!(
+                                "warning: {file} no longer has the job {name}, which will count as overdue; when no host \
+                                 has it any more, {cure}"
+                            ),
+                            Change::Rescheduled => format!(
+                                "warning: {name} has a new schedule, and can count as overdue by the old one until its \
+                                 next run; to avoid that, {cure} when all hosts have the new file"
+                            ),
+                        });
                     }
                 }
                 Err(error) => host.say(&format!("warning: cannot look for jobs that have left {file}: {error}")),

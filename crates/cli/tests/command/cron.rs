@@ -113,6 +113,9 @@ fn a_whole_line_runs_with_its_variables_and_input_and_a_reload_changes_the_jobs(
     host.process.signal(Signal::HUP);
     host.await_log("run `fencepost forget-job old`");
     host.await_log("new: succeeded");
+    write(&world, "# fencepost: --name new\n@yearly true\n");
+    host.process.signal(Signal::HUP);
+    host.await_log("new has a new schedule");
     let log = host.stop();
     assert!(!log.split_once("forget-job old").unwrap().1.contains("old: runs"), "{log}");
 
@@ -122,7 +125,7 @@ fn a_whole_line_runs_with_its_variables_and_input_and_a_reload_changes_the_jobs(
     world.finish(&["forget-job", "old"]).with_code(0);
     let next = Host::start(&world, &[]);
     next.await_log("ready:");
-    assert!(!next.log().contains("forget-job"), "{}", next.log());
+    assert!(!next.log().contains("forget-job old"), "{}", next.log());
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl Job {
             Some(Run { outcome: Outcome::Succeeded, ended_unix_ms, reason: None, ..run.clone() })
         };
         let completed: Vec<_> = self.runs.iter().filter(|run| is_open(run)).filter_map(succeeded).collect();
-        // The ledger has no tick that a wrong clock here could hide.
+        // The latest possible time orders the runs by tick, whatever this reader's clock says.
         completed.iter().for_each(|run| self.add(run, u64::MAX));
         !completed.is_empty()
     }

@@ -310,6 +310,6 @@ fn is_worth_another_try(error: &Error) -> bool {
 }
 
 /// Whether a lease was lost for another reason than the caller's own limit or end.
-pub(super) fn is_accidental_loss(error: &Error) -> bool {
+fn is_accidental_loss(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Lost(reason) if !matches!(reason, LossReason::HeldTooLong | LossReason::Closed))
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use fencepost_core::{
     backoff::Backoff,
-    claim::Attempt,
+    claim::{Attempt, LossReason},
     clock::{self, Moment, instant, wall_unix_ms},
     error::{Error, ErrorKind},
     limits::Wait,
@@ -21,7 +21,7 @@ use fencepost_core::{
 };
 
 use super::{
-    Scheduled, ScheduledCall, SkipReason, TickBegun, TickTurn, scheduled::Terms, scheduled_call::is_accidental_loss,
+    Scheduled, ScheduledCall, SkipReason, TickBegun, TickTurn, scheduled::Terms,
 };
 use crate::{lease::Lease, lock::Hold};
 
@@ -196,7 +196,7 @@ fn is_passing(error: &Error) -> bool {
     match error.kind() {
         ErrorKind::Closed => false,
         ErrorKind::LateGrant => true,
-        ErrorKind::Lost(_) => is_accidental_loss(error),
+        ErrorKind::Lost(reason) => reason != LossReason::Closed,
         _ => error.is_worth_waiting_out(),
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Entry {
     pub(super) order: Order,
     pub(super) input: Option<String>,
     pub(super) options: Options,
+    /// When this process read the file. The ticks after that are due, also if a run delays the new schedule.
+    pub(super) loaded_unix_ms: u64,
 }
 
 /// What the earlier lines have set.
@@ -177,6 +179,10 @@ impl Reader<'_> {
         let time_zone = options.time_zone.clone().or_else(|| self.variable("CRON_TZ"));
         let options = Options { time_zone, ..options }.or(self.defaults.clone());
         let (expression, command) = split_schedule(line, options.seconds)?;
+        if expression.contains('=') {
+            // The error of a schedule would quote this word, which can be a password.
+            return Err("a job needs five time fields before its command".into());
+        }
         let schedule = schedule(expression, &options)?;
         let path = self.variable("PATH").or_else(|| std::env::var("PATH").ok()).unwrap_or_default();
         if let Some(user) = shell::user_column(command, &path) {
@@ -197,7 +203,7 @@ impl Reader<'_> {
             max_hold: options.max_hold,
             grace: options.grace,
         };
-        let entry = Entry { line: self.line, schedule, order, input, options };
+        let entry = Entry { line: self.line, schedule, order, input, options, loaded_unix_ms: 0 };
         entry.check()?;
         self.warn_of_traps(&entry);
         self.insert(entry)

@@ -10,7 +10,7 @@ use std::{
 
 use fencepost::{
     Efficiency, Error, Locks,
-    clock::{self, BootClock, Clock, wall_unix_ms},
+    clock::{self, BootClock, Clock},
     jobs,
     lock::Exclusive,
     once::{DueRun, Scheduled, Timer},
@@ -46,9 +46,8 @@ pub(super) struct Host<'a> {
 impl Host<'_> {
     /// Runs the job until the sender of `entries` is dropped. A run that has begun goes on to its end.
     pub(super) async fn keep(&self, mut entries: watch::Receiver<Rc<Entry>>) {
-        let from_now = || Timer::starting_at(wall_unix_ms(&BootClock));
         let mut entry = entries.borrow_and_update().clone();
-        let mut timer = from_now();
+        let mut timer = Timer::starting_at(entry.loaded_unix_ms);
         loop {
             tokio::select! {
                 biased;
@@ -57,7 +56,7 @@ impl Host<'_> {
                     let before = std::mem::replace(&mut entry, entries.borrow_and_update().clone());
                     // The past ticks of a new schedule were never due.
                     if before.schedule.to_string() != entry.schedule.to_string() {
-                        timer = from_now();
+                        timer = Timer::starting_at(entry.loaded_unix_ms);
                     }
                 }
                 (locks, due) = self.next_run(&entry, &mut timer) => self.run(locks, &entry, due).await,

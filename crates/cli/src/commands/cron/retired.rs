@@ -1,31 +1,51 @@
-//! Finds the jobs that have left a crontab, before they raise an alarm.
+//! Finds the jobs that have left a crontab or have a new schedule, before they raise an alarm.
 //!
 //! # Design
 //!
 //! **The store remembers the names of each crontab, by its path.** A new container knows nothing of the file before it.
 //! Rejected: forgetting such a job at once, since other hosts can still have it, and its removal can be a mistake.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
-use fencepost::{Efficiency, Error, Locks, cell::Edit};
+use fencepost::{Efficiency, Error, Locks, cell::Edit, once::Schedule};
 use sha2::{Digest, Sha256};
 
-/// Notes the `current` names of the file's jobs. Returns its earlier ones that still have a record.
+/// The schedule of each job, by its name.
+pub(super) type Schedules = BTreeMap<String, Schedule>;
+
+/// How the file differs from the record of a job.
+pub(super) enum Change {
+    Removed,
+    Rescheduled,
+}
+
+/// Notes the names of the file's jobs. Returns the jobs whose records expect runs that will not come.
 pub(super) async fn find(
     locks: &Locks<Efficiency>,
     file: &Path,
-    current: &BTreeSet<String>,
-) -> Result<Vec<String>, Error> {
+    schedules: &Schedules,
+) -> Result<Vec<(String, Change)>, Error> {
+    let current: &BTreeSet<String> = &schedules.keys().cloned().collect();
     let path = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let hash: String =
         Sha256::digest(path.as_os_str().as_encoded_bytes())[..16].iter().map(|byte| format!("{byte:02x}")).collect();
     let cell = locks.cell::<BTreeSet<String>>(format!("fencepost.crontab/{hash}"))?;
-    let (mut retired, mut forgotten) = (Vec::new(), BTreeSet::new());
+    let (mut changes, mut forgotten) = (Vec::new(), BTreeSet::new());
     for name in cell.read().await?.unwrap_or_default().difference(current).cloned() {
         if locks.jobs().get(&name).await?.runs.is_empty() {
             forgotten.insert(name);
         } else {
-            retired.push(name);
+            changes.push((name, Change::Removed));
+        }
+    }
+    for (name, schedule) in schedules {
+        let job = locks.jobs().get(name).await?;
+        let recorded = job.schedule.as_deref().zip(job.time_zone.as_deref());
+        if recorded.is_some_and(|recorded| recorded != (schedule.expression(), schedule.time_zone())) {
+            changes.push((name.clone(), Change::Rescheduled));
         }
     }
     let note = |known: Option<BTreeSet<String>>| {
@@ -34,5 +54,5 @@ pub(super) async fn find(
         if names == known { Edit::Leave } else { Edit::Write(names) }
     };
     let _ = cell.update(note).await?; // after too many conflicts, another host has noted the names
-    Ok(retired)
+    Ok(changes)
 }

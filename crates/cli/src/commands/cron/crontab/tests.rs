@@ -60,6 +60,7 @@ fn an_error_names_the_line_and_the_cure_and_no_secret() {
         ("@every 5m a", "such as '*/5 * * * *'"),
         ("0 3 * * * root /bin/a", "remove that column"),
         ("0 3 * * *", "no command"),
+        ("0 3 * * PASSWORD=secret a", "five time fields"),
         ("0 0 3 * * * a", "pass --seconds"),
         ("# fencepost: --seconds\n0 0 3 * * * * a", "a time field too many"),
         ("export PASSWORD=secret", "without `export`"),

@@ -1,7 +1,7 @@
 """The statements of `transaction_lock`, whichever library sends them. It takes PostgreSQL's advisory locks.
 
-The server waits, so waiters are served in order and wake at once. Rejected: polling, as in the Rust library, where a
-dropped future leaves its statement running. Python's drivers cancel the statement of a cancelled caller.
+The server waits, so waiters are served in order and wake at once. Python's drivers cancel the statement of a cancelled
+caller. sqlx does not, so the same wait in Rust (`lock_wait.sql`) is short and repeated. Rejected: polling.
 
 A wait with a limit runs in a subtransaction. When `lock_timeout` ends it, the rollback restores that setting, and
 releases the earlier locks of the call and a lock that was granted at the last moment. The transaction goes on.

@@ -136,10 +136,17 @@ impl Dialect for sqlx::Postgres {
         })
     }
 
-    /// A transaction sees a row whose writer is in progress only if it is that writer. The triggers have checked that write.
-    fn is_own(_: &str, version: i64, _: &[(String, i64)]) -> Vec<Part<'static, Self>> {
-        let end = " THEN 1::bigint WHEN txid_status(txid_current() - age(xmin)) = 'in progress' THEN 1 END";
-        vec![sql("CASE WHEN xmin::text::bigint = "), Part::Owned(value(version)), sql(end)]
+    /// A transaction sees a row whose writer is in progress only if it is that writer. The triggers have checked that
+    /// write, unless the work has bypassed them. The row then keeps the fence of a newer holder.
+    fn is_own(column: &str, version: i64, leases: &[(String, i64)]) -> Vec<Part<'static, Self>> {
+        let fences: Vec<i64> = leases.iter().map(|(_, fence)| *fence).collect();
+        vec![
+            sql("CASE WHEN xmin::text::bigint = "),
+            Part::Owned(value(version)),
+            Part::Sql(format!(" THEN 1::bigint WHEN {column} = ANY (")),
+            Part::Owned(value(fences)),
+            sql(") AND txid_status(txid_current() - age(xmin)) = 'in progress' THEN 1 END"),
+        ]
     }
 
     /// A failed transaction stays open here.

@@ -42,7 +42,8 @@ const IN_FAILED_TRANSACTION: &str = "25P02";
 /// # Errors
 /// Those of `work`, and [`Error`]. If the work fails and its holder is late, the error is [`Error::Stale`], at every
 /// isolation level. Nothing of the work is committed, unless it has ended the transaction itself, or the connection has
-/// failed during the commit. The error is never `Stale` in those cases.
+/// failed during the commit. The error is never `Stale` in those cases, unless on MySQL a deadlock follows the work's
+/// own commit.
 ///
 /// # Cancel safety
 /// The transaction rolls back, unless the commit has been sent. The rows can have the new fence.

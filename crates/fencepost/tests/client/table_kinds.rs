@@ -101,6 +101,18 @@ async fn sqlx_serves_frozen_rows_views_and_column_grants_on_postgres() {
     server.sql("postgres", &format!("{VIEW}; {trigger}; CREATE ROLE clerk LOGIN; {GRANTS}"));
     let clerk = format!("postgres://clerk@{}/postgres", server.address());
     serves_all_kinds!(sqlx::Postgres, url, clerk, "ROLLBACK; INSERT INTO bookings VALUES (1)");
+
+    // A write that bypasses the triggers does not make the row the late holder's own.
+    server.sql("postgres", "BEGIN; SELECT fencepost_bypass_fence(); INSERT INTO invoices VALUES (10, 0, 0); COMMIT");
+    let pool = Pool::<sqlx::Postgres>::connect(&url).await.unwrap();
+    let late = take(&open("kinds-bypass").await, "late").await;
+    let newer = format!("SELECT fencepost_advance('late', {}); UPDATE invoices SET secret = 1 WHERE id = 10", late.fence().get() + 1);
+    let rows = [Row::new(&late, "invoices").key("id", 10)];
+    let outcome = fenced(&pool, &rows, async |db| {
+        pool.execute(newer.as_str()).await?;
+        Ok(db.execute("SELECT fencepost_bypass_fence(); UPDATE invoices SET secret = 2 WHERE id = 10").await?)
+    });
+    assert!(matches!(outcome.await, Err(Error::Stale(_))));
 }
 
 #[tokio::test]

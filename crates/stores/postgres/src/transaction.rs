@@ -34,7 +34,7 @@
 //! # Design
 //!
 //! **The server never waits for these locks; the client tries again.** If the caller drops the future, a statement that
-//! waits would stay on the borrowed connection, and `lock_timeout` breaks the transaction. Rejected:
+//! waits would stay on the borrowed connection, and delay its next statement. Rejected:
 //! `pg_advisory_xact_lock`, although it is first come, first served and wakes at once.
 
 use std::{fmt, ops::Deref, time::Duration};

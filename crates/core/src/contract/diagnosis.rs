@@ -17,7 +17,7 @@ use crate::{capabilities::Class, quorum::Quorum};
 
 /// A difference of clocks, in milliseconds, that NTP would not allow.
 const CLOCKS_APART: u64 = 1000;
-/// The effect of a [`Finding::denies_names`].
+/// The effect of a [`Finding::denies_names`]. It also marks such a finding, since `Finding` cannot take a new field.
 const ONLY_SOME_NAMES: &str = "this client can take only the locks that its permissions name, if there are any";
 
 /// How much a finding matters.

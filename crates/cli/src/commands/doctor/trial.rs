@@ -9,6 +9,7 @@ use fencepost::{
     claim::{Claim, Claimant, Claimed, Holding, Patience},
     clock,
     diagnosis::{Finding, Severity},
+    error::Operation,
     lock::Owner,
 };
 
@@ -43,6 +44,8 @@ pub(super) struct Trial {
 enum Stop {
     /// Another client has the lock.
     Busy,
+    /// The client may not take this lock.
+    Denied(Error),
     /// The step, as a verb, and its error.
     Failed(&'static str, Error),
 }
@@ -89,9 +92,7 @@ impl Trial {
                 Finding::ok(CHECK, found + ", renewed it, and handed it over")
             }
             Err(Stop::Busy) => Finding::unseen(CHECK, format!("the lock `{name}` is busy")),
-            Err(Stop::Failed("take", error)) if error.kind() == ErrorKind::PermissionDenied && !self.is_chosen => {
-                Finding::denies_names(CHECK, error.to_string())
-            }
+            Err(Stop::Denied(error)) => Finding::denies_names(CHECK, error.to_string()),
             Err(Stop::Failed(step, error)) => Finding::ok(CHECK, format!("this client could not {step} a lock"))
                 .matters(Severity::Unusable, error.to_string()),
         };
@@ -119,8 +120,13 @@ impl Trial {
         // The first try has no limit but the store's own, so that a slow store does not fail.
         for wait in [Duration::ZERO, WAIT] {
             let attempt = take::acquire(global, locks, &self.wanted, &self.taking, WaitingTime::begin(Some(wait)));
-            if let Attempt::Acquired(held) = attempt.await.map_err(failed("take"))? {
-                return Ok(held);
+            match attempt.await {
+                Ok(Attempt::Acquired(held)) => return Ok(held),
+                Ok(Attempt::Busy(_)) => {}
+                Err(error) if error.kind() == ErrorKind::PermissionDenied && !self.is_chosen => {
+                    return Err(Stop::Denied(error));
+                }
+                Err(error) => return Err(Stop::Failed("take", error)),
             }
         }
         Err(Stop::Busy)
@@ -132,12 +138,26 @@ async fn hand_over(locks: &Locks<Efficiency>, held: Box<dyn AnyLease>, waiter: &
     held.renew().await.map_err(failed("renew"))?;
     let claimed = locks.store().claim(waiter, Patience::Queue).await.map_err(failed("wait for"))?;
     if !matches!(claimed, Claimed::Queued(_)) {
-        return Err(Stop::Busy); // another client has broken the lock
+        held.renew().await.map_err(failed("renew"))?; // another client may have broken the lock
+        return Err(misbehaves("wait for", "the store has not queued a claim for a held lock"));
     }
     let turn = clock::within(&**locks.clock(), HAND_OVER_WITHIN, locks.store().turn(waiter));
     let (grant, released) = tokio::join!(turn, held.release());
     released.map_err(failed("release"))?;
-    grant.ok_or(Stop::Busy)?.map(drop).map_err(failed("hand over"))
+    if let Some(grant) = grant {
+        return grant.map(drop).map_err(failed("hand over"));
+    }
+    // Another client may have joined the queue first.
+    let states = locks.store().inspect(Some(waiter.name())).await.map_err(failed("hand over"))?;
+    if states.iter().flat_map(|state| &state.holders).any(|holder| holder.owner != Some(*waiter.owner())) {
+        return Err(Stop::Busy);
+    }
+    Err(misbehaves("hand over", &format!("the waiter did not get the free lock within {HAND_OVER_WITHIN:?}")))
+}
+
+fn misbehaves(step: &'static str, how: &str) -> Stop {
+    let error = Error::new(ErrorKind::Misconfigured, Operation::Wait, how);
+    Stop::Failed(step, error.advise("check that each proxy passes all requests and notifications to and from one server"))
 }
 
 fn failed(step: &'static str) -> impl FnOnce(Error) -> Stop {

@@ -388,9 +388,14 @@ impl Connection {
     }
 
     async fn connect(&self) -> Result<(Link, u64), Failure> {
-        if let Some(current) = self.check_idle_connection().await {
-            return Ok(current);
+        let idle = self.current.lock().connection.clone();
+        match idle {
+            Some(link) => self.keep_or_replace(link).await,
+            None => self.dial().await.and_then(|(link, server)| self.adopt(link, server)),
         }
+    }
+
+    async fn dial(&self) -> Result<(Link, Arc<Server>), Failure> {
         // The limit of the `redis` crate does not cover the look-up of the host name.
         let connecting = tokio::time::timeout(self.connect_timeout, self.route.connect(&self.settings));
         let (mut connection, server) = connecting.await.unwrap_or_else(|_| Err(self.no_answer()))?;
@@ -404,6 +409,11 @@ impl Connection {
                 return Err(failure::timeout(timeout).not_applied());
             }
         }
+        Ok((connection, server))
+    }
+
+    /// Makes a new connection the current one.
+    fn adopt(&self, connection: Link, server: Arc<Server>) -> Result<(Link, u64), Failure> {
         let mut current = self.current.lock();
         if current.closed {
             return Err(Failure::closed());

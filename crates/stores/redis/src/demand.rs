@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::SeqCst};
 
+use tokio::sync::Notify;
+
 const STOPPED: u8 = 0;
 const RUNNING: u8 = 1;
 /// The listener runs, and a task has asked for it since it last looked.
@@ -12,6 +14,8 @@ const DEMANDED: u8 = 2;
 pub(crate) struct ListenerState {
     state: AtomicU8,
     has_tried: AtomicBool,
+    /// A task waits for the connection, so the listener must not put it off.
+    pub(crate) hurry: Notify,
 }
 
 impl ListenerState {
@@ -29,6 +33,11 @@ impl ListenerState {
     /// For the listener: whether it may end. It must go on if a task has just asked for it.
     pub(crate) fn stop(&self) -> bool {
         self.state.compare_exchange(RUNNING, STOPPED, SeqCst, SeqCst).is_ok()
+    }
+
+    /// Whether the listener has ever tried to connect.
+    pub(crate) fn has_tried(&self) -> bool {
+        self.has_tried.load(SeqCst)
     }
 
     /// For the listener: notes a try to connect. Returns whether there was one before.

@@ -250,7 +250,7 @@ fn refused_by_tls(error: &RedisError) -> Option<Failure> {
 }
 
 /// The refusal of every new client when `maxclients` is reached. A cluster's node continues the text differently.
-const TOO_MANY_CLIENTS: &str = "max number of clients";
+pub(crate) const TOO_MANY_CLIENTS: &str = "max number of clients";
 
 /// A server's refusal. Redis 5 and 6 give every error inside a script the code `ERR` and wrap the real one, as in
 /// `ERR Error running script (call to f_…): @user_script:12: @user_script: 12: -OOM command not allowed …`.

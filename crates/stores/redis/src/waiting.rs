@@ -37,6 +37,9 @@ pub(crate) fn listen(client: &Arc<Client>) {
 pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> {
     listen(client);
     let mut messages = client.claims.messages.subscribe();
+    if *messages.borrow() == Messages::Disconnected {
+        client.listener.hurry.notify_one();
+    }
     let mut why_not = client.claims.why_disconnected.subscribe();
     let known = messages.wait_for(|messages| *messages != Messages::Disconnected);
     let is_full = |failure: &Option<Failure>| failure.as_ref().is_some_and(|failure| failure.cause == Cause::Full);

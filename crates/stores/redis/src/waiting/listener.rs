@@ -36,6 +36,8 @@ use crate::{
 
 /// How often the client checks whether messages are still forbidden. An administrator may allow them at any time.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
+/// After a pause, the client connects for messages only if it still has a lease after this time.
+const SHORT_HOLD: Duration = Duration::from_millis(300);
 /// Waiters ignore an outage as short as this.
 const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
@@ -73,8 +75,20 @@ async fn until_idle(client: &Client) {
     }
 }
 
+/// A client that takes a short lock now and then would otherwise open a connection for each.
+async fn until_worth_connecting(client: &Client) {
+    while clock::within(&*client.clock, SHORT_HOLD, client.listener.hurry.notified()).await.is_none() {
+        if client.claims.need_messages() {
+            return;
+        }
+    }
+}
+
 async fn listen(client: &Client, gap: &Notify) -> ! {
     let claims = &client.claims;
+    if client.listener.has_tried() {
+        until_worth_connecting(client).await;
+    }
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
     let mut disconnected_since = None;
     let mut polls = *claims.messages.borrow() == Messages::Forbidden;

@@ -17,7 +17,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{SOON, claim, eventually, eventually_async, ms, name, passed, release, take, within};
+use super::{SOON, claim, eventually, eventually_async, is_renewed, ms, name, passed, release, renewed, take, within};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -78,8 +78,13 @@ async fn an_idle_client_sends_nothing_and_its_next_lease_learns_of_a_break() {
     let commands = server.cli(&["INFO", "commandstats"]);
     assert_eq!(commands.matches("cmdstat_").count(), 1, "only the reset: {commands}");
 
+    passed(&store, &claim("x", HOUR)).await;
+    pass_intervals(&clock, 1).await;
+    assert_eq!(server.calls("subscribe"), 0, "a short lock needs no second connection");
+
     let holder = take(&store, "x", HOUR).await;
     reporter.set_has_leases(true);
+    pass_intervals(&clock, 2).await;
     within(SOON, "the doubt, since a break may have come first", reporter.doubted()).await;
     store.force(&name("x"), None).await.unwrap();
     assert_eq!(within(SOON, "the loss", losses.recv()).await.unwrap().0, *holder.owner());
@@ -116,6 +121,19 @@ async fn the_next_lock_works_after_a_proxy_has_silently_dropped_the_connections(
         clock.advance(Duration::from_secs(60));
         passed(&store, &claim("x", HOUR)).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn a_holder_keeps_its_connection_to_a_slow_server_that_has_no_other() {
+    let server = RedisServer::start();
+    let clock = ManualClock::new();
+    let store = open(&format!("{}?timeout=20s", server.url()), &clock).await;
+    let holder = take(&store, "x", HOUR).await;
+    eventually(SOON, "the holder listens", || is_listening(&server)).await;
+    server.try_commands(&[&["CONFIG", "SET", "maxclients", "1"], &["CLIENT", "PAUSE", "1500"]]).unwrap();
+    clock.advance(Duration::from_secs(60));
+    assert!(is_renewed(&renewed(&store, &holder).await));
 }
 
 /// After `forget`, the connections that are open stay so, and pass nothing.

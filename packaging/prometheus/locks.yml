@@ -19,6 +19,10 @@ groups:
         for: 10m
         annotations:
           summary: "Clients wait {{ $value | humanizeDuration }} on average for a lock on {{ $labels.store }}"
+      - alert: FencepostServiceFull
+        expr: sum by (instance) (increase(fencepost_service_refused_total[5m])) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has reached a limit, and refuses new requests"
       # Behind a hung holder, patient clients stay in the queue, and the others give up.
       - alert: FencepostWaitersStuck
         expr: >

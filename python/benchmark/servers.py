@@ -50,7 +50,7 @@ STORES = {
     "denokv": Store("Deno KV", "denokv"),
 }
 
-# The settings for data in memory. PostgreSQL gets room for 1,000 clients, which have two connections each.
+# The settings for data in memory. PostgreSQL gets room for 1,000 clients, which had two connections each in earlier releases.
 IN_MEMORY = {"postgres": f"max_connections=2100 shared_buffers=128MB max_wal_size=1GB {STATISTICS}"}
 
 

@@ -18,6 +18,12 @@ pub trait Cause: Default {
     fn is_read_only(&self) -> bool {
         false
     }
+
+    /// Whether a limit of the store is reached, so that a request must not try again by itself.
+    #[doc(hidden)]
+    fn is_at_limit(&self) -> bool {
+        false
+    }
 }
 
 /// A failure, in words that a user can act on. They must contain no secret.
@@ -189,6 +195,9 @@ impl<C: Cause> Failure<C> {
         }
         if self.cause.is_read_only() {
             error = error.read_only();
+        }
+        if self.cause.is_at_limit() {
+            error = error.at_limit();
         }
         error.in_store(C::STORE).about(name)
     }

@@ -25,6 +25,8 @@ pub(crate) enum Cause {
     /// Another transaction has locked a row. A statement waits for that row, and delays all later statements of its
     /// connection.
     Locked,
+    /// The queue of the lock is full.
+    QueueFull,
 }
 
 impl fencepost_core::failure::Cause for Cause {
@@ -32,6 +34,10 @@ impl fencepost_core::failure::Cause for Cause {
 
     fn is_read_only(&self) -> bool {
         *self == Self::ReadOnly
+    }
+
+    fn is_at_limit(&self) -> bool {
+        *self == Self::QueueFull
     }
 }
 
@@ -232,6 +238,9 @@ fn explained(answer: &DbError) -> Failure {
         }
         "53300" => Failure::unavailable(format!("PostgreSQL has no free connection: {}", message()))
             .advise("raise `max_connections`, or the connection limit of the role or the database"),
+        "53000" if answer.message().ends_with("which is the limit") => Failure::unavailable(message())
+            .because(Cause::QueueFull)
+            .advise("look for a holder that hangs, or let fewer requests wait at a time"),
         "53200" => Failure::unavailable(format!("PostgreSQL has no memory left: {}", message())),
         // The queue of `NOTIFY` is full, since a listening session stays in a transaction:
         // https://www.postgresql.org/docs/current/sql-notify.html

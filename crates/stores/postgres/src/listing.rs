@@ -46,9 +46,10 @@ pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page,
         return Ok(Page::default()); // no name contains a zero byte, and the server refuses one
     }
     let most = request.limit.clamp(MIN_NAMES, MAX_NAMES) + 1;
-    let names = names::find(client, request, most).await?.in_use;
-    let end = names.get(most - 1).map(LockName::kept).transpose().map_err(|_| failure::unexpected_answer())?;
-    Ok(request.page_of(describe(client, names).await?, end))
+    let names::Names { in_use, cut_at, .. } = names::find(client, request, most).await?;
+    let end = in_use.get(most - 1).or(cut_at.as_ref());
+    let end = end.map(LockName::kept).transpose().map_err(|_| failure::unexpected_answer())?;
+    Ok(request.page_of(describe(client, in_use).await?, end))
 }
 
 async fn describe(client: &Client, mut names: Vec<String>) -> Result<Vec<LockState>, Failure> {

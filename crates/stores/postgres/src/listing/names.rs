@@ -8,6 +8,9 @@
 //! **It reads the primary key in short steps.** Claims and renewals pass between two steps. Each row costs a buffer that
 //! way, so if nearly all rows are unused, it reads the rest in the table's own order. That takes one long statement, and
 //! so a connection of its own. Rejected: steps in that order, which miss a row that an update moves.
+//!
+//! **A small first page ends before that scan.** The caller may only want to know whether the store is large, as the
+//! service does while nobody watches.
 
 use std::sync::Arc;
 
@@ -27,6 +30,8 @@ const STEP: usize = 500;
 /// The listing scans the table after so many rows, if fewer than one in [`SPARSE`] were in use.
 const SCAN_AFTER: usize = 10_000;
 const SPARSE: usize = 1000;
+/// The largest limit of a first page that ends after [`SCAN_AFTER`] rows.
+const SMALL_PAGE: usize = 1000;
 /// The time limit of a scan, as a multiple of `timeout`.
 const SCAN_TIMEOUTS: u32 = 20;
 
@@ -35,6 +40,8 @@ pub(super) struct Names {
     pub(super) in_use: Vec<String>,
     /// The search has ended in its first step.
     pub(super) took_one_step: bool,
+    /// The last name that the search has read, if it has ended early.
+    pub(super) cut_at: Option<String>,
 }
 
 /// Finds the first `most` names of a request, or all if there are fewer.
@@ -46,6 +53,9 @@ pub(super) async fn find(client: &Client, request: &PageRequest, most: usize) ->
     let mut read = 0;
     let mut may_scan = true;
     while in_use.len() < most {
+        if read >= SCAN_AFTER && request.after.is_none() && request.limit <= SMALL_PAGE {
+            return Ok(Names { in_use, took_one_step: false, cut_at: Some(after) });
+        }
         if read >= SCAN_AFTER
             && in_use.len() * SPARSE < read
             && std::mem::take(&mut may_scan)
@@ -64,7 +74,7 @@ pub(super) async fn find(client: &Client, request: &PageRequest, most: usize) ->
         after = last;
     }
     in_use.truncate(most);
-    Ok(Names { in_use, took_one_step: read == STEP })
+    Ok(Names { in_use, took_one_step: read == STEP, cut_at: None })
 }
 
 /// `None` if the server has no room for it. The client cannot see whether a pooler has.
@@ -73,7 +83,7 @@ async fn session_for_scans(client: &Client) -> Option<Arc<Session>> {
     client.scan_connection.session().await.ok().filter(|session| !session.is_pooled())
 }
 
-/// The server has the same time limit as the client, so that no scan runs on for nobody.
+/// The server has the same time limit as the client, so that a scan ends even if its caller is gone.
 async fn scan(client: &Client, session: &Session, with: [Parameter<'_>; 4]) -> Result<Vec<String>, Failure> {
     let limit = client.connection.timeout() * SCAN_TIMEOUTS;
     let settings = format!(

@@ -104,6 +104,8 @@ async fn a_listing_among_unused_names_puts_only_short_statements_before_a_lock()
     for (store, scans) in [(roomy, "2"), (crowded, "0")] {
         server.sql("postgres", "SELECT pg_stat_statements_reset()");
         let names = |locks: Vec<LockState>| locks.iter().map(|lock| lock.name.to_string()).collect::<Vec<_>>();
+        let first = store.list(&PageRequest::new(1000)).await.unwrap();
+        assert!(first.next.is_some() && !names(first.locks).contains(&"z".to_owned()), "it ends without a scan");
         assert_eq!(names(store.inspect(None).await.unwrap()), held);
         assert_eq!(names(store.list(&PageRequest::new(2).after(name("0"))).await.unwrap().locks), ["8/a", "8/b"]);
         assert_eq!(names(store.list(&PageRequest::default().prefix("8")).await.unwrap().locks), ["8/a", "8/b"]);
@@ -152,6 +154,7 @@ async fn c2_a_full_queue_refuses_newcomers_and_keeps_its_waiters() {
     let error = store.claim(&late, Patience::Queue).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Unavailable, Applied::No), "{error}");
     assert!(error.to_string().contains("10000 requests wait for this lock"), "{error}");
+    assert!(!error.is_worth_waiting_out(), "a request would claim again and again");
     queued(&store, &first).await;
     release(&store, &holder).await;
     within(SOON, "the turn", store.turn(&first)).await.unwrap();

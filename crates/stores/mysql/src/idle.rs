@@ -30,7 +30,7 @@ const DOUBT_AFTER: Duration = Duration::from_secs(15);
 pub(crate) struct Idle {
     timeout: Duration,
     mode: Mode,
-    /// The grants that need the connection even if they send nothing for `timeout`, and when they end.
+    /// The grants that need the connection although their renewals can leave it idle, and when they end.
     grants: Mutex<HashMap<(Owner, LockName), Moment>>,
 }
 
@@ -62,13 +62,14 @@ impl Idle {
         (end > now).then_some(end)
     }
 
-    /// Whether the client replaces a connection that was last `used` then, unless it answers a ping quickly.
+    /// Whether the client replaces a connection that was last `used` then, unless it answers a ping quickly. A holder
+    /// does not take that risk: the server may be just slow, and full.
     pub(crate) fn doubts(&self, used: Moment, now: Moment) -> bool {
-        now.since(used) > DOUBT_AFTER && !(self.mode == Mode::Session && self.has_grants(now))
+        now.since(used) > DOUBT_AFTER && !self.has_grants(now)
     }
 
     fn tracks(&self, claim: &Claim) -> bool {
-        self.mode == Mode::Session || claim.ttl.get() >= self.timeout
+        self.mode == Mode::Session || claim.ttl.get() >= self.timeout.min(3 * DOUBT_AFTER)
     }
 
     fn has_grants(&self, now: Moment) -> bool {

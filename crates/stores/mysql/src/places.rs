@@ -47,7 +47,10 @@ pub(crate) async fn keep(client: &Client) {
         for (name, owners) in client.waiters.to_refresh(clock.now()) {
             let began = clock.now();
             let next = match extend_or_wake(client, &name, &owners).await {
-                Ok(()) => began.after(REFRESH_EVERY),
+                Ok(()) => {
+                    client.waiters.look_soon(&name); // the place of a dead waiter may be all that keeps ours out
+                    began.after(REFRESH_EVERY)
+                }
                 Err(failure) => {
                     tracing::debug!(lock = %name, reason = failure.message(), "the client could not extend its places");
                     if failure.kind != ErrorKind::Unavailable {

@@ -25,7 +25,7 @@ use crate::{
     failure::Failure,
     places,
     receipt::{Row, column},
-    statements::{self, HOLDER_COLUMNS, NOW, QUEUE_START, bytes},
+    statements::{self, HOLDER_COLUMNS, NOW, OTHERS, QUEUE_START, bytes},
 };
 
 const FIRST_LOOK: Duration = Duration::from_millis(1);
@@ -132,17 +132,24 @@ async fn look(client: &Client, offers: Offers) -> Result<bool, Error> {
 }
 
 /// The rows whose count of served waiters is not the known one, each with its name and whether its queue is long.
-/// Unless `with_queues`, the reply lacks the queue behind an exclusive holder: nobody else was served.
+/// Unless `with_queues`, the reply lacks the queue behind an exclusive holder: nobody else was served. Of a long queue
+/// behind other holders, it then has the end of the first place.
 fn query(namespace: &Namespace, known: &[(LockName, Option<u64>)], with_queues: bool) -> String {
     let short = if with_queues { "others" } else { "IF(owner IS NULL, others, NULL)" };
     let is_long = excerpt::is_long(&excerpt::REACH.to_string());
+    let first_lasts = if with_queues {
+        let lasts = format!("CAST(JSON_EXTRACT({OTHERS}, '$.waiters[0].lasts') AS SIGNED)");
+        format!("IF(owner IS NULL AND {is_long} AND JSON_VALID({OTHERS}), {lasts}, NULL)")
+    } else {
+        "NULL".to_owned()
+    };
     let rows = known.iter().map(|(name, served)| {
         let has_moved = served.map(|served| format!(" AND served <> {served}")).unwrap_or_default();
         format!("name = {}{has_moved}", bytes(name.as_str()))
     });
     format!(
         "SELECT {NOW} AS now, {HOLDER_COLUMNS}, IF({is_long}, LEFT(others, {QUEUE_START} - 1), {short}) AS front, name, \
-         ({is_long}) <=> 1 AS cut FROM fencepost_locks WHERE namespace = {} AND ({})",
+         ({is_long}) <=> 1 AS cut, {first_lasts} AS lasts FROM fencepost_locks WHERE namespace = {} AND ({})",
         bytes(namespace.as_str()),
         rows.collect::<Vec<_>>().join(" OR "),
     )
@@ -163,7 +170,8 @@ fn note(client: &Client, name: &LockName, mut row: Row, sent: Sent, with_queues:
     }
     let mut settled = seen.record.clone();
     let now = seen.now.or_later_by(client.clock.now().since(sent.moment()));
-    let is_settled = settled.attend(now, &[]).is_ok() && settled.holders == seen.record.holders;
+    let first_has_ended = column::<Option<u64>>(&row, 12)?.is_some_and(|lasts| lasts <= now.ms());
+    let is_settled = !first_has_ended && settled.attend(now, &[]).is_ok() && settled.holders == seen.record.holders;
     Ok(match is_settled {
         _ if is_long && seen.record.holders.is_empty() => Holders::Missing,
         true => Holders::Live,

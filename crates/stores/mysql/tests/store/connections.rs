@@ -75,6 +75,18 @@ async fn the_next_lock_does_not_wait_for_a_connection_that_a_proxy_has_forgotten
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
+async fn r1_a_holder_does_not_risk_its_connection_on_a_ping() {
+    let server = MysqlServer::start();
+    let (store, clock) = on_manual_clock(&Relay::before(&server).await, "cleanup=no").await;
+    take(&store, "held", TTL).await;
+    let pings = status(&server, "Com_admin_commands");
+    clock.advance(TTL / 3);
+    take(&store, "next", TTL).await;
+    assert_eq!(status(&server, "Com_admin_commands"), pings);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MariaDB"]
 async fn w2_only_waiters_near_the_front_open_a_second_connection() {
     const CLIENTS: u64 = 24;
     let server = MysqlServer::start();

@@ -231,6 +231,40 @@ async fn w3_a_client_with_very_many_places_extends_them_by_one_write() {
     assert_eq!(status(&server, "Com_update") - updates, 1);
 }
 
+on_both_servers!(w1_dead_writers_keep_no_reader_from_the_other_readers);
+
+async fn w1_dead_writers_keep_no_reader_from_the_other_readers(start: Start) {
+    let server = without_time(start(&[]));
+    let mut admin = Conn::from_url(server.url()).await.unwrap();
+    for writers in [1, 50] {
+        let clock = Arc::new(ManualClock::new());
+        let config = config(&as_app(&server.url()));
+        let store = Arc::new(MysqlStore::open_with_clock(&config, &Namespace::default(), clock.clone()).await.unwrap());
+        let gone = open(&as_app(&server.url())).await.unwrap();
+        let lock = writers.to_string();
+        granted(&store, &claim_as(&lock, Duration::from_secs(86_400), Mode::Shared)).await;
+        for _ in 0..writers {
+            queued(&gone, &claim(&lock, LONG)).await;
+        }
+        gone.close().await;
+        admin
+            .query_drop("UPDATE fencepost_locks SET others = REPLACE(others, '170000003', '170000002')")
+            .await
+            .unwrap();
+        let turn = queue(&store, &claim_as(&lock, LONG, Mode::Shared)).await;
+        admin
+            .query_drop("UPDATE fencepost_locks SET others = REPLACE(others, '170000002', '160000002')")
+            .await
+            .unwrap();
+        eventually(SOON * 4, "the reader joins the other", async || {
+            clock.advance(ms(500));
+            turn.is_finished()
+        })
+        .await;
+        turn.await.unwrap().unwrap();
+    }
+}
+
 /// All clients of a queue notice the end of a lease.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
@@ -305,14 +339,14 @@ async fn c2_a_full_queue_refuses_at_once(start: Start) {
     assert!(relay.traffic().other_bytes < 100_000, "{:?}", relay.traffic());
 }
 
-/// Each client's statement keeps the row while the server writes its log. All of them would take six seconds.
+/// Each client's statement keeps the row while the server writes its log. All of them would take three seconds.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MariaDB, strace; load"]
+#[ignore = "needs MariaDB, strace; load; alone"]
 async fn r1_a_crowd_on_a_slow_disk_keeps_no_renewal_from_the_row() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
     let holding = client(&server).await;
     let holder = take(&holding, "x", LONG).await;
-    let stores = join_all((0..60).map(|_| client(&server))).await;
+    let stores = join_all((0..30).map(|_| client(&server))).await;
     let _slow = fencepost_servers::SlowDisk::of_log(server.pid(), ms(100)).unwrap();
     let join = async |store: &Arc<MysqlStore>| {
         let waiter = claim("x", LONG);

@@ -11,7 +11,7 @@ use tokio::{
 
 /// Parts of the statements that a waiting client repeats by the clock.
 const POLLS: [&str; 5] =
-    [" AS cut ", "others = INSERT(", "', 1), RELEASE_LOCK(", "Threads_connected", "@@global.max_connections"];
+    [" AS cut,", "others = INSERT(", "', 1), RELEASE_LOCK(", "Threads_connected", "@@global.max_connections"];
 
 pub(crate) struct Relay {
     pub(crate) url: String,

@@ -42,17 +42,19 @@ export class Activities {
     return { signal: either.signal, end };
   }
 
-  async close(): Promise<void> {
+  /** Stops all activities, and waits for their end. Returns whether they have all ended. */
+  async close(): Promise<boolean> {
     this.#isClosed = true;
     const reason = closed();
     for (const stop of [...this.#open]) stop(reason);
-    if (this.#open.size === 0) return;
+    if (this.#open.size === 0) return true;
     let timer: NodeJS.Timeout | undefined;
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve;
       timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
     });
     clearTimeout(timer);
+    return this.#open.size === 0;
   }
 }
 

@@ -193,11 +193,13 @@ export class Fencepost implements AsyncDisposable {
 
   /**
    * Ends this client. Waits fail with the code `closed`, `lead` and `schedule` return, and leases are lost and released.
-   * Running work gets up to 10 s to end first. The private service ends with its last client. Further calls do nothing.
+   * The work of `withLock` and the like gets up to 10 s to end first; after that, its lock stays until its TTL is over.
+   * The private service ends with its last client. Further calls do nothing.
    */
   close(): Promise<void> {
-    this.#closed ??= this.#activities.close().then(async () => {
-      await Promise.all([...new Set(this.#transport.services)].map((service) => service.close()));
+    this.#closed ??= this.#activities.close().then(async (isIdle) => {
+      const leases = isIdle ? "release" : "keep";
+      await Promise.all([...new Set(this.#transport.services)].map((service) => service.close(leases)));
     });
     return this.#closed;
   }

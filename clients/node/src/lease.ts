@@ -108,6 +108,8 @@ export class RenewedLease implements Lease {
     try {
       await this.#watchdog.start();
       this.#unlist = activities.add(() => this.#close());
+      // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
+      this.#watchdog.onLoss = () => this.#outcome === "not_started" && !this.#released && this.#unlist?.();
       return this;
     } catch (error) {
       await this.#end();
@@ -164,6 +166,7 @@ export class RenewedLease implements Lease {
 
   /** The client closes. Running work keeps the lock until it has ended, or until the TTL is over. */
   #close(): void {
+    this.#watchdog.onLoss = undefined;
     this.#watchdog.giveUp("its client was closed");
     if (this.#outcome === "not_started" && !this.#released) this.#closing = this.#end();
   }

@@ -40,6 +40,7 @@ export class PrivateService {
   #started: Promise<RequestOptions> | undefined;
   #socketPath: string | undefined;
   #hasEnded = false;
+  #keepsLeasesAtEnd = false;
 
   constructor({ program, variables, cwd, takeover }: Settings) {
     // In a process group of its own, the service outlives a kill of ours, and can release the locks.
@@ -67,6 +68,11 @@ export class PrivateService {
     if (this.#socketPath && !existsSync(/* turbopackIgnore: true */ this.#socketPath)) this.#retire();
   }
 
+  /** From now on, `end` releases no leases. The end of this process still does. */
+  keepLeasesAtEnd(): void {
+    this.#keepsLeasesAtEnd = true;
+  }
+
   /** Ends the service for good, and waits until it has exited. */
   async end(): Promise<void> {
     this.#hasEnded = true;
@@ -75,7 +81,7 @@ export class PrivateService {
     if (child?.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
     const timer = setTimeout(() => child.kill("SIGKILL"), END_TIMEOUT_MS);
     child.ref();
-    child.stdin.end();
+    child.stdin.end(this.#keepsLeasesAtEnd ? "keep\n" : "");
     await new Promise((resolve) => child.once("exit", resolve));
     clearTimeout(timer);
   }

@@ -7,6 +7,9 @@ import type { ClientOptions } from "./options.js";
 /** The client closes idle connections before a load balancer does, so that no request meets a closing one. */
 export const AGENT_OPTIONS = { keepAlive: true, timeout: 30_000 };
 
+/** What a private service does with the remaining leases when it ends. */
+export type AtEnd = "release" | "keep";
+
 /** One `fencepost serve`, or a proxy in front of several. */
 export interface Service {
   /** How messages name it. */
@@ -15,8 +18,8 @@ export interface Service {
   locate(): RequestOptions | Promise<RequestOptions>;
   /** Called after a request got no reply, before the next attempt. */
   recover?(): Promise<void>;
-  /** Frees what this client has opened. Call it once. */
-  close(): void | Promise<void>;
+  /** Frees what this client has opened. Call it once. With `keep`, work still runs, and its locks must stay. */
+  close(leases: AtEnd): void | Promise<void>;
 }
 
 /** A service that somebody else runs. */

@@ -6,7 +6,7 @@ import { type FencepostError, failure } from "./errors.js";
 import type { OpenOptions } from "./options.js";
 import { PrivateService } from "./private-service.js";
 import { packagedProgram } from "./program.js";
-import type { Service } from "./service.js";
+import type { AtEnd, Service } from "./service.js";
 
 /** The services by their settings. */
 type Services = Map<string, { service: PrivateService; clients: number }>;
@@ -41,8 +41,9 @@ export async function privateService(store: string, options: OpenOptions): Promi
         throw failure(error.code, error.message, error.cause);
       }),
     recover: () => entry.service.recover(),
-    async close() {
+    async close(leases: AtEnd) {
       isClosed = true;
+      if (leases === "keep") entry.service.keepLeasesAtEnd();
       if (--entry.clients > 0) return;
       services.delete(key);
       await entry.service.end();
@@ -51,7 +52,7 @@ export async function privateService(store: string, options: OpenOptions): Promi
   try {
     await share.locate();
   } catch (error) {
-    await share.close();
+    await share.close("release");
     throw error;
   }
   return share;

@@ -13,6 +13,8 @@ const MIN_PAUSE_MS = 10;
 
 /** Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. */
 export class Watchdog {
+  /** Called at the loss, before the signal aborts. */
+  onLoss: (() => void) | undefined;
   readonly #endpoint: Endpoint;
   readonly #identity: object;
   readonly #noticeMs: number;
@@ -119,6 +121,7 @@ export class Watchdog {
     if (!this.#running) return;
     this.#running = false;
     this.#loss = loss;
+    this.onLoss?.();
     this.#lost.abort(loss);
   }
 }

@@ -4,6 +4,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { describe, it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { Worker } from "node:worker_threads";
 import { Fencepost, type Lease } from "fencepost";
 import { eventually, read, Servers, who } from "./servers.js";
@@ -14,7 +17,7 @@ const children = () =>
     (task) => readFileSync(`/proc/self/task/${task}/children`, "utf8").match(/\d+/g) ?? [],
   );
 
-describe("close", { timeout: 90_000 }, () => {
+describe("close", { timeout: 180_000 }, () => {
   it("close: the private service ends with its last client, and leaves no zombie in a worker", async () => {
     const [first, second] = await Promise.all([Fencepost.open("memory:a"), Fencepost.open("memory:a")]);
     assert.equal(children().length, 1);
@@ -28,6 +31,29 @@ describe("close", { timeout: 90_000 }, () => {
     const program = `require("fencepost").Fencepost.open("memory:a").then((locks) => locks.close())`;
     assert.deepEqual(await once(new Worker(program, { eval: true, execArgv: [] }), "exit"), [0]);
     assert.deepEqual(children(), []);
+  });
+
+  it("close: work that ignores its signal keeps its lock", async (test) => {
+    const servers = new Servers(test);
+    const { url } = await servers.redis();
+    const observer = await servers.service(url);
+    const locks = await Fencepost.open(url);
+    await new Promise((begun) => void locks.withLock("deaf", { ttlMs: 600_000 }, () => new Promise(begun)));
+    await locks.close();
+    assert.equal((await who(observer, "deaf")).holders.length, 1);
+  });
+
+  it("close: the client forgets a lease that is lost and never released", async () => {
+    setFlagsFromString("--expose-gc");
+    const collectGarbage = runInNewContext("gc");
+    await using locks = await Fencepost.open("memory:forgotten");
+    const lease = new WeakRef(await locks.lock("a", { maxHoldMs: 3000 }));
+    await eventually(() => lease.deref()?.signal.aborted ?? true);
+    await eventually(async () => {
+      await sleep(100); // `deref` keeps its target until the end of the turn
+      collectGarbage();
+      return lease.deref() === undefined;
+    });
   });
 
   it("close: it ends waits, leaders and jobs, and releases a lock only after its work", async (test) => {

@@ -10,7 +10,7 @@ mod pace;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use fencepost::{
-    Efficiency, Error, Locks,
+    Efficiency, Error, LockName, Locks,
     breaks::Break,
     claim::{Holder, LockState},
     clock::{self, Moment},
@@ -91,6 +91,15 @@ pub(crate) struct Watcher {
     changes: broadcast::Sender<Arc<Event>>,
     new_subscriber: tokio::sync::Notify,
     polled: tokio::sync::watch::Sender<Polled>,
+}
+
+/// The result of a listing. While somebody watches, it has all locks.
+enum Listing {
+    All(Vec<LockState>),
+    CutShort,
+    TimedOut,
+    /// The store did not even answer for one lock.
+    NotTried,
 }
 
 /// How the last poll ended.
@@ -212,20 +221,21 @@ impl Watcher {
     async fn poll(&self, locks: &Locks<Efficiency>, warnings: &Warnings, pace: &mut Pace) -> Pause {
         let clock = &**locks.clock();
         let began = clock.now();
-        let listed = self.list(locks).await;
+        let listed = self.list(locks, pace).await;
         let took = clock.now().since(began);
         let (polled, pause) = match listed {
-            Ok(Some(states)) => {
+            Ok(Listing::All(states)) => {
                 let pause = pace.after_listing(took, states.len());
                 warnings.check_listing(&states);
                 self.update(states, clock::wall_unix_ms(clock));
                 (Polled::Listed { began }, pause)
             }
-            Ok(None) => {
-                tracing::debug!(target: "fencepost", "the store is large or slow; the service lists its locks only for those who watch");
+            Ok(Listing::CutShort) => {
                 self.seen.lock().has_gap = true;
-                (Polled::Unknown, pace.after_giving_up())
+                (Polled::Unknown, Pause::LARGE_STORE)
             }
+            Ok(Listing::TimedOut) => (Polled::Unknown, pace.after_timeout()),
+            Ok(Listing::NotTried) => (Polled::Unknown, Pause::OUTAGE),
             Err(error) => {
                 if !pace.is_failing() {
                     tracing::warn!(target: "fencepost", "the service cannot list the locks for its page, and tries again with growing pauses: {error}");
@@ -239,16 +249,25 @@ impl Watcher {
         pause
     }
 
-    /// All locks; `None` if nobody watches, and they are too many or take too long.
-    async fn list(&self, locks: &Locks<Efficiency>) -> Result<Option<Vec<LockState>>, Error> {
+    async fn list(&self, locks: &Locks<Efficiency>, pace: &Pace) -> Result<Listing, Error> {
+        let store = locks.store();
         if self.is_watched() {
-            return locks.store().inspect(None).await.map(Some);
+            return store.inspect(None).await.map(Listing::All);
+        }
+        let clock = &**locks.clock();
+        // An outage must not pass for a large store: the changes around it are those that an operator wants to see.
+        if pace.was_slow() {
+            let any = LockName::new("readyz")?;
+            if clock::within(clock, UNWATCHED_LIMIT, store.inspect(Some(&any))).await.transpose()?.is_none() {
+                return Ok(Listing::NotTried);
+            }
         }
         let request = PageRequest::new(MAX_UNWATCHED);
-        match clock::within(&**locks.clock(), UNWATCHED_LIMIT, locks.store().list(&request)).await.transpose()? {
-            Some(Page { locks, next: None }) => Ok(Some(locks)),
-            _ => Ok(None),
-        }
+        Ok(match clock::within(clock, UNWATCHED_LIMIT, store.list(&request)).await.transpose()? {
+            Some(Page { locks, next: None }) => Listing::All(locks),
+            Some(_) => Listing::CutShort,
+            None => Listing::TimedOut,
+        })
     }
 
     fn update(&self, states: Vec<LockState>, at_unix_ms: u64) {

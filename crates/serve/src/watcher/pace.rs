@@ -48,9 +48,14 @@ impl Pace {
         Pause { watched: WATCHED.max(usual * 9), unwatched: if is_large { LARGE } else { UNWATCHED.max(usual * 100) } }
     }
 
-    /// After a listing that the service gave up, since nobody watched.
-    pub(super) fn after_giving_up(&self) -> Pause {
-        Pause { watched: WATCHED, unwatched: LARGE }
+    /// After a listing that reached [`UNWATCHED_LIMIT`]. It counts as one slow listing.
+    pub(super) fn after_timeout(&mut self) -> Pause {
+        Pause { watched: WATCHED, ..self.after_listing(UNWATCHED_LIMIT, 0) }
+    }
+
+    /// Whether another slow listing would make the store count as large.
+    pub(super) fn was_slow(&self) -> bool {
+        self.took_before > QUICK
     }
 
     /// The pause doubles with each failure. A listing that has timed out can still run in the store.
@@ -58,7 +63,7 @@ impl Pace {
         let doubled = WATCHED.max(took).saturating_mul(2_u32.saturating_pow(self.failures));
         self.failures = self.failures.saturating_add(1);
         let watched = doubled.min(MAX_BACKOFF.max(took * 9));
-        Pause { watched, unwatched: if took > UNWATCHED_LIMIT { LARGE } else { watched * 10 } }
+        Pause { watched, unwatched: watched * 10 }
     }
 
     /// Whether the last listing has failed.
@@ -68,6 +73,11 @@ impl Pace {
 }
 
 impl Pause {
+    /// After a page that did not reach the end of the store.
+    pub(super) const LARGE_STORE: Self = Self { watched: WATCHED, unwatched: LARGE };
+    /// While the store answers nothing at all, which says nothing about its size.
+    pub(super) const OUTAGE: Self = Self { watched: WATCHED, unwatched: UNWATCHED };
+
     /// Whether the service lists nothing until somebody watches, and so misses the changes.
     pub(super) fn is_for_large_store(self) -> bool {
         self.unwatched == LARGE
@@ -90,11 +100,18 @@ mod tests {
     }
 
     #[test]
+    fn one_stall_does_not_make_a_store_large() {
+        let mut pace = Pace::default();
+        pace.after_listing(FAST, 1);
+        assert_eq!(pace.after_timeout().unwatched, UNWATCHED);
+        assert!(pace.was_slow() && pace.after_timeout().is_for_large_store());
+    }
+
+    #[test]
     fn the_pause_after_failures_doubles_and_starts_again_after_a_success() {
         let mut pace = Pace::default();
         let timeout = Duration::from_secs(5);
         assert_eq!([timeout; 6].map(|took| pace.after_failure(took).watched.as_secs()), [5, 10, 20, 40, 45, 45]);
-        assert!(pace.after_failure(timeout).is_for_large_store());
         pace.after_listing(FAST, 0);
         assert_eq!(pace.after_failure(FAST).watched, WATCHED);
         assert_eq!((0..100).map(|_| pace.after_failure(FAST).watched).max(), Some(MAX_BACKOFF));

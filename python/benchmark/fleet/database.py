@@ -54,11 +54,11 @@ class Database:
         self._connection = connect(self._server.url)
 
     def add_old_names(self, count: int) -> None:
-        """Add the rows of released locks. Their last grants are spread over 60 days."""
+        """Add the rows of released locks, with random names like UUIDs. Their last grants are spread over 60 days."""
         if self.is_postgres:
             self._run(
                 "INSERT INTO fencepost.locks (namespace, name, fence, since) "
-                "SELECT 'fencepost', 'order/' || lpad(n::text, 30, '0'), 1, now() - n % 60 * interval '1 day' "
+                "SELECT 'fencepost', 'order/' || md5(n::text), 1, now() - n % 60 * interval '1 day' "
                 f"FROM generate_series(1, {count}) AS n"
             )
             self._run("ANALYZE fencepost.locks")
@@ -66,7 +66,7 @@ class Database:
             fence = self._value("SELECT MAX(fence) FROM fencepost_locks")
             self._run(
                 "INSERT INTO fencepost_locks (namespace, name, version, served, fence) "
-                "SELECT 'fencepost', CONCAT('order/', LPAD(seq, 30, '0')), 1, 1, "
+                "SELECT 'fencepost', CONCAT('order/', MD5(seq)), 1, 1, "
                 f"{fence} - {fence} DIV UNIX_TIMESTAMP() * 86400 * (seq % 60) FROM seq_1_to_{count}"
             )
 

@@ -58,6 +58,8 @@ const AT_CLOSE_WITHIN: Duration = Duration::from_millis(700);
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The same after a step that has removed something.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a step that found another one, or a locked row, in its way.
+const PAUSE_IF_BUSY: Duration = Duration::from_millis(250);
 /// The pause after a step that lacked a permission or a function.
 const PAUSE_IF_REFUSED: Duration = Duration::from_secs(3600);
 
@@ -125,7 +127,8 @@ struct State {
     new_names: [usize; 2],
     /// From now on, any request makes a step due.
     due: Moment,
-    paused_until: Moment,
+    /// For locks and for cells.
+    paused_until: [Moment; 2],
 }
 
 impl Cleanup {
@@ -139,7 +142,7 @@ impl Cleanup {
             recent: [0; REMEMBERED],
             new_names: [0; 2],
             due: clock.now().after(INTERVAL),
-            paused_until: Moment::default(),
+            paused_until: [Moment::default(); 2],
         };
         Self(Arc::new(Shared { steps, clock, state: Mutex::new(state) }))
     }
@@ -170,7 +173,7 @@ impl Cleanup {
         let mut state = self.0.state.lock();
         state.count(kind, hash);
         let is_due = now >= state.due || state.new_names[kind as usize] >= NAMES_PER_STEP;
-        if !is_due || state.is_running || !state.may_step(now) || Handle::try_current().is_err() {
+        if !is_due || state.is_running || !state.may_step(kind, now) || Handle::try_current().is_err() {
             return;
         }
         state.is_running = true;
@@ -192,18 +195,12 @@ impl Cleanup {
     }
 
     async fn close_with(&self, chance: f64) {
-        let new_names = {
-            let mut state = self.0.state.lock();
-            let may_step = state.requests > 0 && state.may_step(self.0.clock.now());
-            state.is_closed = true;
-            if !may_step {
-                return;
-            }
-            state.new_names
-        };
+        let steps = self.0.state.lock().close(self.0.clock.now(), chance);
+        if steps == [0, 0] {
+            return;
+        }
         let make_steps = async |kind: Kind| {
-            let steps = new_names[kind as usize].max(MIN_NAMES_AT_CLOSE) as f64 / NAMES_PER_STEP as f64;
-            for _ in 0..(steps + chance) as usize {
+            for _ in 0..steps[kind as usize] {
                 if !self.0.step(kind).await.is_some_and(|examined| examined.has_more) {
                     break;
                 }
@@ -241,8 +238,8 @@ impl Shared {
         let due = self.state.lock().due_steps(self.clock.now());
         for (kind, steps) in [Kind::Lock, Kind::Cell].into_iter().zip(due) {
             for _ in 0..steps {
-                if !self.state.lock().may_step(self.clock.now()) {
-                    return;
+                if !self.state.lock().may_step(kind, self.clock.now()) {
+                    break;
                 }
                 if !self.step(kind).await.is_some_and(|examined| examined.has_more) {
                     break;
@@ -255,22 +252,37 @@ impl Shared {
     async fn step(&self, kind: Kind) -> Option<Examined> {
         let outcome = self.steps.clone().step(kind).await;
         let now = self.clock.now();
-        match outcome {
-            Ok(examined) => examined.inspect(|examined| self.state.lock().record(kind, examined, now)),
+        let pause = match outcome {
+            Ok(Some(examined)) => {
+                self.state.lock().record(kind, &examined, now);
+                return Some(examined);
+            }
+            Ok(None) => PAUSE_IF_BUSY,
             Err(error) => {
                 let is_refused = matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Misconfigured);
                 let pause = if is_refused { PAUSE_IF_REFUSED } else { INTERVAL };
                 tracing::debug!("the cleanup of old records pauses for {pause:?}: {error}");
-                self.state.lock().paused_until = now.after(pause);
-                None
+                pause
             }
-        }
+        };
+        self.state.lock().paused_until[kind as usize] = now.after(pause);
+        None
     }
 }
 
 impl State {
-    fn may_step(&self, now: Moment) -> bool {
-        self.is_enabled && !self.is_closed && now >= self.paused_until
+    fn may_step(&self, kind: Kind, now: Moment) -> bool {
+        self.is_enabled && !self.is_closed && now >= self.paused_until[kind as usize]
+    }
+
+    /// Returns the number of last steps for locks and for cells.
+    fn close(&mut self, now: Moment, chance: f64) -> [usize; 2] {
+        let steps = [Kind::Lock, Kind::Cell].map(|kind| {
+            let steps = self.new_names[kind as usize].max(MIN_NAMES_AT_CLOSE) as f64 / NAMES_PER_STEP as f64;
+            if self.requests > 0 && self.may_step(kind, now) { (steps + chance) as usize } else { 0 }
+        });
+        self.is_closed = true;
+        steps
     }
 
     fn count(&mut self, kind: Kind, hash: u64) {

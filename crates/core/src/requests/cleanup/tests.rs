@@ -8,13 +8,13 @@ const NOTHING_OLD: Examined = Examined { records: STEP as u64, removed: 0, has_m
 /// Counts the steps for locks.
 struct Counter {
     steps: AtomicUsize,
-    outcome: Result<Examined, ErrorKind>,
+    outcome: Result<Option<Examined>, ErrorKind>,
 }
 
 impl Steps for Counter {
     fn step(self: Arc<Self>, kind: Kind) -> BoxFuture<'static, Result<Option<Examined>, Error>> {
         self.steps.fetch_add((kind == Kind::Lock).into(), Relaxed);
-        Box::pin(async move { self.outcome.map(Some).map_err(|kind| Error::new(kind, Operation::Prune, "no")) })
+        Box::pin(async move { self.outcome.map_err(|kind| Error::new(kind, Operation::Prune, "no")) })
     }
 }
 
@@ -25,7 +25,7 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(outcome: Result<Examined, ErrorKind>) -> Self {
+    fn new(outcome: Result<Option<Examined>, ErrorKind>) -> Self {
         let counter = Arc::new(Counter { steps: 0.into(), outcome });
         let clock = ManualClock::new();
         Self { cleanup: Cleanup::new(counter.clone(), Arc::new(clock.clone())), counter, clock }
@@ -45,7 +45,7 @@ impl Scene {
 
 #[tokio::test(start_paused = true)]
 async fn steps_follow_new_names_and_neither_repeated_names_nor_idle_time() {
-    let scene = Scene::new(Ok(NOTHING_OLD));
+    let scene = Scene::new(Ok(Some(NOTHING_OLD)));
     assert_eq!(scene.steps(Duration::ZERO, (0..5000).map(|number| number % 3)).await, 0);
     assert_eq!(scene.steps(Duration::ZERO, 10..10 + 40 * NAMES_PER_STEP).await, 40);
     assert_eq!(scene.steps(1000 * INTERVAL, []).await, 0);
@@ -55,10 +55,17 @@ async fn steps_follow_new_names_and_neither_repeated_names_nor_idle_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_makes_the_next_step_due_sooner() {
-    let scene = Scene::new(Ok(Examined { removed: 1, ..NOTHING_OLD }));
+    let scene = Scene::new(Ok(Some(Examined { removed: 1, ..NOTHING_OLD })));
     assert_eq!(scene.steps(INTERVAL, [0]).await, 1);
     assert_eq!(scene.steps(Duration::ZERO, [0]).await, 0);
     assert_eq!(scene.steps(BACKLOG_INTERVAL, [0]).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_found_the_store_busy_is_repeated_after_a_pause() {
+    let scene = Scene::new(Ok(None));
+    assert_eq!(scene.steps(Duration::ZERO, 0..1000).await, 1);
+    assert_eq!(scene.steps(PAUSE_IF_BUSY, [0]).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,7 +81,7 @@ async fn one_short_client_in_sixteen_makes_a_step_unless_it_only_reads_or_has_tu
     for (names, is_enabled, expected) in [(0..1, true, 1), (0..0, true, 0), (0..200, false, 0)] {
         let mut steps = 0;
         for number in 0..16 {
-            let scene = Scene::new(Ok(NOTHING_OLD));
+            let scene = Scene::new(Ok(Some(NOTHING_OLD)));
             if !is_enabled {
                 scene.cleanup.disable();
             }

@@ -102,10 +102,12 @@ impl MysqlConfig {
     /// A store that is opened with the result has the default `idle_timeout`.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not known.
+    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not known,
+    /// and for `cleanup=no`.
     pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         if !cleanup::take_option(&mut url)? {
-            tracing::warn!("a `MysqlConfig` has no place for `cleanup=no`; call `disable_cleanup` on the store");
+            return Err(invalid("a `MysqlConfig` cannot hold `cleanup=no`")
+                .advise("open the store by its URL, or remove the option and call `disable_cleanup` on the store"));
         }
         Self::read(url)?.secured.into_config()
     }
@@ -263,6 +265,7 @@ mod tests {
             "mysql://h/db?sslmode=maybe",
             "mysql://h/db?ca=/a&sslmode=disable",
             "mysql://h/db?x=1",
+            "mysql://h/db?cleanup=no",
             "mysql://h/db?mode=forever",
         ] {
             assert!(parsed(bad).is_err(), "{bad}");

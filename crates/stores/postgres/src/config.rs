@@ -93,11 +93,12 @@ impl PostgresConfig {
     /// `idle_timeout` either: open the store by its URL to change that.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
-    /// option.
+    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL, an unknown
+    /// option, or `cleanup=no`.
     pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         if !cleanup::take_option(&mut url)? {
-            tracing::warn!("a `PostgresConfig` has no place for `cleanup=no`; call `disable_cleanup` on the store");
+            return Err(invalid("a `PostgresConfig` cannot hold `cleanup=no`")
+                .advise("open the store by its URL, or remove the option and call `disable_cleanup` on the store"));
         }
         let names_crl = ["crl", "sslcrl", "sslcrldir"].iter().any(|option| url.option(option).is_some());
         let mut secured = Self::read(url)?;
@@ -318,6 +319,12 @@ mod tests {
         let config = read_with("postgres://eve:x@h:1/db", &variables).unwrap();
         assert_eq!((&*shown(&config), &*config.database, &*config.user), ("h:1", "db", "eve"), "the URL comes first");
         assert_eq!(config.password.as_deref(), Some("x"));
+    }
+
+    #[test]
+    fn a_config_refuses_to_lose_the_option_that_keeps_old_rows() {
+        let error = PostgresConfig::from_url(StoreUrl::parse("postgres://bob@h?cleanup=no").unwrap()).unwrap_err();
+        assert!(error.to_string().contains("disable_cleanup"), "{error}");
     }
 
     #[test]

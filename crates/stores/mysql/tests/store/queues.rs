@@ -65,7 +65,9 @@ struct Cost {
 
 fn assert_linear(what: &str, short: Cost, long: Cost) {
     println!("{what}: {short:?}, and at ten times the length {long:?}");
-    assert!(long.traffic < short.traffic * 7 / 4 && long.one_poll < 4096 && long.memory < short.memory * 7 / 4);
+    assert!(long.traffic < short.traffic * 7 / 4 && long.one_poll < 4096);
+    // The peak depends on which changes of the whole row overlap. With a copy for each waiter, the factor would be ten.
+    assert!(long.memory < short.memory * 4);
 }
 
 /// All tasks of a client come at once to a lock that is held. The allocator counts for one thread, so all run on this one.

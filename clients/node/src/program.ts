@@ -16,10 +16,14 @@ export function packagedProgram(): string {
       cause ??= error;
     }
   }
-  // Next.js evaluates this expression at build time, and copies the file into its standalone output. Keep it in one piece,
-  // and without `process.cwd()`, which Turbopack does not follow in packages.
-  const traced = resolve(`node_modules/fencepost-${process.platform}-${process.arch}/fencepost`);
-  if (existsSync(traced)) return traced;
+  // Next.js evaluates these expressions at build time, and copies the file into its standalone output. Keep each in one
+  // piece. Turbopack follows the first if this package is external, the second if it is bundled, and no `process.cwd()`.
+  if (typeof __dirname === "string") {
+    const sibling = join(__dirname, `../../fencepost-${process.platform}-${process.arch}/fencepost`);
+    if (existsSync(sibling)) return sibling;
+  }
+  const inProject = resolve(`node_modules/fencepost-${process.platform}-${process.arch}/fencepost`);
+  if (existsSync(inProject)) return inProject;
   const advice = "install it beside fencepost, or set the option `program`, or call new Fencepost(url) for a service";
   throw failure("unsupported", `the package ${name} with the program is missing; ${advice}`, cause);
 }

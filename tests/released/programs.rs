@@ -44,6 +44,10 @@ mod release_0_1_3 {
         mod calendar;
         mod schedules;
     }
+    /// It is compiled, and not run.
+    mod examples {
+        mod refund;
+    }
     pub(crate) mod service {
         mod cancelling;
         mod ticks;

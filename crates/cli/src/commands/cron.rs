@@ -8,13 +8,7 @@ mod retired;
 mod shell;
 
 use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    future::pending,
-    path::PathBuf,
-    pin::pin,
-    rc::Rc,
-    time::Duration,
+    collections::BTreeMap, convert::Infallible, future::pending, path::PathBuf, pin::pin, rc::Rc, time::Duration,
 };
 
 use clap::Args;
@@ -147,11 +141,7 @@ impl Cron {
     }
 
     /// Opens the store. Then it reports each version of the file, with the jobs that have left it or have a new schedule.
-    async fn connect(
-        &self,
-        host: &Host<'_>,
-        mut schedules: watch::Receiver<Schedules>,
-    ) -> Result<Infallible, Ending> {
+    async fn connect(&self, host: &Host<'_>, mut schedules: watch::Receiver<Schedules>) -> Result<Infallible, Ending> {
         let locks = host.launcher.open(self.fenced, WaitingTime::begin(Some(CONNECT_WITHIN))).await?;
         let _ = host.locks.set(locks.clone()); // nothing else sets it
         let file = self.file.display();
@@ -160,7 +150,8 @@ impl Cron {
             match retired::find(&locks, &self.file, &current).await {
                 Ok(changes) => {
                     for (name, change) in changes {
-                        let cure = format!("run `fencepost forget-job {}`", shlex::try_quote(&name).unwrap_or_default());
+                        let cure =
+                            format!("run `fencepost forget-job {}`", shlex::try_quote(&name).unwrap_or_default());
                         host.say(&match change {
                             Change::Removed => format!(
                                 "warning: {file} no longer has the job {name}, which will count as overdue; when no host \

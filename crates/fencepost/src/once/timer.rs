@@ -20,9 +20,7 @@ use fencepost_core::{
     purpose::Purpose,
 };
 
-use super::{
-    Scheduled, ScheduledCall, SkipReason, TickBegun, TickTurn, scheduled::Terms,
-};
+use super::{Scheduled, ScheduledCall, SkipReason, TickBegun, TickTurn, scheduled::Terms};
 use crate::{lease::Lease, lock::Hold};
 
 /// A sleep reads the time of day this often, since somebody can set the clock.

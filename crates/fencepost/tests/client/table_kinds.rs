@@ -106,7 +106,10 @@ async fn sqlx_serves_frozen_rows_views_and_column_grants_on_postgres() {
     server.sql("postgres", "BEGIN; SELECT fencepost_bypass_fence(); INSERT INTO invoices VALUES (10, 0, 0); COMMIT");
     let pool = Pool::<sqlx::Postgres>::connect(&url).await.unwrap();
     let late = take(&open("kinds-bypass").await, "late").await;
-    let newer = format!("SELECT fencepost_advance('late', {}); UPDATE invoices SET secret = 1 WHERE id = 10", late.fence().get() + 1);
+    let newer = format!(
+        "SELECT fencepost_advance('late', {}); UPDATE invoices SET secret = 1 WHERE id = 10",
+        late.fence().get() + 1
+    );
     let rows = [Row::new(&late, "invoices").key("id", 10)];
     let outcome = fenced(&pool, &rows, async |db| {
         pool.execute(newer.as_str()).await?;

@@ -157,7 +157,10 @@ async fn hand_over(locks: &Locks<Efficiency>, held: Box<dyn AnyLease>, waiter: &
 
 fn misbehaves(step: &'static str, how: &str) -> Stop {
     let error = Error::new(ErrorKind::Misconfigured, Operation::Wait, how);
-    Stop::Failed(step, error.advise("check that each proxy passes all requests and notifications to and from one server"))
+    Stop::Failed(
+        step,
+        error.advise("check that each proxy passes all requests and notifications to and from one server"),
+    )
 }
 
 fn failed(step: &'static str) -> impl FnOnce(Error) -> Stop {

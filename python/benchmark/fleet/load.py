@@ -25,6 +25,7 @@ SETTINGS = {
 CONTENDERS = 4
 TAKES = 130  # enough for one step of the cleanup
 KEYS_IN_A_MONTH = 100
+POOLED_HOLDERS = 50  # at the same time, since holders poll behind a pooler
 # A client is back at one connection after 15 s. The rest is for a busy machine.
 IDLE_WITHIN = 30
 
@@ -164,11 +165,12 @@ class _Load:
 def _behind_a_pooler(server: Server, clients: int) -> float:
     """Count the statements of clients that have each held a lock for a moment."""
     with contextlib.ExitStack() as opened:
-        with contextlib.ExitStack() as held:
-            for number in range(clients):
-                locks = opened.enter_context(fencepost.open(server.url, wait=TIMEOUT))
-                held.enter_context(locks.lock(f"worker/{number}", ttl="1h"))
-            time.sleep(1)
+        for first in range(0, clients, POOLED_HOLDERS):
+            with contextlib.ExitStack() as held:
+                for number in range(first, min(first + POOLED_HOLDERS, clients)):
+                    locks = opened.enter_context(fencepost.open(server.url, wait=TIMEOUT))
+                    held.enter_context(locks.lock(f"worker/{number}", ttl="1h"))
+                time.sleep(1)
         readings = itertools.count()  # each is a statement itself
         return _idle_statements(lambda: (server.statements() or 0) - next(readings))
 

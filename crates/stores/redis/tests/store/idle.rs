@@ -8,7 +8,10 @@ use fencepost_core::{
     store::{LossReporter, Store},
     url::StoreUrl,
 };
-use fencepost_redis::{RedisConfig, RedisStore, RedlockConfig, RedlockStore, SentinelConfig};
+use fencepost_redis::{
+    RedisConfig, RedisStore, SentinelConfig,
+    redlock::{RedlockConfig, RedlockStore},
+};
 use fencepost_servers::{RedisServer, SentinelSet};
 use tokio::{
     io::copy_bidirectional,

@@ -7,8 +7,8 @@ use fencepost_core::files::Files;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    auth::Tokens, cancellable::Cancellable, capacity::Capacity, config::Config, parent::ParentLeases,
-    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, watcher::Watcher,
+    auth::Tokens, cancellable::Cancellable, config::Config, parent::ParentLeases,
+    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, usage::Usage, watcher::Watcher,
 };
 
 /// How many leases of its parent a private service releases at a time.
@@ -24,7 +24,7 @@ pub(crate) struct App {
     pub(crate) of_parent: ParentLeases,
     pub(crate) streams: Streams,
     pub(crate) cancellable: Cancellable,
-    pub(crate) capacity: Capacity,
+    pub(crate) usage: Usage,
     pub(crate) watcher: Watcher,
     pub(crate) warnings: Warnings,
 }

@@ -6,10 +6,7 @@
 //! it, and all replicas tend to fill up together. Rejected: status 503 for `/readyz`.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -18,14 +15,14 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use fencepost::clock::Moment;
-use fencepost_core::{capabilities::FreedOnDeath, mutex::Mutex};
+use fencepost_core::capabilities::FreedOnDeath;
 use http::{HeaderValue, header};
 
 use crate::{
     app::App,
     names::NamedPath,
     problem::{FULL, Problem},
+    usage::{Refusals, Usage},
 };
 
 /// The most detached leases that the service keeps itself.
@@ -39,21 +36,6 @@ const SERVED_OPERATIONS: [&str; 10] =
 /// The other paths that it serves. A failed probe would restart the service, and end its locks.
 const SERVED_PATHS: [&str; 4] = ["/v1/cancel", "/healthz", "/readyz", "/metrics"];
 
-/// How full the service is.
-#[derive(Debug, Default)]
-pub(crate) struct Capacity {
-    connections: AtomicUsize,
-    over_connections: Refusals,
-    over_leases: Refusals,
-}
-
-/// The requests that the service has refused for one limit.
-#[derive(Debug, Default)]
-struct Refusals {
-    count: AtomicU64,
-    warned_at: Mutex<Option<Moment>>,
-}
-
 /// Answers on a connection beyond the limit.
 pub(crate) async fn on_spare_connection(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let is_served = match NamedPath::of(&request) {
@@ -65,7 +47,7 @@ pub(crate) async fn on_spare_connection(State(app): State<Arc<App>>, request: Re
     } else {
         let most = app.max_connections();
         let detail = format!("the limit is {most} connections; try again later, or start another service");
-        app.refuse(&app.capacity.over_connections, detail).into_response()
+        app.refuse(&app.usage.over_connections, detail).into_response()
     };
     // The next request gets a connection within the limit, if there is room by then.
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -80,12 +62,12 @@ impl App {
             return Ok(());
         }
         let detail = format!("the limit is {most} leases; release some, or start another service");
-        Err(self.refuse(&self.capacity.over_leases, detail))
+        Err(self.refuse(&self.usage.over_leases, detail))
     }
 
     /// Whether the service refuses to take further locks. The connection of the request that asks does not count.
     pub(crate) fn is_full(&self) -> bool {
-        self.capacity.connections.load(Relaxed) > self.max_connections() || self.kept.count() >= self.max_leases()
+        self.usage.connections.load(Relaxed) > self.max_connections() || self.kept.count() >= self.max_leases()
     }
 
     pub(crate) fn max_connections(&self) -> usize {
@@ -94,7 +76,7 @@ impl App {
 
     /// The use of both limits, for Prometheus.
     pub(crate) fn capacity_metrics(&self) -> String {
-        let Capacity { connections, over_connections, over_leases } = &self.capacity;
+        let Usage { connections, over_connections, over_leases } = &self.usage;
         let family = |name: &str, kind: &str, help: &str, connections: u64, leases: u64| {
             format!(
                 "# HELP {name} {help}\n# TYPE {name} {kind}\n\
@@ -133,12 +115,6 @@ impl App {
             tracing::warn!(target: "fencepost", "the service is full, and only renews and releases locks: {detail}");
         }
         Problem::new(FULL, detail)
-    }
-}
-
-impl Capacity {
-    pub(crate) fn set_connections(&self, count: usize) {
-        self.connections.store(count, Relaxed);
     }
 }
 

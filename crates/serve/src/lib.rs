@@ -56,6 +56,7 @@ mod session_leases;
 mod stopping;
 mod streams;
 mod tls;
+mod usage;
 mod view;
 mod watch;
 mod watcher;

@@ -84,10 +84,10 @@ impl Service {
         let (listener, address) = Listener::bind(&config.listen).await?;
         health::recorder();
         let (stop, stopping) = Stopping::channel();
-        let (kept, of_parent, streams, cancellable, capacity, watcher, warnings) = Default::default();
+        let (kept, of_parent, streams, cancellable, usage, watcher, warnings) = Default::default();
         let locks = locks.for_efficiency().for_other_processes();
         let app =
-            App { locks, config, stopping, tokens, kept, of_parent, streams, cancellable, capacity, watcher, warnings };
+            App { locks, config, stopping, tokens, kept, of_parent, streams, cancellable, usage, watcher, warnings };
         Ok(Self { app: Arc::new(app), tls: tls.map(Arc::new), listener, address, stop })
     }
 
@@ -149,7 +149,7 @@ impl Service {
         let _upkeep = upkeep(app.clone(), tls.clone());
         let mut ends = stop.subscribe();
         loop {
-            app.capacity.set_connections(connections.len());
+            app.usage.set_connections(connections.len());
             let end = *ends.borrow_and_update();
             if end.is_some() && connections.is_empty() && !app.must_wait() {
                 break;
@@ -163,7 +163,7 @@ impl Service {
                     Ok((stream, peer)) => {
                         let tls = tls.as_ref().map(|files| files.last());
                         let router = if connections.len() < most { &router } else { &when_full };
-                        app.capacity.set_connections(connections.len() + 1); // before its request can ask
+                        app.usage.set_connections(connections.len() + 1); // before its request can ask
                         task::spawn_in(&mut connections, serve(app.clone(), router.clone(), stream, tls, peer));
                     }
                     Err(error) => {

@@ -159,7 +159,7 @@ impl Cron {
                             ),
                             Change::Rescheduled => format!(
                                 "warning: {name} has a new schedule, and can count as overdue by the old one until its \
-                                 next run; to avoid that, {cure} when all hosts have the new file"
+                                 next run; wait for that run, or delete its recorded runs: {cure}"
                             ),
                         });
                     }

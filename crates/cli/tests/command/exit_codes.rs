@@ -150,8 +150,9 @@ fn a_wrong_command_line_is_reported_as_json_too() {
     assert_eq!((refused.code, refused.stderr.lines().count()), (64, 1), "{}", refused.stderr);
 }
 
-const SUBCOMMANDS: [&str; 25] = [
+const SUBCOMMANDS: [&str; 26] = [
     "run",
+    "cron",
     "once",
     "elect",
     "acquire",

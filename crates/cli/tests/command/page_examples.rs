@@ -39,6 +39,7 @@ use page::{Block, blocks, with_placeholders};
 use servers::Servers;
 
 const PYTHON_PACKAGE: &str = "needs the Python package; python/tests runs its examples";
+const BANK: &str = "quotes examples/bank; python/tests/test_example_bank.py checks that, and runs its tests";
 const RECIPES: &str = "the tests in page_examples/recipes.rs run it";
 const CLIENTS: &str = "scripts/test-clients compiles the examples for Node and Java";
 const TEMPORAL: &str = "needs Temporal; python/tests/test_temporal.py runs the examples";
@@ -90,6 +91,10 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("locks.once", PYTHON_PACKAGE),
     ("from fencepost.", PYTHON_PACKAGE),
     ("locks.aio", PYTHON_PACKAGE),
+    ("@router.post", BANK),
+    ("def current_user", BANK),
+    ("@app.exception_handler", BANK),
+    ("@pytest.fixture", BANK),
     ("examples/temporal", TEMPORAL),
     ("heartbeats()", TEMPORAL),
     ("grant.remaining()", TEMPORAL),

@@ -193,7 +193,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rate");
         let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
-        step(&path, hourly, 1, "before").unwrap();
+        assert_eq!(step(&path, hourly, 1, "before").unwrap(), Decision::Through { left: 0 });
         std::fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(step(&path, hourly, 1, "now").unwrap(), Decision::Through { left: 0 });
     }
@@ -204,7 +204,7 @@ mod tests {
         let path = directory.path().join("rate");
         std::fs::write(&path, format!("now {:020}\n", 0)).unwrap();
         let hourly = Rate::new(1, Duration::from_secs(3600), 1).unwrap();
-        step(&path, hourly, 1, "now").unwrap();
+        assert_eq!(step(&path, hourly, 1, "now").unwrap(), Decision::Through { left: 0 });
         assert!(matches!(step(&path, hourly, 1, "now").unwrap(), Decision::Denied { .. }));
     }
 

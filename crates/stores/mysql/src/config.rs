@@ -17,8 +17,8 @@ use fencepost_core::{
 };
 use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
 
-use crate::idle::IDLE_TIMEOUT;
-
+/// The default of `idle_timeout`.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const DEFAULT_PORT: u16 = 3306;
 
 const KNOWN: &str = "mode, cleanup, user, password_file, socket, timeout, connect_timeout, idle_timeout, sslmode, ca, \

@@ -21,8 +21,6 @@ use fencepost_core::{
 
 use crate::config::Mode;
 
-/// The default of `idle_timeout`.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Proxies keep a quiet connection for longer, and a lease with the default TTL is renewed sooner.
 const DOUBT_AFTER: Duration = Duration::from_secs(15);
 

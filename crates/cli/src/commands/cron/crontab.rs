@@ -133,6 +133,8 @@ impl Reader<'_> {
             self.add_job(line)?;
         } else if !line.is_empty() && !line.starts_with('#') {
             self.set_variable(line)?;
+        } else if line.trim_start_matches(['#', ' ', '\t']).starts_with("fencepost --") {
+            self.warn("this is a plain comment; for options, write `# fencepost:` with a colon");
         }
         Ok(())
     }
@@ -215,6 +217,13 @@ impl Reader<'_> {
             self.warn(
                 r"as in cron, the command ends at the first %, and the rest is its input; for a percent sign, write \%",
             );
+        }
+        let command = entry.order.command.last().map_or("", String::as_str);
+        if command.contains("fencepost run") && command.split_whitespace().any(|word| word == entry.order.name) {
+            self.warn("the job already holds its lock, so this `fencepost run` would wait for itself; remove it");
+        }
+        if command.contains("# fencepost:") {
+            self.warn("options after the command have no effect; write them in a line above the job");
         }
         let zone = entry.schedule.time_zone();
         if entry.options.time_zone.is_none() && self.variable("TZ").is_some_and(|stated| stated != zone) {

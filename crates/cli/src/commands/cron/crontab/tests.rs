@@ -95,3 +95,15 @@ fn what_may_surprise_gets_a_warning() {
     }
     assert_eq!(parse("MAILTO=\"\"\nTZ=Asia/Tokyo\nCRON_TZ=UTC\n@daily a").unwrap().warnings, [""; 0]);
 }
+
+#[test]
+fn misplaced_options_and_a_lock_around_the_job_get_a_warning() {
+    for (text, warning) in [
+        ("#fencepost --name a\n@daily a", "with a colon"),
+        ("@daily a # fencepost: --name a", "in a line above the job"),
+        ("# fencepost: --name a\n@daily fencepost run a -- b", "would wait for itself"),
+    ] {
+        let warnings = parse(text).unwrap().warnings;
+        assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{text}: {warnings:?}");
+    }
+}

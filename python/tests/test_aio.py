@@ -151,6 +151,9 @@ def test_both_kinds_of_locks_have_the_same_methods() -> None:
         )
         if kind == "Lease":
             del tasks["run"]  # nothing can cancel a thread
+        if kind == "Locks":
+            for loop in ("lead", "schedule"):
+                threads[loop].remove("stop")  # a task is cancelled instead
         assert threads == tasks
 
 

@@ -46,7 +46,9 @@ def redis_locks(redis_url: str, namespace: str) -> Iterator[fencepost.Locks]:
 
 def python(text: str) -> None:
     """Runs a program, which must succeed."""
-    ended = subprocess.run([sys.executable, "-c", textwrap.dedent(text)], capture_output=True, text=True, timeout=60)
+    words = [sys.executable, "-c", textwrap.dedent(text)]
+    # In this folder, so that it can import this file.
+    ended = subprocess.run(words, cwd=Path(__file__).parent, capture_output=True, text=True, timeout=60)
     assert ended.returncode == 0, ended.stderr
 
 

@@ -17,6 +17,8 @@ FULL = Size(clients=7, old_names=100_000, turns=400, keys=500, waiters=100, pool
 SMALL = Size(clients=2, old_names=2000, turns=20, keys=100, waiters=3, pooled_clients=0)
 # Room for the application, and for one connection of each small client but not for two.
 SMALL_CONNECTIONS = 52
+# The service reads up to 10,000 names twice, to learn that a store is large. This is a take's share of these buffers.
+CHECK = 160
 
 
 class Row(NamedTuple):
@@ -40,7 +42,7 @@ ROWS = {
     "idle statements": Row("statements a second of all idle clients", *_at_most(0)),
     "pooled statements": Row("the same behind PgBouncer", *_at_most(0)),
     "turn": Row("buffers for one of the last contended turns beside the snapshot", *_at_most(1500)),
-    "take": Row("buffers for a take and release through `serve`", lambda at_n: 1.5 * at_n, "1.5 times N"),
+    "take": Row("buffers for a take and release through `serve`", lambda at_n: 1.5 * at_n + CHECK, "1.5 times N, and 160"),
     "rows": Row("most rows in a table under the stream of keys", *_at_most(750)),
     "memory": Row("memory of `serve` with its waiters, MB", *_at_most(100)),
     "traffic": Row("traffic for each of these waiters, KB", lambda at_n: 2 * at_n, "2 times N"),

@@ -173,8 +173,11 @@ fn query(namespace: &Namespace, name: &LockName, owner: Option<Owner>, reach: u6
     templates::for_row(&TEXT, namespace, name).bytes(":token", token).number(":reach", reach)
 }
 
+/// A row, and what is left out of its queue.
+type Parsed = (Seen<Version>, Option<Cut>);
+
 /// `None` if the row has too little of the queue.
-fn parse(mut row: Row, sent: Sent, owner: Option<Owner>) -> Result<Option<(Seen<Version>, Option<Cut>)>, Failure> {
+fn parse(mut row: Row, sent: Sent, owner: Option<Owner>) -> Result<Option<Parsed>, Failure> {
     let Some(around) = column::<Option<Vec<u8>>>(&row, OTHERS_COLUMN + 1)? else {
         return Ok(Some((statements::seen(&row, sent)?, None)));
     };

@@ -40,7 +40,7 @@ pub(crate) fn too_large(limit: usize) -> Error {
 
 pub(crate) fn unreachable(server: &Uri, error: &dyn StdError) -> Error {
     let message = format!("cannot connect to the API server at {server}: {}", chain(error));
-    if message.contains("UnknownIssuer") {
+    if message.contains("UnknownIssuer") || message.contains("BadSignature") {
         return misconfigured(message).advise(
             "check the CA in the kubeconfig or service account: `certificate-authority` must have the CA that signed \
              the server's certificate, and not that certificate itself",

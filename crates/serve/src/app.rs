@@ -7,8 +7,8 @@ use fencepost_core::files::Files;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    auth::Tokens, cancellable::Cancellable, config::Config, parent::ParentLeases,
-    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, usage::Usage, watcher::Watcher,
+    auth::Tokens, cancellable::Cancellable, config::Config, parent::ParentLeases, rewriting::Warnings,
+    session_leases::SessionLeases, stopping::Stopping, streams::Streams, usage::Usage, watcher::Watcher,
 };
 
 /// How many leases of its parent a private service releases at a time.

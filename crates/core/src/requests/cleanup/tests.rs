@@ -35,7 +35,7 @@ impl Scene {
     async fn steps(&self, pause: Duration, names: impl IntoIterator<Item = usize>) -> usize {
         self.clock.advance(pause);
         for name in names {
-            self.cleanup.note(Kind::Lock, &LockName::new(&name.to_string()).unwrap());
+            self.cleanup.note(Kind::Lock, &LockName::new(name.to_string()).unwrap());
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

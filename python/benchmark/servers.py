@@ -50,7 +50,7 @@ STORES = {
     "denokv": Store("Deno KV", "denokv"),
 }
 
-# The settings for data in memory. PostgreSQL gets room for 1,000 clients, which had two connections each in earlier releases.
+# The settings for data in memory. PostgreSQL gets room for 1,000 clients, with up to two connections each.
 IN_MEMORY = {"postgres": f"max_connections=2100 shared_buffers=128MB max_wal_size=1GB {STATISTICS}"}
 
 

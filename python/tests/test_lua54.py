@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import pytest
 import redis
 from conftest import until
-from lupa import lua54
+from lupa import lua54  # type: ignore[import-untyped]
 
 import fencepost
 from fencepost.fenced import FencedKeys
@@ -42,8 +42,8 @@ class Proxy(socketserver.ThreadingTCPServer):
     def __init__(self, url: str) -> None:
         super().__init__(("127.0.0.1", 0), Connection)
         self.url = f"redis://127.0.0.1:{self.server_address[1]}"
-        self.upstream = ("127.0.0.1", urlsplit(url).port)
-        self.redis = redis.Connection(port=self.upstream[1], protocol=2)
+        self.upstream = ("127.0.0.1", urlsplit(url).port or 6379)
+        self.redis: Any = redis.Connection(port=self.upstream[1], protocol=2)  # type: ignore[no-untyped-call]
         self.loaded: dict[bytes, bytes] = {}
         self.forbidden: set[bytes] = set()
         self.one_at_a_time = threading.Lock()
@@ -131,7 +131,8 @@ def doctor(url: str, namespace: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.parametrize("options", ["", "?fence=clock"])
 def test_each_kind_of_lock_is_handed_over(proxy: Proxy, namespace: str, options: str) -> None:
     report = doctor(proxy.url + options, namespace)
-    assert report.returncode == 0 and "handed it over" in report.stdout, report
+    assert report.returncode == 0, report
+    assert "handed it over" in report.stdout, report
     with closing(fencepost.open(proxy.url + options, namespace=namespace)) as locks, ThreadPoolExecutor() as threads:
         pairs = [
             (locks.read_write("a").read(), locks.read_write("a").write()),
@@ -142,9 +143,9 @@ def test_each_kind_of_lock_is_handed_over(proxy: Proxy, namespace: str, options:
         for first, second in pairs:
             with first:
                 waiter = threads.submit(second.acquire)
-                until(lambda waiter=waiter: waiter.done() or locks.state("a").waiters)
+                until(lambda: locks.state("a").waiters)
             waiter.result(timeout=30).release()
-        assert [locks.once("job", lambda number=number: number) for number in (1, 2)] == [1, 1]
+        assert [locks.once("job", lambda: 1), locks.once("job", lambda: 2)] == [1, 1]
 
 
 def test_a_fenced_key_and_a_rate_work(proxy: Proxy, namespace: str) -> None:
@@ -159,4 +160,5 @@ def test_doctor_shows_that_scripts_may_not_read_the_time(proxy: Proxy, namespace
     proxy.forbidden.add(b"TIME")
     report = doctor(proxy.url, namespace)
     assert report.returncode == 78, report
-    assert "could not renew" in report.stdout and "not allowed from script" in report.stdout, report
+    assert "could not renew" in report.stdout, report
+    assert "not allowed from script" in report.stdout, report

@@ -25,6 +25,7 @@ use fencepost_core::{
 
 use crate::{
     client::Client,
+    cut::Cut,
     failure::{self, Failure},
     prepared::Template,
     receipt::{Row, column},
@@ -49,19 +50,6 @@ pub(crate) struct Excerpts<'a> {
     owner: Option<Owner>,
     reach: Mutex<u64>,
     last: Mutex<Option<Cut>>,
-}
-
-/// How a record that lacks some waiters relates to its row.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Cut {
-    /// If this claim is in the queue, the record has its place.
-    pub(crate) owner: Option<Owner>,
-    /// How many wait before that claim, or in all if it does not wait.
-    pub(crate) ahead: usize,
-    /// So many waiters of the record are the first of the queue. A gap can follow them.
-    pub(crate) front: usize,
-    /// Where the front ends in the column `others`.
-    front_end: usize,
 }
 
 impl<'a> Excerpts<'a> {

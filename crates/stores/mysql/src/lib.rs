@@ -32,6 +32,7 @@ mod cleanup;
 mod client;
 mod config;
 mod connection;
+mod cut;
 mod diagnosis;
 mod epoch;
 mod excerpt;

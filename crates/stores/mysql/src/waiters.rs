@@ -17,7 +17,7 @@ use fencepost_core::{
 };
 use tokio::sync::Notify;
 
-use crate::{excerpt::Cut, liveness_lock::LivenessLock, pause::Joined, statements::Version};
+use crate::{cut::Cut, liveness_lock::LivenessLock, pause::Joined, statements::Version};
 
 /// A waiter with no more than so many before it passes the lock on as soon as a lease has ended.
 const AT_FRONT: u32 = 3;

@@ -27,16 +27,15 @@ use tokio::sync::watch;
 use tokio_postgres::Row;
 
 use crate::{
+    background::{Demand, Extensions},
     batch::{BatchSender, Change, Situation, Take, path_of},
     claims::Claims,
     config::{Mode, SecuredConfig},
     connection::Connection,
     failure::{self, Failure},
     session::{Parameter, Session},
-    several::Extensions,
     statements::Statement,
     uncollected::Uncollected,
-    waiting::Demand,
 };
 
 /// With `mode=session`, a holder trusts its grant for this long after the last reply on the session. With the timeouts

@@ -1,6 +1,7 @@
 //! The connection to the server that takes writes: finds the server, and connects again after a failure.
 
 mod idle;
+mod last_use;
 
 use std::{
     pin::pin,
@@ -27,7 +28,7 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 use tokio_postgres::Row;
 
-use self::idle::Idle;
+use self::last_use::Idle;
 use crate::{
     abandoned::AbandonedSessions,
     config::{Host, SecuredConfig},

@@ -31,6 +31,7 @@
 //! asynchronous failover can still break.
 
 mod abandoned;
+mod background;
 mod bare;
 mod batch;
 mod cells;

@@ -21,7 +21,6 @@ use fencepost_core::{
     claim::{Claim, Mode, Patience},
     clock::Moment,
     error::{Applied, ErrorKind},
-    mutex::Mutex,
     name::LockName,
     owner::Owner,
 };
@@ -69,18 +68,6 @@ pub(crate) async fn request(
     let (statement, with) =
         if queues { (Statement::QueueSeveral, &with[..]) } else { (Statement::TakeSeveral, &with[..7]) };
     client.connection.call_on(session, statement, with).await
-}
-
-/// The earlier locks of waiting claims that are due for an extension.
-#[derive(Debug, Default)]
-pub(crate) struct Extensions(Mutex<Due>);
-
-#[derive(Debug, Default)]
-struct Due {
-    /// Each lock with its owner token and its TTL.
-    locks: Vec<(LockName, Owner, i64)>,
-    /// A task sends them.
-    has_sender: bool,
 }
 
 /// Extends the locks that a claim holds while it waits for the lock `awaited`. They expire if nobody polls this future.

@@ -38,7 +38,7 @@ mod listener;
 mod subscription;
 
 pub(crate) use self::{
-    demand::{Demand, keep_listening, listen, listen_if_it_lasts},
+    demand::{keep_listening, listen, listen_if_it_lasts},
     listener::{CHECK_EVERY, POLL_EVERY, pooler},
 };
 use crate::{

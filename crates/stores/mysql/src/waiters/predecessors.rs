@@ -8,7 +8,7 @@ use fencepost_core::{
 };
 
 use super::{Progress, Waiters, Watch};
-use crate::{excerpt::Cut, signal_lock::SignalLock, statements::Version};
+use crate::{cut::Cut, signal_lock::SignalLock, statements::Version};
 
 /// The predecessor of this client's first waiter, and the watch on it.
 fn first_predecessor(lock: &Awaited<Version, Progress>) -> Option<(Owner, Option<Watch>)> {

@@ -7,59 +7,21 @@
 //! itself with a short time limit, since its outcome would then be unknown.
 
 use std::{
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use fencepost_core::{
     clock::{Clock, Moment},
-    mutex::Mutex,
     task,
 };
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::time::timeout;
 
 use super::Connection;
 use crate::session::Session;
 
 /// The client tests a connection that was silent for so long. Proxies drop connections after half a minute or more.
 const TEST_AFTER: Duration = Duration::from_secs(10);
-
-#[derive(Debug)]
-pub(super) struct Idle {
-    /// `None` keeps the connection.
-    timeout: Option<Duration>,
-    used_at: AtomicU64,
-    /// The task that tests the connection holds this lock.
-    testing: tokio::sync::Mutex<()>,
-    closer: Mutex<Option<JoinHandle<()>>>,
-}
-
-impl Idle {
-    pub(super) fn new(timeout: Option<Duration>) -> Self {
-        Self { timeout, used_at: AtomicU64::new(0), testing: tokio::sync::Mutex::default(), closer: Mutex::default() }
-    }
-
-    fn used_at(&self) -> Moment {
-        Moment::from_nanos(self.used_at.load(Relaxed))
-    }
-
-    pub(super) fn note_use(&self, now: Moment) {
-        self.used_at.store(now.as_nanos(), Relaxed);
-    }
-
-    fn set_closer(&self, closer: Option<JoinHandle<()>>) {
-        std::mem::replace(&mut *self.closer.lock(), closer).inspect(|former| former.abort());
-    }
-}
-
-impl Drop for Idle {
-    fn drop(&mut self) {
-        self.set_closer(None);
-    }
-}
 
 impl Connection {
     /// Notes that the connection works, for a caller that keeps its session between statements.

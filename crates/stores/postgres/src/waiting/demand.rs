@@ -1,15 +1,11 @@
 //! Runs the listener while the client holds, awaits or watches something, and stops it afterwards.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
-    },
+    sync::{Arc, atomic::Ordering::SeqCst},
     time::Duration,
 };
 
 use fencepost_core::presence::Presence;
-use tokio::sync::Notify;
 
 use super::{listener, subscription};
 use crate::client::{Client, Messages};
@@ -18,19 +14,6 @@ use crate::client::{Client, Messages};
 const WORTH_LISTENING: Duration = Duration::from_millis(300);
 /// How often the listener looks whether it is still needed. It stops within twice this time.
 const LINGER: Duration = Duration::from_secs(3);
-
-#[derive(Debug, Default)]
-pub(crate) struct Demand {
-    /// The listener's task was started.
-    is_started: AtomicBool,
-    /// The listener runs, or a timer will start it if the client still holds a lock then.
-    is_planned: AtomicBool,
-    /// Somebody has asked for messages since the listener's last look.
-    was_asked: AtomicBool,
-    asked: Notify,
-    /// The callers that need messages, and are neither holders nor waiters.
-    guards: AtomicUsize,
-}
 
 /// Starts to listen for messages, unless the client does so already.
 pub(crate) fn listen(client: &Arc<Client>) {

@@ -216,14 +216,24 @@ pub(crate) fn polls(site: &dyn Site) -> bool {
     site.capabilities().wakes_by == "polling"
 }
 
-/// Waits for a crowd, however slow the machine is. Panics if `progress` stays the same for half of a [`LONG`] lease.
-pub(crate) async fn while_it_moves<T>(what: &str, progress: impl Fn() -> u64, crowd: impl Future<Output = T>) -> T {
+/// How long it may take until the lock of a [`SHORT`] lease that nobody renews is free.
+pub(crate) fn soon_after_expiry(site: &dyn Site) -> Duration {
+    SHORT + site.expiry_lag() + SOON
+}
+
+/// Waits for a crowd, however slow the machine is. Panics if `progress` stays the same for `span`.
+pub(crate) async fn while_it_moves<T>(
+    span: Duration,
+    what: &str,
+    progress: impl Fn() -> u64,
+    crowd: impl Future<Output = T>,
+) -> T {
     let mut crowd = std::pin::pin!(crowd);
     loop {
         let before = progress();
-        match tokio::time::timeout(LONG / 2, &mut crowd).await {
+        match tokio::time::timeout(span, &mut crowd).await {
             Ok(outcome) => return outcome,
-            Err(_) => assert_ne!(progress(), before, "no progress within {:?}: {what}", LONG / 2),
+            Err(_) => assert_ne!(progress(), before, "no progress within {span:?}: {what}"),
         }
     }
 }

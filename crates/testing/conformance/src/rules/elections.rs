@@ -12,8 +12,8 @@ use crate::{
     holder::Holder,
     site::{Site, Verdict},
     steps::{
-        Doomed, LONG, SHORT, SOON, acquired, eventually, locks_with_cells, ms, name, nothing_held, sleep, waiters,
-        within,
+        Doomed, LONG, SHORT, SOON, acquired, eventually, locks_with_cells, ms, name, nothing_held, sleep,
+        soon_after_expiry, waiters, within,
     },
 };
 
@@ -90,8 +90,7 @@ pub async fn l1_a_paused_leader_finds_out_at_its_first_look(site: &dyn Site) -> 
     paused.pause();
     if site.capabilities().expires {
         let campaign = election.campaign("next").ttl(LONG).acquire();
-        let next =
-            within(SHORT + site.expiry_lag() + SOON, "another leads", campaign).await.expect("an answer").acquired();
+        let next = within(soon_after_expiry(site), "another leads", campaign).await.expect("an answer").acquired();
         assert!(next.is_some_and(|next| next.term() > before.term));
         assert_eq!(paused.look_after_resuming("e").await, Some("Expired".to_owned()));
         assert_eq!(paused.lost("e").await, "Expired");

@@ -51,7 +51,7 @@ pub async fn f1_fences_rise_in_the_order_of_holding(site: &dyn Site) -> Verdict 
         clients.spawn(async move { resource::log_fences(&locks, "x", each, &log).await });
     }
     let logged = || log.as_file().metadata().expect("the log").len();
-    while_it_moves("all are served", logged, clients.join_all()).await;
+    while_it_moves(LONG / 2, "all are served", logged, clients.join_all()).await;
     assert_eq!(resource::assert_rising(log.path()), 8 * each as usize);
     Ok(())
 }
@@ -83,14 +83,7 @@ pub async fn f1_fences_rise_across_processes_and_kills(site: &dyn Site) -> Verdi
         eventually(SOON * 3, "grants go on", async || lines() > before + 20).await;
         holder.kill();
     }
-    // No limit for all of it, since a busy machine takes several times as long.
-    while !live.is_empty() {
-        let before = lines();
-        match tokio::time::timeout(SOON * 5, live.join_next()).await {
-            Ok(served) => served.expect("one is left").expect("no panic"),
-            Err(_) => assert!(lines() > before, "grants go on"),
-        }
-    }
+    while_it_moves(SOON * 5, "grants go on", || lines() as u64, live.join_all()).await;
     // On a quick store, all the others can be done before the last kill.
     Holder::start(site).await.log_fences("x", 1, log.path()).await;
     assert!(resource::assert_rising(log.path()) > 8 * each as usize);

@@ -12,7 +12,8 @@ use crate::{
     site::{Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, claim, clock, eventually, expires, granted, has, is_busy, locks, locks_at,
-        locks_on, ms, name, nothing_left, now, queue, reason_of_loss, sleep, start_waiting, store, take, within,
+        locks_on, ms, name, nothing_left, now, queue, reason_of_loss, sleep, soon_after_expiry, start_waiting, store,
+        take, within,
     },
 };
 
@@ -52,7 +53,7 @@ pub async fn l1_a_paused_holder_finds_out_at_its_first_look(site: &dyn Site) -> 
     }
     for (name, mut holder, next) in paused {
         if site.capabilities().expires {
-            let next = within(SHORT + site.expiry_lag() + SOON, "the lock passes on", next.acquire()).await;
+            let next = within(soon_after_expiry(site), "the lock passes on", next.acquire()).await;
             acquired(next).check().expect("it is ours now");
             assert_eq!(holder.look_after_resuming(name).await, Some("Expired".to_owned()), "{name}");
             assert_eq!(holder.lost(name).await, "Expired", "{name}");

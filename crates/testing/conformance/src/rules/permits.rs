@@ -21,7 +21,7 @@ use crate::{
     site::{DoesNotApply, Site, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, claim, claim_as, granted, issues_fences, locks, ms, name, nothing_left, queue,
-        queued, store, within,
+        queued, soon_after_expiry, store, within,
     },
 };
 
@@ -101,8 +101,7 @@ pub async fn w1_a_dead_holders_permit_comes_back(site: &dyn Site) -> Verdict {
     assert!(matches!(busy, Attempt::Busy(_)));
     dead.kill();
     let waited =
-        within(SHORT + site.expiry_lag() + SOON, "the permits come back", semaphore.permits(2).ttl(LONG).acquire())
-            .await;
+        within(soon_after_expiry(site), "the permits come back", semaphore.permits(2).ttl(LONG).acquire()).await;
     let mut two = acquired(waited);
     let busy = semaphore.permits(1).wait(ms(0)).acquire().await.expect("an answer");
     assert!(matches!(busy, Attempt::Busy(_)), "and not more than there were");

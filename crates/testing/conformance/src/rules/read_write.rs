@@ -192,7 +192,7 @@ pub async fn never_both_and_writers_get_their_turn(site: &dyn Site) -> Verdict {
             }
         });
     }
-    while_it_moves("everybody is served", || turns.load(Ordering::SeqCst), crowd.join_all()).await;
+    while_it_moves(LONG / 2, "everybody is served", || turns.load(Ordering::SeqCst), crowd.join_all()).await;
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use crate::{
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, eventually, expires, is_busy, locks, ms, name, nothing_left, reason_of_loss,
-        renewed, sleep, take, waiters, within,
+        renewed, sleep, soon_after_expiry, take, waiters, within,
     },
 };
 
@@ -164,7 +164,7 @@ pub async fn r2_a_guard_dropped_with_its_runtime_is_freed(site: &dyn Site) -> Ve
     let b = locks(site).await;
     eventually(SOON, "dropping ends", async || ended.is_finished()).await;
     ended.join().expect("no panic").expect("a runtime");
-    let attempt = b.lock("x").wait(SHORT + site.expiry_lag() + SOON).acquire().await.expect("an answer");
+    let attempt = b.lock("x").wait(soon_after_expiry(site)).acquire().await.expect("an answer");
     assert!(matches!(attempt, Acquired(_)), "it is free after its TTL: {attempt:?}");
     Ok(())
 }

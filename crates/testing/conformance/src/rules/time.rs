@@ -16,7 +16,8 @@ use crate::{
     site::{Site, Verdict},
     steps::{
         EfficientLease, LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, is_busy, locks, locks_at,
-        locks_on, ms, name, now, queued, reason_of_loss, renewed, sleep, start_waiting, store, take, within,
+        locks_on, ms, name, now, queued, reason_of_loss, renewed, sleep, soon_after_expiry, start_waiting, store, take,
+        within,
     },
 };
 
@@ -149,8 +150,7 @@ pub async fn t2_expiry_is_judged_by_the_stores_clock(site: &dyn Site) -> Verdict
     assert!(held.check().is_ok() && other.check().is_ok());
     if site.capabilities().expires {
         let brief = acquired(fast.lock("z").ttl(SHORT).manual_renewal().acquire().await);
-        let next =
-            within(SHORT + site.expiry_lag() + SOON, "a lease of a fast clock expires", slow.lock("z").acquire()).await;
+        let next = within(soon_after_expiry(site), "a lease of a fast clock expires", slow.lock("z").acquire()).await;
         acquired(next).check().expect("it is ours now");
         assert!(brief.check().is_err());
     }

@@ -18,8 +18,8 @@ use crate::{
     site::{DoesNotApply, Site, Tampering, Verdict},
     steps::{
         Doomed, LONG, MissedWakeUps, SHORT, SOON, acquired, claim, claim_as, clock, eventually, expires, granted, has,
-        locks, ms, name, now, polls, queue, queued, release, renewed, sleep, start_waiting, store, take, waiters,
-        within,
+        locks, ms, name, now, polls, queue, queued, release, renewed, sleep, soon_after_expiry, start_waiting, store,
+        take, waiters, within,
     },
 };
 
@@ -104,7 +104,7 @@ pub async fn w1_a_waiter_wakes_when_the_holder_dies(site: &dyn Site) -> Verdict 
         holder.kill();
         let bound = match site.capabilities().freed_on_death {
             FreedOnDeath::AtOnce => SOON,
-            FreedOnDeath::AfterTtl | FreedOnDeath::AfterSession => SHORT + site.expiry_lag() + SOON,
+            FreedOnDeath::AfterTtl | FreedOnDeath::AfterSession => soon_after_expiry(site),
         };
         drop(acquired(within(bound, "a dead holder's lock passes on", waiting).await.expect("no panic")));
     }

@@ -50,7 +50,10 @@ pub(crate) fn forbids(failure: &Failure) -> bool {
 /// The key has a value that Fencepost did not write.
 pub(crate) fn foreign() -> Failure {
     Failure::new(ErrorKind::ForeignValue, Applied::No, "the lock's key in Redis contains a value that is not a lock")
-        .advise("delete the value, or use another namespace; its key begins with `NAMESPACE:{NAME}` or `NAMESPACE:cell:{NAME}`")
+        .advise(
+            "look at the keys that begin with `NAMESPACE:{NAME}` or `NAMESPACE:cell:{NAME}`, then delete that value or \
+             use another namespace",
+        )
 }
 
 /// A fence has 63 bits, and a wrong clock can show a time that does not fit.

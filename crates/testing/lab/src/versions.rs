@@ -24,7 +24,8 @@ const POSTGRES: Server = Server {
     installed: || version_of(PostgresServer::program("postgres"), "(PostgreSQL) "),
 };
 const MARIADB: Server =
-    Server { name: "MariaDB", seen_on: "10.11", installed: || version_of(MysqlServer::program(), "Ver ") };
+    Server { name: "MariaDB", seen_on: "10.11", installed: || mysql_version(MysqlServer::program()) };
+const MYSQL: Server = Server { name: "MySQL", seen_on: "9.6", ..MARIADB };
 const ZOOKEEPER: Server = Server { name: "ZooKeeper", seen_on: "3.8", installed: zookeeper_jar };
 
 /// A remark for each server of these stores whose version differs from the one that gave the expected verdicts.
@@ -41,14 +42,8 @@ pub(crate) fn remarks_on(stores: impl Iterator<Item = Topology>) -> Vec<String> 
 
 /// The product and the version of the store's installed server, such as `MariaDB 10.11.6`.
 pub(crate) fn installed(store: Topology) -> Option<String> {
-    let mysql = |program: OsString| {
-        let version = version_of(program, "Ver ")?;
-        let name = if version.contains("MariaDB") { "MariaDB" } else { "MySQL" };
-        Some(format!("{name} {}", version.split('-').next()?))
-    };
     match store {
-        Topology::Mysql => mysql(MysqlServer::program().into()),
-        Topology::MysqlSemisync => mysql(std::env::var_os("ORACLE_MYSQLD")?),
+        Topology::MysqlSemisync => Some(format!("MySQL {}", mysql_version(std::env::var_os("ORACLE_MYSQLD")?)?)),
         _ => server(store).and_then(|server| Some(format!("{} {}", server.name, (server.installed)()?))),
     }
 }
@@ -71,7 +66,7 @@ fn server(store: Topology) -> Option<Server> {
         File | MysqlSemisync | Described(_) => None,
         Redis | Sentinel | Cluster | Redlock => Some(REDIS),
         Etcd | EtcdCluster => Some(ETCD),
-        Mysql => Some(MARIADB),
+        Mysql => Some(if version_of(MysqlServer::program(), "Ver ")?.contains("MariaDB") { MARIADB } else { MYSQL }),
         ZooKeeper | ZooKeeperEnsemble => Some(ZOOKEEPER),
         Postgres | PostgresSession | PostgresStandby | PostgresSynchronous | PgBouncer => Some(POSTGRES),
     }
@@ -83,6 +78,11 @@ fn version_of(program: impl AsRef<OsStr>, mark: &str) -> Option<String> {
     let output = Command::new(program).arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     stdout.split_once(mark)?.1.split_whitespace().next().map(str::to_owned)
+}
+
+/// The version of MySQL or MariaDB, without the name of its distribution.
+fn mysql_version(program: impl AsRef<OsStr>) -> Option<String> {
+    version_of(program, "Ver ")?.split('-').next().map(str::to_owned)
 }
 
 /// The version of ZooKeeper. The package installs one jar file that has the version in its name.

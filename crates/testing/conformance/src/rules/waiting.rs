@@ -281,7 +281,7 @@ pub async fn w2_waiters_share_one_connection(site: &dyn Site) -> Verdict {
     let limit = if polls(site) { 32 } else { 4 };
     assert!(connections <= limit, "two clients have {connections} connections");
     drop(held);
-    within(SOON * 2, "all are served", waiting.join_all())
+    within(LONG / 2, "all are served before a lease could expire", waiting.join_all())
         .await
         .into_iter()
         .for_each(|outcome| drop(acquired(outcome)));

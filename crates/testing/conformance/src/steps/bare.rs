@@ -4,6 +4,7 @@
 use std::{
     cell::RefCell,
     future::Future,
+    io::Write,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering::Relaxed},
@@ -164,7 +165,19 @@ pub(crate) fn says(findings: &[Finding], check: &str, severity: Severity, words:
 }
 
 pub(crate) async fn within<T>(limit: Duration, what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("within {limit:?}: {what}"))
+    let began = now();
+    let outcome = tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("within {limit:?}: {what}"));
+    log_if_near_limit(now().since(began), limit, what);
+    outcome
+}
+
+/// Names a wait that may fail on a busier machine. `eprintln!` would not reach the log of a test that passes.
+fn log_if_near_limit(waited: Duration, limit: Duration, what: &str) {
+    if waited > limit / 2 {
+        let test = std::thread::current().name().unwrap_or_default().to_owned();
+        let line = format!("near its limit: {waited:.1?} of {limit:?}, {test}: {what}\n");
+        let _ = std::io::stderr().write_all(line.as_bytes());
+    }
 }
 
 /// Asks until the store has recovered from a fault.
@@ -193,4 +206,5 @@ pub(crate) async fn eventually(limit: Duration, what: &str, mut condition: impl 
         assert!(waited < limit, "within {limit:?}: {what}");
         tokio::time::sleep((waited / 8).clamp(ms(10), ms(50))).await;
     }
+    log_if_near_limit(now().since(began), limit, what);
 }

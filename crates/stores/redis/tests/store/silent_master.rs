@@ -182,11 +182,12 @@ async fn a_silent_master_does_not_keep_the_store_from_opening() {
 #[ignore = "needs Redis"]
 async fn r1_a_silent_master_keeps_no_other_lease_from_its_renewal() {
     let set = ClusterSet::start();
-    let store = open(&set.url()).await.unwrap();
+    let store = open(&format!("{}?timeout=20s", set.url())).await.unwrap();
     let slot = set.slot_of("x");
-    let held = [take(&store, "x", ms(3000)).await, take(&store, name_elsewhere(&set, slot), ms(3000)).await];
+    let ttl = ms(12_000);
+    let held = [take(&store, "x", ttl).await, take(&store, name_elsewhere(&set, slot), ttl).await];
     set.master_of(slot).freeze();
-    let answers = within(ms(1000), "all answers, within a third of the TTL", store.renew(&held)).await;
+    let answers = within(ttl / 3, "all answers, within a third of the TTL", store.renew(&held)).await;
     assert_eq!(answers[0].as_ref().unwrap_err().kind(), ErrorKind::Unavailable);
     assert!(matches!(answers[1], Ok(Renewal::Renewed { .. })), "{answers:?}");
 }

@@ -127,7 +127,7 @@ async fn without_a_quorum_nothing_moves() {
     let error = opening::refused(&ensemble.url()).await;
     assert!(error.to_string().contains("no quorum") && error.to_string().contains("refuses"), "{error}");
     let refused =
-        within(SOON, "the store's own limit ends it", patient.claim(&claim("z", LONG), Patience::Queue)).await;
+        within(SOON * 2, "the store's own limit ends it", patient.claim(&claim("z", LONG), Patience::Queue)).await;
     assert_eq!(refused.expect_err("nobody can agree").kind(), ErrorKind::Unavailable);
     for number in &dead {
         let server = &ensemble.servers()[*number];

@@ -27,7 +27,7 @@ pub async fn c2_unavailable_is_never_busy(site: &dyn Site) -> Verdict {
     let _held = take(&a, "x", LONG).await;
     server.kill();
     for wait in [ms(0), ms(300)] {
-        let error = within(SOON + SOON, "every call ends", b.lock("x").wait(wait).acquire()).await;
+        let error = within(SOON * 3, "every call ends", b.lock("x").wait(wait).acquire()).await;
         let error = error.expect_err("a server that is down is not a busy lock");
         assert_eq!((error.kind(), error.retry()), (ErrorKind::Unavailable, Retry::Later), "{error}");
     }

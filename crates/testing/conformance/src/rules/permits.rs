@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
 };
 
@@ -21,7 +21,7 @@ use crate::{
     site::{DoesNotApply, Site, Verdict},
     steps::{
         LONG, SHORT, SOON, acquired, claim, claim_as, granted, issues_fences, locks, ms, name, nothing_left, queue,
-        queued, soon_after_expiry, store, within,
+        queued, soon_after_expiry, store, while_it_moves, within,
     },
 };
 
@@ -40,12 +40,14 @@ pub async fn the_count_never_exceeds_the_limit(site: &dyn Site) -> Verdict {
     let inside = Arc::new(AtomicU32::new(0));
     let most = Arc::new(AtomicU32::new(0));
     let slots = Arc::new(Mutex::new(HashMap::<u32, u32>::new()));
+    let turns = Arc::new(AtomicU64::new(0));
     let mut crowd = JoinSet::new();
     for task in 0..12_u32 {
         let locks = locks(site).await;
         let inside = inside.clone();
         let most = most.clone();
         let slots = slots.clone();
+        let turns = turns.clone();
         crowd.spawn(async move {
             for turn in 0..8 {
                 let count = 1 + (task + turn) % 2;
@@ -64,10 +66,11 @@ pub async fn the_count_never_exceeds_the_limit(site: &dyn Site) -> Verdict {
                 leave(&slots, lease.slots());
                 inside.fetch_sub(count, Ordering::SeqCst);
                 lease.release().await.expect("a release");
+                turns.fetch_add(1, Ordering::SeqCst);
             }
         });
     }
-    within(LONG, "everybody is served", crowd.join_all()).await;
+    while_it_moves(LONG / 2, "everybody is served", || turns.load(Ordering::SeqCst), crowd.join_all()).await;
     assert_eq!(most.load(Ordering::SeqCst), 3, "all permits were used, and no more");
     nothing_left(site, SOON).await;
     return Ok(());

@@ -12,8 +12,8 @@ use crate::{
     holder::Holder,
     site::{DoesNotApply, Site, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, has, is_busy, locks, ms, queue, sleep, take,
-        waiters, within,
+        LONG, SHORT, SOON, acquired, claim, eventually, expires, granted, has, is_busy, locks, ms, name, queue, sleep,
+        take, waiters, within,
     },
 };
 
@@ -75,7 +75,11 @@ pub async fn o5_the_next_client_holds_after_any_kill(site: &dyn Site) -> Verdict
         for place in 0..3 {
             let mut process = Holder::start_on_this_host(site).await;
             process.start_acquiring(&lock, LONG).await;
-            let has_its_place = async || waiters(locks.store(), &lock).await == place && is_busy(&locks, &lock).await;
+            // A try to take the lock would compete with the process, and on Redlock split the votes.
+            let has_its_place = async || {
+                let listed = locks.store().inspect(Some(&name(&lock))).await.expect("the listing");
+                listed.first().is_some_and(|state| state.holders.len() == 1 && state.waiters.len() == place)
+            };
             eventually(SOON, "it holds or waits", has_its_place).await;
             processes.push(Some(process));
         }

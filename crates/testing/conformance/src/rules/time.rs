@@ -41,10 +41,10 @@ pub async fn t1_a_deadline_counts_from_before_the_request(site: &dyn Site) -> Ve
 
 /// Also where the lock lives with a session, which the client trusts only for a time.
 pub async fn t1_a_renewal_by_hand_moves_the_deadline(site: &dyn Site) -> Verdict {
-    let lease = acquired(locks(site).await.lock("x").ttl(SHORT * 4).manual_renewal().acquire().await);
+    let ttl = SHORT * 4;
+    let lease = acquired(locks(site).await.lock("x").ttl(ttl).manual_renewal().acquire().await);
     let first = lease.deadline().ok_or(crate::site::DoesNotApply("its leases have no deadline"))?;
-    eventually(SOON, "the deadline moves", async || lease.renew().await.is_ok() && lease.deadline() > Some(first))
-        .await;
+    eventually(ttl, "the deadline moves", async || lease.renew().await.is_ok() && lease.deadline() > Some(first)).await;
     Ok(())
 }
 
@@ -262,6 +262,6 @@ pub async fn t3_a_ttl_is_neither_zero_nor_truncated(site: &dyn Site) -> Verdict 
         Ok(Claimed::Granted(_)) => {}
         other => assert_eq!(other.expect_err("it is free").kind(), ErrorKind::LateGrant),
     }
-    eventually(SOON, "the shortest lease ends", async || !is_busy(&locks, "x").await).await;
+    eventually(soon_after_expiry(site), "the shortest lease ends", async || !is_busy(&locks, "x").await).await;
     Ok(())
 }

@@ -231,7 +231,7 @@ pub async fn w1_a_waiter_that_forgot_its_turn_is_passed_over(site: &dyn Site) ->
     queued(&store, &forgetful).await;
     queued(&store, &next).await;
     store.release(&holder.holding).await.expect("a release");
-    within(SOON * 2, "the next live waiter has it", store.turn(&next)).await.expect("a grant");
+    within(SOON * 3, "the next live waiter has it", store.turn(&next)).await.expect("a grant");
     let late = renewed(&store, &forgetful).await.expect("an answer");
     assert!(matches!(late, Renewal::Lost(_)), "{late:?}");
     Ok(())

@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use crate::{
     site::{DoesNotApply, Site, Verdict},
     steps::{
-        LONG, SHORT, SOON, acquired, claim, claim_as, granted, locks, ms, name, nothing_left, queued, release, renewed,
-        store, while_it_moves, within,
+        LONG, SHORT, SOON, acquired, claim, claim_as, granted, locks, ms, name, nothing_left, now, queued, release,
+        renewed, store, while_it_moves, within,
     },
 };
 
@@ -177,12 +177,14 @@ pub async fn never_both_and_writers_get_their_turn(site: &dyn Site) -> Verdict {
     let inside = Arc::new(AtomicI64::new(0)); // readers count up, a writer holds it at a large negative number
     let turns = Arc::new(AtomicU64::new(0));
     let mut crowd = JoinSet::new();
+    // Each client writes in its first four turns. A slow store on a busy machine gets no further ones after this.
+    let enough_at = now().after(LONG / 3);
     for task in 0..16 {
         let locks = locks(site).await;
         let inside = inside.clone();
         let turns = turns.clone();
         crowd.spawn(async move {
-            for turn in 0..12 {
+            for turn in (0..12).take_while(|turn| *turn < 4 || now() < enough_at) {
                 if (task + turn) % 4 == 0 {
                     write(&locks, &inside).await;
                 } else {

@@ -165,10 +165,9 @@ pub(crate) fn says(findings: &[Finding], check: &str, severity: Severity, words:
 }
 
 pub(crate) async fn within<T>(limit: Duration, what: &str, future: impl Future<Output = T>) -> T {
-    let timer = tokio::time::sleep(limit);
-    let began = timer.deadline() - limit; // by Tokio's clock, which a test may have paused
-    let outcome = tokio::time::timeout_at(timer.deadline(), future).await;
-    let outcome = outcome.unwrap_or_else(|_| panic!("within {limit:?}: {what}"));
+    #[expect(clippy::disallowed_methods, reason = "the limit counts by Tokio's clock, which a test may have paused")]
+    let began = tokio::time::Instant::now();
+    let outcome = tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("within {limit:?}: {what}"));
     log_if_near_limit(began.elapsed(), limit, what);
     outcome
 }

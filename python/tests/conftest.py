@@ -91,6 +91,7 @@ class Server:
             fencepost.migrate(self.url)
 
     def end(self) -> None:
+        """Ends the server, and gives up its port: nothing may use the URL afterwards."""
         self._program.communicate()
 
 

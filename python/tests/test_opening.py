@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -65,9 +66,11 @@ def test_a_wait_for_an_unreachable_store_shows_by_default(program: Program, unre
 def test_a_wait_for_a_store_that_has_stopped_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     server = Servers()["redis"]
     locks = fencepost.open(server.url)
-    server.end()
+    # After `end`, another test's server could take the port.
+    subprocess.run(["redis-cli", "-u", server.url, "shutdown", "nosave"], check=True)
     with pytest.raises(fencepost.Unavailable):
         locks.lock("a", wait=6).acquire()
+    server.end()
     until(lambda: "still waiting for the store" in caplog.text)
 
 

@@ -53,15 +53,14 @@ class Label:
         return cls(frozenset(needs), frozenset(marks))
 
     def why_left_out(self, run: str, missing: Set[str] = frozenset()) -> str | None:
-        lacking = self.needs - (TOOLS[run] - missing)
-        if os.geteuid() != 0 and "root" in self.needs:
-            return "need root"
-        if lacking:
-            return f"need {min(lacking)}"
         if run != "all" and "load" in self.marks:
             return "are loads or storms"
         if run != "all" and "extended" in self.marks:
             return "repeat a rule or a scenario on further set-ups"
+        if os.geteuid() != 0 and "root" in self.needs:
+            return "need root"
+        if lacking := self.needs - (TOOLS[run] - missing):
+            return f"need {min(lacking)}"
         if run == "other-stores" and self.needs <= TOOLS["short"]:
             return "are in ./test"
         return None

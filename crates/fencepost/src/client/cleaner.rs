@@ -1,6 +1,10 @@
 //! Releases locks in the background: those of dropped leases, cancelled claims and lost leases.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use fencepost_core::{
     backoff::Backoff,
@@ -23,6 +27,9 @@ pub(crate) const LATE_REQUEST: Duration = Duration::from_millis(100);
 /// The cleaner tries for this long at least. A place in a queue can outlast a short TTL while the client has other
 /// waiters.
 const MIN_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The first and the longest pause after the store has rejected the client.
+const PAUSES_IF_REJECTED: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 
 /// The most releases in flight. With thousands, the client's renewals would time out behind them.
 const AT_ONCE: usize = 256;
@@ -74,8 +81,18 @@ impl Cleaner {
         let inner = self.0.clone();
         let pending = self.begin();
         task::spawn_on(&self.0.runtime, async move {
-            inner.release(&claim, last_request).await;
+            let Err(error) = inner.release(&claim, last_request).await else { return };
+            // `close` has warned once for all unreleased locks.
+            if error.kind() != ErrorKind::Closed {
+                let lock = claim.name();
+                tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires or its session ends");
+            }
             drop(pending);
+            if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Misconfigured) {
+                let (cleaner, clock) = (Arc::downgrade(&inner), inner.clock.clone());
+                drop(inner);
+                release_after_rejection(cleaner, &*clock, &claim).await;
+            }
         });
     }
 
@@ -107,12 +124,12 @@ impl Cleaner {
 }
 
 impl Inner {
-    async fn release(&self, claim: &Claim, mut last_request: LastRequest) {
+    async fn release(&self, claim: &Claim, mut last_request: LastRequest) -> Result<(), Error> {
         if let Some(delay) = self.delays.find(claim.name()) {
             drop(delay.lock().await);
         }
         let never_expires = self.store.grants_end_with_process();
-        let until = if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) };
+        let until = if never_expires { Moment::END } else { self.clock.now().after(patience(claim)) };
         loop {
             let mut first_try = Some(&self.first_tries);
             let release = || {
@@ -124,19 +141,34 @@ impl Inner {
                     self.store.release(&claim.holding).await
                 }
             };
-            if let Err(error) = release_with_retries(release, &*self.clock, until).await {
-                // `close` has warned once for all unreleased locks.
-                if error.kind() != ErrorKind::Closed {
-                    let lock = claim.name();
-                    tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires or its session ends");
-                }
-                return;
-            }
+            release_with_retries(release, &*self.clock, until).await?;
             if last_request == LastRequest::Answered {
-                return;
+                return Ok(());
             }
             last_request = LastRequest::Answered;
             clock::sleep(&*self.clock, LATE_REQUEST).await;
+        }
+    }
+}
+
+fn patience(claim: &Claim) -> Duration {
+    claim.ttl.get().max(MIN_PATIENCE)
+}
+
+/// Goes on trying, since a wrong clock or a change of passwords can be over in a moment. A rejection can also last, so
+/// this keeps no client alive, and does not delay its closing.
+async fn release_after_rejection(cleaner: Weak<Inner>, clock: &dyn Clock, claim: &Claim) {
+    let until = clock.now().after(patience(claim));
+    let mut backoff = Backoff::new(PAUSES_IF_REJECTED.0, PAUSES_IF_REJECTED.1);
+    while clock.now() < until {
+        clock::sleep(clock, backoff.pause()).await;
+        let Some(cleaner) = cleaner.upgrade() else { return };
+        let _turn = cleaner.retries.acquire().await;
+        let lock = claim.name();
+        match cleaner.store.release(&claim.holding).await {
+            Ok(_) => return tracing::info!(%lock, "the store has accepted the release that it rejected before"),
+            Err(error) if error.kind() == ErrorKind::Closed => return,
+            Err(error) => tracing::debug!(%lock, %error, "the client could not repeat a release"),
         }
     }
 }

@@ -135,6 +135,51 @@ async fn r2_a_dropped_lease_that_does_not_expire_is_released_after_a_long_outage
     assert!(store.refused.load(Relaxed) > tried, "it goes on trying");
 }
 
+/// A client that has dropped its lease of a minute, while the store rejects releases with an error of this kind.
+async fn after_a_rejected_release(space: &str, kind: ErrorKind) -> (ManualClock, Arc<Store>, Locks<Correctness>) {
+    let clock = ManualClock::new();
+    let store = Arc::new(Store { refuses_releases: true.into(), ..Store::default() });
+    let theirs = store.clone();
+    let fate = move |call: Call<'_>| match theirs.fate(&call) {
+        Fate::Refused(_) => Fate::Refused(kind),
+        fate => fate,
+    };
+    let locks = Faulty::new(space, Arc::new(clock.clone()), fate).await.locks(Arc::new(clock.clone()));
+    drop(held(locks.lock("a").ttl(60 * TTL).acquire().await.unwrap()));
+    settle().await;
+    assert_eq!(store.refused.load(Relaxed), 1);
+    (clock, store, locks)
+}
+
+/// S3 rejects a request while the host's clock is wrong, and any store while its passwords change.
+#[tokio::test]
+async fn c1_a_dropped_lease_is_released_after_the_store_has_rejected_the_client_for_a_moment() {
+    for kind in [ErrorKind::Misconfigured, ErrorKind::PermissionDenied] {
+        let (clock, store, locks) = after_a_rejected_release(&format!("c1-{kind:?}"), kind).await;
+        pass(&clock, Duration::from_secs(20)).await;
+        assert_eq!(locks.store().inspect(None).await.unwrap()[0].holders.len(), 1);
+        store.refuses_releases.store(false, Relaxed);
+        pass(&clock, Duration::from_secs(6)).await;
+        assert!(locks.store().inspect(None).await.unwrap().iter().all(|lock| lock.holders.is_empty()), "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn c4_a_client_that_stays_rejected_repeats_a_release_rarely_and_only_for_the_ttl() {
+    let (clock, store, _locks) = after_a_rejected_release("c4-rejected", ErrorKind::PermissionDenied).await;
+    pass(&clock, 70 * TTL).await;
+    let tried = store.refused.load(Relaxed);
+    assert!((10..30).contains(&tried), "{tried} tries");
+    pass(&clock, 20 * TTL).await;
+    assert_eq!(store.refused.load(Relaxed), tried);
+}
+
+#[tokio::test]
+async fn a_rejected_release_does_not_delay_the_closing() {
+    let (_standing_clock, _store, locks) = after_a_rejected_release("rejected-closing", ErrorKind::Misconfigured).await;
+    tokio::time::timeout(Duration::from_secs(20), locks.close()).await.expect("the closing ends");
+}
+
 #[tokio::test]
 async fn c2_a_try_without_an_answer_outweighs_an_earlier_refusal() {
     let clock = ManualClock::new();

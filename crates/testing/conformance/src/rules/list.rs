@@ -45,6 +45,8 @@ pub(crate) enum Mark {
     RealTime,
     /// It keeps its server busy. With a slow server, it needs a quiet machine.
     Busy,
+    /// It has a crowd of waiters. On Redlock, it needs a quiet machine: each must confirm five votes within a second.
+    ManyWaiters,
     /// It needs a quiet machine.
     Alone,
 }
@@ -117,7 +119,7 @@ rules! { $
     }
     crowded_holders {
         r1_waiters_cost_no_holder_its_lease: Store, Slow, SlowFlushes, Busy;
-        r1_hundreds_of_waiters_cost_no_holder_its_lease: Load, Disturbs, SlowFlushes;
+        r1_hundreds_of_waiters_cost_no_holder_its_lease: Load, Disturbs, SlowFlushes, Alone;
     }
     elections {
         everybody_hears_who_leads: Store;
@@ -146,7 +148,7 @@ rules! { $
         f1_fences_rise_in_the_order_of_holding: Store, Slow, Busy;
         f1_fences_rise_across_processes_and_kills: Load, Disturbs;
         f1_a_store_without_fences_refuses_correctness: Client;
-        f1_no_update_is_lost_when_the_resource_checks: Store, Slow, Busy;
+        f1_no_update_is_lost_when_the_resource_checks: Store, Slow, Busy, ManyWaiters;
         f2_the_fence_comes_with_the_grant: Store;
         f3_readers_never_advance_a_fence: Store, ExactFences;
         f1_raised_fences_hold_for_all_locks_and_clients: Store, Disturbs;
@@ -244,7 +246,7 @@ rules! { $
     renewal {
         r1_a_lease_outlives_its_ttl: Store, Slow;
         r1_futures_that_nobody_polls_cost_no_lease: Store, Slow;
-        r1_ten_thousand_leases_are_kept: Load, Disturbs;
+        r1_ten_thousand_leases_are_kept: Load, Disturbs, Alone;
         r1_one_bad_lease_disturbs_no_other: Store, Slow, Busy;
         r1_the_time_held_can_be_bounded: Client;
         r2_a_dropped_guard_is_freed: Client;
@@ -297,11 +299,11 @@ rules! { $
         w1_a_dead_writer_keeps_no_reader_from_the_other_readers: Store, Slow;
         a_lock_is_held_since_the_grant: Store;
         w1_a_waiter_that_forgot_its_turn_is_passed_over: Store, Slow;
-        w2_one_release_wakes_one_waiter: Store;
-        w2_waiters_share_one_connection: Store, Stops;
+        w2_one_release_wakes_one_waiter: Store, ManyWaiters;
+        w2_waiters_share_one_connection: Store, Stops, ManyWaiters;
         w2_a_crowd_is_served: Load, Disturbs;
         w3_first_come_first_served: Store;
         w3_first_come_first_served_across_processes: Store;
-        w3_in_a_crowd_nobody_is_passed: Store, Slow, RealTime;
+        w3_in_a_crowd_nobody_is_passed: Store, Slow, RealTime, ManyWaiters;
     }
 }

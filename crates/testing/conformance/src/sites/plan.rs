@@ -169,8 +169,9 @@ fn label(set_up: &SetUp, rule: &Declared, run: Run) -> String {
     let is_load = rule.subject == Subject::Load;
     // Five servers, or a slow one, keep all cores busy under a load.
     let is_slow = run == OnRequest;
+    let is_redlock = set_up.scheme == set_up::REDLOCK.scheme;
     let fills_machine =
-        (is_load && set_up.scheme == set_up::REDLOCK.scheme) || (is_slow && (is_load || rule.is(Mark::Busy)));
+        (is_redlock && (is_load || rule.is(Mark::ManyWaiters))) || (is_slow && (is_load || rule.is(Mark::Busy)));
     let parts = [
         (!tools.is_empty(), needs.as_str()),
         (is_load, "load"),

@@ -85,7 +85,7 @@ impl Cleaner {
             // `close` has warned once for all unreleased locks.
             if error.kind() != ErrorKind::Closed {
                 let lock = claim.name();
-                tracing::warn!(%lock, %error, "the client could not release a lock, which stays held until it expires or its session ends");
+                tracing::warn!(%lock, %error, "the client could not release a lock, which can stay held until it expires or its session ends");
             }
             drop(pending);
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Misconfigured) {

@@ -22,10 +22,18 @@ pub(crate) struct Table {
 }
 
 /// `accepts` runs its statements as one transaction, and returns false if a trigger has rejected them.
+///
+/// Some seeds give few verdicts of one kind, so further games follow until there are enough of each.
 pub(crate) async fn play(table: &Table, games: usize, mut accepts: impl AsyncFnMut(&str) -> bool) {
     let first: u64 = std::env::var("FENCEPOST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     let mut verdicts = Vec::new();
-    for number in 0..games {
+    for number in 0.. {
+        let count = |verdict| verdicts.iter().filter(|&&each| each == verdict).count();
+        let counts = [Verdict::Accept, Verdict::Reject].map(count);
+        if number >= games && counts.iter().all(|&count| count > games * STEPS / 8) {
+            return;
+        }
+        assert!(number < 4 * games, "{number} games prove little: {counts:?} verdicts are Accept and Reject");
         let seed = first.wrapping_add(number as u64);
         let mut game = Game::new(table, seed, number * KEYS);
         let mut history = String::new();
@@ -43,10 +51,6 @@ pub(crate) async fn play(table: &Table, games: usize, mut accepts: impl AsyncFnM
                 game.keys = keys;
             }
         }
-    }
-    for verdict in [Verdict::Accept, Verdict::Reject] {
-        let count = verdicts.iter().filter(|&&each| each == verdict).count();
-        assert!(count > verdicts.len() / 8, "the games prove little: {count} verdicts are {verdict:?}");
     }
 }
 

@@ -14,10 +14,10 @@
 //! which takes twice as long, since PostgreSQL prepares such a query anew each time; sending the bare update first,
 //! which costs each new, busy or awaited lock a round trip.
 //!
-//! **The usual hand-over has a function of its own, `hand_over`.** A hand-over costs four requests, and most of their
-//! instructions prepare statements and expressions. The general release needs nine functions that pass whole rows. Rejected:
-//! only trimming those, which saves less than a twentieth of the release; a second function for joining the queue, which would have
-//! to repeat the removal of dead waiters.
+//! **The usual hand-over has a function of its own, `give_to_first`.** A hand-over costs four requests, and most of
+//! their instructions prepare statements and expressions. The general release needs nine functions that pass whole rows.
+//! Rejected: only trimming those, which saves less than a twentieth of the release; a second function for joining the
+//! queue, which would have to repeat the removal of dead waiters.
 //!
 //! **The functions do not depend on the caller's `search_path`.** PostgreSQL searches the whole path for the operator
 //! whose types fit best. An operator `public.*(bigint, interval)` of another user would win over the server's own, run
@@ -366,5 +366,21 @@ mod tests {
                 assert!(!rest.contains("fencepost"), "{line}");
             }
         }
+    }
+
+    /// `migrate` drops no function, since old clients may call it, and PostgreSQL cannot replace one with another
+    /// signature. So `signatures.txt` has the functions of all releases, and never loses a line.
+    #[test]
+    fn no_function_takes_the_name_of_a_released_one_with_another_signature() {
+        let script = FUNCTIONS.concat();
+        let definitions = script.split("\nCREATE OR REPLACE FUNCTION fencepost.").skip(1);
+        let words = definitions.map(|definition| definition.split_whitespace().take_while(|word| *word != "LANGUAGE"));
+        let mut signatures: Vec<_> =
+            words.map(|words| Vec::from_iter(words).join(" ").replace("( ", "(").replace(" )", ")")).collect();
+        signatures.sort();
+        let names = functions();
+        let is_defined = |line: &&str| line.split_once('(').is_some_and(|(name, _)| names.contains(&name));
+        let listed: Vec<_> = include_str!("sql/signatures.txt").lines().filter(is_defined).collect();
+        assert_eq!(listed, signatures, "give the function a new name, and add its signature to signatures.txt");
     }
 }

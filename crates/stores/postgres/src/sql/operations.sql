@@ -205,7 +205,7 @@ BEGIN
       AND k.expires_at OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp();
     IF FOUND THEN
         RETURN 'released';
-    ELSIF fencepost.hand_over(a_namespace, a_name, a_owner) THEN
+    ELSIF fencepost.give_to_first(a_namespace, a_name, a_owner) THEN
         RETURN 'released';
     END IF;
     RETURN fencepost.give_back(a_namespace, a_name, a_owner);
@@ -215,7 +215,7 @@ END $$;
 -- listens. Otherwise it changes nothing, and returns false.
 --
 -- It costs half as much, since it reads few columns and calls no function in PL/pgSQL.
-CREATE OR REPLACE FUNCTION fencepost.hand_over(a_namespace text, a_name text, a_owner bytea) RETURNS boolean
+CREATE OR REPLACE FUNCTION fencepost.give_to_first(a_namespace text, a_name text, a_owner bytea) RETURNS boolean
 LANGUAGE plpgsql AS $$
 DECLARE
     held    record;

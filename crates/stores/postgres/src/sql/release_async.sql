@@ -15,7 +15,7 @@ BEGIN
       AND k.expires_at OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp();
     IF FOUND THEN
         RETURN 'released';
-    ELSIF fencepost.hand_over(a_namespace, a_name, a_owner) THEN
+    ELSIF fencepost.give_to_first(a_namespace, a_name, a_owner) THEN
         PERFORM pg_catalog.set_config('synchronous_commit', 'off', true);
         RETURN 'released async';
     END IF;

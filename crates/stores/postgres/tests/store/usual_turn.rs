@@ -1,4 +1,4 @@
-//! `hand_over` repeats the rules of `give_back` for the usual turn, so both must leave the same rows.
+//! `give_to_first` repeats the rules of `give_back` for the usual turn, so both must leave the same rows.
 
 use super::*;
 
@@ -41,7 +41,7 @@ async fn w3_a_release_leaves_the_same_rows_by_either_function() {
         let run = |statements: &str| server.value("postgres", &format!("BEGIN; {QUEUE}; {change}; {statements}"));
         let call = |function| format!("fencepost.{function}('fencepost', 'x', repeat('a', 20)::bytea)");
         let rows_after = |function| run(&format!("SELECT set_config('test.answer', {}, true); {ROWS}", call(function)));
-        assert_eq!(run(&format!("SELECT {}", call("hand_over"))) == "t", is_usual, "{change}");
+        assert_eq!(run(&format!("SELECT {}", call("give_to_first"))) == "t", is_usual, "{change}");
         assert_eq!(rows_after("release"), rows_after("give_back"), "{change}");
     }
 }

@@ -31,6 +31,9 @@ const MIN_PATIENCE: Duration = Duration::from_secs(30);
 /// The first and the longest pause after the store has rejected the client.
 const PAUSES_IF_REJECTED: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 
+/// The most claims whose release the cleaner repeats after a rejection. Each failed acquire could add one.
+const MAX_REJECTED: usize = 100;
+
 /// The most releases in flight. With thousands, the client's renewals would time out behind them.
 const AT_ONCE: usize = 256;
 
@@ -46,6 +49,7 @@ struct Inner {
     /// Retries have a limit of their own, so that one silent server of a cluster does not stop the releases at the
     /// others.
     retries: Semaphore,
+    rejected: Arc<Semaphore>,
     /// A release waits for the mutex of its lock.
     delays: PerLock<Mutex<()>>,
     /// Has a receiver for each piece of pending work.
@@ -69,6 +73,7 @@ impl Cleaner {
             runtime,
             first_tries: Semaphore::new(AT_ONCE),
             retries: Semaphore::new(AT_ONCE),
+            rejected: Arc::new(Semaphore::new(MAX_REJECTED)),
             delays: PerLock::default(),
             pending: watch::Sender::new(()),
         }))
@@ -81,7 +86,11 @@ impl Cleaner {
         let inner = self.0.clone();
         let pending = self.begin();
         task::spawn_on(&self.0.runtime, async move {
-            let Err(error) = inner.release(&claim, last_request).await else { return };
+            if let Some(delay) = inner.delays.find(claim.name()) {
+                drop(delay.lock().await);
+            }
+            let until = inner.end_of_tries(&claim);
+            let Err(error) = inner.release(&claim, last_request, until).await else { return };
             // `close` has warned once for all unreleased locks.
             if error.kind() != ErrorKind::Closed {
                 let lock = claim.name();
@@ -89,9 +98,10 @@ impl Cleaner {
             }
             drop(pending);
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Misconfigured) {
+                let Ok(_place) = inner.rejected.clone().try_acquire_owned() else { return };
                 let (cleaner, clock) = (Arc::downgrade(&inner), inner.clock.clone());
                 drop(inner);
-                release_after_rejection(cleaner, &*clock, &claim).await;
+                release_after_rejection(cleaner, &*clock, &claim, until).await;
             }
         });
     }
@@ -124,12 +134,12 @@ impl Cleaner {
 }
 
 impl Inner {
-    async fn release(&self, claim: &Claim, mut last_request: LastRequest) -> Result<(), Error> {
-        if let Some(delay) = self.delays.find(claim.name()) {
-            drop(delay.lock().await);
-        }
+    fn end_of_tries(&self, claim: &Claim) -> Moment {
         let never_expires = self.store.grants_end_with_process();
-        let until = if never_expires { Moment::END } else { self.clock.now().after(patience(claim)) };
+        if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) }
+    }
+
+    async fn release(&self, claim: &Claim, mut last_request: LastRequest, until: Moment) -> Result<(), Error> {
         loop {
             let mut first_try = Some(&self.first_tries);
             let release = || {
@@ -151,14 +161,9 @@ impl Inner {
     }
 }
 
-fn patience(claim: &Claim) -> Duration {
-    claim.ttl.get().max(MIN_PATIENCE)
-}
-
 /// Goes on trying, since a wrong clock or a change of passwords can be over in a moment. A rejection can also last, so
 /// this keeps no client alive, and does not delay its closing.
-async fn release_after_rejection(cleaner: Weak<Inner>, clock: &dyn Clock, claim: &Claim) {
-    let until = clock.now().after(patience(claim));
+async fn release_after_rejection(cleaner: Weak<Inner>, clock: &dyn Clock, claim: &Claim, until: Moment) {
     let mut backoff = Backoff::new(PAUSES_IF_REJECTED.0, PAUSES_IF_REJECTED.1);
     while clock.now() < until {
         clock::sleep(clock, backoff.pause()).await;

@@ -174,6 +174,20 @@ async fn c4_a_client_that_stays_rejected_repeats_a_release_rarely_and_only_for_t
     assert_eq!(store.refused.load(Relaxed), tried);
 }
 
+/// Otherwise each failed acquire of a busy application would add requests for a whole TTL.
+#[tokio::test]
+async fn c4_a_client_that_stays_rejected_repeats_the_releases_of_a_hundred_locks_at_most() {
+    let (clock, store, locks) = after_a_rejected_release("c4-many-rejected", ErrorKind::Misconfigured).await;
+    for number in 0..150 {
+        drop(held(locks.lock(format!("b{number}")).ttl(60 * TTL).acquire().await.unwrap()));
+        settle().await;
+    }
+    store.refuses_releases.store(false, Relaxed);
+    pass(&clock, Duration::from_secs(6)).await;
+    let states = locks.store().inspect(None).await.unwrap();
+    assert_eq!(states.iter().filter(|lock| !lock.holders.is_empty()).count(), 51);
+}
+
 #[tokio::test]
 async fn a_rejected_release_does_not_delay_the_closing() {
     let (_standing_clock, _store, locks) = after_a_rejected_release("rejected-closing", ErrorKind::Misconfigured).await;

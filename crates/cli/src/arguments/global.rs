@@ -151,12 +151,12 @@ impl Global {
         matches!(self.choice.configured.get(), Some(Ok(None)))
     }
 
-    /// Warns if a job for several hosts has the default directory as its store.
-    pub(crate) fn warn_of_local_directory(&self) {
+    /// Warns if work for several hosts has the default directory as its store. `result` is what each host then does.
+    pub(crate) fn warn_of_local_directory(&self, result: &str) {
         if self.uses_local_directory() && self.warns() {
             exit::say(&format!(
-                "warning: no store is set, so each host and user runs the job; set FENCEPOST_STORE, which cron does not \
-                 take from a shell's profile. For this host alone, pass --store {}",
+                "warning: no store is set, so each host and user {result}; set FENCEPOST_STORE for this process, since \
+                 cron and systemd read no shell profile. For this host alone, pass --store {}",
                 self.store().unwrap_or_default()
             ));
         }

@@ -64,7 +64,7 @@ pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
     if let Err(ending) = global.configured_store().and_then(|_| global.namespace()) {
         return ending;
     }
-    global.warn_of_local_directory();
+    global.warn_of_local_directory("runs the job");
     if was_ignored(SIGHUP) && global.warns() {
         exit::say("warning: HUP is ignored, as under nohup, so it cannot reload the file; start with setsid instead");
     }

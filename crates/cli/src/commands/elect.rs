@@ -77,6 +77,7 @@ enum How {
 impl Candidate<'_> {
     async fn stand(mut self, mut waiting_time: WaitingTime) -> Result<Ending, Ending> {
         let locks = self.supervisor.open(waiting_time).await?;
+        self.supervisor.job.global.warn_of_local_directory("has its own leader");
         self.report.begin(&locks)?;
         let election = locks.election(self.elect.name.as_str())?;
         let mut pause = FIRST_PAUSE;

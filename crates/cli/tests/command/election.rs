@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::world::{LONG, Running, World, ends_within, is_alive};
+use crate::world::{LONG, Running, World, ends_within, finish, is_alive};
 
 /// Prints its pid and term and runs on.
 const LEAD: &str = "echo $$ $FENCEPOST_TERM; exec sleep 1000";
@@ -17,6 +17,17 @@ fn pid_and_term(candidate: &mut Running) -> (rustix::process::Pid, u64) {
     let line = candidate.line();
     let (pid, term) = line.split_once(' ').unwrap_or_else(|| panic!("no pid and term: {line:?}"));
     (rustix::process::Pid::from_raw(pid.parse().unwrap()).unwrap(), term.parse().unwrap())
+}
+
+#[test]
+fn a_candidate_on_the_default_store_warns() {
+    let world = World::new();
+    let mut command = world.command(&["elect", "--once", "scheduler", "--", "true"]);
+    assert!(!finish(&mut command).with_code(0).stderr.contains("warning"));
+    command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", world.directory.path());
+    command.env("XDG_CONFIG_HOME", world.directory.path());
+    let stderr = finish(&mut command).with_code(0).stderr;
+    assert!(stderr.contains("no store is set, so each host and user has its own leader"), "{stderr}");
 }
 
 #[test]

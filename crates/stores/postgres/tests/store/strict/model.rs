@@ -60,11 +60,13 @@ impl Transaction {
             return lease;
         }
         let lock = if self.mode == Mode::Unnamed { key.lock } else { Some(lease.lock) };
-        let is_overtaken =
-            |write: &Write| write.is_named && write.lease == lease && key.lock.is_some_and(|now| now != lease.lock);
-        let has_read_old_data =
-            self.mode == Mode::Write && key.declared.is_none() && key.writes.iter().any(is_overtaken);
-        self.raise(needed.is_some_and(|lock| lock != lease.lock) || has_read_old_data, Verdict::Reject);
+        self.raise(needed.is_some_and(|lock| lock != lease.lock), Verdict::Reject);
+        // If this lease wrote the row before another lock did, its holder has read old data.
+        if self.mode == Mode::Write && key.declared.is_none() && key.lock.is_some_and(|now| now != lease.lock) {
+            for earlier in &key.writes {
+                self.raise(earlier.lease == lease, if earlier.is_named { Verdict::Reject } else { Verdict::Either });
+            }
+        }
         key.is_advanced &= key.lock == lock;
         self.write(key, lease, lock);
         lease

@@ -41,8 +41,9 @@ fn w2_a_queue_of_tasks_costs_each_the_same_at_ten_times_the_length() {
     tasks_cost_the_same(10);
 }
 
+/// It runs alone, since the traffic grows with the time that the waiters wait.
 #[test]
-#[ignore = "needs MariaDB; load"]
+#[ignore = "needs MariaDB; load; alone"]
 fn w2_a_thousand_tasks_cost_each_as_much_as_a_hundred() {
     tasks_cost_the_same(100);
 }

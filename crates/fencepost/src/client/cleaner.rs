@@ -49,7 +49,8 @@ struct Inner {
     /// Retries have a limit of their own, so that one silent server of a cluster does not stop the releases at the
     /// others.
     retries: Semaphore,
-    rejected: Arc<Semaphore>,
+    /// It is in an `Arc`, since a task that has a place does not keep the client alive.
+    places_after_rejection: Arc<Semaphore>,
     /// A release waits for the mutex of its lock.
     delays: PerLock<Mutex<()>>,
     /// Has a receiver for each piece of pending work.
@@ -73,7 +74,7 @@ impl Cleaner {
             runtime,
             first_tries: Semaphore::new(AT_ONCE),
             retries: Semaphore::new(AT_ONCE),
-            rejected: Arc::new(Semaphore::new(MAX_REJECTED)),
+            places_after_rejection: Arc::new(Semaphore::new(MAX_REJECTED)),
             delays: PerLock::default(),
             pending: watch::Sender::new(()),
         }))
@@ -81,7 +82,8 @@ impl Cleaner {
 
     /// Releases `claim` as soon as the store answers. The cleaner tries until the TTL has passed, and for half a minute
     /// at least. After that the lock has expired in the store, as it does if the runtime has ended. Where grants do not
-    /// expire, the cleaner tries until the client is closed.
+    /// expire, the cleaner tries until the client is closed. After a rejection, it gives up if it already repeats
+    /// [`MAX_REJECTED`] releases.
     pub(crate) fn release(&self, claim: Arc<Claim>, last_request: LastRequest) {
         let inner = self.0.clone();
         let pending = self.begin();
@@ -98,7 +100,7 @@ impl Cleaner {
             }
             drop(pending);
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Misconfigured) {
-                let Ok(_place) = inner.rejected.clone().try_acquire_owned() else { return };
+                let Ok(_place) = inner.places_after_rejection.clone().try_acquire_owned() else { return };
                 let (cleaner, clock) = (Arc::downgrade(&inner), inner.clock.clone());
                 drop(inner);
                 release_after_rejection(cleaner, &*clock, &claim, until).await;

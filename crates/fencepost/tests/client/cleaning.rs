@@ -1,6 +1,7 @@
 //! What the client does about locks and places that it could not release.
 
 use std::{
+    convert::identity,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -136,7 +137,11 @@ async fn r2_a_dropped_lease_that_does_not_expire_is_released_after_a_long_outage
 }
 
 /// A client that has dropped its lease of a minute, while the store rejects releases with an error of this kind.
-async fn after_a_rejected_release(space: &str, kind: ErrorKind) -> (ManualClock, Arc<Store>, Locks<Correctness>) {
+async fn after_a_rejected_release(
+    space: &str,
+    kind: ErrorKind,
+    adapt: fn(Faulty) -> Faulty,
+) -> (ManualClock, Arc<Store>, Locks<Correctness>) {
     let clock = ManualClock::new();
     let store = Arc::new(Store { refuses_releases: true.into(), ..Store::default() });
     let theirs = store.clone();
@@ -144,7 +149,7 @@ async fn after_a_rejected_release(space: &str, kind: ErrorKind) -> (ManualClock,
         Fate::Refused(_) => Fate::Refused(kind),
         fate => fate,
     };
-    let locks = Faulty::new(space, Arc::new(clock.clone()), fate).await.locks(Arc::new(clock.clone()));
+    let locks = adapt(Faulty::new(space, Arc::new(clock.clone()), fate).await).locks(Arc::new(clock.clone()));
     drop(held(locks.lock("a").ttl(60 * TTL).acquire().await.unwrap()));
     settle().await;
     assert_eq!(store.refused.load(Relaxed), 1);
@@ -155,7 +160,7 @@ async fn after_a_rejected_release(space: &str, kind: ErrorKind) -> (ManualClock,
 #[tokio::test]
 async fn c1_a_dropped_lease_is_released_after_the_store_has_rejected_the_client_for_a_moment() {
     for kind in [ErrorKind::Misconfigured, ErrorKind::PermissionDenied] {
-        let (clock, store, locks) = after_a_rejected_release(&format!("c1-{kind:?}"), kind).await;
+        let (clock, store, locks) = after_a_rejected_release(&format!("c1-{kind:?}"), kind, identity).await;
         pass(&clock, Duration::from_secs(20)).await;
         assert_eq!(locks.store().inspect(None).await.unwrap()[0].holders.len(), 1);
         store.refuses_releases.store(false, Relaxed);
@@ -166,7 +171,7 @@ async fn c1_a_dropped_lease_is_released_after_the_store_has_rejected_the_client_
 
 #[tokio::test]
 async fn c4_a_client_that_stays_rejected_repeats_a_release_rarely_and_only_for_the_ttl() {
-    let (clock, store, _locks) = after_a_rejected_release("c4-rejected", ErrorKind::PermissionDenied).await;
+    let (clock, store, _locks) = after_a_rejected_release("c4-rejected", ErrorKind::PermissionDenied, identity).await;
     pass(&clock, 70 * TTL).await;
     let tried = store.refused.load(Relaxed);
     assert!((10..30).contains(&tried), "{tried} tries");
@@ -174,10 +179,20 @@ async fn c4_a_client_that_stays_rejected_repeats_a_release_rarely_and_only_for_t
     assert_eq!(store.refused.load(Relaxed), tried);
 }
 
+#[tokio::test]
+async fn r2_a_rejected_release_of_a_lease_that_does_not_expire_is_repeated_beyond_the_ttl() {
+    let (clock, store, _locks) =
+        after_a_rejected_release("r2-rejected", ErrorKind::PermissionDenied, Faulty::without_expiry).await;
+    pass(&clock, 70 * TTL).await;
+    let tried = store.refused.load(Relaxed);
+    pass(&clock, 20 * TTL).await;
+    assert!(store.refused.load(Relaxed) > tried, "it goes on trying");
+}
+
 /// Otherwise each failed acquire of a busy application would add requests for a whole TTL.
 #[tokio::test]
 async fn c4_a_client_that_stays_rejected_repeats_the_releases_of_a_hundred_locks_at_most() {
-    let (clock, store, locks) = after_a_rejected_release("c4-many-rejected", ErrorKind::Misconfigured).await;
+    let (clock, store, locks) = after_a_rejected_release("c4-many-rejected", ErrorKind::Misconfigured, identity).await;
     for number in 0..150 {
         drop(held(locks.lock(format!("b{number}")).ttl(60 * TTL).acquire().await.unwrap()));
         settle().await;
@@ -190,7 +205,8 @@ async fn c4_a_client_that_stays_rejected_repeats_the_releases_of_a_hundred_locks
 
 #[tokio::test]
 async fn a_rejected_release_does_not_delay_the_closing() {
-    let (_standing_clock, _store, locks) = after_a_rejected_release("rejected-closing", ErrorKind::Misconfigured).await;
+    let (_standing_clock, _store, locks) =
+        after_a_rejected_release("rejected-closing", ErrorKind::Misconfigured, identity).await;
     tokio::time::timeout(Duration::from_secs(20), locks.close()).await.expect("the closing ends");
 }
 

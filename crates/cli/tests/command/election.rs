@@ -22,11 +22,9 @@ fn pid_and_term(candidate: &mut Running) -> (rustix::process::Pid, u64) {
 #[test]
 fn a_candidate_on_the_default_store_warns() {
     let world = World::new();
-    let mut command = world.command(&["elect", "--once", "scheduler", "--", "true"]);
-    assert!(!finish(&mut command).with_code(0).stderr.contains("warning"));
-    command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", world.directory.path());
-    command.env("XDG_CONFIG_HOME", world.directory.path());
-    let stderr = finish(&mut command).with_code(0).stderr;
+    let arguments = ["elect", "--once", "scheduler", "--", "true"];
+    assert!(!world.finish(&arguments).with_code(0).stderr.contains("warning"));
+    let stderr = finish(&mut world.command_without_store(&arguments)).with_code(0).stderr;
     assert!(stderr.contains("no store is set, so each host and user has its own leader"), "{stderr}");
 }
 

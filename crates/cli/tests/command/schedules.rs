@@ -107,9 +107,8 @@ fn the_zone_is_the_hosts_and_a_host_with_another_one_gets_a_warning() {
 fn a_call_far_from_its_tick_or_on_the_default_store_warns() {
     let world = World::new();
     let (schedule, tick) = daily();
-    let mut command = world.command(&["run", "--schedule", &schedule, "--time-zone=UTC", "a", "--", "true"]);
-    command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", world.directory.path());
-    command.env("XDG_CONFIG_HOME", world.directory.path());
+    let mut command =
+        world.command_without_store(&["run", "--schedule", &schedule, "--time-zone=UTC", "a", "--", "true"]);
     for code in [0, 75] {
         let stderr = finish(&mut command).with_code(code).stderr;
         assert!(stderr.contains(&format!("far from its tick {tick} of the schedule {schedule} (UTC)")), "{stderr}");

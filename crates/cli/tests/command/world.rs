@@ -71,6 +71,14 @@ impl World {
         self.program(env!("CARGO_BIN_EXE_fencepost"), arguments)
     }
 
+    /// A command that names no store, and has its default directory in this world.
+    pub(crate) fn command_without_store(&self, arguments: &[&str]) -> Command {
+        let mut command = self.command(arguments);
+        command.env_remove("FENCEPOST_STORE");
+        command.env("XDG_STATE_HOME", self.directory.path()).env("XDG_CONFIG_HOME", self.directory.path());
+        command
+    }
+
     /// A program that finds `fencepost` in the variable FENCEPOST, and with it this store.
     pub(crate) fn program(&self, program: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);

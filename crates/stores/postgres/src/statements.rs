@@ -335,8 +335,12 @@ pub(crate) fn upgrade(schema: &str, from: i32) -> Option<String> {
 
 /// The names of the functions.
 pub(crate) fn functions() -> Vec<&'static str> {
-    let definitions = FUNCTIONS.iter().flat_map(|text| text.split("\nCREATE OR REPLACE FUNCTION fencepost.").skip(1));
-    definitions.filter_map(|definition| Some(definition.split_once('(')?.0)).collect()
+    definitions().filter_map(|definition| Some(definition.split_once('(')?.0)).collect()
+}
+
+/// The text of each function, from its name on.
+fn definitions() -> impl Iterator<Item = &'static str> {
+    FUNCTIONS.iter().flat_map(|text| text.split("\nCREATE OR REPLACE FUNCTION fencepost.").skip(1))
 }
 
 /// The permissions that a role needs to use locks, and to list them.
@@ -372,15 +376,14 @@ mod tests {
     /// signature. So `signatures.txt` has the functions of all releases, and never loses a line.
     #[test]
     fn no_function_takes_the_name_of_a_released_one_with_another_signature() {
-        let script = FUNCTIONS.concat();
-        let definitions = script.split("\nCREATE OR REPLACE FUNCTION fencepost.").skip(1);
-        let words = definitions.map(|definition| definition.split_whitespace().take_while(|word| *word != "LANGUAGE"));
+        let words =
+            definitions().map(|definition| definition.split_whitespace().take_while(|word| *word != "LANGUAGE"));
         let mut signatures: Vec<_> =
             words.map(|words| Vec::from_iter(words).join(" ").replace("( ", "(").replace(" )", ")")).collect();
         signatures.sort();
         let names = functions();
         let is_defined = |line: &&str| line.split_once('(').is_some_and(|(name, _)| names.contains(&name));
         let listed: Vec<_> = include_str!("sql/signatures.txt").lines().filter(is_defined).collect();
-        assert_eq!(listed, signatures, "give the function a new name, and add its signature to signatures.txt");
+        assert_eq!(listed, signatures, "add a new function to signatures.txt; a new signature needs a new name");
     }
 }

@@ -126,13 +126,15 @@ impl StoreUrl {
     /// Makes an error from opening this URL safe to show. Errors name hosts and databases, and in
     /// `mysql://bob:p@ss/word@host/db` both are pieces of the password.
     pub fn redact(&self, error: Error) -> Error {
-        if self.after_unclear_login.is_none() {
+        let advice = if self.after_unclear_login.is_some() {
+            "in a password, write `@` as %40, `/` as %2F and `?` as %3F; in a path, write `@` as %40"
+        } else if self.has_secret_inside_an_option() {
+            "write `?` only before the first option, and `&` before the others"
+        } else {
             return error;
-        }
+        };
         let message = format!("cannot open {self}; the reason is hidden, since it may show a part of the password");
-        Error::new(error.kind(), error.operation(), message)
-            .with_applied(error.applied())
-            .advise("in a password, write `@` as %40, `/` as %2F and `?` as %3F; in a path, write `@` as %40")
+        Error::new(error.kind(), error.operation(), message).with_applied(error.applied()).advise(advice)
     }
 
     /// The form of the URL `text` that another program may receive, for instance in its environment. A URL without a
@@ -157,7 +159,17 @@ impl StoreUrl {
         // An option can name another store.
         let in_url = |value: &str| Self::parse(value).is_ok_and(|url| url.holds_secret());
         let mut options = self.options.iter();
-        in_a_login || in_place_of_user || options.any(|(option, value)| is_secret(option) || in_url(value))
+        let in_an_option = options.any(|(option, value)| is_secret(option) || in_url(value));
+        in_a_login || in_place_of_user || in_an_option || self.has_secret_inside_an_option()
+    }
+
+    /// Whether a wrong separator has made a secret a part of another option, as in `?user=bob?password=…`.
+    fn has_secret_inside_an_option(&self) -> bool {
+        let values = self.options.iter().filter(|(option, value)| !is_secret(option) && !value.contains("://"));
+        let later_parts = values.flat_map(|(_, value)| value.split(['?', ';', ',', ' ']).skip(1));
+        let mut options = later_parts.filter_map(|part| Some(part.split_once('=')?.0.to_ascii_lowercase()));
+        // Not `is_secret`, since PostgreSQL's `options` can set `password_encryption`.
+        options.any(|option| ["password", "secret", "token"].iter().any(|word| option.ends_with(word)))
     }
 
     /// The scheme, in lower case.

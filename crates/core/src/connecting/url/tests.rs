@@ -104,6 +104,21 @@ fn what_is_passed_on_is_the_same_store_or_none_and_never_a_secret() {
 }
 
 #[test]
+fn a_secret_behind_a_wrong_separator_is_neither_shown_nor_passed_on() {
+    let from_server = || invalid("the role bob?password=hunter2 does not exist");
+    for separator in ["?", ";", ",", " ", "; "] {
+        let text = format!("postgres://h/db?user=bob{separator}password=hunter2");
+        assert_eq!(StoreUrl::passed_on(&text), "withheld:postgres://h/db");
+        let shown = StoreUrl::parse(&text).unwrap().redact(from_server()).to_string();
+        assert!(!shown.contains("hunter2") && shown.contains("`&` before the others"), "{shown}");
+    }
+    for right in ["options=-c password_encryption=md5", "password=a?token=b", "moving_to=redis://h?password=a"] {
+        let url = StoreUrl::parse(&format!("postgres://h/db?{right}")).unwrap();
+        assert_eq!(url.redact(from_server()).to_string(), from_server().to_string(), "{right}");
+    }
+}
+
+#[test]
 fn time_spans_are_read_with_their_units() {
     for (text, millis) in [("0", 0), ("150ms", 150), ("1.5s", 1500), ("1m30s", 90_000), ("2h", 7_200_000)] {
         assert_eq!(parse_span(text), Some(Duration::from_millis(millis)), "{text}");

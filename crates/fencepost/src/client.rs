@@ -29,7 +29,7 @@ use tokio::{runtime::Handle, sync::SetOnce};
 use self::{
     cleaner::Cleaner, ignored::IgnoredOptions, late_claims::LateClaims, takeover::Neighbours, watchdog::Watchdog,
 };
-use crate::{os::claim_list, outage::LastWarning};
+use crate::{jobs::WaitingJobs, os::claim_list, outage::LastWarning};
 
 /// How long [`Client::close`] waits for the locks to be released.
 const RELEASE_WITHIN: Duration = Duration::from_secs(4);
@@ -58,6 +58,7 @@ pub(crate) struct Client {
     pub(crate) lookouts: PerLock<tokio::sync::Mutex<()>>,
     /// For each barrier, the parties of this client that have stopped waiting, and that the store may still count.
     pub(crate) leaving: PerLock<Mutex<Vec<String>>>,
+    pub(crate) waiting_jobs: WaitingJobs,
     pub(crate) outage_warning: LastWarning,
     /// By how much the remaining times that the store lists can be too long.
     pub(crate) precision: Duration,
@@ -97,6 +98,7 @@ impl Client {
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
             leaving: PerLock::default(),
+            waiting_jobs: WaitingJobs::default(),
             outage_warning: LastWarning::default(),
             precision,
             closed: SetOnce::new(),

@@ -32,6 +32,7 @@
 mod detached;
 mod forgotten;
 mod health;
+mod listing;
 mod order;
 mod recording;
 mod successes;
@@ -41,18 +42,18 @@ use std::{collections::BTreeSet, sync::Arc};
 use fencepost_core::{
     claim::{Claimant, Holder},
     clock::wall_unix_ms,
-    error::{Error, ErrorKind, Operation},
+    error::Error,
     fence::Fence,
     name::LockName,
 };
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::recording::Timing;
 pub use self::{
     health::{Health, Problem},
     recording::Recording,
 };
+pub(crate) use self::{listing::WaitingJobs, recording::Timing};
 use crate::{
     cell::{Cell, Edit},
     client::Client,
@@ -158,7 +159,7 @@ impl Jobs {
     /// All jobs, sorted by name.
     ///
     /// # Errors
-    /// [`ErrorKind::Unsupported`] if the store has no cells; the others as for [`Cell::read`].
+    /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the store has no cells; the others as for [`Cell::read`].
     ///
     /// # Cancel safety
     /// Safe: it only reads.
@@ -174,7 +175,7 @@ impl Jobs {
     /// The job `name`, also if it never ran.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`] if the name is not valid; the others as for [`list`](Jobs::list).
+    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) if the name is not valid; the others as for [`list`](Jobs::list).
     ///
     /// # Cancel safety
     /// Safe: it only reads.
@@ -259,23 +260,6 @@ impl Jobs {
     async fn without_lock(&self, name: &LockName, runs: &[Run]) -> Result<Vec<u32>, Error> {
         let holders = self.client.store.inspect(Some(name)).await?.pop().map(|lock| lock.holders).unwrap_or_default();
         Ok(runs.iter().filter(|run| !run.is_among(&holders)).map(|run| run.id).collect())
-    }
-
-    async fn register(&self, name: &LockName) -> Result<(), Error> {
-        let mut is_full = false;
-        let add = |names: Option<BTreeSet<String>>| {
-            let mut names = names.unwrap_or_default();
-            let is_new = names.insert(name.to_string());
-            is_full = is_new && names.len() > MAX_JOBS;
-            if is_new && !is_full { Edit::Write(names) } else { Edit::Leave }
-        };
-        self.names()?.while_closing().update(add).await?.settled("the list of jobs")?;
-        if is_full {
-            let message = format!("this namespace has reached its limit of {MAX_JOBS} recorded jobs");
-            let error = Error::new(ErrorKind::Unsupported, Operation::Update, message).not_applied();
-            return Err(error.advise("remove retired ones with `fencepost forget-job`"));
-        }
-        Ok(())
     }
 
     async fn read(&self, name: &LockName) -> Result<Job, Error> {

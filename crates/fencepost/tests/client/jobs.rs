@@ -1,15 +1,29 @@
 //! Records of runs.
 
-use std::{future::pending, io, time::Duration};
+use std::{
+    future::pending,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use fencepost::{
     Correctness, LockName, Locks,
     breaks::Note,
+    clock::ManualClock,
     jobs::{MAX_JOBS, MAX_RUNS, Outcome},
 };
 use fencepost_core::cells::{Change, Expected};
 
-use crate::{faults::settle, held};
+use futures_util::future::join_all;
+
+use crate::{
+    faults::{Call, Fate, Faulty, settle},
+    held,
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -124,4 +138,26 @@ async fn a_full_list_takes_a_new_job_after_another_is_forgotten() {
     assert!(locks.jobs().forget("7").await.unwrap());
     record(&locks, "new", Outcome::Succeeded).await;
     assert_eq!(outcomes(&locks, "new").await, [Outcome::Succeeded]);
+}
+
+/// As at the first tick of a long crontab. With an update each, most jobs lost their records on PostgreSQL.
+#[tokio::test]
+async fn new_jobs_that_start_together_share_their_updates_of_the_list() {
+    let updates = Arc::new(AtomicUsize::new(0));
+    let counted = updates.clone();
+    let fate = move |call: Call<'_>| {
+        if matches!(call, Call::Change(change) if change.key.as_str() == "jobs/all") {
+            counted.fetch_add(1, Relaxed);
+        }
+        Fate::AnsweredAfter(Box::pin(tokio::task::yield_now()))
+    };
+    let clock = Arc::new(ManualClock::new());
+    let locks = Faulty::new("jobs-together", clock.clone(), fate).await.locks(clock);
+    let names: Vec<_> = (0..MAX_JOBS + 5).map(|number| number.to_string()).collect();
+    let runs = join_all(names.iter().map(|name| record(&locks, name, Outcome::Failed)));
+    tokio::time::timeout(Duration::from_secs(60), runs).await.expect("no update waits after a conflict");
+    let jobs = locks.jobs().list().await.unwrap();
+    assert_eq!(jobs.len(), MAX_JOBS);
+    assert!(jobs.iter().all(|job| job.runs.iter().map(|run| run.outcome).eq([Outcome::Failed])));
+    assert!(updates.load(Relaxed) <= 50, "{updates:?} updates");
 }

@@ -5,7 +5,7 @@ mod fleet;
 use std::{fs, path::PathBuf};
 
 use fencepost_servers::RedisServer;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -36,13 +36,6 @@ impl Host {
     fn await_log(&self, text: &str) {
         eventually(|| self.log().contains(text) || !is_alive(self.process.pid()));
         assert!(self.log().contains(text), "{}", self.log());
-    }
-
-    /// The pids in the next line of a job's output.
-    fn pids<const N: usize>(&mut self) -> [Pid; N] {
-        let line = self.process.line();
-        let pids = line.split(' ').skip(1).map(|pid| Pid::from_raw(pid.parse().unwrap()).unwrap());
-        Vec::from_iter(pids).try_into().unwrap()
     }
 
     /// Returns the log.
@@ -154,11 +147,16 @@ fn a_stopped_run_is_no_success_and_the_next_host_joins_its_tick() {
 #[test]
 #[cfg(not(fencepost_portable))]
 fn a_killed_guardian_ends_only_its_own_job_and_a_killed_host_ends_all() {
+    use rustix::process::{Pid, kill_process};
+
     let world = World::new();
     let command = "setsid sleep 1000 & echo $PPID $!; wait";
     write(&world, &(begun(&world, "a", command) + &begun(&world, "b", command)));
     let mut host = Host::start(&world, &["--attempts=2"]);
-    let [[guardian, first], [_, second]] = [host.pids(), host.pids()];
+    let [[guardian, first], [_, second]] = [host.process.line(), host.process.line()].map(|line| {
+        let pids = line.split(' ').skip(1).map(|pid| Pid::from_raw(pid.parse().unwrap()).unwrap());
+        <[Pid; 2]>::try_from(Vec::from_iter(pids)).unwrap()
+    });
     kill_process(guardian, Signal::KILL).unwrap();
     host.await_log("somebody killed the guardian process");
     assert!(!is_alive(first) && is_alive(second));

@@ -21,8 +21,8 @@ use crate::cell::Edit;
 /// The jobs of a client that wait until the list has their names.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingJobs {
-    /// Each sender tells its job that the list has the name.
-    names: Mutex<Vec<(String, oneshot::Sender<()>)>>,
+    /// Each sender tells its job whether the list has the name.
+    names: Mutex<Vec<(String, oneshot::Sender<bool>)>>,
     /// The job that holds it updates the list.
     turn: tokio::sync::Mutex<()>,
 }
@@ -39,14 +39,16 @@ impl WaitingJobs {
         list.len() > before
     }
 
-    fn notify_those_in(&self, list: &BTreeSet<String>) {
-        for (_, listed) in self.names.lock().extract_if(.., |(name, _)| list.contains(name)) {
-            let _ = listed.send(()); // the job may have stopped waiting
+    /// Answers the jobs that are in `list`. If it is full, the others get their answer too.
+    fn answer(&self, list: &BTreeSet<String>) {
+        let is_full = list.len() >= MAX_JOBS;
+        for (name, listed) in self.names.lock().extract_if(.., |(name, _)| is_full || list.contains(name)) {
+            let _ = listed.send(list.contains(&name)); // the job may have stopped waiting
         }
     }
 
-    /// The receiver gets a message when the list has `name`.
-    fn join(&self, name: &LockName) -> oneshot::Receiver<()> {
+    /// The receiver learns whether the list has `name`.
+    fn join(&self, name: &LockName) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
         let mut names = self.names.lock();
         names.retain(|(_, listed)| !listed.is_closed());
@@ -61,21 +63,29 @@ impl Jobs {
         let waiting = &self.client.waiting_jobs;
         let mut listed = waiting.join(name);
         let _turn = waiting.turn.lock().await;
-        if listed.try_recv().is_ok() {
-            return Ok(());
-        }
-        let mut list = BTreeSet::new();
-        let add = |stored: Option<BTreeSet<String>>| {
-            list = stored.unwrap_or_default();
-            if waiting.add_to(&mut list) { Edit::Write(list.clone()) } else { Edit::Leave }
+        let is_listed = match listed.try_recv() {
+            Ok(is_listed) => is_listed,
+            Err(_) => self.update_list(name.as_str()).await?,
         };
-        self.names()?.while_closing().update(add).await?.settled("the list of jobs")?;
-        waiting.notify_those_in(&list);
-        if list.contains(name.as_str()) {
+        if is_listed {
             return Ok(());
         }
         let message = format!("this namespace has reached its limit of {MAX_JOBS} recorded jobs");
         let error = Error::new(ErrorKind::Unsupported, Operation::Update, message).not_applied();
         Err(error.advise("remove retired ones with `fencepost forget-job`"))
+    }
+
+    /// Returns whether the list has `name` afterwards. A job that is already in the list writes nothing, so that it cannot
+    /// lose its record because a write for other jobs fails.
+    async fn update_list(&self, name: &str) -> Result<bool, Error> {
+        let waiting = &self.client.waiting_jobs;
+        let mut list = BTreeSet::new();
+        let add = |stored: Option<BTreeSet<String>>| {
+            list = stored.unwrap_or_default();
+            if !list.contains(name) && waiting.add_to(&mut list) { Edit::Write(list.clone()) } else { Edit::Leave }
+        };
+        self.names()?.while_closing().update(add).await?.settled("the list of jobs")?;
+        waiting.answer(&list);
+        Ok(list.contains(name))
     }
 }

@@ -11,13 +11,12 @@ use std::{
 };
 
 use fencepost::{
-    Correctness, LockName, Locks,
+    Correctness, ErrorKind, LockName, Locks,
     breaks::Note,
     clock::ManualClock,
     jobs::{MAX_JOBS, MAX_RUNS, Outcome},
 };
 use fencepost_core::cells::{Change, Expected};
-
 use futures_util::future::join_all;
 
 use crate::{
@@ -29,6 +28,32 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 async fn open(space: &str) -> Locks<Correctness> {
     Locks::open(&format!("memory:jobs-{space}")).await.unwrap().fenced().unwrap()
+}
+
+/// Other tasks run during each call of the store. `refusal` sees the call first, and can make it fail.
+async fn open_slow(
+    space: &str,
+    refusal: impl Fn(Call<'_>) -> Option<ErrorKind> + Send + Sync + 'static,
+) -> Locks<Correctness> {
+    let slow = || Fate::AnsweredAfter(Box::pin(tokio::task::yield_now()));
+    let fate = move |call: Call<'_>| refusal(call).map_or_else(slow, Fate::Refused);
+    let clock = Arc::new(ManualClock::new());
+    Faulty::new(&format!("jobs-{space}"), clock.clone(), fate).await.locks(clock)
+}
+
+/// Also returns the number of calls so far that `counts` selects.
+async fn open_counting(space: &str, counts: fn(Call<'_>) -> bool) -> (Locks<Correctness>, Arc<AtomicUsize>) {
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counted = calls.clone();
+    let count = move |call: Call<'_>| {
+        counted.fetch_add(counts(call).into(), Relaxed);
+        None
+    };
+    (open_slow(space, count).await, calls)
+}
+
+fn numbered_names(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
 }
 
 async fn record(locks: &Locks<Correctness>, name: &str, outcome: Outcome) {
@@ -132,8 +157,7 @@ async fn a_run_that_loses_its_lease_records_why() {
 #[tokio::test]
 async fn a_full_list_takes_a_new_job_after_another_is_forgotten() {
     let locks = open("full").await;
-    let names: Vec<_> = (0..MAX_JOBS).map(|number| number.to_string()).collect();
-    store(&locks, "jobs/all", &serde_json::to_string(&names).unwrap()).await;
+    store(&locks, "jobs/all", &serde_json::to_string(&numbered_names(MAX_JOBS)).unwrap()).await;
     record(&locks, "new", Outcome::Failed).await;
     assert!(locks.jobs().forget("7").await.unwrap());
     record(&locks, "new", Outcome::Succeeded).await;
@@ -143,21 +167,41 @@ async fn a_full_list_takes_a_new_job_after_another_is_forgotten() {
 /// As at the first tick of a long crontab. With an update each, most jobs lost their records on PostgreSQL.
 #[tokio::test]
 async fn new_jobs_that_start_together_share_their_updates_of_the_list() {
-    let updates = Arc::new(AtomicUsize::new(0));
-    let counted = updates.clone();
-    let fate = move |call: Call<'_>| {
-        if matches!(call, Call::Change(change) if change.key.as_str() == "jobs/all") {
-            counted.fetch_add(1, Relaxed);
-        }
-        Fate::AnsweredAfter(Box::pin(tokio::task::yield_now()))
-    };
-    let clock = Arc::new(ManualClock::new());
-    let locks = Faulty::new("jobs-together", clock.clone(), fate).await.locks(clock);
-    let names: Vec<_> = (0..MAX_JOBS + 5).map(|number| number.to_string()).collect();
+    let is_update = |call: Call<'_>| matches!(call, Call::Change(change) if change.key.as_str() == "jobs/all");
+    let (locks, updates) = open_counting("together", is_update).await;
+    let names = numbered_names(MAX_JOBS + 5);
     let runs = join_all(names.iter().map(|name| record(&locks, name, Outcome::Failed)));
     tokio::time::timeout(Duration::from_secs(60), runs).await.expect("no update waits after a conflict");
     let jobs = locks.jobs().list().await.unwrap();
     assert_eq!(jobs.len(), MAX_JOBS);
     assert!(jobs.iter().all(|job| job.runs.iter().map(|run| run.outcome).eq([Outcome::Failed])));
-    assert!(updates.load(Relaxed) <= 50, "{updates:?} updates");
+    // The runtime starts the jobs in several rounds.
+    assert!(updates.load(Relaxed) <= names.len() / 20, "{updates:?} updates");
+}
+
+/// With a read each, they would use up the time that the jobs behind them have for their records.
+#[tokio::test]
+async fn jobs_that_a_full_list_refuses_share_their_reads_of_it() {
+    let (locks, reads) = open_counting("refused", |call| matches!(call, Call::Read)).await;
+    let names = numbered_names(2 * MAX_JOBS);
+    let (listed, refused) = names.split_at(MAX_JOBS);
+    store(&locks, "jobs/all", &serde_json::to_string(listed).unwrap()).await;
+    join_all(refused.iter().map(|name| record(&locks, name, Outcome::Failed))).await;
+    assert!(reads.load(Relaxed) <= refused.len() / 20, "{reads:?} reads");
+    for name in refused {
+        assert!(locks.jobs().get(name).await.unwrap().runs.is_empty(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_listed_job_keeps_its_record_if_the_store_refuses_a_longer_list() {
+    let refusal = |call: Call<'_>| {
+        let Call::Change(change) = call else { return None };
+        (change.key.as_str() == "jobs/all" && change.expected != Expected::Absent).then_some(ErrorKind::Unsupported)
+    };
+    let locks = open_slow("unwritable", refusal).await;
+    store(&locks, "jobs/all", r#"["old"]"#).await;
+    join_all(["old", "new"].map(|name| record(&locks, name, Outcome::Failed))).await;
+    assert_eq!(outcomes(&locks, "old").await, [Outcome::Failed]);
+    assert_eq!(outcomes(&locks, "new").await, []);
 }

@@ -49,6 +49,9 @@ const WITHHELD: &str = "withheld";
 /// An option holds a secret if its name contains one of these words. A store must name a new such option accordingly.
 const SECRET: [&str; 5] = ["pass", "secret", "token", "auth", "credential"];
 
+/// The advice for a secret behind a wrong separator.
+const SEPARATE_OPTIONS: &str = "write `?` only before the first option, and `&` before the others";
+
 impl StoreUrl {
     /// Parses a URL. The schemes of other clients become Fencepost's own: `postgresql+psycopg:` is `postgresql:`.
     ///
@@ -129,7 +132,7 @@ impl StoreUrl {
         let advice = if self.after_unclear_login.is_some() {
             "in a password, write `@` as %40, `/` as %2F and `?` as %3F; in a path, write `@` as %40"
         } else if self.has_secret_inside_an_option() {
-            "write `?` only before the first option, and `&` before the others"
+            SEPARATE_OPTIONS
         } else {
             return error;
         };
@@ -163,13 +166,8 @@ impl StoreUrl {
         in_a_login || in_place_of_user || in_an_option || self.has_secret_inside_an_option()
     }
 
-    /// Whether a wrong separator has made a secret a part of another option, as in `?user=bob?password=…`.
     fn has_secret_inside_an_option(&self) -> bool {
-        let values = self.options.iter().filter(|(option, value)| !is_secret(option) && !value.contains("://"));
-        let later_parts = values.flat_map(|(_, value)| value.split(['?', ';', ',', ' ']).skip(1));
-        let mut options = later_parts.filter_map(|part| Some(part.split_once('=')?.0.to_ascii_lowercase()));
-        // Not `is_secret`, since PostgreSQL's `options` can set `password_encryption`.
-        options.any(|option| ["password", "secret", "token"].iter().any(|word| option.ends_with(word)))
+        self.options.iter().any(|(option, value)| !is_secret(option) && has_secret_inside(value))
     }
 
     /// The scheme, in lower case.
@@ -410,6 +408,16 @@ fn misplaced_option(before_options: &str) -> Option<&str> {
 fn is_secret(option: &str) -> bool {
     let option = option.to_ascii_lowercase();
     SECRET.iter().any(|part| option.contains(part)) && !option.ends_with("file")
+}
+
+/// Whether a wrong separator has made a secret a part of an option's value, as in `?user=bob?password=…`.
+fn has_secret_inside(value: &str) -> bool {
+    let later_parts = value.split(['?', ';', ',', ' ']).skip(1);
+    let mut options = later_parts.filter_map(|part| Some(part.split_once('=')?.0.to_ascii_lowercase()));
+    // Not `is_secret`, whose words can also be in free text, such as `author=bob`.
+    let names_secret = |option: String| ["password", "secret", "token"].iter().any(|word| option.ends_with(word));
+    // The value can be the URL of another store, with options of its own.
+    !value.contains("://") && options.any(names_secret)
 }
 
 /// The text after an `@` in the path or the options. Such an `@` may end a password with an unencoded `/` or `?`.

@@ -4,8 +4,9 @@
 use std::borrow::Cow;
 
 use super::{
-    StoreUrl,
+    SEPARATE_OPTIONS, StoreUrl,
     dialect::{Dialect, Meaning, OFF, ON, is_among},
+    has_secret_inside,
     settings::invalid,
 };
 use crate::error::Error;
@@ -70,6 +71,7 @@ pub(super) fn normalise(mut url: StoreUrl) -> Result<StoreUrl, Error> {
     url.scheme = own_scheme(&written).to_owned();
     if is_redis(&url.scheme) {
         url.translate(REDIS)?;
+        check_shown_options(&url)?;
         take_listed_hosts(&mut url);
         take_socket(&mut url, &written)?;
         take_topology(&mut url, &written)?;
@@ -97,6 +99,18 @@ fn own_scheme(written: &str) -> &str {
         return database;
     }
     SCHEMES.iter().find(|(_, others)| is_among(others, written)).map_or(written, |(ours, _)| ours)
+}
+
+/// Messages show the master's name and the socket, so neither may contain a secret.
+fn check_shown_options(url: &StoreUrl) -> Result<(), Error> {
+    for option in ["master_name", "socket"] {
+        if url.option(option).is_some_and(has_secret_inside) {
+            return Err(
+                invalid(format!("a secret would be a part of the URL option `{option}`")).advise(SEPARATE_OPTIONS)
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Symfony's `redis:?host[A:1]&host[B:2]`.

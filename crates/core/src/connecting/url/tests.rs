@@ -119,6 +119,19 @@ fn a_secret_behind_a_wrong_separator_is_neither_shown_nor_passed_on() {
 }
 
 #[test]
+fn a_secret_in_an_option_that_messages_show_is_refused() {
+    for start in ["sentinel://h?master_name=main", "redis://h?redis_sentinel=main", "redis:?socket=/run/redis"] {
+        assert!(StoreUrl::parse(&format!("{start}&password=hunter2")).is_ok(), "{start}");
+        for separator in ["?", ";"] {
+            let text = format!("{start}{separator}password=hunter2");
+            assert_eq!(StoreUrl::passed_on(&text), "withheld:");
+            let shown = StoreUrl::parse(&text).unwrap_err().to_string();
+            assert!(!shown.contains("hunter2") && shown.contains("`&` before the others"), "{shown}");
+        }
+    }
+}
+
+#[test]
 fn time_spans_are_read_with_their_units() {
     for (text, millis) in [("0", 0), ("150ms", 150), ("1.5s", 1500), ("1m30s", 90_000), ("2h", 7_200_000)] {
         assert_eq!(parse_span(text), Some(Duration::from_millis(millis)), "{text}");

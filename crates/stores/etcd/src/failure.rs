@@ -1,6 +1,6 @@
 //! Failures, with messages that tell users what to do. They contain no secret.
 
-use std::error::Error as _;
+use std::{error::Error as _, time::Duration};
 
 use fencepost_core::{
     error::{Applied, ErrorKind, chain, one_line},
@@ -55,6 +55,12 @@ pub(crate) fn place_lost() -> Failure {
 
 pub(crate) fn session_lost() -> Failure {
     Failure::unanswered("the client's session (an etcd lease) has ended").because(Cause::SessionGone)
+}
+
+/// The session ended before the client got it, so the client sent no claim (T1).
+pub(crate) fn late_session(took: Duration, ttl: Duration) -> Failure {
+    let message = format!("opening a session (an etcd lease) took {took:?}, but it lasts only {ttl:?}");
+    Failure::new(ErrorKind::LateGrant, Applied::No, message).advise("use a longer TTL")
 }
 
 /// The client could not connect, so it sent no request.

@@ -6,6 +6,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use fencepost_core::{
     backoff::Backoff,
     clock::{Clock, Moment, Sent},
+    error::ErrorKind,
     future::boxed,
     limits::Ttl,
     mutex::Mutex,
@@ -151,15 +152,29 @@ impl Sessions {
     }
 
     async fn open(self: &Arc<Self>, slot: &Arc<Slot>, ttl: Ttl) -> Result<Arc<Session>, Failure> {
-        let sent = Sent::now(&*self.clock);
-        let lease = self.connection.grant_lease(whole_seconds(ttl)).await?;
-        let ttl = u64::try_from(lease.ttl).ok().filter(|ttl| *ttl > 0).ok_or_else(failure::unexpected_reply)?;
-        let barrier = self.keys.barrier(lease.id);
-        let ttl = Duration::from_secs(ttl);
-        let session = Arc::new(Session::new(lease.id, barrier, sent, ttl, self.clock.clone()));
+        let session = Arc::new(match self.request_session(ttl).await {
+            // The first request may have spent its time on a member that hangs.
+            Err(failure) if failure.kind == ErrorKind::LateGrant => self.request_session(ttl).await?,
+            first => first?,
+        });
         slot.install(Some(session.clone()));
         task::spawn(self.clone().keep(slot.clone(), session.clone()));
         Ok(session)
+    }
+
+    /// Asks etcd for a lease. Fails if the reply comes after the lease's TTL (T1): a claim would find that session gone,
+    /// and open the next one without end.
+    async fn request_session(&self, ttl: Ttl) -> Result<Session, Failure> {
+        let sent = Sent::now(&*self.clock);
+        let lease = self.connection.grant_lease(whole_seconds(ttl)).await?;
+        let ttl = u64::try_from(lease.ttl).ok().filter(|ttl| *ttl > 0).ok_or_else(failure::unexpected_reply)?;
+        let ttl = Duration::from_secs(ttl);
+        let took = self.clock.now().since(sent.moment());
+        if took >= ttl {
+            return Err(failure::late_session(took, ttl));
+        }
+        let barrier = self.keys.barrier(lease.id);
+        Ok(Session::new(lease.id, barrier, sent, ttl, self.clock.clone()))
     }
 
     /// Keeps a session alive as long as claims use it.

@@ -10,6 +10,7 @@ mod gate;
 mod guarded;
 mod holding;
 mod kinds;
+mod late_sessions;
 mod learner;
 mod opening;
 mod overload;

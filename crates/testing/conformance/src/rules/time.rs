@@ -84,8 +84,8 @@ pub async fn t1_a_late_reply_is_not_a_grant(site: &dyn Site) -> Verdict {
     drop(take(&disturbed, "warm-up", LONG).await);
     network.set(Condition::SlowReplies(ms(1200))); // a store that counts in seconds grants one
     let outcome = disturbed.lock("x").ttl(ms(300)).wait(Wait::Once).acquire().await;
-    let kind = outcome.expect_err("a reply after the deadline is no grant").kind();
-    assert!(matches!(kind, ErrorKind::LateGrant), "{kind:?}");
+    let error = outcome.expect_err("a reply after the deadline is no grant");
+    assert_eq!(error.kind(), ErrorKind::LateGrant, "{error}");
     network.set(Condition::Fair);
     let other = locks(site).await;
     eventually(SOON, "the late grant is given back", async || !is_busy(&other, "x").await).await;

@@ -159,10 +159,12 @@ impl StoreUrl {
         let in_place_of_user = spellings::is_redis(&self.scheme)
             && self.user().is_some_and(|user| user != "default")
             && self.option("password_file").is_none();
-        // An option can name another store.
-        let in_url = |value: &str| Self::parse(value).is_ok_and(|url| url.holds_secret());
-        let mut options = self.options.iter();
-        let in_an_option = options.any(|(option, value)| is_secret(option) || in_url(value));
+        // An option can name another store. If that URL cannot be parsed, it may contain a secret anywhere.
+        let in_url = |option: &str, value: &str| match Self::parse(value) {
+            Ok(url) => url.holds_secret(),
+            Err(_) => matches!(option, "moving_from" | "moving_to"),
+        };
+        let in_an_option = self.options.iter().any(|(option, value)| is_secret(option) || in_url(option, value));
         in_a_login || in_place_of_user || in_an_option || self.has_secret_inside_an_option()
     }
 
@@ -415,7 +417,8 @@ fn has_secret_inside(value: &str) -> bool {
     let later_parts = value.split(['?', ';', ',', ' ']).skip(1);
     let mut options = later_parts.filter_map(|part| Some(part.split_once('=')?.0.to_ascii_lowercase()));
     // Not `is_secret`, whose words can also be in free text, such as `author=bob`.
-    let names_secret = |option: String| ["password", "secret", "token"].iter().any(|word| option.ends_with(word));
+    let endings = ["password", "secret", "token"];
+    let names_secret = |option: String| option == "auth" || endings.iter().any(|word| option.ends_with(word));
     // The value can be the URL of another store, with options of its own.
     !value.contains("://") && options.any(names_secret)
 }

@@ -119,11 +119,18 @@ fn a_secret_behind_a_wrong_separator_is_neither_shown_nor_passed_on() {
 }
 
 #[test]
+fn a_wrong_url_of_another_store_is_not_passed_on() {
+    for other in ["moving_from=sentinel://h?master_name=main?password=hunter2", "moving_to=redis://bob:hunter2/x@h"] {
+        assert_eq!(StoreUrl::passed_on(&format!("postgres://h/db?{other}")), "withheld:postgres://h/db");
+    }
+}
+
+#[test]
 fn a_secret_in_an_option_that_messages_show_is_refused() {
     for start in ["sentinel://h?master_name=main", "redis://h?redis_sentinel=main", "redis:?socket=/run/redis"] {
         assert!(StoreUrl::parse(&format!("{start}&password=hunter2")).is_ok(), "{start}");
-        for separator in ["?", ";"] {
-            let text = format!("{start}{separator}password=hunter2");
+        for option in ["?password", ";password", "?auth"] {
+            let text = format!("{start}{option}=hunter2");
             assert_eq!(StoreUrl::passed_on(&text), "withheld:");
             let shown = StoreUrl::parse(&text).unwrap_err().to_string();
             assert!(!shown.contains("hunter2") && shown.contains("`&` before the others"), "{shown}");

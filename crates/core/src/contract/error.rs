@@ -59,7 +59,7 @@ pub enum ErrorKind {
     Unsupported,
     /// The store is set up in a way that breaks the lock: a read-only replica, a network file system.
     Misconfigured,
-    /// The grant arrived after the lease's deadline. The client releases the lock.
+    /// The grant, or a new session for it, arrived after the lease's deadline. The client releases what it got.
     LateGrant,
     /// The lease is lost.
     Lost(LossReason),

@@ -57,9 +57,9 @@ pub(crate) fn session_lost() -> Failure {
     Failure::unanswered("the client's session (an etcd lease) has ended").because(Cause::SessionGone)
 }
 
-/// The session ended before the client got it, so the client sent no claim (T1).
+/// The session may have ended before the client got it, so the client sent no claim (T1).
 pub(crate) fn late_session(took: Duration, ttl: Duration) -> Failure {
-    let message = format!("opening a session (an etcd lease) took {took:?}, but it lasts only {ttl:?}");
+    let message = format!("opening a session (an etcd lease) took {took:.1?}, but it lasts only {ttl:?}");
     Failure::new(ErrorKind::LateGrant, Applied::No, message).advise("use a longer TTL")
 }
 

@@ -152,11 +152,12 @@ impl Sessions {
     }
 
     async fn open(self: &Arc<Self>, slot: &Arc<Slot>, ttl: Ttl) -> Result<Arc<Session>, Failure> {
-        let session = Arc::new(match self.request_session(ttl).await {
+        let requested = match self.request_session(ttl).await {
             // The first request may have spent its time on a member that hangs.
-            Err(failure) if failure.kind == ErrorKind::LateGrant => self.request_session(ttl).await?,
-            first => first?,
-        });
+            Err(failure) if failure.kind == ErrorKind::LateGrant => self.request_session(ttl).await,
+            first => first,
+        };
+        let session = Arc::new(requested?);
         slot.install(Some(session.clone()));
         task::spawn(self.clone().keep(slot.clone(), session.clone()));
         Ok(session)

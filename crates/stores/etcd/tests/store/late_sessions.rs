@@ -5,11 +5,10 @@ use fencepost_servers::{Condition, Network};
 
 use super::*;
 
-/// The replies take twice the TTL. By then etcd has revoked the lease, since it looks for expired ones twice a second.
-async fn client_with_late_replies(cluster: &EtcdCluster, ttl: Duration) -> (Network, Arc<EtcdStore>) {
+async fn client_with_slow_replies(cluster: &EtcdCluster, delay: Duration) -> (Network, Arc<EtcdStore>) {
     let network = Network::before(cluster.address(0)).await.unwrap();
-    let store = open(&format!("etcd://{}?timeout=10s", network.address)).await.unwrap();
-    network.set(Condition::SlowReplies(ttl * 2));
+    let store = open(&format!("etcd://{}?timeout=1m", network.address)).await.unwrap();
+    network.set(Condition::SlowReplies(delay));
     (network, store)
 }
 
@@ -18,7 +17,8 @@ async fn client_with_late_replies(cluster: &EtcdCluster, ttl: Duration) -> (Netw
 async fn t1_a_claim_ends_if_each_session_comes_too_late() {
     let cluster = EtcdCluster::start(1);
     let ttl = ms(1000);
-    let (_network, store) = client_with_late_replies(&cluster, ttl).await;
+    // By then etcd has revoked the lease, since it looks for expired ones twice a second.
+    let (_network, store) = client_with_slow_replies(&cluster, ttl * 2).await;
     let error = within(SOON * 3, "the claim ends", store.claim(&claim("x", ttl), Patience::Once)).await.unwrap_err();
     assert_eq!((error.kind(), error.applied()), (ErrorKind::LateGrant, Applied::No), "{error}");
 }
@@ -27,12 +27,11 @@ async fn t1_a_claim_ends_if_each_session_comes_too_late() {
 #[ignore = "needs etcd"]
 async fn t1_one_late_session_fails_no_claim() {
     let cluster = EtcdCluster::start(1);
-    let ttl = ms(3000);
-    let (network, store) = client_with_late_replies(&cluster, ttl).await;
+    let (network, store) = client_with_slow_replies(&cluster, SOON * 4).await;
     let recovers = async {
         let expired = || cluster.metric(0, "etcd_debugging_server_lease_expired_total");
-        eventually(SOON * 2, "the first session expires", async || expired() >= Some(1.0)).await;
-        network.set(Condition::Fair);
+        eventually(SOON * 3, "the first session expires", async || expired() >= Some(1.0)).await;
+        network.end_delays();
     };
-    tokio::join!(take(&store, "x", ttl), recovers);
+    tokio::join!(take(&store, "x", ms(3000)), recovers);
 }

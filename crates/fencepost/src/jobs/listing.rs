@@ -39,8 +39,8 @@ impl WaitingJobs {
         list.len() > before
     }
 
-    /// Answers the jobs that are in `list`. If it is full, the others get their answer too.
-    fn answer(&self, list: &BTreeSet<String>) {
+    /// Notifies the jobs that are in `list`. If it is full, this notifies the others too.
+    fn notify(&self, list: &BTreeSet<String>) {
         let is_full = list.len() >= MAX_JOBS;
         for (name, listed) in self.names.lock().extract_if(.., |(name, _)| is_full || list.contains(name)) {
             let _ = listed.send(list.contains(&name)); // the job may have stopped waiting
@@ -85,7 +85,7 @@ impl Jobs {
             if !list.contains(name) && waiting.add_to(&mut list) { Edit::Write(list.clone()) } else { Edit::Leave }
         };
         self.names()?.while_closing().update(add).await?.settled("the list of jobs")?;
-        waiting.answer(&list);
+        waiting.notify(&list);
         Ok(list.contains(name))
     }
 }

@@ -135,7 +135,8 @@ pub async fn t2_a_cell_expires_by_the_stores_clock(site: &dyn Site) -> Verdict {
     let brief = change(None, *b"brief").expiring(Ttl::new(BRIEF).expect("a TTL"));
     let cell = done(cells, &brief).await;
     assert!(cell.expires_in.is_some_and(|left| left <= BRIEF), "{cell:?}");
-    within(BRIEF + SOON, "its end is told", cells.changed(&name("cell"), Some(cell.version))).await.expect("an answer");
+    let limit = BRIEF + site.expiry_lag() + SOON;
+    within(limit, "its end is told", cells.changed(&name("cell"), Some(cell.version))).await.expect("an answer");
     while read(cells).await.is_some() {
         tokio::time::sleep(ms(20)).await; // a store may wake the watcher early
     }

@@ -117,8 +117,8 @@ pub async fn t2_a_key_is_new_when_its_time_is_over(site: &dyn Site) -> Verdict {
     let locks = locks_with_cells(site).await?;
     assert!(matches!(ran(once(&locks).keep_for(BRIEF), "first").await, Ran::Now(_)));
     assert!(matches!(ran(once(&locks), "second").await, Ran::Repeated(_)));
-    eventually(BRIEF + SOON, "its time is over", async || matches!(ran(once(&locks), "third").await, Ran::Now(_)))
-        .await;
+    let limit = BRIEF + site.expiry_lag() + SOON;
+    eventually(limit, "its time is over", async || matches!(ran(once(&locks), "third").await, Ran::Now(_))).await;
     Ok(())
 }
 

@@ -5,8 +5,9 @@ caller. sqlx does not, so the same wait in Rust (`lock_wait.sql`) is short and r
 
 A wait with a limit runs in a subtransaction. When `lock_timeout` ends it, the rollback restores that setting, and
 releases the earlier locks of the call and a lock that was granted at the last moment. The transaction goes on.
-Rejected: a savepoint, which needs another round trip or logs each timeout as an error; session locks as the way to
-undo, which outlive the transaction if the server's table of locks is full.
+Rejected: a savepoint, which needs another round trip or logs each timeout as an error.
+
+The server compiles that block for each call, so a plain SELECT first tries a few locks, all or none.
 
 The statements have a fixed set of texts. `pg_stat_statements` ignores the literals of a SELECT, but not those of a DO
 block. So settings carry the block's arguments and its answer.
@@ -29,6 +30,8 @@ Send = Callable[[Sequence[str], "Sequence[object] | None"], Sequence[Sequence[An
 
 # All sessions share the server's table of locks, which has room for 6,400 by default.
 _MAX_NAMES = 1000
+# With more names, the server plans the plain try for longer than it runs the block.
+_MAX_TRIED = 4
 # In seconds. `lock_timeout` takes at most 24 days.
 _LONGEST_WAIT = 24 * 60 * 60
 _POLL_INTERVAL = 0.02
@@ -109,6 +112,8 @@ class Request:
             return [_wait_for_all(self._marker, count)], self._keys + self._keys[-1:] * (count - len(self._keys))
         if is_first and len(self._keys) == 1:
             return [_try_one(self._marker)], self._keys
+        if is_first and len(self._keys) <= _MAX_TRIED:
+            return [_try_all_or_none(self._marker, len(self._keys))], self._keys
         wait_ms = math.ceil((self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0) * 1000)
         values = [f"{wait_ms:d} ms", "{" + ",".join(map(str, self._keys)) + "}"]
         if self.sends_scripts:
@@ -138,13 +143,43 @@ def _try_one(marker: str) -> str:
 
 
 @functools.lru_cache(32)
+def _try_all_or_none(marker: str, count: int) -> str:
+    """Return a query that takes all locks, or takes none and answers with a busy key. CASE keeps the order.
+
+    No function releases a transaction's lock. So session locks hold the earlier keys until the last one is taken.
+    They would outlive an error, as from a full table of locks, so `exit_on_error` ends the session in that case.
+    """
+    keys = [f"key_{number}" for number in range(1, count + 1)]
+    *earlier, last = keys
+    steps = _calls([_copy_setting("exit_on_error", "fencepost.on_error"), "set_config('exit_on_error', 'on', true)"])
+    undo = [_copy_setting("fencepost.on_error", "exit_on_error")]
+
+    def attempt(function: str, key: str) -> str:
+        return f" WHEN NOT pg_catalog.{function}({key}) THEN CASE {_calls(undo)} ELSE CAST({key} AS text) END"
+
+    for key in earlier:
+        steps += attempt("pg_try_advisory_lock", key)
+        undo.insert(0, f"pg_advisory_unlock({key})")
+    steps += attempt("pg_try_advisory_xact_lock", last)
+    steps += _calls([f"pg_advisory_xact_lock({key})" for key in earlier] + undo)
+    columns = ", ".join(f"CAST({marker.format(number)} AS bigint) AS {key}" for number, key in enumerate(keys, 1))
+    return f"SELECT CASE {_REFUSALS} {steps} ELSE 'taken' END FROM (SELECT {columns}) AS wanted"
+
+
+@functools.lru_cache(32)
 def _wait_for_all(marker: str, count: int) -> str:
     """Return a query that answers 'later' if a timeout of the session could abort the wait. CASE keeps the order."""
-    waits = "".join(
-        f" WHEN pg_catalog.pg_advisory_xact_lock(CAST({marker.format(number)} AS bigint)) IS NULL THEN NULL"
-        for number in range(1, count + 1)
-    )
+    waits = _calls(f"pg_advisory_xact_lock(CAST({marker.format(number)} AS bigint))" for number in range(1, count + 1))
     return f"SELECT CASE {_REFUSALS} {_HAS_TIMEOUTS} {waits} ELSE 'taken' END"
+
+
+def _calls(functions: Iterable[str]) -> str:
+    """Return branches of a CASE that call these functions in turn, and never match."""
+    return "".join(f" WHEN pg_catalog.{function} IS NULL THEN NULL" for function in functions)
+
+
+def _copy_setting(source: str, target: str) -> str:
+    return f"set_config('{target}', pg_catalog.current_setting('{source}'), true)"
 
 
 def outside_transaction(remedy: str) -> Invalid:

@@ -146,6 +146,48 @@ def test_busy_takes_nothing_and_leaves_the_transaction_as_it_was(database: str, 
             assert client.value("SELECT current_setting('lock_timeout')") == "7min"
 
 
+@pytest.mark.parametrize(("count", "exit_on_error"), [(2, "off"), (3, "on"), (4, "off"), (5, "off")])
+def test_a_call_takes_all_locks_or_none_whichever_is_busy(database: str, count: int, exit_on_error: str) -> None:
+    names = list("abcde"[:count])
+    with connected(database, "psycopg") as client:
+        client.value(f"SET exit_on_error = {exit_on_error}")
+        for held in names:
+            client.value("BEGIN")
+            with in_transaction(database) as holder:
+                holder.lock(held)
+                with pytest.raises(fencepost.Busy, match=f"holds {held};"):
+                    client.lock(names, wait=0)
+            assert (keys(database), client.value("SELECT current_setting('exit_on_error')")) == (set(), exit_on_error)
+            client.lock(names, wait=0)
+            assert len(keys(database)) == count
+            assert client.value("SELECT current_setting('exit_on_error')") == exit_on_error
+            client.value("COMMIT")
+            assert not keys(database)
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_few_free_locks_need_no_block(database: str, library: str) -> None:
+    with in_transaction(database, library) as client:
+        client.lock(["a", "b", "c", "d"], wait=5)
+        assert client.value("SELECT current_setting('fencepost.keys', true)") is None
+
+
+def test_a_full_table_of_locks_leaves_no_lock_behind() -> None:
+    need("PostgreSQL")
+    with (
+        start("postgres") as server,
+        psycopg.connect(server.url, autocommit=True) as other,
+        contextlib.closing(psycopg.connect(server.url)) as client,
+    ):
+        sql.transaction_lock(client, ["orders/1001", "orders/1002"], wait=5)  # so the lower key needs no more room
+        with pytest.raises(psycopg.errors.OutOfMemory):
+            other.execute("SELECT pg_advisory_lock(generate_series(1, 1000000))")
+        with pytest.raises(psycopg.OperationalError, match="out of shared memory"):
+            sql.transaction_lock(client, ["a", "orders/1001"], wait=5)
+        other.execute("SELECT pg_advisory_unlock_all()")
+        until(lambda: not keys(server.url))
+
+
 @pytest.mark.parametrize(("wait", "setting"), [(None, "0"), (None, "1ms"), (600, "7min")])
 def test_a_waiter_waits_in_the_server_and_keeps_its_settings(database: str, wait: int | None, setting: str) -> None:
     with ThreadPoolExecutor() as threads, in_transaction(database) as client:

@@ -9,6 +9,9 @@
 //! **Each request is one simple query.** So it takes one round trip, needs no prepared statements of a pooler, and leaves
 //! no failed transaction behind if the caller drops the future. The text has only numbers of ours in it.
 //! Rejected: a savepoint to undo a try at several locks. It needs a second request, which a dropped future never sends.
+//!
+//! **A plain `SELECT` tries first,** since the server compiles the block of `lock_wait.sql` for each request. Rejected: a
+//! shorter block that only tries, which saves a fifth of that cost.
 
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
@@ -28,6 +31,8 @@ static WAIT: LazyLock<String> =
     LazyLock::new(|| without_comments(include_str!("lock_wait.sql")).replace("{refusal}", &REFUSAL));
 /// The most that a request asks for. It waits less unless the server's `deadlock_timeout` is very long.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
+/// With more names, the server plans [`try_all_or_none`] for longer than it runs `lock_wait.sql`.
+const MAX_TRIED: usize = 4;
 
 /// Locks `names` until the transaction of `db` ends, by commit, by rollback or with its connection.
 ///
@@ -60,7 +65,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// |---|---|
 /// | [`Error::Busy`] | `wait` is over. The transaction has none of the new locks, keeps its settings, and can go on |
 /// | [`Error::Invalid`] | the names are not valid, no transaction is open, or the server is a standby. Or the isolation level is above `READ COMMITTED`, and would hide the last holder's writes |
-/// | [`Error::Database`] | the server has failed the transaction, for instance after a deadlock between two calls |
+/// | [`Error::Database`] | the server has failed the transaction, for instance after a deadlock between two calls. If its table of locks is full, it may also close the connection |
 ///
 /// # Cancel safety
 /// Safe. The connection stays busy until the request has ended, in about two seconds at most. The transaction may then have
@@ -92,9 +97,13 @@ pub async fn transaction_lock_in(
 
 async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait) -> Result<(), Error> {
     let began = BootClock.now();
-    // The plain statement costs the server less. But it keeps the earlier locks if a later one is busy.
-    let mut query =
-        if locks.len() == 1 || wait == Wait::Forever { try_query(&locks) } else { wait_query(&locks, wait) };
+    let mut query = if locks.len() == 1 || wait == Wait::Forever {
+        try_in_turn(&locks)
+    } else if locks.len() <= MAX_TRIED {
+        try_all_or_none(&locks)
+    } else {
+        wait_query(&locks, wait)
+    };
     loop {
         let rows = db.fetch_all(QueryBuilder::<Postgres>::new(query).sql()).await?;
         let answer: String = rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
@@ -124,12 +133,35 @@ fn read_answer(answer: &str, locks: &BTreeMap<i64, LockName>) -> Result<Option<L
     Err(Error::Invalid(refusal.to_owned()))
 }
 
-/// Tries each key in turn, and returns what `lock_wait.sql` does.
-fn try_query(locks: &BTreeMap<i64, LockName>) -> String {
+/// Tries each key in turn, and returns what `lock_wait.sql` does. It keeps the earlier locks if a later one is busy.
+fn try_in_turn(locks: &BTreeMap<i64, LockName>) -> String {
     let try_key = |key| format!("WHEN NOT pg_catalog.pg_try_advisory_xact_lock('{key}'::bigint) THEN '{key}' ");
     // Each length is another entry of `pg_stat_statements`. Repeated keys leave 11 lengths, and change no result.
     let tries: String = locks.keys().cycle().take(locks.len().next_power_of_two()).map(try_key).collect();
     format!("SELECT coalesce({}, CASE {tries}ELSE 'taken' END)", *REFUSAL)
+}
+
+/// As [`try_in_turn`], but it keeps no lock if one is busy.
+///
+/// No function releases a transaction's lock. So session locks hold the earlier keys until the last one is taken. They would
+/// outlive an error, as from a full table of locks, so `exit_on_error` ends the session in that case.
+fn try_all_or_none(locks: &BTreeMap<i64, LockName>) -> String {
+    // A branch that never matches. `CASE` keeps the order of the calls.
+    let call = |function: &str| format!("WHEN pg_catalog.{function} IS NULL THEN NULL ");
+    let copy = |from, to| call(&format!("set_config('{to}', pg_catalog.current_setting('{from}'), true)"));
+    let mut tries = copy("exit_on_error", "fencepost.on_error") + &call("set_config('exit_on_error', 'on', true)");
+    let mut keep = String::new();
+    let mut undo = copy("fencepost.on_error", "exit_on_error");
+    for (place, key) in locks.keys().enumerate() {
+        let is_last = place + 1 == locks.len();
+        let function = if is_last { "pg_try_advisory_xact_lock" } else { "pg_try_advisory_lock" };
+        tries += &format!("WHEN NOT pg_catalog.{function}('{key}'::bigint) THEN CASE {undo}ELSE '{key}' END ");
+        if !is_last {
+            keep += &call(&format!("pg_advisory_xact_lock('{key}'::bigint)"));
+            undo.insert_str(0, &call(&format!("pg_advisory_unlock('{key}'::bigint)")));
+        }
+    }
+    format!("SELECT coalesce({}, CASE {tries}{keep}{undo}ELSE 'taken' END)", *REFUSAL)
 }
 
 fn wait_query(locks: &BTreeMap<i64, LockName>, wait: Wait) -> String {

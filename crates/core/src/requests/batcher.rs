@@ -11,6 +11,7 @@
 //! request does not make the others fail, and nobody repeats a claim that was cancelled meanwhile (C1).
 
 use std::{
+    collections::HashSet,
     fmt, iter,
     sync::{
         Arc,
@@ -177,14 +178,20 @@ async fn gather<C: SendBatch>(connection: Arc<C>, mut entries: mpsc::UnboundedRe
 }
 
 async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>, choice: PathChoice) {
-    let mut batch = Vec::<Entry<C>>::with_capacity(entries.len());
+    let mut locks = HashSet::with_capacity(entries.len());
+    let mut requests = Vec::with_capacity(entries.len());
+    let mut callers = Vec::with_capacity(entries.len());
     let mut later = Vec::new();
     // A cancelled claim must not follow the release that undoes it (C1).
     for entry in entries.into_iter().filter(|entry| !entry.caller.is_closed()) {
         // A server may check all conditions before it changes anything, so two claims would both find one lock free.
-        if batch.iter().any(|other| other.lock == entry.lock) { later.push(entry.caller) } else { batch.push(entry) }
+        if locks.insert(entry.lock) {
+            requests.push(entry.request);
+            callers.push(entry.caller);
+        } else {
+            later.push(entry.caller);
+        }
     }
-    let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|entry| (entry.request, entry.caller)).unzip();
     let is_sent = !requests.is_empty() && choice.acts_busy(requests.len() > 1);
     let answers = if is_sent { connection.send_batch(requests).await } else { Ok(Vec::new()) };
     let mut answers = answers.map(Vec::into_iter);

@@ -7,7 +7,7 @@
 //! script runs. Rejected: a script that looks at the queue at each acquire.
 //!
 //! **That `SET NX` is the fast path, `scripts/claim.lua` is the general one, and [`path_of`] chooses.** The `SET NX`
-//! travels alone, in a batch with those of other tasks, or in `scripts/claim_free.lua` if it needs a fence.
+//! travels alone or in a batch with those of other tasks. If it needs a fence, it is in `scripts/claim_free.lua`.
 //! Rejected: the general script alone, which costs the server several times as much; `claim_free.lua` at the start of the
 //! general script, which saves a round trip at a busy lock, but makes each free one a quarter more costly.
 //!
@@ -32,7 +32,10 @@ use fencepost_core::{
     claim_path::{ClaimPath, PathChoice},
     clock::{self, Sent, wall_unix_ms},
     error::{Applied, Error, ErrorKind, Operation},
-    fence::{Fence, clock::Tag},
+    fence::{
+        Fence,
+        clock::{Tag, from_parts},
+    },
     future::boxed,
     name::LockName,
     presence::Presence,
@@ -42,7 +45,7 @@ use fencepost_core::{
 use redis::Value;
 
 use crate::{
-    batch::Change,
+    batch::{Change, Changed, FencedClaim},
     claims::{Messages, Notice},
     client::Client,
     connection::{
@@ -99,14 +102,17 @@ async fn claim_exclusive(client: &Arc<Client>, claim: &Claim, patience: Patience
     let record = || record::unqueued(claim.owner(), claim.ttl, since, &json);
     let counted_from = Sent::now(&*client.clock);
     let reply = if client.is_fenced() {
-        boxed(set_with_fence(client, claim, record())).await
+        boxed(set_with_fence(client, claim, record)).await
     } else {
         set_if_free(client, claim, record).await
     };
     match reply {
-        Ok(Reply { value, unreplicated }) if is_grant(client, &value) => {
+        Ok((changed, unreplicated)) if changed != Changed::No => {
             release_if_unreplicated(client, claim, unreplicated).await?;
-            let fence = client.is_fenced().then(|| read_fence(claim, &value)).transpose()?;
+            let fence = match changed {
+                Changed::AtTick(tick) => Some(expect_fence(claim, from_parts(tick, Tag::of(claim.owner()).get()))?),
+                _ => None,
+            };
             return Ok(Claimed::Granted(Grant { fence, ..granted(client, claim, counted_from) }));
         }
         // A full server refuses `SET` even if the lock is busy. The script reads the lock first.
@@ -121,38 +127,52 @@ async fn claim_exclusive(client: &Arc<Client>, claim: &Claim, patience: Patience
     claimed.map_err(|error| claim.holding.trail().conclude(error))
 }
 
+/// The outcome of a `SET NX`, and why it does not count if too few replicas have it.
+type SetOutcome = (Changed, Option<Failure>);
+
 /// Sends `SET NX`, in a batch or alone.
-async fn set_if_free(client: &Client, claim: &Claim, record: impl Fn() -> String) -> Result<Reply, Failure> {
+async fn set_if_free(client: &Client, claim: &Claim, record: impl Fn() -> String) -> Result<SetOutcome, Failure> {
     let (name, ttl, trail) = (claim.name(), claim.ttl, claim.holding.trail());
     let in_flight = client.batcher.begin();
     let take = || Some(Change::Take { name: name.clone(), record: record(), ttl });
-    if let Some(taken) = in_flight.try_marking(name, trail, take).await? {
-        return Ok(Reply::from(if taken { Value::Okay } else { Value::Nil }));
+    if let Some(changed) = in_flight.try_marking(name, trail, take).await? {
+        return Ok((changed, None));
     }
     let key = client.keys.lock(name);
     let record = record();
     let set = Request::Set(SetIfFree { key: &key, record: &record, ttl });
-    client.servers.send(&key, set, Delivery::Replicated, trail).await
+    let reply = client.servers.send(&key, set, Delivery::Replicated, trail).await?;
+    Ok((if reply.value == Value::Okay { Changed::Yes } else { Changed::No }, reply.unreplicated))
 }
 
-/// Sends `SET NX` in a script, since a fence needs the server's time. The reply to a grant is its fence.
-async fn set_with_fence(client: &Client, claim: &Claim, record: String) -> Result<Reply, Failure> {
-    let (before, behind) = record::around_fence(&record);
-    let arguments = [before, behind, &claim.ttl.millis().to_string(), &fence_tag(claim)];
-    let keys = client.keys.lock_with_fence(claim.name());
-    client.servers.call(&scripts::CLAIM_FREE, &keys, &arguments, Delivery::Replicated, claim.holding.trail()).await
-}
-
-fn is_grant(client: &Client, reply: &Value) -> bool {
-    if client.is_fenced() { matches!(reply, Value::BulkString(_)) } else { *reply == Value::Okay }
+/// As [`set_if_free`], but in a script, since a fence needs the server's time.
+async fn set_with_fence(client: &Client, claim: &Claim, record: impl Fn() -> String) -> Result<SetOutcome, Failure> {
+    let trail = claim.holding.trail();
+    let fenced = || FencedClaim {
+        keys: client.keys.lock_with_fence(claim.name()),
+        record: record(),
+        ttl_ms: claim.ttl.millis().to_string(),
+        tag: fence_tag(claim),
+    };
+    let in_flight = client.batcher.begin();
+    let take = || Some(Change::TakeFenced(Box::new(fenced())));
+    if let Some(changed) = in_flight.try_marking(claim.name(), trail, take).await? {
+        return Ok((changed, None));
+    }
+    let alone = fenced();
+    let arguments = alone.arguments();
+    let reply = client.servers.call(&scripts::CLAIM_FREE, &alone.keys, &arguments, Delivery::Replicated, trail).await?;
+    let changed = FencedClaim::outcomes(&reply.value).next().ok_or_else(failure::unexpected_answer)?;
+    Ok((changed, reply.unreplicated))
 }
 
 fn fence_tag(claim: &Claim) -> String {
-    format!("{:06}", Tag::of(claim.owner()).get())
+    let mut tag = String::new();
+    record::push_number(&mut tag, Tag::of(claim.owner()).get(), 6);
+    tag
 }
 
-fn read_fence(claim: &Claim, fence: &Value) -> Result<Fence, Error> {
-    let fence = text(fence).and_then(record::fence);
+fn expect_fence(claim: &Claim, fence: Option<Fence>) -> Result<Fence, Error> {
     fence.ok_or_else(|| failure::clock_shows_no_fence().error(Operation::Claim, Some(claim.name())))
 }
 
@@ -255,7 +275,8 @@ async fn claimed(client: &Arc<Client>, claim: &Claim, reply: Reply, counted_from
     match &parts[..] {
         [word, slots, fence @ ..] if text(word) == Some("granted") => {
             release_if_unreplicated(client, claim, reply.unreplicated).await?;
-            let fence = fence.first().map(|fence| read_fence(claim, fence)).transpose()?;
+            let fence =
+                fence.first().map(|fence| expect_fence(claim, text(fence).and_then(record::fence))).transpose()?;
             let slots = record::slots(text(slots).unwrap_or_default()).collect();
             Ok(Claimed::Granted(Grant { slots, fence, ..granted(client, claim, counted_from) }))
         }

@@ -44,7 +44,7 @@ pub(crate) fn json(claimant: &Claimant, channel: &str, vote: Option<String>) -> 
 pub(crate) fn unqueued(owner: &Owner, ttl: Ttl, since_unix_ms: u64, json: &str) -> String {
     let mut value = String::with_capacity(HEADER + json.len());
     push_beginning(&mut value, owner);
-    push_number(&mut value, 0, 14);
+    value.push_str("00000000000000"); // the lease ends with the key
     push_number(&mut value, ttl.millis(), 11);
     push_number(&mut value, since_unix_ms, 14);
     value.push_str(json);
@@ -70,7 +70,7 @@ pub(crate) fn push_beginning(text: &mut String, owner: &Owner) {
 }
 
 /// Appends a number with leading zeros, so that it has at least `width` digits.
-fn push_number(text: &mut String, mut number: u64, width: usize) {
+pub(crate) fn push_number(text: &mut String, mut number: u64, width: usize) {
     let mut digits = [b'0'; 20];
     let mut first = digits.len();
     while number > 0 {

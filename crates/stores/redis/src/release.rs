@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use redis::Value;
 
 use crate::{
-    batch::Change,
+    batch::{Change, Changed},
     client::Client,
     connection::request::Delivery,
     failure::{self, Failure},
@@ -54,7 +54,7 @@ pub(crate) async fn release_one(
         let may_be_unqueued = mode == Mode::Exclusive && !client.claims.is_contended(name);
         may_be_unqueued.then(|| Change::Release { name: name.clone(), owner: *owner })
     };
-    if in_flight.try_marking(name, &trail, release).await? == Some(true) {
+    if in_flight.try_marking(name, &trail, release).await? == Some(Changed::Yes) {
         return Ok((Release::Released, trail));
     }
     let (keys, arguments) = (client.keys.all(name), [record::beginning(owner)]);

@@ -29,8 +29,13 @@ impl SetIfFree<'_> {
         let Self { key, record, ttl } = self;
         let mut set = Cmd::with_capacity(6, 32 + key.len() + record.len());
         set.arg("SET").arg(key).arg(record).arg("NX").arg("PX").arg(ttl.millis());
-        let mut get = Cmd::with_capacity(2, 3 + key.len());
-        get.arg("GET").arg(key);
-        [set, get]
+        [set, get(key)]
     }
+}
+
+/// A `GET` that never has to grow its buffers.
+pub(crate) fn get(key: &str) -> Cmd {
+    let mut get = Cmd::with_capacity(2, 3 + key.len());
+    get.arg("GET").arg(key);
+    get
 }

@@ -125,7 +125,7 @@ fn f1_a_free_lock_gets_the_fence_that_the_general_script_would_issue() {
     for preparation in [String::new(), last(format!("{:014} 000009", TICK - 1))] {
         let arguments = [&owner, "30000", "once", "s", "heard", r#"{"pid":1}"#, "x", "000007"];
         let taken = take(&preparation);
-        assert_eq!(taken.reply, format!(r#"["tag","{TICK:014} 000007"]"#));
+        assert_eq!(taken.reply, format!(r#"["tag","{TICK:014}y"]"#));
         assert_eq!(taken.outcome, server.run(&CLAIM.text, &preparation, &KEYS, &arguments).outcome);
     }
     let left_to_the_general_script = [
@@ -139,7 +139,7 @@ fn f1_a_free_lock_gets_the_fence_that_the_general_script_would_issue() {
     ];
     for preparation in left_to_the_general_script {
         let refused = take(&preparation);
-        assert_eq!(refused.reply, r#"["tag",0]"#, "{preparation}");
+        assert_eq!(refused.reply, format!(r#"["tag","{TICK:014}n"]"#), "{preparation}");
         assert_eq!(refused.outcome, server.run("return 0", &preparation, &[], &[]).outcome, "{preparation}");
     }
 }

@@ -1,20 +1,23 @@
 //! Claims and releases that share a pipeline. Each test has one thread and forces the fast path, so requests that it sends
 //! together are one batch.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     claim_path::ClaimPath,
     error::{Applied, ErrorKind},
+    fence::clock::{Tag, tag_of, tick_of},
     store::Store,
 };
 use fencepost_redis::RedisStore;
 use fencepost_servers::{RedisServer, StrayReplies};
 
 use super::{
-    SOON, TTL, claim, eventually, open,
+    SOON, TTL, claim, eventually,
+    fences::{fenced, fenced_at, granted},
+    open,
     permissions::{COMMANDS, with_user},
     release, take,
 };
@@ -53,6 +56,57 @@ async fn c4_each_request_of_a_batch_has_its_own_outcome_within_the_documented_ac
 
 #[tokio::test]
 #[ignore = "needs Redis"]
+async fn f1_claims_with_fences_share_a_script_and_each_has_its_own_outcome() {
+    const AHEAD: u64 = 60_000_000_000_000;
+    let server = RedisServer::start();
+    ClaimPath::Fast.force();
+    let store = fenced_at(&with_user(&server, &format!("~fencepost:* &fencepost:* {COMMANDS}"))).await;
+    let [held, other, busy, ahead, list] = ["held", "busy", "busy", "ahead", "list"].map(|lock| claim(lock, TTL));
+    tokio::join!(granted(&*store, &held), granted(&*store, &other));
+    assert_eq!(server.calls("eval") + server.calls("evalsha"), 1);
+
+    server.cli(&["SET", "fencepost:{ahead}:fence", &format!("{AHEAD} 000007")]);
+    server.cli(&["RPUSH", "fencepost:{list}", "somebody else's"]);
+    let long = claim("long", Duration::from_secs(3600));
+    let (ahead, busy, held, list, fence) = tokio::join!(
+        granted(&*store, &ahead),
+        store.claim(&busy, Patience::Once),
+        store.release(&held.holding),
+        store.claim(&list, Patience::Once),
+        granted(&*store, &long),
+    );
+    assert_eq!((tick_of(ahead), held.unwrap()), (AHEAD + 1, Release::Released));
+    assert_matches!(busy, Ok(Claimed::Busy(_)));
+    assert_eq!(list.unwrap_err().kind(), ErrorKind::ForeignValue);
+    assert_eq!(tag_of(fence), Tag::of(long.owner()).get());
+    assert_eq!(server.cli(&["GET", "fencepost:{long}:fence"]), format!("{} {:06}", tick_of(fence), tag_of(fence)));
+    let holder = &store.inspect(Some(long.name())).await.unwrap()[0].holders[0];
+    assert_eq!((holder.owner, holder.fence), (Some(*long.owner()), Some(fence)));
+    assert!(holder.expires_in > Some(TTL), "{holder:?}");
+    assert_eq!(server.cli(&["ACL", "LOG"]), "", "nothing was refused");
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn claims_with_fences_go_on_after_the_server_has_forgotten_their_script() {
+    let server = RedisServer::start();
+    ClaimPath::Fast.force();
+    let store = fenced(&server).await;
+    let mut scripts = Vec::new();
+    for round in 0..4 {
+        if round == 1 {
+            server.cli(&["SCRIPT", "FLUSH"]);
+        }
+        server.cli(&["CONFIG", "RESETSTAT"]);
+        let [a, b] = ["a", "b"].map(|lock| claim(&format!("{lock}{round}"), TTL));
+        tokio::join!(granted(&*store, &a), granted(&*store, &b));
+        scripts.push([server.calls("eval"), server.calls("evalsha")]);
+    }
+    assert_eq!(scripts[2..], [[1, 0], [0, 1]]);
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
 async fn batches_go_on_after_the_server_has_forgotten_their_script() {
     let server = RedisServer::start();
     let store = batching(&server.url()).await;
@@ -75,16 +129,18 @@ async fn batches_go_on_after_the_server_has_forgotten_their_script() {
 #[ignore = "needs Redis"]
 async fn o2_the_replies_to_another_batch_are_an_unknown_outcome_and_end_the_connection() {
     let server = RedisServer::start();
-    for operation in ["claim", "release"] {
+    for operation in ["claim", "release", "fenced"] {
         let relay = StrayReplies::before(server.address()).await.unwrap();
-        let store = batching(&format!("redis://{}", relay.address)).await;
+        let url = format!("redis://{}", relay.address);
+        ClaimPath::Fast.force();
+        let store: Arc<dyn Store> = if operation == "fenced" { fenced_at(&url).await } else { batching(&url).await };
         let direct = open(&server.url()).await.unwrap();
         let ask = async |lock: &str| match operation {
-            "claim" => store.claim(&claim(&format!("{lock}/claimed"), TTL), Patience::Once).await.map(drop),
-            _ => store.release(&take(&direct, lock, TTL).await.holding).await.map(drop),
+            "release" => store.release(&take(&direct, lock, TTL).await.holding).await.map(drop),
+            _ => store.claim(&claim(&format!("{lock}/{operation}"), TTL), Patience::Once).await.map(drop),
         };
         server.cli(&["CONFIG", "RESETSTAT"]);
-        take(&store, operation, TTL).await;
+        store.claim(&claim(operation, TTL), Patience::Once).await.unwrap();
         // The listener publishes a greeting on the connection for commands. That must not happen during the recording.
         eventually(SOON, "it listens", || server.calls("publish") > 0).await;
         ask(StrayReplies::RECORDED).await.unwrap();

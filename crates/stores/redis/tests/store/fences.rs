@@ -27,11 +27,15 @@ const KEY: &str = "fencepost:{x}:fence";
 
 /// A client with fences.
 pub(super) async fn fenced(server: &RedisServer) -> Arc<FencedRedisStore> {
-    let config = RedisConfig::from_url(StoreUrl::parse(&server.url()).unwrap()).unwrap();
+    fenced_at(&server.url()).await
+}
+
+pub(super) async fn fenced_at(url: &str) -> Arc<FencedRedisStore> {
+    let config = RedisConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap();
     Arc::new(RedisStore::open(&config, &Namespace::default()).await.unwrap().with_clock_fences())
 }
 
-async fn granted(store: &dyn Store, claim: &Claim) -> Fence {
+pub(super) async fn granted(store: &dyn Store, claim: &Claim) -> Fence {
     match store.claim(claim, Patience::Once).await.unwrap() {
         Claimed::Granted(grant) => grant.fence.expect("a fence with each grant"),
         other => panic!("it should be free: {other:?}"),

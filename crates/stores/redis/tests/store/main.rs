@@ -18,6 +18,7 @@ mod permissions;
 mod queue;
 mod redlock;
 mod sentinel;
+mod sharded;
 mod silent_master;
 #[path = "../../../../testing/conformance/src/steps/bare.rs"]
 mod steps;

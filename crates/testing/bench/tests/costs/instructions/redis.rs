@@ -37,6 +37,7 @@ fn redis_runs_no_more_instructions() {
         ("8 free locks", locks, 8, 103),
         ("32 free locks", locks, 32, 95),
         ("a free lock with a fence", &fenced[0], 1, 370),
+        ("32 free locks with fences", &fenced[0], 32, 220),
     ] {
         guards.check_beside_rslock(what, locks, tasks, percent, &mut bare);
     }

@@ -8,6 +8,7 @@ use fencepost_core::{
     purpose::{Decided, Purpose},
     store::BoxFuture,
 };
+use futures_util::FutureExt;
 
 use super::{Guard, Take, run};
 use crate::{
@@ -123,7 +124,8 @@ fn taken<G: 'static>(
     name: Option<LockName>,
     acquire: impl Future<Output = Result<Attempt<G>, Error>> + Send + 'static,
 ) -> BoxFuture<'static, Result<G, Error>> {
-    boxed(async move { acquire.await?.into_result().map_err(|busy| busy.about(name.as_ref())) })
+    // An async block would have room for `acquire` twice, and each lock would copy that.
+    boxed(acquire.map(move |attempt| attempt?.into_result().map_err(|busy| busy.about(name.as_ref()))))
 }
 
 impl<P: Purpose, H: Hold> Take for LockRequest<P, H> {

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -47,12 +48,12 @@ def beside_rslock(server: Server, rounds: int = ROUNDS) -> str:
     """Return a table. rslock issues no fence, so both of Fencepost's modes have the same peer."""
     modes = {"no fences": server.url, "`fence=clock`": f"{server.url}?fence=clock"}
     rows = []
-    for mode, url in modes.items():
-        with _rust("fencepost", url) as ours, _rust("rslock", server.url) as theirs:
+    for (mode, url), threads in itertools.product(modes.items(), (1, 2)):
+        with _rust("fencepost", url, threads) as ours, _rust("rslock", server.url, threads) as theirs:
             for tasks in (1, 8, 64):
                 ratios = compare(server, partial(ours, tasks), partial(theirs, tasks), rounds)
-                rows.append([mode, tasks, *ratios])
-    return table(["mode", "tasks", *RATIOS], rows)
+                rows.append([mode, threads, tasks, *ratios])
+    return table(["mode", "threads", "tasks", *RATIOS], rows)
 
 
 def beside_redis_py(server: Server, rounds: int = ROUNDS) -> str:
@@ -96,12 +97,12 @@ def compare(server: Server, ours: Load, theirs: Load, rounds: int) -> list[float
 
 
 @contextlib.contextmanager
-def _rust(library: str, url: str) -> Iterator[Callable[[int], Spent]]:
+def _rust(library: str, url: str, threads: int) -> Iterator[Callable[[int], Spent]]:
     def run(tasks: int) -> Spent:
         before = processor_seconds([worker.pid])
         return Spent(float(worker.ask(tasks, TURNS)), processor_seconds([worker.pid]) - before)
 
-    with contextlib.closing(Worker([program("rslock"), library, url])) as worker:
+    with contextlib.closing(Worker([program("rslock"), library, url, str(threads)])) as worker:
         yield run
 
 

@@ -61,7 +61,7 @@ def _free() -> Parts:
         rows[name] = [store.title, *times, alone["against"][0]["ratio"]]
     return {
         "free": table(["store", "p50, ms", "p99, ms", "p50 ÷ baseline"], rows.values()),
-        "headline": ", ".join(f"{rows[name][0]} {rows[name][1]:.2g} ms" for name in HEADLINE),
+        "headline": ", ".join(f"{rows[name][0]} {rows[name][1]:.2g} ms" for name in HEADLINE) + f" ({_version()})",
         "cores": str(os.cpu_count()),
     }
 

@@ -1,7 +1,10 @@
 """The build backend: maturin, and the program `fencepost` beside the package.
 
-maturin builds either a module or a program. The setting `program=PATH` takes a program that is built already, and
-`licences=PATH` adds a file with the licences of its dependencies.
+maturin builds either a module or a program. pip passes these settings with `--config-settings`:
+
+    features=LIST   builds only these features of Cargo.toml, such as `postgres,serve`
+    program=PATH    takes a program that is built already
+    licences=PATH   adds a file with the licences of its dependencies
 """
 
 from __future__ import annotations
@@ -17,7 +20,12 @@ from pathlib import Path
 from typing import Any
 
 import maturin
-from maturin import build_editable, prepare_metadata_for_build_wheel
+from maturin import prepare_metadata_for_build_wheel
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib  # maturin needs it too
 
 __all__ = ["build_editable", "build_sdist", "build_wheel", "prepare_metadata_for_build_wheel"]
 
@@ -26,13 +34,8 @@ WORKSPACE = Path() if Path("crates").is_dir() else Path("..")
 # maturin adds this directory to the wheel.
 DATA = Path("fencepost._native.data")
 # The program, with the features of the module's build. maturin then finds their common crates compiled.
-PROGRAM = [
-    "--bin=fencepost",
-    "--package=fencepost-cli",
-    "--package=fencepost-python",
-    "--no-default-features",
-    "--features=fencepost-python/command",
-]
+PROGRAM = ["--bin=fencepost", "--package=fencepost-cli", "--package=fencepost-python"]
+NO_DEFAULTS = "--no-default-features"
 
 
 def build_wheel(
@@ -40,17 +43,25 @@ def build_wheel(
 ) -> str:
     """Build a wheel with the program as a script, and the pages that messages name. Windows has no program."""
     settings = config_settings or {}
+    features = _features(settings)
     documents = DATA / "data/share/doc/fencepost"
     shutil.copytree(WORKSPACE / "docs", documents / "docs", dirs_exist_ok=True)
     try:
         if sys.platform != "win32":
             (DATA / "scripts").mkdir(exist_ok=True)
-            shutil.copy(settings.get("program") or _build_program(), DATA / "scripts/fencepost")
+            shutil.copy(settings.get("program") or _build_program(features), DATA / "scripts/fencepost")
         if licences := settings.get("licences"):
             shutil.copy(licences, documents)
-        return str(maturin.build_wheel(wheel_directory, config_settings, metadata_directory))
+        return str(maturin.build_wheel(wheel_directory, _for_maturin(settings), metadata_directory))
     finally:
         shutil.rmtree(DATA)
+
+
+def build_editable(
+    wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
+) -> str:
+    """Build only the module, for `pip install --editable`."""
+    return str(maturin.build_editable(wheel_directory, _for_maturin(config_settings or {}), metadata_directory))
 
 
 def build_sdist(sdist_directory: str, config_settings: Mapping[str, Any] | None = None) -> str:
@@ -70,10 +81,27 @@ def build_sdist(sdist_directory: str, config_settings: Mapping[str, Any] | None 
     return archive.name
 
 
-def _build_program() -> str:
+def _features(settings: Mapping[str, Any]) -> str:
+    """Return cargo's flag for the chosen features of the module and the program."""
+    known = tomllib.loads((WORKSPACE / "python/Cargo.toml").read_text("utf-8"))["features"]["default"]
+    chosen = settings.get("features", known)
+    # pip passes a list if the user repeats the setting.
+    names = (chosen if isinstance(chosen, str) else ",".join(chosen)).replace(",", " ").split()
+    if not names or set(names) - set(known):
+        sys.exit(f"features={','.join(names)} is not valid, so nothing is built; choose from {', '.join(known)}")
+    of_program = [f"fencepost-cli/{name}" for name in names if name != "file"]
+    return "--features=" + ",".join(["command", *names, *of_program])
+
+
+def _for_maturin(settings: Mapping[str, Any]) -> dict[str, Any]:
+    flags = [flag for flag in maturin.get_maturin_pep517_args(settings) if flag != NO_DEFAULTS]
+    return {**settings, "maturin.build-args": [*flags, NO_DEFAULTS, _features(settings)]}
+
+
+def _build_program(features: str) -> str:
     if shutil.which("cargo") is None:
         raise SystemExit("Rust is missing: install it as https://rustup.rs says, or install a wheel of fencepost")
-    build = ["cargo", "build", "--locked", "--release", *PROGRAM]
+    build = ["cargo", "build", "--locked", "--release", *PROGRAM, NO_DEFAULTS, features]
     messages = subprocess.check_output([*build, "--message-format=json-render-diagnostics"], cwd=WORKSPACE)
     (program,) = filter(None, (json.loads(line).get("executable") for line in messages.splitlines()))
     return str(program)

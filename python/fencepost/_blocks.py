@@ -34,7 +34,7 @@ _ADVANCE_TRIES = 5
 # The statement can begin with comments.
 _COMMIT = re.compile(r"(?:\s|/\*[^*]*(?:\*(?!/)[^*]*)*\*/|(?:--|#)[^\n]*\n)*COMMIT\b", re.IGNORECASE)
 _REPEAT = "the transaction is rolled back; acquire the lock again and repeat the work"
-_STALE = (_native.STALE_SQLSTATE, r"the fence \d+ is stale")
+_STALE = (_codes.STALE_FENCE, r"the fence \d+ is stale")
 _WRONG_LOCK = (_codes.WRONG_LOCK, "belongs to the lock")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+STALE_FENCE = "FP002"
 NO_FENCE = "FP010"
 WRONG_LOCK = "FP011"
 DELETED_AT_COMMIT = "FP012"

@@ -10,7 +10,6 @@ VERSION: str
 MAX_ATTEMPTS: int
 FENCED_CALL_SCRIPT: str
 RATE_SCRIPT: str
-STALE_SQLSTATE: str
 
 @final
 class Call:

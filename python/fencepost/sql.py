@@ -173,7 +173,13 @@ def removal_statements(dialect: str, table: str, *, column: str = "fence") -> li
 
 
 def _statements(dialect: str, table: str, column: str, key: Sequence[str], lock: str | None) -> _native.Statements:
-    if is_mysql(dialect):
+    feature = "mysql" if is_mysql(dialect) else "postgres"
+    if not hasattr(_native, f"strict_{feature}_table"):
+        raise Unsupported(
+            f"this build lacks the SQL of strict tables for {dialect}; install the package again, and add "
+            f"`{feature}` to `--config-settings features=…`"
+        )
+    if feature == "mysql":
         return _native.strict_mysql_table(table, column, key, lock)
     return _native.strict_postgres_table(table, column, lock)
 

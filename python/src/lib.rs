@@ -39,6 +39,12 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[pyo3::pymodule]
 mod _native {
+    #[cfg(feature = "mysql")]
+    #[pymodule_export]
+    use crate::tables::strict_mysql_table;
+    #[cfg(feature = "postgres")]
+    #[pymodule_export]
+    use crate::tables::strict_postgres_table;
     #[pymodule_export]
     use crate::{
         call::{Call, Mailbox, Ticket},
@@ -52,7 +58,7 @@ mod _native {
         scheduled::{Schedule, TickRun, Timer},
         spans::seconds,
         store::close_all,
-        tables::{Statements, advisory_key, fence_setting, migrate, strict_mysql_table, strict_postgres_table},
+        tables::{Statements, advisory_key, fence_setting, migrate},
         values::{Leaders, Turn, Work, kept, leaders, once, once_per, read_cell, set_cell},
     };
 
@@ -64,8 +70,6 @@ mod _native {
     const FENCED_CALL_SCRIPT: &str = fencepost::patterns::bindings::FENCED_CALL;
     #[pymodule_export]
     const RATE_SCRIPT: &str = fencepost::patterns::bindings::RATE;
-    #[pymodule_export]
-    const STALE_SQLSTATE: &str = fencepost_postgres::fenced::STALE_FENCE;
 
     #[pymodule_init]
     fn init() {

@@ -19,15 +19,16 @@ pub(crate) fn migrate(url: String, password: Option<Password>) -> Call {
         if let Some(Password(password)) = password {
             url = url.with_password(password);
         }
-        let invalid =
-            |message: &str| Error::new(ErrorKind::InvalidInput, Operation::Open, message.to_owned()).not_applied();
         if ["moving_to", "moving_from"].iter().any(|option| url.clone().take(option).is_some()) {
-            return Err(invalid("this URL names the two stores of a move").advise("migrate each by its own URL"));
+            let error = Error::new(ErrorKind::InvalidInput, Operation::Open, "this URL names the two stores of a move");
+            return Err(error.not_applied().advise("migrate each by its own URL"));
         }
+        #[cfg(feature = "postgres")]
         if fencepost_postgres::SCHEME.names.contains(&url.scheme()) {
-            fencepost_postgres::migrate_url(url).await?;
-        } else if registry::capabilities_of(&url).is_none() {
-            return Err(invalid(&format!("no store has the URL scheme `{}:`", url.scheme())));
+            return fencepost_postgres::migrate_url(url).await.map(drop);
+        }
+        if registry::capabilities_of(&url).is_none() {
+            return Err(registry::no_store_for(url.scheme()));
         }
         Ok(())
     })
@@ -40,6 +41,7 @@ pub(crate) struct Statements {
     removal: Vec<String>,
 }
 
+#[cfg(feature = "postgres")]
 #[pyfunction]
 #[pyo3(signature = (table, column, lock = None))]
 pub(crate) fn strict_postgres_table(
@@ -54,6 +56,7 @@ pub(crate) fn strict_postgres_table(
     Ok(Statements { install: table.install_statements(), removal: table.removal_statements() })
 }
 
+#[cfg(feature = "mysql")]
 #[pyfunction]
 #[pyo3(signature = (table, column, key, lock = None))]
 pub(crate) fn strict_mysql_table(
@@ -81,6 +84,6 @@ pub(crate) fn fence_setting(is_advance: bool, leases: Vec<(String, i64)>) -> Str
 pub(crate) fn advisory_key(py: Python<'_>, namespace: Option<&str>, name: &str) -> PyResult<i64> {
     let namespace = namespace.map_or_else(|| Ok(Namespace::default()), Namespace::new);
     namespace
-        .and_then(|namespace| Ok(fencepost_postgres::transaction::advisory_key(&namespace, &LockName::new(name)?)))
+        .and_then(|namespace| Ok(fencepost_core::advisory::key(&namespace, &LockName::new(name)?)))
         .map_err(|error| errors::raised(py, &error))
 }

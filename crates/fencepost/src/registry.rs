@@ -156,6 +156,12 @@ async fn open_one(
     (scheme.open)(Opening { url: url.clone(), namespace, clock }).await.map_err(|error| url.redact(error))
 }
 
+/// The error for a URL scheme that no store of this build has.
+#[doc(hidden)]
+pub fn no_store_for(scheme: &str) -> Error {
+    unknown(scheme, SCHEMES.iter())
+}
+
 fn unknown<'a>(scheme: &str, known: impl Iterator<Item = &'a Scheme>) -> Error {
     if scheme == "file" && !os::HAS_DIRECTORY_STORE {
         return Error::new(ErrorKind::Unsupported, Operation::Open, "the directory store is not available on Windows")
@@ -165,8 +171,10 @@ fn unknown<'a>(scheme: &str, known: impl Iterator<Item = &'a Scheme>) -> Error {
     let error = |message: String| Error::new(ErrorKind::InvalidInput, Operation::Open, message).not_applied();
     let first = scheme.split('+').next().unwrap_or_default();
     match FEATURES.iter().find(|(_, schemes, is_built)| !is_built && schemes.contains(&first)) {
-        Some((feature, ..)) => error(format!("this build does not contain the store for `{scheme}:`"))
-            .advise(format!("build it with the Cargo feature `{feature}`: add `--features {feature}`")),
+        Some((feature, ..)) => error(format!("this build does not contain the store for `{scheme}:`")).advise(format!(
+            "build it with the Cargo feature `{feature}`: add `--features {feature}`, or with pip, add it to \
+             `--config-settings features=…`"
+        )),
         None => {
             let known = known.flat_map(|scheme| scheme.names).map(|name| format!("{name}:")).collect::<Vec<_>>();
             error(format!("no store has the URL scheme `{scheme}:`"))

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Union
 
-from fencepost import _codes, _native
+from fencepost import _codes
 from fencepost._codes import has_code, is_rejection
 from fencepost._keys import Keys, proof_of_writer
 from fencepost._leases import BaseLease

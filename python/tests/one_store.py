@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -28,3 +29,5 @@ def test_an_error_names_the_missing_feature() -> None:
         fencepost.migrate("postgres://127.0.0.1:1/shop")
     with pytest.raises(fencepost.Unsupported, match=advice):
         sql.install_statements("postgresql", "orders")
+    command = subprocess.run([sys.executable, "-m", "fencepost", "migrate"], capture_output=True, text=True)
+    assert re.search(advice, command.stderr), command.stderr

@@ -33,11 +33,7 @@ impl NotRun {
                 NotRun::Wrong("the command line has no subcommand; see `fencepost --help`".into())
             }
             _ => {
-                if let Some(subcommand) = left_out(error) {
-                    let message = format!(
-                        "this build does not include `{subcommand}`; build `fencepost` again without \
-                         `--no-default-features`"
-                    );
+                if let Some(message) = left_out(error) {
                     return NotRun::Wrong(message);
                 }
                 // The first paragraph describes the mistake, sometimes on several lines. The rest shows the usage.
@@ -125,9 +121,15 @@ fn subcommand_of(text: &str) -> Option<&str> {
     usage.split(' ').next().filter(|word| word.starts_with(|first: char| first.is_ascii_lowercase()))
 }
 
-/// The subcommand that the user asked for, if this build does not include it.
-fn left_out(error: &clap::Error) -> Option<&'static str> {
-    const OPTIONAL: [&str; 5] = ["bench", "fence-table", "lab", "migrate", "serve"];
+/// The message for a subcommand that this build does not include.
+fn left_out(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(subcommand)) = error.get(ContextKind::InvalidSubcommand) else { return None };
-    OPTIONAL.into_iter().find(|optional| optional == subcommand)
+    let add = |feature| format!("add `{feature}` to cargo's `--features`, or to pip's `--config-settings features=…`");
+    let advice = match subcommand.as_str() {
+        "fence-table" | "migrate" => add("postgres"),
+        feature @ ("bench" | "serve") => add(feature),
+        "lab" => "on Linux, `cargo install` with the default features has it".to_owned(),
+        _ => return None,
+    };
+    Some(format!("this build does not include `{subcommand}`; {advice}"))
 }

@@ -26,6 +26,8 @@ async fn o2_a_batch_on_the_wrong_shard_grants_no_lock() {
     ClaimPath::Fast.force();
     let store = fenced_at(&format!("redis://{}", proxy(shards.each_ref().map(RedisServer::address)))).await;
     let [held, near, busy, far] = ["far/held", "near", "far/held", "far/free"].map(|lock| claim(lock, TTL));
+    // Each shard learns the script. After `NOSCRIPT`, the claims would leave the batch.
+    granted(&*store, &claim("warm", TTL)).await;
     granted(&*store, &held).await;
 
     let (_, busy, _) =

@@ -15,7 +15,7 @@
 //! with `appendfsync always`.
 
 use std::sync::{
-    Arc,
+    Arc, LazyLock,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
@@ -85,7 +85,7 @@ pub(crate) enum Changed {
 
 /// A script that serves several changes of a batch.
 struct SharedScript {
-    script: &'static Script,
+    script: &'static LazyLock<Script>,
     /// Its last call has worked, so the next one names its hash.
     is_known: AtomicBool,
 }
@@ -133,7 +133,7 @@ impl FencedClaim {
 }
 
 impl SharedScript {
-    fn new(script: &'static Script) -> Self {
+    fn new(script: &'static LazyLock<Script>) -> Self {
         Self { script, is_known: false.into() }
     }
 

@@ -7,7 +7,7 @@ A wait with a limit runs in a subtransaction. When `lock_timeout` ends it, the r
 releases the earlier locks of the call and a lock that was granted at the last moment. The transaction goes on.
 Rejected: a savepoint, which needs another round trip or logs each timeout as an error.
 
-The server compiles that block for each call, so a plain SELECT first tries a few locks, all or none.
+The server compiles that block for each call, so a plain query first tries a few locks, all or none.
 
 The statements have a fixed set of texts. `pg_stat_statements` ignores the literals of a SELECT, but not those of a DO
 block. So settings carry the block's arguments and its answer.
@@ -16,7 +16,9 @@ block. So settings carry the block's arguments and its answer.
 from __future__ import annotations
 
 import functools
+import itertools
 import math
+import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -43,6 +45,9 @@ _REFUSALS = """
 _HAS_TIMEOUTS = """
     WHEN pg_catalog.current_setting('lock_timeout') <> '0' OR pg_catalog.current_setting('statement_timeout') <> '0'
     THEN 'later'"""
+_MAY_TAKE_SESSION_LOCKS = """
+    pg_catalog.has_function_privilege('pg_catalog.pg_try_advisory_lock(bigint)', 'EXECUTE') AND
+    pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock(bigint)', 'EXECUTE')"""
 # After a refusal, the block gets no keys.
 _ARGUMENTS = f"""SELECT pg_catalog.set_config('fencepost.wait', {{}}, true), pg_catalog.set_config('fencepost.keys',
     CASE pg_catalog.set_config('fencepost.answer', CASE {_REFUSALS} ELSE 'taken' END, true)
@@ -113,7 +118,8 @@ class Request:
         if is_first and len(self._keys) == 1:
             return [_try_one(self._marker)], self._keys
         if is_first and len(self._keys) <= _MAX_TRIED:
-            return [_try_all_or_none(self._marker, len(self._keys))], self._keys
+            query, places = _with_parameters(_try_all_or_none(len(self._keys)), self._marker)
+            return [query], [self._keys[place] for place in places]
         wait_ms = math.ceil((self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0) * 1000)
         values = [f"{wait_ms:d} ms", "{" + ",".join(map(str, self._keys)) + "}"]
         if self.sends_scripts:
@@ -131,7 +137,7 @@ class Request:
                 "this transaction takes its snapshot before it has the lock, so it would not see what the last holder "
                 "wrote; no lock is taken; use the isolation level READ COMMITTED"
             )
-        elif self._deadline.has_passed():
+        elif answer != "denied" and self._deadline.has_passed():
             name = next(iter(self._names.values())) if answer == "later" else self._names[int(answer)]
             raise Busy(f"another transaction holds {name}; this call has taken no lock; try again later", lock=name)
 
@@ -143,14 +149,16 @@ def _try_one(marker: str) -> str:
 
 
 @functools.lru_cache(32)
-def _try_all_or_none(marker: str, count: int) -> str:
+def _try_all_or_none(count: int) -> str:
     """Return a query that takes all locks, or takes none and answers with a busy key. CASE keeps the order.
 
     No function releases a transaction's lock. So session locks hold the earlier keys until the last one is taken.
     They would outlive an error, as from a full table of locks, so `exit_on_error` ends the session in that case.
+
+    A role that may not take session locks gets the answer 'denied'. The server checks the privileges for all branches
+    of a CASE, but only for those rows of VALUES that it reaches.
     """
-    keys = [f"key_{number}" for number in range(1, count + 1)]
-    *earlier, last = keys
+    *earlier, last = (f"CAST(key_{place} AS bigint)" for place in range(count))
     steps = _calls([_copy_setting("exit_on_error", "fencepost.on_error"), "set_config('exit_on_error', 'on', true)"])
     undo = [_copy_setting("fencepost.on_error", "exit_on_error")]
 
@@ -162,8 +170,15 @@ def _try_all_or_none(marker: str, count: int) -> str:
         undo.insert(0, f"pg_advisory_unlock({key})")
     steps += attempt("pg_try_advisory_xact_lock", last)
     steps += _calls([f"pg_advisory_xact_lock({key})" for key in earlier] + undo)
-    columns = ", ".join(f"CAST({marker.format(number)} AS bigint) AS {key}" for number, key in enumerate(keys, 1))
-    return f"SELECT CASE {_REFUSALS} {steps} ELSE 'taken' END FROM (SELECT {columns}) AS wanted"
+    answer = f"CASE {_REFUSALS} {steps} ELSE 'taken' END"
+    return f"VALUES ('denied'), ({answer}) LIMIT 1 OFFSET CAST({_MAY_TAKE_SESSION_LOCKS} AS int)"
+
+
+@functools.lru_cache(32)
+def _with_parameters(query: str, marker: str) -> tuple[str, Sequence[int]]:
+    """Make each `key_PLACE` a parameter of its own, as `%s` requires. Return the query and those places."""
+    key, numbers = re.compile(r"key_(\d+)"), itertools.count(1)
+    return key.sub(lambda _: marker.format(next(numbers)), query), [int(place) for place in key.findall(query)]
 
 
 @functools.lru_cache(32)

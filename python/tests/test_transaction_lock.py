@@ -172,6 +172,22 @@ def test_a_few_free_locks_need_no_block(database: str, library: str) -> None:
         assert client.value("SELECT current_setting('fencepost.keys', true)") is None
 
 
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_role_needs_no_privilege_for_session_locks(database: str, library: str) -> None:
+    with in_transaction(database) as holder, in_transaction(database, library) as client:
+        holder.lock("a")
+        for function in ("pg_try_advisory_lock", "pg_advisory_unlock"):
+            client.value("SAVEPOINT with_privileges")
+            client.value(f"REVOKE EXECUTE ON FUNCTION {function}(bigint) FROM PUBLIC")
+            client.value("SET LOCAL ROLE pg_monitor")
+            with pytest.raises(fencepost.Busy, match="holds a;"):
+                client.lock(["a", "orders/1001"], wait=0)
+            assert keys(database) == {KEY_OF_A}
+            client.lock(["b", "orders/1001"], wait=0)
+            assert len(keys(database)) == 3
+            client.value("ROLLBACK TO with_privileges")
+
+
 def test_a_full_table_of_locks_leaves_no_lock_behind() -> None:
     need("PostgreSQL")
     with (

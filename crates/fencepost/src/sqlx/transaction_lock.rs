@@ -10,8 +10,8 @@
 //! no failed transaction behind if the caller drops the future. The text has only numbers of ours in it.
 //! Rejected: a savepoint to undo a try at several locks. It needs a second request, which a dropped future never sends.
 //!
-//! **A plain `SELECT` tries first,** since the server compiles the block of `lock_wait.sql` for each request. Rejected: a
-//! shorter block that only tries, which saves a fifth of that cost.
+//! **A plain query tries first,** since the server compiles the block of `lock_wait.sql` for each request. Rejected: a
+//! shorter block that only tries. It is about as fast here, but Python's drivers could not prepare it.
 
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
@@ -33,6 +33,9 @@ static WAIT: LazyLock<String> =
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// With more names, the server plans [`try_all_or_none`] for longer than it runs `lock_wait.sql`.
 const MAX_TRIED: usize = 4;
+const MAY_TAKE_SESSION_LOCKS: &str = "\
+    pg_catalog.has_function_privilege('pg_catalog.pg_try_advisory_lock(bigint)', 'EXECUTE') AND \
+    pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock(bigint)', 'EXECUTE')";
 
 /// Locks `names` until the transaction of `db` ends, by commit, by rollback or with its connection.
 ///
@@ -107,11 +110,14 @@ async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait)
     loop {
         let rows = db.fetch_all(QueryBuilder::<Postgres>::new(query).sql()).await?;
         let answer: String = rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        let Some(busy) = read_answer(&answer, &locks)? else { return Ok(()) };
-        query = match wait.left_after(BootClock.now().since(began)) {
-            Wait::Once => return Err(Contention { lock: Some(busy), ..Contention::default() }.into_error().into()),
-            left => wait_query(&locks, left),
-        };
+        let left = wait.left_after(BootClock.now().since(began));
+        if answer != "denied" {
+            let Some(busy) = read_answer(&answer, &locks)? else { return Ok(()) };
+            if left == Wait::Once {
+                return Err(Contention { lock: Some(busy), ..Contention::default() }.into_error().into());
+            }
+        }
+        query = wait_query(&locks, left);
     }
 }
 
@@ -145,6 +151,9 @@ fn try_in_turn(locks: &BTreeMap<i64, LockName>) -> String {
 ///
 /// No function releases a transaction's lock. So session locks hold the earlier keys until the last one is taken. They would
 /// outlive an error, as from a full table of locks, so `exit_on_error` ends the session in that case.
+///
+/// A role that may not take session locks gets the answer 'denied'. The server checks the privileges for all branches of a
+/// `CASE`, but only for those rows of `VALUES` that it reaches.
 fn try_all_or_none(locks: &BTreeMap<i64, LockName>) -> String {
     // A branch that never matches. `CASE` keeps the order of the calls.
     let call = |function: &str| format!("WHEN pg_catalog.{function} IS NULL THEN NULL ");
@@ -161,7 +170,8 @@ fn try_all_or_none(locks: &BTreeMap<i64, LockName>) -> String {
             undo.insert_str(0, &call(&format!("pg_advisory_unlock('{key}'::bigint)")));
         }
     }
-    format!("SELECT coalesce({}, CASE {tries}{keep}{undo}ELSE 'taken' END)", *REFUSAL)
+    let answer = format!("coalesce({}, CASE {tries}{keep}{undo}ELSE 'taken' END)", *REFUSAL);
+    format!("VALUES ('denied'), ({answer}) LIMIT 1 OFFSET ({MAY_TAKE_SESSION_LOCKS})::int")
 }
 
 fn wait_query(locks: &BTreeMap<i64, LockName>, wait: Wait) -> String {

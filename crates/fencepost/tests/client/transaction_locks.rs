@@ -112,6 +112,28 @@ async fn a_call_takes_all_transaction_locks_or_none_whichever_is_busy() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn transaction_locks_need_no_privilege_for_session_locks() {
+    let server = PostgresServer::start();
+    let url = server.url("postgres");
+    let [mut holder, mut db] = [connect(&url).await, connect(&url).await];
+    let [first, second] = ordered();
+    holder.execute("BEGIN").await.unwrap();
+    transaction_lock(&mut holder, [second], Wait::Once).await.unwrap();
+    for function in ["pg_try_advisory_lock", "pg_advisory_unlock"] {
+        let mut work = db.begin().await.unwrap();
+        let revoke =
+            format!("REVOKE EXECUTE ON FUNCTION {function}(bigint) FROM PUBLIC; CREATE ROLE app; SET ROLE app");
+        work.execute(revoke.as_str()).await.unwrap();
+        assert_matches!(transaction_lock(&mut work, [first, second], Wait::Once).await, Err(Error::Busy(_)));
+        assert_eq!(server.value("postgres", HELD), "1");
+        transaction_lock(&mut work, [first, "free"], Wait::Once).await.unwrap();
+        assert_eq!(server.value("postgres", HELD), "3");
+        work.rollback().await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_full_table_of_locks_leaves_no_transaction_lock_behind() {
     let server = PostgresServer::start();
     let url = server.url("postgres");

@@ -104,9 +104,10 @@ class Request:
         # The driver may block all greenlets of the thread, and one of them may be the holder.
         hub = current_hub()
         while self.goes_on:
-            if hub and not self._is_first:
+            answer = send(*self.statements(may_wait=not hub))[0][0]
+            self.note(answer)
+            if hub and answer not in ("taken", "denied"):
                 hub.select([], [], [], self._deadline.left(_POLL_INTERVAL))
-            self.note(send(*self.statements(may_wait=not hub))[0][0])
 
     def statements(self, *, may_wait: bool = True) -> tuple[list[str], Sequence[object] | None]:
         """Return the next statements, and the parameters of the first."""
@@ -155,8 +156,8 @@ def _try_all_or_none(count: int) -> str:
     No function releases a transaction's lock. So session locks hold the earlier keys until the last one is taken.
     They would outlive an error, as from a full table of locks, so `exit_on_error` ends the session in that case.
 
-    A role that may not take session locks gets the answer 'denied'. The server checks the privileges for all branches
-    of a CASE, but only for those rows of VALUES that it reaches.
+    OFFSET skips the answer 'denied' if the role may take session locks. The server checks the privileges for all
+    branches of a CASE, but only for those rows of VALUES that it reaches.
     """
     *earlier, last = (f"CAST(key_{place} AS bigint)" for place in range(count))
     steps = _calls([_copy_setting("exit_on_error", "fencepost.on_error"), "set_config('exit_on_error', 'on', true)"])
@@ -177,8 +178,10 @@ def _try_all_or_none(count: int) -> str:
 @functools.lru_cache(32)
 def _with_parameters(query: str, marker: str) -> tuple[str, Sequence[int]]:
     """Make each `key_PLACE` a parameter of its own, as `%s` requires. Return the query and those places."""
-    key, numbers = re.compile(r"key_(\d+)"), itertools.count(1)
-    return key.sub(lambda _: marker.format(next(numbers)), query), [int(place) for place in key.findall(query)]
+    placeholder = re.compile(r"key_(\d+)")
+    places = [int(place) for place in placeholder.findall(query)]
+    numbers = itertools.count(1)
+    return placeholder.sub(lambda _: marker.format(next(numbers)), query), places
 
 
 @functools.lru_cache(32)

@@ -268,6 +268,24 @@ def test_a_greenlet_does_not_block_the_holder(database: str) -> None:
     """)
 
 
+def test_a_greenlet_without_session_locks_takes_free_locks_without_a_pause(database: str) -> None:
+    python(f"""
+        import gevent, psycopg2
+        from fencepost.sql import transaction_lock
+
+        def take():
+            connection = psycopg2.connect({database!r})
+            connection.cursor().execute("REVOKE EXECUTE ON FUNCTION pg_try_advisory_lock(bigint) FROM PUBLIC")
+            connection.cursor().execute("SET LOCAL ROLE pg_monitor")
+            other = gevent.spawn(print)
+            transaction_lock(connection, ["a", "b"])
+            connection.rollback()
+            assert not other.ready(), "the call has paused"
+
+        gevent.spawn(take).get()
+    """)
+
+
 def test_a_call_outside_a_transaction_is_refused(database: str) -> None:
     refused = functools.partial(pytest.raises, fencepost.Invalid, match="no transaction is open")
     for library in LIBRARIES[:5]:

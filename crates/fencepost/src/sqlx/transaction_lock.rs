@@ -152,8 +152,8 @@ fn try_in_turn(locks: &BTreeMap<i64, LockName>) -> String {
 /// No function releases a transaction's lock. So session locks hold the earlier keys until the last one is taken. They would
 /// outlive an error, as from a full table of locks, so `exit_on_error` ends the session in that case.
 ///
-/// A role that may not take session locks gets the answer 'denied'. The server checks the privileges for all branches of a
-/// `CASE`, but only for those rows of `VALUES` that it reaches.
+/// `OFFSET` skips the answer 'denied' if the role may take session locks. The server checks the privileges for all
+/// branches of a `CASE`, but only for those rows of `VALUES` that it reaches.
 fn try_all_or_none(locks: &BTreeMap<i64, LockName>) -> String {
     // A branch that never matches. `CASE` keeps the order of the calls.
     let call = |function: &str| format!("WHEN pg_catalog.{function} IS NULL THEN NULL ");

@@ -54,6 +54,8 @@ struct Judged {
     scope: &'static str,
     fence: FenceSource,
     serves: bool,
+    #[serde(skip)]
+    has_cells: bool,
 }
 
 /// Follows the tree to a recommendation. It takes the choices from the flags; on a terminal, it asks for missing ones.
@@ -89,18 +91,18 @@ fn ask(question: &'static Question) -> Result<&'static fencepost::patterns::choo
     for (number, choice) in (1..).zip(question.choices) {
         put(&mut text, format_args!("  {number}  {:<11} {}\n", choice.word, choice.says));
     }
-    let mut line = String::new();
+    let mut line = Vec::new();
     loop {
         put(&mut text, format_args!("{}? ", question.word));
         let written = std::io::stderr().write_all(text.as_bytes());
         line.clear();
-        let read = written.and_then(|()| std::io::stdin().lock().read_line(&mut line));
+        let read = written.and_then(|()| std::io::stdin().lock().read_until(b'\n', &mut line));
         match read {
             Ok(0) => return Err(missing(question)),
             Ok(_) => {}
             Err(error) => return Err(Ending::internal(format!("cannot ask on the terminal: {error}"))),
         }
-        let typed = line.trim().to_lowercase();
+        let typed = String::from_utf8_lossy(&line).trim().to_lowercase();
         let typed = flags::in_full(question, &typed);
         let by_number = typed.parse::<usize>().ok().and_then(|number| question.choices.get(number.checked_sub(1)?));
         match by_number.map_or_else(|| question.choice(typed), Ok) {
@@ -123,8 +125,8 @@ fn capabilities(url: &str) -> Result<Capabilities, Ending> {
 
 impl Judged {
     fn of(store: &Capabilities, needs: Needs) -> Self {
-        let &Capabilities { store: name, class, scope, fence, .. } = store;
-        Self { name, class, scope, fence, serves: needs.served_by(store) }
+        let &Capabilities { store: name, class, scope, fence, cells: has_cells, .. } = store;
+        Self { name, class, scope, fence, serves: needs.served_by(store), has_cells }
     }
 
     fn for_people(&self, needs: Needs) -> String {
@@ -135,7 +137,8 @@ impl Judged {
         let scope = if self.scope.is_empty() { String::new() } else { format!(" ({})", self.scope) };
         let verdict = match (needs, self.serves, self.fence) {
             (Needs::NoLock, ..) => "this needs no lock from it".to_owned(),
-            (_, true, _) => "it is suitable".to_owned(),
+            (_, true, _) if self.has_cells => "it is suitable".to_owned(),
+            (_, true, _) => "it is suitable, except for `cron` and `--schedule`".to_owned(),
             (Needs::Cells, false, _) => "it is not suitable, because it cannot store results".to_owned(),
             (_, false, FenceSource::None(why)) => format!("it is not suitable, because it has no fence: {why}"),
             (_, false, FenceSource::Issued(_)) => "it is not suitable".to_owned(),

@@ -25,8 +25,10 @@ fn flags_lead_to_the_answer_and_the_store_is_judged_without_a_connection() {
         assert!(output.stdout.contains(part), "{part} is not in {}", output.stdout);
     }
 
-    // Redlock has no cells, so it is not suitable for stored results.
+    // Redlock has no cells, so it is not suitable for schedules or stored results.
     let redlock = World::on(format!("redlock://{}", hosts.join(",")));
+    let job = redlock.finish(&["advise", "--shared=yes", "--need=job", "--breach=work"]).with_code(0);
+    assert!(job.stdout.contains("it is suitable, except for `cron` and `--schedule`"), "{}", job.stdout);
     for (world, judged) in [(redlock, "not suitable, because it cannot store results"), (world, "suitable")] {
         let output = world.finish(&["advise", "--shared", "yes", "--need", "request"]);
         assert!(
@@ -71,7 +73,7 @@ fn the_shell_of_every_answer_does_what_it_says() {
         std::fs::write(&path, "#!/bin/sh\ntouch ran\n").unwrap();
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
         let ours = Path::new(env!("CARGO_BIN_EXE_fencepost")).parent().unwrap();
-        let mut shell = world.program("sh", &["-c", text]);
+        let mut shell = world.program("sh", &["-ec", text]);
         shell.env("PATH", format!("{}:{}", ours.display(), std::env::var("PATH").unwrap()));
         let finished = finish(shell.current_dir(world.directory.path()));
         assert_eq!(finished.code, 0, "{text}: {}", finished.stderr);
@@ -86,6 +88,8 @@ fn each_answer_for_a_job_names_the_scheduler() {
     for answers in [&["--breach=work"][..], &["--breach=data", "--checks=yes"], &["--breach=data", "--checks=n"]] {
         let advice = World::new().finish(&[&["advise", "--shared=yes", "--need=job"], answers].concat()).with_code(0);
         assert!(advice.stdout.contains("`fencepost cron` or `fencepost run --schedule`"), "{}", advice.stdout);
+        let first_command = advice.stdout.lines().find(|line| line.trim_start().starts_with("fencepost run"));
+        assert!(first_command.is_some_and(|command| command.contains("--schedule")), "{}", advice.stdout);
     }
 }
 
@@ -107,7 +111,8 @@ fn a_missing_answer_is_named_with_its_choices() {
 #[test]
 fn on_a_terminal_it_asks_by_name_or_number_and_again_after_a_wrong_one() {
     let world = World::new();
-    let talk = r#"{ printf 'maybe\nY\n5\nwork\n'; } | script -qec "$FENCEPOST advise" /dev/null"#;
+    let talk = r#"{ printf 'maybe\n\377\nY\n5\nwork\n'; } | script -qec "$FENCEPOST advise" /dev/null >screen &&
+        cat -v screen"#;
     let finished = world.shell(talk);
     assert_eq!(finished.code, 0, "{}", finished.stdout);
     assert!(finished.stdout.contains(r#""maybe" is not an answer to "shared"; choose no, yes"#), "{}", finished.stdout);

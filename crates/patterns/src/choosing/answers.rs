@@ -125,7 +125,7 @@ async fn charge(body: &str) -> Result<String, Error> {
     Ok(format!(\"receipt for {body}\"))
 }",
     by_hand: &[
-        ByHand { language: "sh", text: "fencepost once invoice/2026-11 -- ./send-invoice.sh 2026-11" },
+        ByHand { language: "sh", text: "fencepost once --keep 40d invoice/2026-11 -- ./send-invoice.sh 2026-11" },
         ByHand {
             language: "sql",
             text: "\
@@ -137,7 +137,7 @@ INSERT INTO seen (key, result) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING RETU
         examples::ONCE_OVER_HTTP,
     ],
     still: &[
-        "A retry after the key has expired repeats the work.",
+        "A key expires after 24 hours by default, and a later retry repeats the work.",
         "So does a crash before the result is stored, unless both share a transaction, as in \
          `fencepost::patterns::requests` on PostgreSQL.",
         "A caller that makes a new key for each try is not protected.",
@@ -349,7 +349,11 @@ UPDATE orders SET state = 'settled' WHERE id = $2 AND fence = $1;",
         },
         ByHand {
             language: "sh",
-            text: "fencepost run --fenced settle -- sh -c './settle.sh --fence \"$FENCEPOST_FENCE\"'",
+            text: "\
+# From a timer: one run for each tick, on all hosts together.
+fencepost run --fenced --schedule '0 3 * * *' settle -- sh -c './settle.sh --fence \"$FENCEPOST_FENCE\"'
+# On demand: each call runs, one at a time.
+fencepost run --fenced settle -- sh -c './settle.sh --fence \"$FENCEPOST_FENCE\"'",
         },
         examples::FENCE_IN_PYTHON,
         examples::FENCE_OVER_HTTP,
@@ -380,7 +384,14 @@ async fn drive(url: &str) -> Result<(), fencepost::Error> {
     })
     .await
 }",
-    by_hand: &[ByHand { language: "sh", text: "fencepost run --fenced --on-lost kill robot -- ./drive.sh" }],
+    by_hand: &[ByHand {
+        language: "sh",
+        text: "\
+# From a timer: one run for each tick, on all hosts together.
+fencepost run --fenced --on-lost kill --schedule '0 3 * * *' robot -- ./drive.sh
+# On demand: each call runs, one at a time.
+fencepost run --fenced --on-lost kill robot -- ./drive.sh",
+    }],
     still: &[
         "A holder can pause between its check and its write.",
         "A request in flight can arrive after the lease ends.",

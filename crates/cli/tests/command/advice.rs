@@ -111,8 +111,9 @@ fn a_missing_answer_is_named_with_its_choices() {
 #[test]
 fn on_a_terminal_it_asks_by_name_or_number_and_again_after_a_wrong_one() {
     let world = World::new();
-    let talk = r#"{ printf 'maybe\n\377\nY\n5\nwork\n'; } | script -qec "$FENCEPOST advise" /dev/null >screen &&
-        cat -v screen"#;
+    // The terminal echoes the byte that is not UTF-8, and `cat -v` makes it text.
+    let talk = r#"screen=$(printf 'maybe\n\377\nY\n5\nwork\n' | script -qec "$FENCEPOST advise" /dev/null)
+        code=$?; printf %s "$screen" | cat -v; exit $code"#;
     let finished = world.shell(talk);
     assert_eq!(finished.code, 0, "{}", finished.stdout);
     assert!(finished.stdout.contains(r#""maybe" is not an answer to "shared"; choose no, yes"#), "{}", finished.stdout);

@@ -13,7 +13,7 @@ from fencepost import sql
 ROUNDS = 5
 ITEMS = 64
 BASELINE = "SELECT FOR UPDATE"
-PROGRAMS = {BASELINE: "sales", "lease and fenced": "sales", "the same with 0.1.5": "sales-0.1.5"}
+METHODS = [BASELINE, "lease and fenced"]
 
 
 def report(database: str, store: str) -> str:
@@ -26,7 +26,7 @@ def report(database: str, store: str) -> str:
     for statement in sql.install_statements("postgresql", "fenced_items", lock="items/{id}"):
         execute(statement)
 
-    rows: dict[str, list[object]] = {method: [method] for method in PROGRAMS}
+    rows: dict[str, list[object]] = {method: [method] for method in METHODS}
     for distance in (0, 1):
         with delay(database, distance) as far_database, delay(store, distance) as far_store:
             rates = [{method: _rate(method, far_database, far_store) for method in rows} for _ in range(ROUNDS)]
@@ -42,4 +42,4 @@ def report(database: str, store: str) -> str:
 
 def _rate(method: str, database: str, store: str) -> float:
     urls = [database] if method == BASELINE else [database, store]
-    return float(subprocess.check_output([program(PROGRAMS[method]), *urls], timeout=60))
+    return float(subprocess.check_output([program("sales"), *urls], timeout=60))

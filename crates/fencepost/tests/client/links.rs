@@ -45,7 +45,7 @@ fn each_page_that_a_source_file_names_exists() {
             continue;
         }
         let Ok(text) = fs::read_to_string(root.join(&file)) else { continue }; // a picture or a library
-        for page in pages_named_in(&text) {
+        for page in text.lines().filter(|line| line.contains(".md")).flat_map(pages_named_in) {
             count += 1;
             if !leads_somewhere(&root, &pages, Path::new(""), page) {
                 broken.push(format!("{}: {page}", file.display()));
@@ -76,6 +76,25 @@ fn each_page_below_docs_is_in_the_book() {
     let named: BTreeSet<_> = contents.links.iter().map(|(_, link)| PathBuf::from(link)).collect();
     let missing: Vec<_> = pages.keys().filter(|page| !named.contains(*page)).collect();
     assert!(missing.is_empty(), "docs/SUMMARY.md does not name {missing:?}");
+}
+
+/// Such as `fencepost-linux-x64-1.2.3.tgz`, and Maven's `fencepost:fencepost:1.2.3`.
+#[test]
+fn each_package_that_a_page_names_has_todays_version() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let has_version =
+        |word: &str| word.as_bytes().windows(3).any(|its| matches!(its, [b'0'..=b'9', b'.', b'0'..=b'9']));
+    let mut count = 0;
+
+    for page in pages_below(&root).into_keys().filter(|page| !page.starts_with("tests/released")) {
+        let text = fs::read_to_string(root.join(&page)).unwrap();
+        let words = text.split(|char: char| !char.is_ascii_alphanumeric() && !".:-_".contains(char));
+        for package in words.filter(|word| word.starts_with("fencepost") && has_version(word)) {
+            count += 1;
+            assert!(package.contains(env!("CARGO_PKG_VERSION")), "{} still names {package}", page.display());
+        }
+    }
+    assert!(count > 0, "no name of a package was found");
 }
 
 #[test]
@@ -190,7 +209,7 @@ fn page(text: &str) -> Page {
     let mut heading = None;
 
     for (event, place) in Parser::new_ext(text, Options::ENABLE_TABLES | Options::ENABLE_FOOTNOTES).into_offset_iter() {
-        let line = 1 + text[..place.start].matches('\n').count();
+        let line = || 1 + text[..place.start].matches('\n').count();
         match event {
             Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
             Event::End(TagEnd::Heading(_)) => {
@@ -202,12 +221,12 @@ fn page(text: &str) -> Page {
                 }
             }
             Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
-                page.links.push((line, dest_url.into_string()));
+                page.links.push((line(), dest_url.into_string()));
             }
             Event::Html(html) | Event::InlineHtml(html) => {
                 page.anchors.extend([" id=\"", " name=\""].into_iter().flat_map(|name| attributes(&html, name)));
                 let links = [" href=\"", " src=\""].into_iter().flat_map(|name| attributes(&html, name));
-                page.links.extend(links.map(|link| (line, link)));
+                page.links.extend(links.map(|link| (line(), link)));
             }
             _ => {}
         }

@@ -11,7 +11,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
-from statistics import median
+from statistics import median, mode
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -108,7 +108,11 @@ def accounts(url: str) -> Iterator[None]:
 
 
 def count(url: str, method: Method) -> Cost:
-    """Count a transfer. It takes the least of several, since connections warm up and have background requests."""
+    """Count a transfer. It takes the most frequent cost, since connections warm up and have background requests.
+
+    The least would be too low: if a claim follows an unanswered background request, the relay counts only that request,
+    and perhaps for the transfer before.
+    """
     with (
         psycopg.connect(url, autocommit=True) as admin,
         _counting(url) as (relayed, requests),
@@ -121,11 +125,11 @@ def count(url: str, method: Method) -> Cost:
             return Cost(len(requests), next_id)
 
         costs = []
-        for _ in range(12):
+        for _ in range(24):
             before = totals()
             method(connection, locks, 1, 2)
             costs.append([end - start for start, end in zip(before, totals())])
-    return Cost(*map(min, zip(*costs)))
+    return Cost(*map(mode, zip(*costs)))
 
 
 @contextlib.contextmanager

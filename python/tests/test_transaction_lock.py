@@ -414,12 +414,11 @@ def test_round_trips_and_commits(database: str) -> None:
     with transactions.accounts(database):
         methods = {**transactions.METHODS, "lock and fenced": add_under_lease}
         costs = {name: transactions.count(database, method) for name, method in methods.items()}
-    # The release saves a round trip if the server happens to flush its log first.
-    assert costs.pop("several and fenced") in [(13, 4), (14, 4)]
     assert costs == {
         "SELECT FOR UPDATE": (5, 1),
         "transaction_lock": (6, 1),
         "transaction_lock with wait": (6, 1),
+        "several and fenced": (14, 4),
         "lock and fenced": (10, 4),
     }
 

@@ -32,6 +32,8 @@ def test_a_second_client_sees_the_leader_and_leads_next(server: Server) -> None:
         with first.election("importer").campaign("first") as leadership:
             term = leadership.term
             assert [len(state.holders) for state in second.states()] == [1]
+            with pytest.raises(fencepost.Busy), second.election("importer").campaign("second", wait=0):
+                pass
         with second.election("importer").campaign("second") as leadership:
             assert leadership.term > term
 

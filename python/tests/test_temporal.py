@@ -174,25 +174,28 @@ def test_cancelled_workflows_leave_the_mutex(address: str) -> None:
 
 @workflow.defn
 class Visits:
-    """Takes the lock several times."""
+    """Takes the lock several times. Returns the fence, the start and the end of each visit."""
 
     @workflow.run
-    async def run(self, times: int) -> list[int]:
-        fences, lock = [], Lock("visits", limit=timedelta(seconds=30))
+    async def run(self, times: int) -> list[tuple[int, float, float]]:
+        visits, lock = [], Lock("visits", limit=timedelta(seconds=30))
         for _ in range(times):
             async with lock as grant:
-                fences.append(grant.fence)
-        return fences
+                start = workflow.time()
+                await workflow.sleep(0.5)
+                visits.append((grant.fence, start, workflow.time()))
+        return visits
 
 
-def test_a_mutex_goes_on_in_new_runs_and_its_fences_rise(address: str) -> None:
+def test_a_mutex_goes_on_in_new_runs_with_one_holder_and_rising_fences(address: str) -> None:
     async def work(client: Client) -> None:
         mutex = await client.start_workflow(Mutex.run, None, id="mutex/visits", task_queue="tests")
         visits = (client.execute_workflow(Visits.run, 2, id=f"visits/{n}", task_queue="tests") for n in range(3))
-        fences = await asyncio.gather(*visits)
-        assert all(own == sorted(own) for own in fences)
-        every = sorted(fence for own in fences for fence in own)
-        assert every == list(range(every[0], every[0] + 6))
+        results = await asyncio.gather(*visits)
+        assert all(own == sorted(own) for own in results)
+        fences, starts, ends = zip(*sorted(visit for own in results for visit in own))
+        assert fences == tuple(range(fences[0], fences[0] + 6))
+        assert all(end <= start for end, start in zip(ends, starts[1:])), "two visits overlap"
         assert (await client.get_workflow_handle("mutex/visits").describe()).run_id != mutex.first_execution_run_id
 
     # Without a cache, each step replays the history.

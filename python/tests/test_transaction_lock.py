@@ -262,9 +262,13 @@ def test_a_greenlet_does_not_block_the_holder(database: str) -> None:
         def hold():
             with psycopg2.connect({database!r}) as connection:
                 transaction_lock(connection, "a")
+                steps.append("begins")
                 gevent.sleep(0.1)
+                steps.append("ends")
 
+        steps = []
         gevent.joinall([gevent.spawn(hold), gevent.spawn(hold)], raise_error=True)
+        assert steps == ["begins", "ends"] * 2, steps
     """)
 
 

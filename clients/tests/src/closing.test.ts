@@ -52,7 +52,7 @@ describe("close", { timeout: 180_000 }, () => {
     const onError = (error: unknown) => errors.push(error);
     await using other = new Fencepost(service.url, { token: service.token });
     await other.lock("busy");
-    const locks = new Fencepost(service.url, { token: service.token });
+    await using locks = new Fencepost(service.url, { token: service.token });
     const bare = await locks.lock("bare");
     let working = 0;
     let holdersAtStop = 0;

@@ -60,7 +60,9 @@ export const FAULTS: Cases = {
     paused.process.kill("SIGSTOP");
     await takeOver(service);
     paused.process.kill("SIGCONT");
-    const events = [await holder.next(), await holder.next()];
+    const first = await holder.next();
+    assert(!first.holds, "it holds the lock beside the next holder");
+    const events = [first, await holder.next()];
     assert.equal(events.find(({ event }) => event === "checked")?.holds, false);
     assert(events.some(({ event }) => event === "lost"));
     await holder.end().expectError("LeaseLost");
@@ -155,6 +157,7 @@ export const FAULTS: Cases = {
   async "the wait is longer than the TTL: the lease is whole"({ client, service }) {
     const holder = await client.hold(service, "a");
     const waiter = client.start("withLock", service, "a", { ttlMs });
+    await eventually(async () => (await who(service, "a")).waiters.length === 1);
     await sleep(ttlMs);
     await holder.finish();
     await waiter.expect("held");

@@ -60,6 +60,7 @@ export const FEATURES: Cases = {
     const { term, fence } = await first.expect("held");
     assert.equal(term, fence);
     const second = client.start("campaign", service, "a", { value: "two" });
+    await eventually(async () => (await who(service, "a")).waiters.length === 1);
     assert.equal(await leader(), `${term} one`);
     await first.finish();
     assert.equal(`${(await second.expect("held")).term} two`, await leader());

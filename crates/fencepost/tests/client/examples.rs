@@ -1,7 +1,13 @@
 //! The examples that need no server end as they say, and the manual quotes the web service as it is.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
 
+use fencepost::Locks;
 use serde_json::Value;
 
 fn output_of(example: &str, arguments: &[&str]) -> String {
@@ -61,4 +67,35 @@ fn f1_every_job_of_a_killed_worker_is_taken_over_and_each_has_one_owner_at_a_tim
     // It had begun A and cannot have finished it.
     assert_eq!(jobs["A"][0]["worker"], report["killed"], "{report}");
     assert_ne!(jobs["A"].as_array().unwrap().last().unwrap()["worker"], report["killed"], "{report}");
+}
+
+/// The test above needs no exclusion, since the earlier owner of a job is dead.
+#[tokio::test]
+#[ignore = "timed"]
+async fn a_worker_begins_a_job_only_when_its_last_owner_has_released_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let journals = directory.path();
+    let store = format!("file:{}/locks", journals.display());
+    let locks = Locks::open(&store).await.unwrap().fenced().unwrap();
+    let mut job_a = locks.lock(format!("{}/shard/0", journals.display())).await.unwrap();
+    let _workers = ["worker-1", "worker-2", "worker-3"].map(|name| {
+        let mut command = tokio::process::Command::new(crate::example("workers"));
+        command.args(["--worker", name, "--store", &store, "--journals"]).arg(journals);
+        command.stdin(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
+    });
+
+    until_done(&journals.join("B")).await;
+    assert!(!journals.join("A").exists(), "job A has two owners");
+
+    job_a.release().await.unwrap();
+    until_done(&journals.join("A")).await;
+}
+
+async fn until_done(journal: &Path) {
+    let done = async {
+        while fs::read_to_string(journal).unwrap_or_default().lines().count() < 60 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), done).await.unwrap();
 }

@@ -19,6 +19,8 @@ fn f1_the_ledger_is_exact_on_a_directory_under_kills_pauses_and_robberies() {
     let result = ledger(&["--seed", "1"]);
     assert_eq!((&result["exact"], &result["balance"], &result["lost"]), (&true.into(), &1600.into(), &0.into()));
     assert!(result["kills"].as_u64() > Some(0) && result["pauses"].as_u64() > Some(0), "{result}");
+    // Fences alone keep the balance exact. Under the lock, they reject only a holder that was robbed during a pause.
+    assert!(result["refused"].as_u64().unwrap() <= result["pauses"].as_u64().unwrap(), "{result}");
 }
 
 #[test]

@@ -110,8 +110,8 @@ def accounts(url: str) -> Iterator[None]:
 def count(url: str, method: Method) -> Cost:
     """Count a transfer. It takes the most frequent cost, since connections warm up and have background requests.
 
-    The least would be too low: if a claim follows an unanswered background request, the relay counts only that request,
-    and perhaps for the transfer before.
+    The minimum can be too low: the relay counts a claim and an unanswered background request as one, and can add it
+    to the previous transfer.
     """
     with (
         psycopg.connect(url, autocommit=True) as admin,

@@ -99,7 +99,7 @@ fn is_negative_number(error: &clap::Error) -> bool {
 
 /// The text of an error, without an argument that can contain a password or an owner token, which is enough to release
 /// a lock.
-fn without_secrets(error: &clap::Error) -> String {
+pub(crate) fn without_secrets(error: &clap::Error) -> String {
     let part = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let mut text = error.to_string();
     if part(ContextKind::InvalidArg).starts_with("--owner") {

@@ -19,7 +19,7 @@ use super::{
     first_word,
     options::{Comment, Options},
     shell,
-    syntax::{has_schedule, options_in, split_schedule},
+    syntax::{has_argument, has_schedule, options_in, split_schedule},
     traps, users,
 };
 use crate::{
@@ -224,12 +224,11 @@ impl Reader<'_> {
         let time_zone = options.time_zone.clone().or_else(|| self.variable("CRON_TZ"));
         let options = Options { time_zone, ..options }.or(self.defaults.clone());
         let (expression, command) = split_schedule(line, options.seconds)?;
-        if expression.contains('=') {
-            // The error of a schedule would quote this word, which can be a password.
-            return Err("a job needs five time fields before its command".into());
-        }
+        let schedule = schedule(expression, &options).map_err(|error| {
+            // The error quotes the expression, and an argument can be a password.
+            if has_argument(expression) { "a job needs five time fields before its command".into() } else { error }
+        })?;
 
-        let schedule = schedule(expression, &options)?;
         let command = first_word::without_user(command, self.variables.get("PATH").map(String::as_str))?;
         let default_name = shell::default_name(command);
         if name.is_none() {

@@ -5,7 +5,10 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use fencepost::{LockName, Ttl, claim::Mode, scheduler::MAX_ATTEMPTS};
 
-use crate::arguments::values::{name, positive_span, span, ttl};
+use crate::{
+    arguments::values::{name, positive_span, span, ttl},
+    command_line::without_secrets,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Options of each job")]
@@ -96,7 +99,7 @@ impl Comment {
         let words =
             shlex::split(&text.replace(char::is_whitespace, " ")).ok_or("the options have an unclosed quote")?;
         Self::try_parse_from(words).map_err(|error| {
-            let text = error.to_string();
+            let text = without_secrets(&error);
             let mistake = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
             format!("{mistake:.200}; the comment takes --name, and the options of each job in `fencepost cron --help`")
         })

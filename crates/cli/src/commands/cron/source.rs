@@ -29,8 +29,11 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn read(&mut self) -> Result<Vec<u8>, String> {
-        self.known =
-            read_limited(self.path).map_err(|error| format!("cannot read {}: {error}", self.path.display()))?;
+        self.known = read_limited(self.path).map_err(|error| match self.path.to_string_lossy() {
+            // A URL can have a password.
+            url if url.contains("://") => "cannot read a URL; name a file, and pass the store with --store".into(),
+            path => format!("cannot read {path}: {error}"),
+        })?;
         Ok(self.known.clone())
     }
 
@@ -74,5 +77,16 @@ impl<'a> Source<'a> {
             }
         });
         reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_does_not_quote_a_url_in_the_place_of_the_file() {
+        let error = Source::new(Path::new("redis://:secret@host")).read().unwrap_err();
+        assert!(error.contains("--store") && !error.contains("secret"), "{error}");
     }
 }

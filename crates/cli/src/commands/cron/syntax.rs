@@ -36,6 +36,19 @@ pub(super) fn split_schedule(line: &str, allows_seconds: bool) -> Result<(&str, 
     Ok((&line[..line.len() - command.len()], command))
 }
 
+/// Whether time fields are missing, so that the expression has taken in a variable or an argument of the command.
+pub(super) fn has_argument(expression: &str) -> bool {
+    let is_field = |word: &&str| {
+        let places = [format!("0 0 {word} * *"), format!("0 0 * {word} *"), format!("0 0 * * {word}")];
+        places.iter().any(|expression| Schedule::new(expression, "UTC").is_ok())
+    };
+
+    // The first unknown name is the program, or a misspelled month or day.
+    let is_before_program = |word: &&str| !word.contains(char::is_alphabetic) || is_field(word);
+    let mut arguments = expression.split_whitespace().skip_while(is_before_program).skip(1);
+    expression.contains('=') || arguments.any(|word| !is_field(&word))
+}
+
 /// Whether a comment looks like a job. People write a note before such a job, and also comment out a wrong one.
 pub(super) fn has_schedule(comment: &str) -> bool {
     const MACROS: [&str; 9] =

@@ -9,6 +9,7 @@ use std::{
 };
 
 use axum::{Router, extract::State, http::HeaderMap, routing::post};
+use fencepost::{LockName, Locks};
 use fencepost_servers::{KilledOnDrop, PostgresServer, RedisServer, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -87,6 +88,18 @@ impl Cluster {
             charge = self.next_charge() => panic!("the provider has charged {} again", charge.key),
             response = request.response() => response,
         }
+    }
+
+    /// Waits until an instance queues behind the leader.
+    pub async fn wait_for_candidate(&self) {
+        let locks = Locks::open(&self.redis.url()).await.unwrap();
+        let election = LockName::new("mailer").unwrap();
+        let queued = async {
+            while locks.store().inspect(Some(&election)).await.unwrap().iter().all(|lock| lock.waiters.is_empty()) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(LIMIT, queued).await.expect("no instance waits for the lead");
     }
 
     /// Kills Redis, and starts it without its data.

@@ -126,6 +126,7 @@ async fn a_shutdown_finishes_the_job_and_a_payment_and_passes_the_lead_on() {
     cluster.wait_at_gate();
     sell_and_mail(&cluster, &old, &old).await;
     let new = cluster.start_instance();
+    cluster.wait_for_candidate().await;
     sell_and_mail(&cluster, &new, &old).await;
 
     let payment = old.pay("8e03");

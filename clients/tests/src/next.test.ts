@@ -5,14 +5,16 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeF
 import { tmpdir } from "node:os";
 import { resolve } from "node:path";
 import { describe, it } from "node:test";
-import { run, Servers } from "./servers.js";
+import { Fencepost } from "fencepost";
+import { eventually, run, Servers, TOKEN, who } from "./servers.js";
 
 const skip = !process.env.ALL_CLIENT_TESTS && "needs scripts/testing/test-clients --all";
 
 describe("Next.js", { skip }, () => {
   // Beside the tests, so that it cannot find their packages.
   const cwd = resolve("../next-project");
-  const env = { ...process.env, NEXT_TELEMETRY_DISABLED: "1", FENCEPOST_STORE: "memory:next" };
+  const store = `file:${resolve("../next-locks")}`;
+  const env = { ...process.env, NEXT_TELEMETRY_DISABLED: "1", FENCEPOST_STORE: store };
   const next = `${cwd}/node_modules/.bin/next`;
   let installed: Promise<unknown> | undefined;
   const install = async () => {
@@ -43,11 +45,17 @@ describe("Next.js", { skip }, () => {
       test.after(() => rmSync(elsewhere, { recursive: true }));
       cpSync(`${cwd}/.next/standalone`, elsewhere, { recursive: true, verbatimSymlinks: true });
       assert(!existsSync(`${elsewhere}/app`), "the whole project was traced");
+
       const servers = new Servers(test);
+      const service = await servers.service(store);
+      const rival = new Fencepost(service.url, { token: TOKEN });
       for (const args of [[next, "start", "--hostname", "127.0.0.1"], [`${elsewhere}/server.js`]]) {
         const { url } = await servers.node(args, { cwd, env });
-        const response = await fetch(`${url}/report`, { method: "POST" });
-        assert.equal(await response.text(), '{"holding":"report"}');
+        const lease = await rival.lock("report");
+        const answer = fetch(`${url}/report`, { method: "POST" }).then((response) => response.text());
+        await eventually(async () => (await who(service, "report")).waiters.length === 1);
+        await lease.release();
+        assert.equal(await answer, '{"holding":"report"}');
       }
     });
   }

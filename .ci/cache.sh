@@ -15,10 +15,9 @@ with_cache() {
     mkdir -p "$CARGO_TARGET_DIR"
     echo "$versions" >"$CARGO_TARGET_DIR/versions"
 
-    # Cargo compares only the times of our files, so it could accept another clone's result. It must forget our crates.
-    find "$CARGO_TARGET_DIR" -regex '.*/\.fingerprint/\(fencepost\|tickets\)-[^/]*' -prune -exec rm -r {} +
-    # A test must find no program or file of an earlier run.
-    rm -rf "$CARGO_TARGET_DIR"/{tmp,debug/{examples,fencepost*,lib*}}
+    invalidate_our_crates "$CARGO_TARGET_DIR"
+    # No program, file or log of an earlier run may pass for one of this run.
+    rm -rf "$CARGO_TARGET_DIR"/{tmp,test-logs/*.log,debug/{examples,fencepost*,lib*}}
 
     # A server that outlives a killed test must not keep the lock.
     "${@:2}" 9>&-

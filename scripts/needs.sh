@@ -85,6 +85,12 @@ is_published() {
     ! grep -qs '^publish = false' {crates,crates/testing,tests,.}/"${1#fencepost-}/Cargo.toml"
 }
 
+# invalidate_our_crates TARGET_FOLDER: makes cargo build them again. It compares only the times of our files, so it could accept
+# the result of another checkout.
+invalidate_our_crates() {
+    [ ! -d "$1" ] || find "$1" -regex '.*/\.fingerprint/\(fencepost\|tickets\)-[^/]*' -prune -exec rm -r {} +
+}
+
 # limit_code_size PROGRAM KILOBYTES: fails if the program has more machine code. Build time follows that size, and the size
 # does not depend on the machine's speed. Each limit is about a tenth above today's size on x86-64.
 limit_code_size() {

@@ -12,6 +12,7 @@ pages! {
     Readme = "../../../README.md";
     Contributing = "../../../CONTRIBUTING.md";
     TransactionLocks = "../../../docs/reference/transaction-locks.md";
+    Advice = "../../../docs/reference/advice.md";
     Connecting = "../../../docs/operations/connecting.md";
     Fenced = "../../../docs/guides/fence-a-resource.md";
     Kubernetes = "../../../docs/stores/kubernetes.md";

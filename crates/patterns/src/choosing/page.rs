@@ -1,5 +1,4 @@
-//! The tree as parts of pages: its questions are in `docs/guides/patterns-without-a-lock.md`, and each answer on the
-//! page about its subject.
+//! The questions and answers of the tree, as parts of `docs/reference/advice.md`.
 
 use std::fmt::Write;
 
@@ -13,7 +12,7 @@ pub fn markdown(tree: &'static Question) -> String {
         for choice in question.choices {
             let next = match choice.next {
                 Next::Ask(question) => format!("`--{}`", question.word),
-                Next::Answer(answer) => format!("[{}](../{}#{})", answer.title, page_of(answer), anchor(answer.title)),
+                Next::Answer(answer) => format!("[{}](#{})", answer.title, anchor(answer.title)),
             };
             put(&mut page, format_args!("| {asked} | `{}`: {} | {next} |\n", choice.word, choice.says));
             asked.clear(); // only the first row shows the question
@@ -46,17 +45,6 @@ pub fn section(answer: &Answer) -> String {
         put(&mut page, format_args!("- {still}\n"));
     }
     page
-}
-
-/// The page in `docs` that has an answer.
-fn page_of(answer: &Answer) -> &'static str {
-    match answer.word {
-        "transaction-lock" => "reference/transaction-locks.md",
-        "partition" => "reference/primitives.md",
-        "fenced-lock" | "unchecked" => "guides/fence-a-resource.md",
-        "workflow-id" => "languages/temporal.md",
-        _ => "guides/patterns-without-a-lock.md",
-    }
 }
 
 /// The link of a heading, as GitHub makes it.

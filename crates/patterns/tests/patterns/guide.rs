@@ -1,4 +1,4 @@
-//! Runs the Rust examples of the guide, on the data of an existing application. Their text is in `snippets`.
+//! Runs the Rust examples of the manual, on the data of an existing application. Their text is in `snippets`.
 
 use std::{fs, path::Path};
 
@@ -14,13 +14,14 @@ const BANK: &str = "CREATE TABLE accounts (name varchar(40) PRIMARY KEY, balance
 const BALANCES: &str = "SELECT string_agg(balance::text, ' ' ORDER BY name) FROM accounts";
 
 #[test]
-fn the_guide_prints_each_snippet() {
+fn the_manual_prints_each_snippet() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let guide = fs::read_to_string(root.join("../../docs/guides/patterns-without-a-lock.md")).unwrap();
+    let read = |page| fs::read_to_string(root.join("../../docs").join(page)).unwrap();
+    let pages = [read("guides/patterns-without-a-lock.md"), read("reference/advice.md")];
     for file in fs::read_dir(root.join("snippets")).unwrap() {
         let path = file.unwrap().path();
         let block = format!("```rust,no_run\n{}```", fs::read_to_string(&path).unwrap());
-        assert!(guide.contains(&block), "the guide differs from {}", path.display());
+        assert!(pages.iter().any(|page| page.contains(&block)), "the manual differs from {}", path.display());
     }
 }
 

@@ -25,7 +25,7 @@ const WITH_CLOCK: &str = "only with [`?fence=clock`](docs/concepts/clock-fences.
 
 /// A new condition of a store needs its translation here.
 const KOREAN: [(&str, &str); 12] = [
-    (HEAD, "저장소 | URL | 자원이 펜스를 검사할 때 데이터가 안전한가"),
+    (HEAD, "저장소 | URL | 리소스가 펜스를 검사할 때 데이터가 안전한가"),
     (WITH_CLOCK, "[`?fence=clock`](docs/concepts/clock-fences.md)을 설정한 경우에만"),
     ("yes", "예"),
     ("Directory", "디렉터리"),
@@ -37,11 +37,11 @@ const KOREAN: [(&str, &str); 12] = [
     ("one server, or version 3.9.4 or later", "서버가 한 대이거나 버전이 3.9.4 이상일 때"),
     (
         "if the resource checks fences and clock skew is below the failover time",
-        "자원이 펜스를 검사하고 시계 오차가 장애 조치 시간보다 작을 때",
+        "리소스가 펜스를 검사하고 시계 오차가 페일오버 시간보다 작을 때",
     ),
     (
         "if the resource checks fences and most clocks agree within a TTL",
-        "자원이 펜스를 검사하고 과반수 시계의 차이가 TTL 이내일 때",
+        "리소스가 펜스를 검사하고 과반수 시계의 차이가 TTL 이내일 때",
     ),
 ];
 

@@ -59,13 +59,13 @@ pub(crate) struct Arguments {
 const EXAMPLES: &str = "\
 Examples:
   fencepost run nightly-report -- ./report.sh
-      runs at most once at a time on this host; needs no server
+      runs the script under a lock on this host, which needs no server
   FENCEPOST_STORE=redis://10.0.0.5 fencepost run --wait 30s nightly-report -- ./report.sh
-      runs at most once at a time on all hosts that use this Redis server
+      shares that lock with all hosts that use this Redis server
   fencepost ls
-      lists holders and waiters
+      shows who holds which lock, and who is waiting
 
-Messages name pages of the manual, as docs/PAGE. Packages install it in share/doc/fencepost.";
+Paths such as docs/PAGE refer to the manual, which packages install in share/doc/fencepost.";
 
 const RUNS: &str = "\
 Examples:
@@ -82,181 +82,192 @@ Examples:
 pub(crate) enum Subcommand {
     /// Run a command while holding a lock, several locks, or permits of a semaphore
     ///
-    /// `fencepost` waits for the lock, runs the command, and releases the lock when the command and all processes that
-    /// it started have ended. Processes that the command leaves behind have one --grace to end. If the lease is about
-    /// to end, `fencepost` sends TERM to all of them, and KILL before another client can get the lock.
+    /// `run` waits for the lock and starts the command. It releases the lock once the command and all the processes
+    /// that it started have ended; any that the command leaves behind get one --grace to finish. If the lease is about
+    /// to expire, `run` sends them all TERM, and then KILL before another client can get the lock.
     ///
-    /// The command finds the lock in its environment: FENCEPOST_LOCK, FENCEPOST_OWNER, FENCEPOST_FENCE (if the store
-    /// issues fences), FENCEPOST_SLOTS (with --permits), FENCEPOST_STORE and FENCEPOST_NAMESPACE. For several locks,
-    /// the first three have one line for each lock. `fencepost` does not pass on a URL that contains a password. With
-    /// --schedule, the command also gets FENCEPOST_TICK and FENCEPOST_ATTEMPT.
+    /// The command finds the details of its lock in the environment: FENCEPOST_LOCK, FENCEPOST_OWNER, FENCEPOST_FENCE
+    /// (if the store issues fences), FENCEPOST_SLOTS (with --permits), FENCEPOST_STORE and FENCEPOST_NAMESPACE. If you
+    /// take several locks, the first three have one line per lock. A store URL that contains a password is not passed
+    /// on. With --schedule, the command also gets FENCEPOST_TICK and FENCEPOST_ATTEMPT.
     ///
-    /// `fencepost` forwards signals to the command's process group.
+    /// By default, signals to `fencepost` are forwarded to the command's process group.
     #[command(after_help = format!("{RUNS}\n\n{}", exit::codes()))]
     Run(run::Run),
-    /// Run the jobs of a crontab, each once for each tick on all hosts together
+    /// Run a crontab across several hosts, so that each scheduled run happens on only one of them
     ///
-    /// `cron` takes the place of the system's cron, and stays in the foreground. Start it with the same FILE and store
-    /// on each host. It runs each whole line in the shell, as `run --schedule` runs a command, and prints the job's
-    /// name before each line of its output. docs/reference/crontab.md describes the file.
+    /// `cron` replaces the system's cron and stays in the foreground. Start it on every host with the same FILE and the
+    /// same store. It runs each line in the shell, under the same rules as `run --schedule`, and prefixes the output
+    /// with the job's name. docs/reference/crontab.md describes the file.
     ///
-    /// A comment such as `# fencepost: --name backup --attempts 3` sets the name and the options of the job below it.
-    /// The flags set the defaults.
+    /// To give a job a name and options, put a comment such as `# fencepost: --name backup --attempts 3` above it. The
+    /// flags on the command line set the defaults for all jobs.
     ///
-    /// With --json, each message of `cron` is one line of JSON on stderr.
+    /// With --json, `cron` writes each of its own messages to stderr as one line of JSON.
     ///
-    /// HUP reads the file again; if it is wrong, the jobs from before go on. After TERM or INT, `cron` starts nothing
-    /// more, and exits with 0 when the running jobs have ended. If the file is wrong at the start, the exit code is 64.
+    /// Send HUP to reload the file. If the new version has an error, the previous jobs stay in effect, whereas an error
+    /// at start-up makes `cron` exit with 64. After TERM or INT, it starts no more jobs, and exits with 0 once the
+    /// running ones have ended.
     #[command(
         after_help = "Examples:\n  fencepost cron --check /etc/fencepost/crontab\n  fencepost cron --attempts 3 /etc/fencepost/crontab"
     )]
     Cron(cron::Cron),
-    /// Run a command once for a key; later calls print the same output and return the same exit code
+    /// Run a command once per key, and replay its output and exit code on later calls
     ///
-    /// The first call runs the command and keeps its stdout and exit code in the store. Calls during the run wait for
-    /// its end, at most as long as --wait says. If the command loses its lease, its host dies, or a signal to
-    /// `fencepost` ends it, nothing is kept, and the next call runs the command again from the beginning.
+    /// The first call runs the command and saves its stdout and exit code in the store. Calls that arrive in the
+    /// meantime wait for it to finish, for as long as --wait allows. If the command loses its lease, its host dies, or
+    /// a signal to `fencepost` ends it, nothing is saved, so the next call runs the command again from the beginning.
     ///
-    /// The store keeps up to 256 KiB of output, or half as much if the output is not UTF-8. After longer output, later
-    /// calls run nothing and return 65.
+    /// The store keeps up to 256 KiB of output, or half as much if the output is not UTF-8. If there was more, later
+    /// calls cannot replay it, and exit with 65 without running anything.
     #[command(after_help = format!("Example: fencepost once invoice/2026-11 --keep 40d -- ./send-invoice.sh 2026-11\n\n{}", exit::codes()))]
     Once(once::Once),
-    /// Run a command while this process is the leader of an election
+    /// Run a service on one host at a time, with the other hosts standing by
     ///
-    /// `fencepost` waits until it is the leader and runs the command. When the command ends, `fencepost` resigns and
-    /// becomes a candidate again; if the command ended within seconds, it pauses first. If it loses the leadership, it
-    /// ends the command first, as `run` does. INT, TERM and QUIT end `fencepost` and the command.
+    /// `elect` waits until it becomes the leader, and then starts the command. When the command ends, it resigns and
+    /// becomes a candidate again, after a pause if the command lasted only seconds. If it loses the leadership, it
+    /// stops the command first, as `run` does.
     ///
-    /// The command has the environment variables of `run`, and FENCEPOST_TERM, a number that rises with each leader.
+    /// INT, TERM and QUIT end both `fencepost` and the command. A leader forwards HUP, USR1 and USR2 to the command,
+    /// and a standby ignores them. With --health-check, a leader whose command stops working gives up the lead.
+    ///
+    /// The command gets the same environment variables as under `run`, and also FENCEPOST_TERM, a number that rises
+    /// with each new leader.
     #[command(after_help = format!("Example: fencepost elect scheduler --word \"$HOSTNAME:8080\" -- ./scheduler\n\n{}", exit::codes()))]
     Elect(elect::Elect),
-    /// Take a lock, several locks, or permits for a script, and print the owner token and the fence
+    /// Take a lock, several locks or permits in a script, and print the owner token and fence
     ///
-    /// `acquire` prints the owner token, the fence, and with --permits the slots. A dash stands for a missing fence
-    /// before slots. It runs no command; `run` does.
+    /// Unlike `run`, `acquire` starts no command. It prints the owner token, which you need to release the lock,
+    /// followed by the fence and, with --permits, the slots. If there are slots but no fence, a dash takes the place of
+    /// the fence.
     ///
-    /// For several locks it prints a line for each, sorted by name and not as you typed them; --json also has the
-    /// names. Release each lock with its own owner token. If one is released or lost, the renewer releases the others
-    /// within a third of the TTL, and their `release` then returns 76.
+    /// For several locks it prints one line each, sorted by name rather than in the order that you gave; --json
+    /// includes the names. Release each lock with its own owner token. If one of them is released or lost, the others
+    /// are released within a third of the TTL, and `release` then exits with 76 for them.
     ///
-    /// A process in the background, the renewer, renews the lease until the lock is released or lost, or until the
-    /// calling process ends. Inside $(...) the calling process may be a subshell that ends at once: use --for-pid $$
-    /// there. If `acquire` cannot print the owner token, it releases the lock.
+    /// A background process, the renewer, keeps the lease alive until the lock is released or lost, or until the
+    /// calling process ends. Inside $(...), the caller may be a subshell that ends at once, so pass --for-pid $$ there.
+    /// If `acquire` cannot print the owner token, it releases the lock again.
     #[command(after_help = "Example: grant=$(fencepost acquire backup --for-pid $$) || exit; owner=${grant%% *}")]
     Acquire(acquire::Acquire),
-    /// Renew a lock that `acquire` took: its lease lasts for --ttl from now
+    /// Renew a lock taken with `acquire`, so that its lease lasts for --ttl from now
     #[command(after_help = r#"Example: FENCEPOST_OWNER="$owner" fencepost renew backup --ttl 5m"#)]
     Renew(renew::Renew),
-    /// Check whether a lock that `acquire` took is still held: exit code 0, or 76 if it is lost
+    /// Check that a lock taken with `acquire` is still held, and exit with 76 if it is not
     #[command(after_help = r#"Example: FENCEPOST_OWNER="$owner" fencepost check backup || exit"#)]
     Check(GrantArguments),
-    /// Release a lock that `acquire` took
+    /// Release a lock taken with `acquire`
     ///
-    /// The exit code is 76 if the lock was lost before.
+    /// The exit code is 76 if the lock had already been lost.
     #[command(after_help = r#"Example: FENCEPOST_OWNER="$owner" fencepost release backup"#)]
     Release(GrantArguments),
-    /// List all locks that are held or waited for, and all groups with their members
+    /// List all locks that have holders or waiters, and all groups with their members
     #[command(after_help = "Example: fencepost ls --json | jq -r '.[].name'")]
     Ls(ls::Ls),
-    /// Show the holders and waiters of a lock, and the members of the group with the same name
+    /// Show who holds a lock, who is waiting for it, and who is in the group of that name
     #[command(after_help = "Example: fencepost who nightly-report")]
     Who(Named),
-    /// Print each change of a lock's holders and waiters, until interrupted
+    /// Follow a lock, and print each change of its holders and waiters
     #[command(after_help = "Example: fencepost watch nightly-report --json")]
     Watch(Named),
-    /// Print the leader of an election, and each new leader, until interrupted
+    /// Follow an election, and print the current leader and each new one
     #[command(after_help = "Example: fencepost observe scheduler --json")]
     Observe(Named),
-    /// Show whether jobs ran, and how they ended
+    /// Show whether jobs have run, and how they ended
     ///
-    /// `run` records its runs with --schedule, --once-per or --record. Without a name, `jobs` prints the last run of
-    /// each job; with one, the last 20 runs of that job, and its last success. It only reads.
+    /// A job is recorded if `cron` runs it, or `run` with --schedule, --once-per or --record. Without a name, `jobs`
+    /// prints the last run of every job. With a name, it prints that job's last 20 runs and its last success. It never
+    /// changes anything.
     ///
-    /// With --check it prints nothing while all jobs are well, so that cron sends mail only about problems. A job is
-    /// overdue 5 minutes or its --allowed-delay after a tick, or after one and a half periods. A run is too long when
-    /// it outlasts the job's interval; without --max-hold, also after three times the longest success, but at least an
-    /// hour. The check leaves out paused jobs, and the job that calls it.
+    /// With --check, it prints nothing while all jobs are healthy, so that cron only sends you mail about problems. A
+    /// job is overdue 5 minutes (or its --allowed-delay) after its scheduled time, or after one and a half periods. A
+    /// run counts as too long once it outlasts the job's interval. Without --max-hold, it also does after three times
+    /// the longest successful run, but not before an hour has passed. The check skips paused jobs, and the job that
+    /// calls it.
     #[command(after_help = "Examples:\n  fencepost jobs --check\n  fencepost jobs nightly-report --max-age 26h")]
     Jobs(jobs::Jobs),
-    /// List the last 50 breaks: who broke which lock, when and why
+    /// Show who broke which lock, when and why, for the last 50 breaks
     #[command(after_help = "Example: fencepost breaks nightly-report")]
     Breaks(breaks::Breaks),
-    /// Force the release of a lock; waiters stay in the queue
+    /// Take a lock away from its holder by force, and let the next waiter have it
     ///
-    /// `fencepost run` on the holder's side ends its command with exit code 76. With --if-fence, the exit code is 75 if
-    /// the lock is held with another fence.
+    /// If the holder is `fencepost run`, it stops its command and exits with 76. Waiters keep their places in the
+    /// queue. Use --if-fence to make sure that you break the holder that you mean: if the lock is held with another
+    /// fence, `break` leaves it alone and exits with 75.
     #[command(after_help = "Example: fencepost break nightly-report --if-fence 42 --reason 'hangs on NFS'")]
     Break(break_lock::Break),
-    /// Make all hosts skip the ticks of a scheduled job for a time
+    /// Pause a scheduled job on all hosts for a while
     ///
-    /// A run that has begun ends normally. A paused job raises no alarm, and goes on with the first tick after the
-    /// pause. Another `pause-job` replaces the pause.
+    /// A run that has already begun finishes normally. The job raises no alarm while it is paused, and continues with
+    /// its first scheduled time after the pause. If you pause it again, the new pause replaces the old one.
     #[command(after_help = "Example: fencepost pause-job nightly-report --for 2d --reason 'the database moves'")]
     PauseJob(pause_job::PauseJob),
-    /// End the pause of a job, which goes on with its next tick
+    /// Resume a paused job, starting with its next scheduled time
     #[command(after_help = "Example: fencepost resume-job nightly-report")]
     ResumeJob(Named),
-    /// Delete the recorded runs of a retired job, which ends its alerts
+    /// Delete the history of a job that you have retired, so that it raises no more alerts
     #[command(after_help = "Example: fencepost forget-job nightly-report")]
     ForgetJob(Named),
     /// Delete the records of unused locks from the store
     ///
-    /// `prune` removes the records of locks that nobody holds or waits for, and of expired cells. Clients can go on
-    /// meanwhile, and fences keep rising. Redis and etcd remove such records by themselves.
+    /// `prune` removes the records of locks that nobody holds or waits for, and of expired cells. It is safe to run
+    /// while clients are working, and fences keep rising afterwards. Redis and etcd remove such records by themselves.
     #[command(after_help = "Example: fencepost prune --older-than 30d --dry-run")]
     Prune(prune::Prune),
-    /// Recommend a lock, or something better than a lock, after a few questions
+    /// Answer a few questions to find out which lock you need, if any
     ///
-    /// Each flag answers one question. On a terminal, `advise` asks for the missing answers; elsewhere a missing answer
-    /// is an error. The recommendation shows the call in Rust, its raw commands, and what can still go wrong. `advise`
-    /// reads the URL of --store and does not connect to the store. docs/guides/patterns-without-a-lock.md has all
-    /// questions.
+    /// Each flag answers one question. On a terminal, `advise` asks for any answers that are missing; elsewhere, a
+    /// missing answer is an error. The recommendation comes with code, both in Rust and as raw commands, and with what
+    /// can still go wrong. `advise` looks at the URL in --store, but does not connect to it. docs/reference/advice.md
+    /// lists all the questions and recommendations.
     #[command(after_help = "Example: fencepost advise --shared yes --need job --breach work")]
     Advise(advise::Advise),
     /// Check what a store guarantees with its current settings
     ///
-    /// `doctor` reads the settings of the store and says whether the store is good for correctness or for efficiency,
-    /// what can go wrong, and what to change. It says what this user may not see. Then it takes and releases the lock
-    /// `fencepost-doctor-UID` as `run` does. The exit code is 78 if that fails, or if the store will not do for --need.
+    /// `doctor` reads the store's settings, and tells you whether the store is good for correctness or only for
+    /// efficiency, what can go wrong, and what to change. It also reports any settings that this user is not allowed to
+    /// see. Finally, it takes and releases the lock `fencepost-doctor-UID`, as `run` would. The exit code is 78 if that
+    /// fails, or if the store does not meet --need.
     #[command(after_help = "Example: fencepost --store redis://10.0.0.5 doctor --need correctness")]
     Doctor(doctor::Doctor),
     #[cfg(feature = "postgres")]
-    /// Create or upgrade the tables and functions that locks need in a PostgreSQL database
+    /// Create or upgrade Fencepost's tables and functions in a PostgreSQL database
     ///
-    /// `migrate` needs a role that may create a schema. With --print it prints the SQL instead; the end of that SQL
-    /// lists the permissions that a role needs to use locks. It changes nothing if the tables and functions are up to
-    /// date.
+    /// `migrate` changes nothing if they are already up to date. It needs a role that may create the schema, unless the
+    /// schema exists. With --print, it prints the SQL instead of running it, and the end of that SQL lists the
+    /// permissions that a role needs in order to use locks.
     #[command(after_help = "Example: fencepost --store postgres://admin@10.0.0.5/shop migrate")]
     Migrate(migrate::Migrate),
     #[cfg(feature = "postgres")]
-    /// Make a PostgreSQL or MySQL table reject writes with an older fence
+    /// Make a PostgreSQL or MySQL table reject writes that carry an older fence
     ///
-    /// `fence-table` adds a column for the newest fence of each row, and triggers that check it. With --strict, each
-    /// transaction that writes must first call `fencepost_add_fence(LOCK, FENCE)`. Without it, the table checks only an
-    /// UPDATE that sets the column.
+    /// `fence-table` adds a column that holds the newest fence of each row, and triggers that check it. With --strict,
+    /// every transaction that writes to the table must first call `fencepost_add_fence(LOCK, FENCE)`. Without --strict,
+    /// the table only checks an UPDATE that sets the column, and lets all other writes through.
     #[command(after_help = "Example: fencepost --store postgres://admin@10.0.0.5/shop fence-table --strict orders")]
     FenceTable(fence_table::FenceTable),
     #[cfg(feature = "serve")]
     /// Serve locks over HTTP, for programs in any language
     ///
-    /// A client takes a lock with one request and holds it as long as it stays connected:
-    /// curl -N -X POST http://127.0.0.1:7171/v1/locks/NAME/hold
+    /// A client takes a lock with one request, and holds it for as long as it stays connected: curl -N -X POST
+    /// http://127.0.0.1:7171/v1/locks/NAME/hold
     ///
-    /// `serve` serves this host alone, unless --listen says otherwise. docs/reference/http-service.md has all requests,
-    /// and the service describes itself at /openapi.json.
+    /// The service accepts connections only from this host, unless you change that with --listen.
+    /// docs/reference/http-service.md lists all requests, and the service describes itself at /openapi.json.
     #[command(after_help = "Example: fencepost --store redis://10.0.0.5 serve --listen unix:/run/fencepost.sock")]
     Serve(serve::Serve),
     #[cfg(feature = "bench")]
-    /// Measure what locks cost on your store, next to the bare store
+    /// Measure what locks cost on your store, compared with its bare commands
     ///
-    /// `bench` uses lock names of its own and releases all locks at the end. Run it on an idle machine. On a busy
-    /// machine, only the ratios to the bare store are meaningful.
+    /// `bench` uses lock names of its own, and releases all its locks at the end. Run it on an idle machine if you can,
+    /// because on a busy one only the ratios to the bare commands are meaningful.
     #[command(after_help = "Example: fencepost --store redis://10.0.0.5 bench --only alone --only tasks")]
     Bench(bench::Bench),
     #[cfg(has_lab)]
-    /// Test how locks behave under faults, on servers that `lab` starts
+    /// Test how locks behave under faults, on throwaway servers
     ///
-    /// `lab` starts real servers and processes, causes a fault, records what happens, and gives a verdict.
+    /// `lab` starts real servers and clients, injects a fault, records what happens, and gives a verdict. It never
+    /// touches your own servers.
     #[command(subcommand, after_help = "Example: fencepost lab run kleppmann-pause")]
     Lab(lab::Lab),
     /// Print the completion script for a shell

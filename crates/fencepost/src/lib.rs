@@ -1,5 +1,12 @@
-//! Distributed locks, scheduled jobs, semaphores and leader election on Redis, Valkey, Redlock, PostgreSQL, MySQL,
-//! MariaDB, etcd, ZooKeeper, Kubernetes, S3, Azure Blob Storage, Deno KV or a local directory.
+//! Distributed locks, scheduled jobs, semaphores and leader election, on a server that you already run.
+//!
+//! Fencepost makes sure that only one of your processes does a piece of work at a time. It keeps its locks in a *store*
+//! that you choose by URL: PostgreSQL, MySQL, MariaDB, Redis, Valkey, Redlock, etcd, ZooKeeper, Kubernetes, S3, Azure
+//! Blob Storage, Deno KV or a local directory. It can also number each grant of a lock, so that your database [rejects
+//! the late write](#leases-and-fences) of a process that has lost the lock without noticing.
+//!
+//! This program does its work under a lock. It keeps that lock in memory, so that you can run it as it is. To lock
+//! between processes, open a URL such as `file:/var/lib/app/locks`, `redis://10.0.0.5` or `postgres://10.0.0.6/shop`.
 //!
 //! ```
 //! use fencepost::Locks;
@@ -7,9 +14,10 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     // Between processes: file:/var/lib/app/locks, redis://10.0.0.5, postgres://10.0.0.6/shop, …
 //!     let locks = Locks::open("memory:jobs").await?.for_efficiency();
-//!     locks.lock("nightly-report").wait(Duration::from_secs(5)).run(async |_lease| {
+//!
+//!     let request = locks.lock("nightly-report").wait(Duration::from_secs(5));
+//!     request.run(async |_lease| {
 //!         println!("this process writes the report");
 //!         Ok(())
 //!     })
@@ -17,26 +25,30 @@
 //! }
 //! ```
 //!
-//! [`run`](lock::LockRequest::run) waits for the lock, renews it during the work, and releases it on every return. It
-//! drops the work if the lock is lost. A lock that stays busy is an [`Error`] of the kind [`Busy`](ErrorKind::Busy). To
-//! keep the lease yourself, await the request: `let lease = locks.lock(name).await?`.
+//! [`run`](lock::LockRequest::run) waits for the lock, keeps renewing it while your work runs, and releases it however
+//! the work returns. If the lock is lost along the way, it drops the work. If the lock is still busy after five
+//! seconds, you get an [`Error`] of the kind [`Busy`](ErrorKind::Busy). When you would rather hold the lease yourself,
+//! await the request instead: `let lease = locks.lock(name).await?`.
 //!
-//! Add the crate with the feature `ring` or `aws-lc-rs`, which chooses the cryptography for TLS.
+//! When you add the crate, enable either the `ring` or the `aws-lc-rs` feature, which selects the cryptography for TLS.
 //!
-//! These pages describe the API. [The manual] helps you [choose a store] and set it up, and shows how each behaves
-//! under faults. [In a web service] has handlers for axum, the status for each error, and a shutdown.
+//! These pages describe the API. [The manual] helps you [choose a store] and set it up, and shows how each store
+//! behaves under faults. Its page [In a web service] has axum handlers, an HTTP status for each error, and a clean
+//! shutdown.
 //!
 //! # Leases and fences
 //!
-//! A distributed lock is a *lease*: it expires after its time to live (TTL), so that a dead process cannot keep it. The
-//! client renews your [`Lease`] in the background until you release or drop it. But if your process is paused or cannot
-//! reach the store, the lease can end while you still work, and another process gets the lock.
+//! A distributed lock is a *lease*: it expires after its time to live (TTL), so that a dead process cannot keep it
+//! forever. The client renews your [`Lease`] in the background until you release or drop it. But if your process is
+//! paused or cannot reach the store, the lease can expire while you are still working, and another process gets the
+//! lock.
 //!
-//! No lock can prevent that. A *fence* (fencing token) makes it harmless. It is a number that rises with each grant of
-//! the lock. You send it with each write, and the *resource*, such as your table or file, rejects a write whose fence
-//! is older than one that it has seen.
+//! No lock can prevent that, but a *fence*, also known as a fencing token, makes it harmless. A fence is a number that
+//! rises with each grant of the lock. You send it along with every write, and the *resource*, such as your table or
+//! file, rejects the write if it has already seen a newer fence.
 //!
-//! So after [`Locks::open`], you say what the lock is for:
+//! Not every store can issue fences, and not every lock needs them. So after [`Locks::open`], you say what your locks
+//! are for:
 //!
 //! | two holders at once would | call | what you get |
 //! |---|---|---|
@@ -45,7 +57,7 @@
 //!
 //! # Find your task
 //!
-//! The page of each module begins with an example.
+//! The documentation of each of these modules begins with an example.
 //!
 //! | task | call | module |
 //! |---|---|---|
@@ -70,6 +82,9 @@
 //!
 //! # Protect data by fences
 //!
+//! To protect data, take the lock, advance the resource's fence, read, and then write. Advancing comes first because it
+//! shuts out any older holder, which could otherwise still write between your read and your own write.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use fencepost::{Locks, patterns::fenced::FencedFile};
@@ -78,7 +93,7 @@
 //! locks.lock("orders/1001").run(async |lease| {
 //!     let order = FencedFile::at("/mnt/shop/orders/1001");
 //!     let fence = lease.fence();
-//!     // A file blocks its thread. In an async task, that would delay the renewal of leases.
+//!     // File I/O blocks its thread, which in an async task would delay the renewal of leases.
 //!     tokio::task::spawn_blocking(move || {
 //!         let mut history = order.advance(fence)?.unwrap_or_default(); // shuts out older holders, then reads
 //!         history.extend(b"shipped\n");
@@ -91,10 +106,14 @@
 //! # }
 //! ```
 //!
-//! If the process is paused beyond its lease, another process gets the lock. The file then rejects the late write,
-//! because its fence is older. The module `sqlx` does this for SQL tables, and [`fence`] lists the other resources.
+//! If this process is paused for longer than its lease and another one takes over, the file rejects the late write
+//! because its fence is older. The `sqlx` module does the same for SQL tables, and [`fence`] lists the other kinds of
+//! resource.
 //!
 //! # Elect a leader
+//!
+//! Every instance of your service campaigns in the same election, and the work runs only in the one that wins. The
+//! value that you campaign with, here an address, tells the others where to find the leader.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -110,6 +129,9 @@
 //! ```
 //!
 //! # Test your code without a server
+//!
+//! The memory store behaves like any other, but lives inside your process. Give it a manual clock, and a test can let a
+//! lease expire without waiting for it:
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -131,7 +153,8 @@
 //!
 //! # The compiler checks the purpose
 //!
-//! Until you [say what the lock is for](#leases-and-fences), you cannot call `lock`:
+//! You cannot end up with a weaker lock by accident. Until you [say what your locks are for](#leases-and-fences), a
+//! call to `lock` does not compile:
 //!
 //! ```compile_fail,E0277
 //! # async fn example() -> Result<(), fencepost::Error> {
@@ -141,7 +164,7 @@
 //! # }
 //! ```
 //!
-//! A lease for efficiency has no method `fence`:
+//! Likewise, a lease that you took only for efficiency has no `fence` method:
 //!
 //! ```compile_fail,E0599
 //! # async fn example() -> Result<(), fencepost::Error> {
@@ -168,15 +191,15 @@
 //! | `sqlx-postgres`, `sqlx-mysql` | no | the module `sqlx`: locks inside your own transaction, and fenced transactions |
 //! | `http` | no | a tower layer that rejects requests with an older fence |
 //!
-//! The memory store needs no feature.
+//! The memory store is always available.
 //!
 //! # For authors of stores and tools
 //!
-//! The module [`store`] has the trait that a store implements, with capabilities, layers, URL schemes and diagnoses.
-//! [`registry`] lists the stores of this build. A program that only takes locks needs neither.
+//! If you only take locks, you can skip this section. To implement a store, start with the [`store`] module, which has
+//! the trait along with capabilities, layers, URL schemes and diagnoses. [`registry`] lists the stores in this build.
 //!
-//! A label such as (C1) or (T2) names one of [the rules] that every store must keep. A path such as
-//! `docs/operations/move-to-another-store.md` names a page of [the manual].
+//! Throughout these pages, a label such as (C1) or (T2) refers to one of [the rules] that every store must follow, and
+//! a path such as `docs/operations/move-to-another-store.md` refers to a page of [the manual].
 //!
 #![doc = concat!("[the manual]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/SUMMARY.md")]
 #![doc = concat!("[choose a store]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/first-steps/choosing-a-store.md")]

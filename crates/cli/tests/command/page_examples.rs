@@ -97,6 +97,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("@app.exception_handler", BANK),
     ("@pytest.fixture", BANK),
     ("examples/temporal", TEMPORAL),
+    ("client.start_workflow(", TEMPORAL),
     ("heartbeats()", TEMPORAL),
     ("grant.remaining()", TEMPORAL),
     ("fencepost serve", "goes on until a signal; the tests named `serve` start it"),

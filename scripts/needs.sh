@@ -97,7 +97,7 @@ limit_code_size() {
     local size
     size=$(size -A "$1" | awk '$1 == ".text" { print int($2 / 1000) }')
     echo "${1##*/} has $size kB of code; the limit is $2 kB"
-    [ "$size" -le "$2" ] || fail "the code has grown: see 'Code size' in CONTRIBUTING.md"
+    [ "$size" -le "$2" ] || fail "the code has grown: see docs/contributing/measuring.md#code-size"
 }
 
 TEST_TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/fencepost-tests

@@ -10,8 +10,7 @@ macro_rules! pages {
 
 pages! {
     Readme = "../../../README.md";
-    Contributing = "../../../CONTRIBUTING.md";
-    TransactionLocks = "../../../docs/reference/transaction-locks.md";
+    AddingAStore = "../../../docs/contributing/adding-a-store.md";
     Advice = "../../../docs/reference/advice.md";
     Connecting = "../../../docs/operations/connecting.md";
     Fenced = "../../../docs/guides/fence-a-resource.md";

@@ -1,5 +1,5 @@
 //! Checks that docs/reference/environment.md lists every environment variable that the program reads or sets.
-//! CONTRIBUTING.md has those that the laboratory sets for its servers.
+//! docs/contributing/testing.md has those that the laboratory sets for its servers.
 
 use std::{collections::BTreeSet, fs};
 
@@ -11,8 +11,8 @@ const TEST_CRATES: [&str; 2] = ["conformance", "sim"];
 #[test]
 fn the_page_of_the_environment_has_every_variable() {
     let read = |path| fs::read_to_string(root().join(path)).unwrap();
-    let contributing = read("CONTRIBUTING.md");
-    let of_laboratory = contributing.split("\n\n").find(|text| text.starts_with("`lab` and `bench` set")).unwrap();
+    let testing = read("docs/contributing/testing.md");
+    let of_laboratory = testing.split("\n\n").find(|text| text.starts_with("`lab` and `bench` set")).unwrap();
     let page = read("docs/reference/environment.md") + of_laboratory;
     let listed: BTreeSet<_> = page.split('`').skip(1).step_by(2).map(|code| code.split('=').next().unwrap()).collect();
     let mut found = BTreeSet::new();

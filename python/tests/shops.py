@@ -100,7 +100,8 @@ class Shop:
         with Session(self.engine, expire_on_commit=False) as session:
             read_too_early = session.get(Order, 42)
             session.commit()
-            run(recipe("SQLAlchemy"), session=session, select=sa.select, Order=Order, kept=read_too_early, **names)
+            names.update(session=session, select=sa.select, Order=Order, kept=read_too_early)
+            run(recipe("Objects from before the lock"), **names)
 
     def with_asyncio(self, locks: fencepost.Locks, price: Callable[[], int]) -> None:
         address = self.engine.url.set(drivername="mysql+aiomysql" if self.is_mysql else "postgresql+asyncpg")

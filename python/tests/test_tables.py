@@ -347,7 +347,7 @@ def test_a_session_can_work_in_the_transaction_of_a_test(shop: Shop, fencepost_s
         connection.begin()
         with Session(connection, join_transaction_mode="create_savepoint") as session:
             for _ in range(2):
-                names = {"session": session, "select": sa.select, "Order": Order}
+                names = {"Session": lambda _: session, "engine": None, "select": sa.select, "Order": Order}
                 run(recipe("SQLAlchemy"), locks=fencepost_store.locks, price=lambda: 1, **names)
             assert session.get_one(Order, 42).total == 2
             with pytest.raises(sa.exc.DBAPIError, match="no fence"):

@@ -377,7 +377,8 @@ def test_the_examples_of_the_manual_lose_no_update(servers: Servers, server: str
         with Session(shop.engine, expire_on_commit=False) as session:
             read_too_early = session.get(Order, 42)
             session.commit()
-            run(recipe("With SQLAlchemy"), session=session, Order=Order, price=lambda: 1, kept=read_too_early)
+            names = {"Session": lambda _: session, "engine": None, "kept": read_too_early}
+            run(recipe("With SQLAlchemy"), Order=Order, price=lambda: 1, **names)
 
     async def with_asyncio() -> None:
         async with AsyncSession(create_async_engine(shop.engine.url, poolclass=sa.NullPool)) as session:

@@ -37,8 +37,13 @@ async def open_account(user: CurrentUser) -> int:
 async def transfer(user: CurrentUser, source: Number, target: Number, amount: Number) -> None:
     """Move money. The block commits, and then the locks end."""
     rows = {f"accounts/{key}": select(Account).filter_by(id=key) for key in (source, target)}
-    async with new_session() as session, locks.aio.several(rows, wait=30) as both, fenced_async(session, both, rows):
-        payer, payee = await session.get_one(Account, source), await session.get_one(Account, target)
+    async with (
+        locks.aio.several(rows, wait=30) as both,
+        new_session() as session,
+        fenced_async(session, both, rows),
+    ):
+        payer = await session.get_one(Account, source)
+        payee = await session.get_one(Account, target)
         if payer.owner != user.name:
             raise HTTPException(403, "this is not your account")
         if payer.balance < amount:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
+import functools
 import inspect
 import logging
 import marshal
@@ -13,10 +14,14 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
+import sqlalchemy as sa
 from sqlalchemy.orm import InstanceState
 
+SQL_EXPRESSIONS = (sa.ClauseElement, sa.SQLColumnExpression)
+"""A program can assign these to a column, as in `item.sold = Item.sold + 1`."""
+
 # A value can refer to these, but their attributes are not its data.
-_OPAQUE = (type, enum.Enum, types.ModuleType, logging.Logger, InstanceState)
+_OPAQUE = (type, enum.Enum, types.ModuleType, logging.Logger, InstanceState, *SQL_EXPRESSIONS)
 
 
 def is_mutable(value: Any) -> bool:
@@ -55,7 +60,19 @@ def _contents(value: Any, seen: set[int]) -> Any:
     if (attributes := _attributes(value)) is None:
         return value
     seen.add(id(value))
-    return type(value), _members(attributes, seen)
+    data = {name: member for name, member in attributes.items() if not _is_mere_cache(value, name, member, seen)}
+    return type(value), _members(data, seen)
+
+
+def _is_mere_cache(value: Any, name: str, member: Any, seen: set[int]) -> bool:
+    """Return whether a `cached_property` holds what it would compute now. A program can also assign or change it."""
+    declared = inspect.getattr_static(type(value), name, None)
+    if not isinstance(declared, functools.cached_property):
+        return False
+    try:
+        return repr(_contents(declared.func(value), set(seen))) == repr(_contents(member, set(seen)))
+    except Exception:
+        return False
 
 
 def _members(container: Any, seen: set[int]) -> Any:

@@ -59,7 +59,7 @@ def load(session: Session, wanted: Attributes, *, locking: bool = False) -> None
         missing = {sa.inspect(instance).identity: names for instance, names in group if names - vars(instance).keys()}
         for batch in batches(list(missing)):
             query = _select(mapper, columns_of(mapper) & set().union(*missing.values()), links)
-            query = query.options(*criteria).where(matching(_key(mapper), batch))
+            query = query.options(*criteria).where(matching(key_of(mapper), batch))
             session.scalars(query.with_for_update(read=True) if locking else query).unique().all()
 
     for instance, names in wanted:
@@ -82,7 +82,12 @@ def columns_of(mapper: Mapper[Any]) -> frozenset[str]:
         each.key
         for each in mapper.column_attrs
         if any(isinstance(part, sa.ColumnClause) for part in visitors.iterate(each.columns[0]))
-    ).difference(part.key for part in _key(mapper))
+    ).difference(part.key for part in key_of(mapper))
+
+
+def key_of(mapper: Mapper[Any]) -> list[Any]:
+    """Return the attributes of the primary key."""
+    return [getattr(mapper.class_, mapper.get_property_by_column(column).key) for column in mapper.primary_key]
 
 
 def _readable(state: InstanceState[Any]) -> set[str]:
@@ -105,13 +110,9 @@ def _select(mapper: Mapper[Any], columns: frozenset[str], links: frozenset[str])
     """Return a query that loads these columns and relationships, and no others."""
     chosen = (link.key for link in mapper.relationships if link.key in links or link.lazy in EAGER)
     return sa.select(mapper).options(
-        orm.load_only(*_key(mapper), *(getattr(mapper.class_, name) for name in sorted(columns))),
+        orm.load_only(*key_of(mapper), *(getattr(mapper.class_, name) for name in sorted(columns))),
         *((orm.selectinload if name in links else orm.lazyload)(getattr(mapper.class_, name)) for name in chosen),
     )
-
-
-def _key(mapper: Mapper[Any]) -> list[Any]:
-    return [getattr(mapper.class_, mapper.get_property_by_column(column).key) for column in mapper.primary_key]
 
 
 def _related(state: InstanceState[Any], name: str) -> list[Any]:

@@ -23,8 +23,8 @@ from sqlalchemy.orm.attributes import set_committed_value
 
 from fencepost._sqlalchemy_arrivals import announcing, refreshed_by
 from fencepost._sqlalchemy_contents import are_equal, fingerprint, is_mutable
+from fencepost._sqlalchemy_kept import warn_of_kept_value, warn_of_stale_values
 from fencepost._sqlalchemy_objects import Attributes, columns_of, load, load_expired, loaded_attributes, noload_links
-from fencepost._warnings import warn
 
 # Only its text shows whether a statement locks.
 _LOCKING = re.compile(r"\bFOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)\b|\bLOCK\s+IN\s+SHARE\s+MODE\b", re.IGNORECASE)
@@ -93,6 +93,8 @@ class _Provisional:
 
         hidden: Attributes = []
         locked: dict[str, Attributes] = {}
+        compared: dict[str, Attributes] = {}
+        kept: dict[int, set[str]] = {}
         visible: dict[int, set[str]] = {}
         earlier_loads = self._link_loads.copy()
         undo, reading = contextlib.ExitStack(), contextlib.ExitStack()
@@ -101,12 +103,14 @@ class _Provisional:
             is_locking = bool(_LOCKING.search(sql))
 
             def hide(instance: Any) -> None:
-                if names := self._replaceable(sa.inspect(instance), locking=is_locking):
-                    if is_locking:
-                        locked.setdefault(dialect, []).append((instance, names - _empty_noload_links(instance)))
+                names = self._replaceable(sa.inspect(instance), locking=is_locking)
+                if is_locking:
+                    locked.setdefault(dialect, []).append((instance, names - _empty_noload_links(instance)))
+                    kept[id(instance)] = self._promised(sa.inspect(instance)) - names
+                if names:
                     hidden.append((instance, names))
                     self._hide([(instance, names)], undo)
-                    visible[id(instance)] = set(vars(instance))
+                visible[id(instance)] = set(vars(instance))
 
             reading.enter_context(announcing(session, hide, refreshed_by(execution)))
 
@@ -121,6 +125,11 @@ class _Provisional:
                 with session.no_autoflush:
                     load(session, returned, locking=dialect != "postgresql")  # MySQL would read its snapshot
                 _drop_placeholders(hidden, self._link_loads - earlier_loads)
+                compared[dialect] = _not_renewed(attributes, kept, dialect)
+
+        for dialect, attributes in compared.items():
+            with self._loading():
+                warn_of_stale_values(session, attributes, self._values, locking=dialect != "postgresql")
         return result
 
     def _get(self, *args: Any, **options: Any) -> Any:
@@ -156,6 +165,11 @@ class _Provisional:
     def _is_locked(self) -> bool:
         return self._session().in_transaction() and self._session().get_transaction() is self._transaction()
 
+    def _promised(self, state: InstanceState[Any]) -> set[str]:
+        """Return the loaded columns that must match the row after a locking query."""
+        loaded = state.dict.keys() & columns_of(state.mapper)
+        return loaded if self._is_locked() else loaded & self._values.get(state, {}).keys()
+
     def _replaceable(self, state: InstanceState[Any], *, locking: bool = False) -> set[str]:
         """Return the provisional attributes without a pending change. Under the lock, `locking` adds all columns."""
         provisional, loaded, columns = self._values.get(state, {}), state.dict, columns_of(state.mapper)
@@ -187,6 +201,17 @@ def _returned(hidden: Attributes, visible: dict[int, set[str]]) -> Attributes:
         for instance, names in hidden
         if (filled := vars(instance).keys() - visible[id(instance)])
     ]
+
+
+def _not_renewed(hidden: Attributes, kept: dict[int, set[str]], dialect: str) -> Attributes:
+    """Return the columns that a locking query has not filled, whether they were hidden from it or not."""
+    found = []
+    for instance, names in hidden:
+        unfilled = (names & columns_of(sa.inspect(instance).mapper)) - vars(instance).keys()
+        # The query may not have returned such an object, and MySQL could read its row only by locking it.
+        if dialect == "postgresql" or not unfilled:
+            found.append((instance, kept[id(instance)] | unfilled))
+    return found
 
 
 def _drop_placeholders(hidden: Attributes, loaded_links: Counter[Any]) -> None:
@@ -227,10 +252,7 @@ def _hidden(instance: Any, names: set[str], provisional: dict[str, str | None]) 
     for name, before in unwatched.items():
         if fingerprint(loaded[name]) != before:
             set_committed_value(instance, name, values[name])
-            warn(
-                f"{state.mapper.attrs[name]} differs from its locked row, and keeps its value, since you may have "
-                "changed it in place; call `flag_modified` right after the change, or lock the row with its first query"
-            )
+            warn_of_kept_value(state, name)
 
 
 def _fingerprints(state: InstanceState[Any], names: Iterable[str]) -> dict[str, str]:

@@ -1,0 +1,70 @@
+"""Warns if an object still differs from its row after a locking query.
+
+The query cannot renew a value that the program may have changed, nor an object with a version counter. This module
+compares such values with the database, so it needs no knowledge of why a value was kept.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.orm import InstanceState, Mapper, Session
+
+from fencepost._sqlalchemy_contents import SQL_EXPRESSIONS, are_equal, fingerprint
+from fencepost._sqlalchemy_objects import Attributes, key_of
+from fencepost._sqlalchemy_rows import matching
+from fencepost._tables import batches
+from fencepost._warnings import warn
+
+Fingerprints = Mapping[InstanceState[Any], Mapping[str, Any]]
+"""For each object, the fingerprints that its values had when the lock loaded them."""
+
+
+def warn_of_stale_values(session: Session, kept: Attributes, originals: Fingerprints, *, locking: bool) -> None:
+    """Read these columns again, and warn of each value that would overwrite or hide a change of its row."""
+    for state, name, present in _present_values(session, kept, locking=locking):
+        value = state.dict[name]
+        if isinstance(value, SQL_EXPRESSIONS) or are_equal(value, present):
+            continue  # the database computes an expression from the present row
+
+        # The program's own change does no harm as long as the row has the value from which it started.
+        is_unchanged = any(are_equal(before, present) for before in state.attrs[name].history.deleted)
+        if not (is_unchanged or originals.get(state, {}).get(name) == fingerprint(present)):
+            warn_of_kept_value(state, name)
+
+
+def warn_of_kept_value(state: InstanceState[Any], name: str) -> None:
+    """Tell the user that a locking query has not renewed this attribute."""
+    warn(
+        f"{state.mapper.attrs[name]} differs from its locked row, and keeps its value because you may have changed or "
+        "used it, so an update could be lost; open the session inside the lock, and lock the row with its first query; "
+        "after a change in place, call `flag_modified` and flush before you query again"
+    )
+
+
+def _present_values(
+    session: Session, wanted: Attributes, *, locking: bool
+) -> Iterator[tuple[InstanceState[Any], str, Any]]:
+    """Read these columns from the database, without touching their objects."""
+    groups: dict[tuple[Mapper[Any], tuple[str, ...]], dict[Any, InstanceState[Any]]] = defaultdict(dict)
+    for instance, names in wanted:
+        state = sa.inspect(instance)
+        if stored := sorted(name for name in names & state.dict.keys() if _is_stored(state.mapper, name)):
+            groups[state.mapper, tuple(stored)][state.identity] = state
+
+    for (mapper, columns), states in groups.items():
+        key = key_of(mapper)
+        query = sa.select(*key, *(getattr(mapper.class_, name) for name in columns))
+        query = query.with_for_update(read=True) if locking else query
+        for batch in batches(list(states)):
+            for row in session.execute(query.where(matching(key, batch))).all():
+                if found := states.get(tuple(row[: len(key)])):
+                    yield from ((found, name, value) for name, value in zip(columns, row[len(key) :]))
+
+
+def _is_stored(mapper: Mapper[Any], name: str) -> bool:
+    """Return False for the expression of a `column_property`, which can change without a write."""
+    return isinstance(mapper.column_attrs[name].expression, sa.Column)

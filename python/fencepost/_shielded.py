@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import sys
 from collections.abc import Coroutine
 from contextvars import ContextVar
 from typing import Any, TypeVar
@@ -12,6 +13,7 @@ from weakref import WeakKeyDictionary, WeakSet
 from fencepost import _native
 from fencepost._calls import run_async
 from fencepost._leases import logger
+from fencepost._tasks import until_ended
 from fencepost.errors import Lost
 
 Result = TypeVar("Result")
@@ -43,13 +45,23 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
     task.add_done_callback(lambda _: timer.cancel())
 
     try:
-        await asyncio.wait([task])
+        await (until_ended(task) if _needs_its_caller() else asyncio.wait([task]))
     except asyncio.CancelledError:
         task.add_done_callback(functools.partial(_log_failure, key))
         raise
     if task.cancelled() and task in _cancelled_by_close:
         raise Lost("this program closes the store, and has cancelled the unfinished work", lock=key, applied=None)
     return task.result()
+
+
+def _needs_its_caller() -> bool:
+    """Return whether the caller runs inside `async_to_sync`, as Django's views do below a sync-only middleware.
+
+    The work's ORM calls then run on the thread of that middleware, which refuses them once the caller has returned.
+    See https://github.com/django/asgiref/issues/526.
+    """
+    bridge = getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", None)
+    return getattr(getattr(bridge, "executors", None), "current", None) is not None
 
 
 async def close(client: _native.Client, stop_timeout: float) -> None:

@@ -1,51 +1,61 @@
-"""The recipes for FastAPI, in a real server whose clients hang up."""
+"""The recipes for FastAPI and Django, in a real server whose clients hang up."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import itertools
-import socket
-from collections.abc import AsyncIterator
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Annotated, Any
 
 import fastapi
 import pytest
-import uvicorn
-from conftest import recipe, run
+import sqlalchemy as sa
+from conftest import Servers, recipe, run
 from fastapi.responses import StreamingResponse
+from sqlalchemy import orm
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from web import request, serving
 
 import fencepost
 
 NAMES = {**vars(fastapi), "StreamingResponse": StreamingResponse, "Annotated": Annotated, "contextlib": contextlib}
 
 
-@contextlib.asynccontextmanager
-async def serving(app: Any) -> AsyncIterator[int]:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        server = uvicorn.Server(uvicorn.Config(app, log_config=None, timeout_graceful_shutdown=30))
-        running = asyncio.create_task(server.serve([listener]))
-        try:
-            yield listener.getsockname()[1]
-        finally:
-            server.should_exit = True
-            await running
+class Base(orm.DeclarativeBase):
+    pass
 
 
-@contextlib.asynccontextmanager
-async def request(port: int, line: str, key: int = 0) -> AsyncIterator[asyncio.StreamReader]:
-    """Hangs up at the end of the block."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    with contextlib.closing(writer):
-        writer.write(f"{line} HTTP/1.1\r\nHost: shop\r\nConnection: close\r\nIdempotency-Key: {key}\r\n\r\n".encode())
-        yield reader
+class Payment(Base):
+    __tablename__ = "payments"
+    key: orm.Mapped[str] = orm.mapped_column(primary_key=True)
+    receipt: orm.Mapped[str]
+
+
+@pytest.fixture
+def database(servers: Servers) -> Iterator[sa.Engine]:
+    address = sa.make_url(servers["postgres"].url).set(drivername="postgresql+psycopg", query={})
+    engine = sa.create_engine(address, poolclass=sa.NullPool)
+    Base.metadata.create_all(engine)
+    yield engine
+    Base.metadata.drop_all(engine)
+
+
+def payments(database: sa.Engine) -> int | None:
+    with database.connect() as connection:
+        return connection.scalar(sa.select(sa.func.count(Payment.key)))
 
 
 class Shop:
     """Runs a program of payments. It cancels a handler whose client hangs up, as Django and Quart do."""
 
-    def __init__(self, program: str, locks: fencepost.Locks) -> None:
-        self.app = run(program, locks=locks, charge=self.charge, **NAMES)["app"]
+    def __init__(self, program: str, locks: fencepost.Locks, database: sa.Engine) -> None:
+        engine = create_async_engine(database.url.set(drivername="postgresql+asyncpg"))
+        names = {"engine": engine, "new_session": async_sessionmaker(engine), "Payment": Payment}
+        self.app = run(program, locks=locks, charge=self.charge, **names, **NAMES)["app"]
         self.charges: list[str] = []
         self.provider_replies = asyncio.Event()
         self.events: asyncio.Queue[str] = asyncio.Queue()
@@ -81,9 +91,11 @@ class Shop:
 
 
 @pytest.mark.parametrize(("option", "charges"), [("shield=True", 100), ("", 200)])
-def test_100_clients_give_up_and_retry(redis_locks: fencepost.Locks, option: str, charges: int) -> None:
+def test_100_clients_give_up_and_retry(
+    redis_locks: fencepost.Locks, database: sa.Engine, option: str, charges: int
+) -> None:
     async def main() -> None:
-        shop = Shop(recipe("Charge once").replace("shield=True", option), redis_locks)
+        shop = Shop(recipe("Charge once").replace("shield=True", option), redis_locks, database)
         async with serving(shop) as port, contextlib.AsyncExitStack() as clients:
             retries = []
             for key in range(100):
@@ -95,18 +107,30 @@ def test_100_clients_give_up_and_retry(redis_locks: fencepost.Locks, option: str
             for key, retry in enumerate(retries):
                 assert (await retry.read()).endswith(f'"payment/{key}"'.encode())
         assert len(shop.charges) == charges
+        assert payments(database) == 100
 
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
-def test_a_shutdown_waits_for_the_charge(redis_locks: fencepost.Locks, redis_url: str, namespace: str) -> None:
+def test_a_shutdown_waits_for_the_charge(
+    redis_locks: fencepost.Locks, redis_url: str, namespace: str, database: sa.Engine
+) -> None:
     async def main() -> None:
-        shop = Shop(recipe("Charge once"), fencepost.open(redis_url, namespace=namespace))
+        shop = Shop(recipe("Charge once"), fencepost.open(redis_url, namespace=namespace), database)
         async with serving(shop) as port:
             await shop.give_up(port, 7)
 
     asyncio.run(asyncio.wait_for(main(), 120))
     assert redis_locks.once("payment/7", lambda: "charged again") == "payment/7"
+    assert payments(database) == 1
+
+
+@pytest.mark.parametrize("middleware", [["__main__.sync_only"], []])
+def test_django_charges_once_with_any_middleware(middleware: list[str], tmp_path: Path) -> None:
+    program = Path(__file__).with_name("django_payments.py")
+    words = [sys.executable, str(program), recipe("Charge once in a Django view"), f"{tmp_path}/shop", *middleware]
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=120)
+    assert ended.stdout == "10 charges, 10 rows\n", ended.stderr
 
 
 def test_a_stream_holds_its_lock_until_the_client_hangs_up(redis_locks: fencepost.Locks) -> None:

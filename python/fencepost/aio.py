@@ -8,7 +8,7 @@ import functools
 import inspect
 import json
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -22,6 +22,7 @@ from fencepost._once import Once
 from fencepost._options import Span, options
 from fencepost._process import opens
 from fencepost._requests import BaseElection
+from fencepost._resuming import AsyncResuming
 from fencepost._tasks import until_ended
 from fencepost._values import AioOnceOptions, Codec, Plain, encode_for_cell
 from fencepost.errors import Busy, Error, Lost
@@ -199,8 +200,15 @@ class Election(BaseElection[Lock]):
 
     _request = Lock
 
-    async def leaders(self) -> AsyncIterator[Leader | None]:
-        """Yield the leader now, and then each change. None means that nobody leads."""
+    def leaders(self) -> AsyncIterator[Leader | None]:
+        """Yield the leader now, and then each change. None means that nobody leads.
+
+        It raises `Unavailable` if the store stays unreachable for 10 s. You can ask again after an error or a timeout:
+        the next value is then the present leader, even if that has not changed.
+        """
+        return AsyncResuming(self._leaders)
+
+    async def _leaders(self) -> AsyncGenerator[Leader | None, None]:
         watched = _native.leaders(self._client, self._name)
         while True:
             leader = await run(watched.next())
@@ -294,7 +302,8 @@ class Locks(Jobs[Lock]):
 
         Cancelling the call cancels the work and frees the key, so a retry does the work again. With `shield`, work that
         has begun goes on in a task of its own, and `close` waits for it. Use that in a web handler. Such work must not
-        use anything that ends with its caller, such as the request's database session.
+        use anything that ends with its caller, such as the request's database session: open its own instead. Below a
+        sync-only middleware of Django, the ORM needs the caller's thread, so a cancelled call waits for the work.
 
         If the lease ends and another client finishes first, return its result, or raise `Lost` if that cannot be read.
         """

@@ -8,7 +8,7 @@ import inspect
 import json
 import random
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
@@ -21,6 +21,7 @@ from fencepost._leases import BaseLease, BaseLock, logging_errors
 from fencepost._once import Once
 from fencepost._options import Span, options
 from fencepost._requests import BaseElection
+from fencepost._resuming import Resuming
 from fencepost._values import Codec, OnceOptions, Plain, encode_for_cell
 from fencepost._warnings import warn_of_blocked_loop
 from fencepost.errors import Busy, Error
@@ -173,7 +174,14 @@ class Election(BaseElection[Lock]):
     _request = Lock
 
     def leaders(self) -> Iterator[Leader | None]:
-        """Yield the leader now, and then each change. None means that nobody leads."""
+        """Yield the leader now, and then each change. None means that nobody leads.
+
+        It raises `Unavailable` if the store stays unreachable for 10 s. You can ask again after an error: the next
+        value is then the present leader, even if that has not changed.
+        """
+        return Resuming(self._leaders)
+
+    def _leaders(self) -> Generator[Leader | None, None, None]:
         watched = _native.leaders(self._client, self._name)
         while True:
             warn_of_blocked_loop(None)

@@ -1,0 +1,50 @@
+"""Generators that can be asked again after an error.
+
+A plain generator ends with its first exception. A loop that went on with it after an outage would end in silence.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Generator
+from typing import Any, TypeVar
+
+from fencepost.errors import Error
+
+Value = TypeVar("Value")
+
+
+class Resuming(Generator[Value, None, None]):
+    """Yields the values of `begin()`, and begins again after each error."""
+
+    def __init__(self, begin: Callable[[], Generator[Value, None, None]]) -> None:
+        self._begin = begin
+        self._values = begin()
+
+    def send(self, value: None) -> Value:
+        try:
+            return self._values.send(value)
+        except Error:
+            self._values = self._begin()
+            raise
+
+    def throw(self, *error: Any) -> Value:
+        return self._values.throw(*error)
+
+
+class AsyncResuming(AsyncGenerator[Value, None]):
+    """The same for asyncio. It also begins again after a cancellation, such as that of a timeout."""
+
+    def __init__(self, begin: Callable[[], AsyncGenerator[Value, None]]) -> None:
+        self._begin = begin
+        self._values = begin()
+
+    async def asend(self, value: None) -> Value:
+        try:
+            return await self._values.asend(value)
+        except (Error, asyncio.CancelledError):
+            self._values = self._begin()
+            raise
+
+    async def athrow(self, *error: Any) -> Value:
+        return await self._values.athrow(*error)

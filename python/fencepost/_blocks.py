@@ -139,9 +139,11 @@ class Block:
                     raise _not_strict(keys.table)
             if not (self._missing_ok or exists):
                 raise MissingRow(
-                    f"a named row of the lock {part.lock!r} does not exist, so an older holder could still insert it; "
-                    "the block has not run; name a row that exists, or set `missing_ok=True` and create it with a "
-                    "plain INSERT, never an upsert",
+                    f"a named row of the lock {part.lock!r} does not exist or is hidden, so an older holder could "
+                    "still write it; the block has not run; if row-level security may hide the row, set the tenant, "
+                    "role and `search_path` on the connection before `fenced`, not inside the block; "
+                    "use `missing_ok=True` only for a row that may really be new, since it leaves a hidden row "
+                    "unprotected, and create that row with a plain INSERT, never an upsert",
                     lock=part.lock,
                 )
 

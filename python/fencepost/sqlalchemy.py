@@ -41,6 +41,14 @@ __all__ = [
 
 _RowsByLock = Mapping[str, Union[sa.SelectBase, Sequence[sa.SelectBase]]]
 _COLUMNS = ("fence", "fencepost_lock", "fencepost_advanced")
+# The tables of the PostgreSQL store can be in any schema, and a user's table can have such a name. So their columns
+# identify them.
+_STORE_TABLES = {
+    "state": {"only_row", "timeline", "epoch", "floor"},
+    "locks": {"namespace", "name", "fence", "tickets", "claimant"},
+    "claims": {"namespace", "name", "ticket", "holds", "claimant"},
+    "cells": {"namespace", "key", "value", "version", "writer"},
+}
 
 watch_sqlalchemy()
 
@@ -116,6 +124,7 @@ def fenced(
     For a lease of several locks, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that does not exist has no fence. A query without rows raises `MissingRow`, unless you set `missing_ok`.
+    A row that row-level security hides counts as missing, so choose the tenant on the connection, before the block.
     """
     with _run(_blocking(session, "async with fenced_async(…)"), Block(lease, (rows, *more), column, missing_ok)):
         yield
@@ -205,9 +214,15 @@ def fence_on_create(model: type | sa.Table, *, column: str = "fence", lock: str 
 
 
 def include_object(_item: object, name: str | None, kind: str, reflected: bool, in_models: object) -> bool:
-    """Keep Alembic's autogenerate from dropping the tables and columns of Fencepost, such as `fence`."""
-    is_ours = (kind == "table" and str(name).startswith("fencepost_")) or (kind == "column" and name in _COLUMNS)
+    """Keep Alembic's autogenerate from dropping the store's tables, and what fenced tables need, such as `fence`."""
+    is_ours = (kind == "table" and _is_our_table(_item, str(name))) or (kind == "column" and name in _COLUMNS)
     return not (is_ours and reflected and in_models is None)
+
+
+def _is_our_table(table: object, name: str) -> bool:
+    if name in _STORE_TABLES and isinstance(table, sa.Table):
+        return _STORE_TABLES[name].issubset(table.columns.keys())
+    return name.startswith("fencepost_")
 
 
 def _dialect(op: Any) -> str:

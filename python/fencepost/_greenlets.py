@@ -89,16 +89,20 @@ class _Reader:
             while self._step():
                 forward_log()
         finally:
-            if self._waiting and self._thread == threading.get_native_id():
+            if self._waiting and self._is_at_home():
                 self._hub.spawn(self._read)  # a signal's handler has raised in this greenlet
             else:
                 del _readers[self._thread]
                 del self._mailbox  # this releases a lease that arrives for a cancelled call
 
+    def _is_at_home(self) -> bool:
+        """Return False in the child of a fork, where greenlets live on but the mailbox is the parent's."""
+        return self._thread == threading.get_native_id()
+
     def _step(self) -> bool:
-        readable, _, _ = self._hub.select([self._mailbox.fileno()], [], [], _TICK)
-        if self._thread != threading.get_native_id():
-            return False  # greenlets live on in the child of a fork
+        readable = self._is_at_home() and self._hub.select([self._mailbox.fileno()], [], [], _TICK)[0]
+        if not self._is_at_home():
+            return False
         for number, succeeded, value in self._mailbox.take():
             if number in self._waiting:
                 self._results[number] = succeeded, value

@@ -149,8 +149,8 @@ impl<T> Drop for Task<T> {
 /// The replies for one event loop. Its descriptor becomes readable when one has arrived.
 #[pyclass(frozen, module = "fencepost._native")]
 pub(crate) struct Mailbox {
-    arrived: Own<Arc<Arrived>>,
-    wakes: os::Socket,
+    /// A child must not even close the socket: a daemon has done that, and may have reused its number.
+    ends: Own<(Arc<Arrived>, os::Socket)>,
     last: AtomicU64,
 }
 
@@ -193,8 +193,8 @@ impl Arrived {
 }
 
 impl Mailbox {
-    fn arrived(&self) -> PyResult<&Arc<Arrived>> {
-        self.arrived.get().ok_or_else(|| PyRuntimeError::new_err("this event loop belongs to the parent process"))
+    fn ends(&self) -> PyResult<&(Arc<Arrived>, os::Socket)> {
+        self.ends.get().ok_or_else(|| PyRuntimeError::new_err("this event loop belongs to the parent process"))
     }
 }
 
@@ -205,17 +205,17 @@ impl Mailbox {
         let (wake, wakes) = os::socket_pair()?;
         wake.set_nonblocking(true)?;
         wakes.set_nonblocking(true)?;
-        let arrived = Own::new(Arc::new(Arrived { replies: Mutex::default(), wake }));
-        Ok(Self { arrived, wakes, last: AtomicU64::new(0) })
+        let arrived = Arc::new(Arrived { replies: Mutex::default(), wake });
+        Ok(Self { ends: Own::new((arrived, wakes)), last: AtomicU64::new(0) })
     }
 
-    fn fileno(&self) -> os::RawSocket {
-        os::fileno(&self.wakes)
+    fn fileno(&self) -> PyResult<os::RawSocket> {
+        self.ends().map(|(_, wakes)| os::fileno(wakes))
     }
 
     /// Runs `call`. Returns a `Ticket`, or the result itself if the call did not have to wait.
     fn start(&self, py: Python<'_>, call: &Call) -> PyResult<Py<PyAny>> {
-        let arrived = self.arrived()?;
+        let (arrived, _) = self.ends()?;
         let mut work = call.take()?;
         let runtime = blocking::handle().map_err(|error| errors::raised(py, &error))?;
         let now = py.detach(|| {
@@ -235,8 +235,8 @@ impl Mailbox {
     /// Returns the replies that have arrived: for each call its number, whether it succeeded, and the result or the
     /// exception.
     fn take(&self, py: Python<'_>) -> PyResult<Vec<(u64, bool, Py<PyAny>)>> {
-        let arrived = self.arrived()?; // first: a child must not take its parent's wake-up
-        let _ = (&self.wakes).read(&mut [0; 64]);
+        let (arrived, wakes) = self.ends()?;
+        let _ = (&*wakes).read(&mut [0; 64]);
         let replies = std::mem::take(&mut *arrived.replies());
         let translated = replies.into_iter().map(|(number, reply)| match reply(py) {
             Ok(value) => (number, true, value),

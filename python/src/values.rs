@@ -144,6 +144,13 @@ struct Watched {
     observer: PerProcess<tokio::sync::Mutex<Option<Observer>>>,
 }
 
+/// After a fork that ran no hook, the observer must be recognised as the parent's before it is dropped.
+impl Drop for Watched {
+    fn drop(&mut self) {
+        crate::forks::notice_fork();
+    }
+}
+
 #[pymethods]
 impl Leaders {
     /// The leader as JSON; `None` if nobody leads. Each call after the first one waits for a change.

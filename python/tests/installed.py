@@ -28,6 +28,12 @@ def test_pytest_finds_the_fixture(fencepost_store: MemoryStore) -> None:
         fencepost_store.end_lease("a")
 
 
+def test_a_daemon_takes_locks_and_keeps_its_own_sockets(tmp_path: Path) -> None:
+    words = [sys.executable, str(Path(__file__).with_name("daemonized.py")), f"file:{tmp_path}"]
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=90)
+    assert (ended.stdout, ended.stderr) == ("disturbed: []\n", "")
+
+
 def test_the_package_is_complete() -> None:
     assert fencepost.__version__ == metadata.version("fencepost")
     files = {file.name for file in metadata.files("fencepost") or ()}

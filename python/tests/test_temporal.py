@@ -75,7 +75,7 @@ def test_the_examples_print_what_the_page_shows(address: str, redis_url: str) ->
 
 def test_the_code_on_the_page_is_that_of_the_examples() -> None:
     examples = "".join(file.read_text() for file in EXAMPLES.glob("*.py"))
-    page = re.sub(r"<!-- workflow-id: begin.*?workflow-id: end -->", "", PAGE.read_text(), flags=re.DOTALL)
+    page = PAGE.read_text()
     blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     assert blocks
     for line in "".join(blocks).splitlines():
@@ -83,7 +83,8 @@ def test_the_code_on_the_page_is_that_of_the_examples() -> None:
 
 
 def test_what_advise_prints_starts_one_run(address: str, capsys: pytest.CaptureFixture[str]) -> None:
-    advice = re.search(r"<!-- workflow-id: begin -->\n##[^#]*?```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    page = (ROOT / "docs/reference/advice.md").read_text()
+    advice = re.search(r"<!-- workflow-id: begin -->\n##[^#]*?```python\n(.*?)```", page, re.DOTALL)
     assert advice
 
     async def work(client: Client) -> None:

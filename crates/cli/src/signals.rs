@@ -124,17 +124,29 @@ impl Signals {
 
 /// Completes when a signal asks this process to end. It installs handlers at the call, and blocks no signal.
 /// Subcommands that start many programs use it, since those programs would inherit blocked signals.
+///
+/// It avoids `tokio::signal`, because the Python module shares this crate's features of Tokio (see python/Cargo.toml).
 #[cfg(feature = "bench")]
 pub(crate) fn interrupted() -> impl Future<Output = Caught> {
-    use std::task::Poll;
+    use futures_util::{StreamExt, stream::FuturesUnordered};
 
-    use tokio::signal::unix::signal;
+    let listen = |number: i32| -> io::Result<_> {
+        let (reader, writer) = std::os::unix::net::UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        let reader = Readable::new(reader.into())?;
+        signal_hook::low_level::pipe::register(number, writer)?;
+        Ok(async move { reader.read(|socket| Ok(rustix::io::read(socket, &mut [0_u8; 1])?)).await.map(|_| number) })
+    };
     let ending =
         [libc::SIGINT, libc::SIGTERM].into_iter().chain((!fork::was_ignored(libc::SIGHUP)).then_some(libc::SIGHUP));
-    let mut heard: Vec<_> = ending.filter_map(|number| Some((number, signal(number.into()).ok()?))).collect();
-    std::future::poll_fn(move |context| {
-        let came =
-            heard.iter_mut().find_map(|(number, signal)| signal.poll_recv(context).is_ready().then_some(*number));
-        came.map_or(Poll::Pending, |number| Poll::Ready(Caught { number, by_key: number == libc::SIGINT }))
-    })
+    let mut listeners: FuturesUnordered<_> = ending.filter_map(|number| listen(number).ok()).collect();
+
+    async move {
+        while let Some(heard) = listeners.next().await {
+            if let Ok(number) = heard {
+                return Caught { number, by_key: number == libc::SIGINT };
+            }
+        }
+        std::future::pending().await
+    }
 }

@@ -47,7 +47,7 @@ pub struct Recording {
     note: RunNote,
 }
 
-/// For `fencepost cron`: the reason in the record of a run, which it changes after the run's end.
+/// For the CLI: the reason in the record of a run, which it changes after the run's end.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct RunNote {
@@ -168,6 +168,12 @@ impl Recording {
         self.note.clone()
     }
 
+    /// For the CLI: the note of this run, which it can add to after [`finish`](Self::finish).
+    #[doc(hidden)]
+    pub fn note(&self) -> RunNote {
+        self.note.clone()
+    }
+
     /// Says why the run was stopped, for [`finish`](Self::finish); the record keeps 1,000 characters. For a lost lease,
     /// the default is the cause of the loss.
     pub fn because(mut self, reason: Option<&str>) -> Self {
@@ -208,9 +214,24 @@ impl RunNote {
     /// Sets the reason, if the record still has the run. It waits up to 5 s for the store, and logs a warning if that
     /// fails.
     pub async fn replace(self, reason: Option<&str>) {
+        self.rewrite(|_| reason.map(str::to_owned)).await;
+    }
+
+    /// Like [`replace`](Self::replace), but keeps the earlier reason behind `news`.
+    pub async fn add(self, news: &str) {
+        self.rewrite(|earlier| match earlier {
+            Some(earlier) if earlier.starts_with(news) => Some(earlier.to_owned()), // the write was repeated
+            Some(earlier) => Some(format!("{news}; {earlier}")),
+            None => Some(news.to_owned()),
+        })
+        .await;
+    }
+
+    async fn rewrite(self, new_reason: impl Fn(Option<&str>) -> Option<String> + Send + Sync) {
         let replace = |job: Option<Job>| {
             let Some(mut job) = job else { return Edit::Leave };
             for run in job.runs.iter_mut().chain(&mut job.last_success).filter(|run| run.id == self.run) {
+                let reason = new_reason(run.reason.as_deref());
                 run.has_background_work = false;
                 run.reason = reason.map(|reason| reason.chars().take(MAX_REASON_CHARS).collect());
             }

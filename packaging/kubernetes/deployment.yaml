@@ -16,6 +16,6 @@ spec:
         - name: importer
           image: registry.example/importer
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          command: [fencepost, elect, importer, --, /usr/local/bin/importer]
+          command: [fencepost, elect, importer, --signal-main-only, --, /usr/local/bin/importer]
           env:
             - {name: FENCEPOST_STORE, value: "kubernetes://"}

@@ -45,7 +45,7 @@ spec:
         - name: importer
           image: registry.example/importer
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          command: [fencepost, elect, importer, --http, "127.0.0.1:8081", --, /usr/local/bin/importer]
+          command: [fencepost, elect, importer, --signal-main-only, --http, "127.0.0.1:8081", --, /usr/local/bin/importer]
           env:
             - name: FENCEPOST_STORE
               valueFrom:

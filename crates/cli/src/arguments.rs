@@ -10,7 +10,7 @@ use fencepost::LockName;
 use self::values::name;
 pub(crate) use self::{
     global::Global,
-    running::{CommandFlags, LeaseFlags, Wanted, check_retry_pause},
+    running::{CommandFlags, LeaseFlags, SignalFlags, Wanted, check_retry_pause},
 };
 
 #[derive(Debug, Args)]

@@ -33,40 +33,39 @@
 //! variable for each lock, since lock names are not always valid names of variables.
 
 mod command;
+mod locked_command;
 pub(crate) mod plan;
 mod release;
+mod signalling;
 mod tripwire;
 
 use std::{
     ffi::CStr,
     io,
-    os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd},
-    time::Duration,
+    os::fd::{AsFd, OwnedFd, RawFd},
 };
 
-use fencepost::{
-    LockName,
-    claim::Mode,
-    clock::{BootClock, Clock, Moment},
-};
+use fencepost::clock::{BootClock, Clock, Moment};
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::Errno,
     process::{Pid, Signal, WaitStatus},
 };
 
-pub(crate) use self::command::{ProcessOptions, outer_locks};
 use self::{
     command::spawn,
     plan::{Plan, Step},
     release::Unreleased,
     tripwire::Tripwire,
 };
+pub(crate) use self::{
+    command::{ProcessOptions, outer_locks},
+    locked_command::{LockedCommand, Role},
+};
 use crate::{
-    arguments::{CommandFlags, Global, LeaseFlags},
     background::{Background, Programs},
     os::{
-        self, Change, Timer, fork,
+        self, Change, Timer,
         tree::{self, Tree},
     },
     signals,
@@ -79,41 +78,6 @@ const NAME: &CStr = c"guardian";
 
 /// Shell scripts use the descriptors below this one for themselves.
 const FIRST_INHERITED: RawFd = 10;
-
-/// A command, and the locks that it runs under. Both are known before the fork.
-#[derive(Debug)]
-pub(crate) struct LockedCommand<'a> {
-    pub(crate) global: &'a Global,
-    /// The locks, sorted.
-    pub(crate) names: Vec<LockName>,
-    /// The mode of each lock.
-    pub(crate) mode: Mode,
-    pub(crate) lease_flags: LeaseFlags,
-    pub(crate) command_flags: CommandFlags,
-    /// Before this time is over, the guardian does not release the lock of a killed supervisor.
-    pub(crate) min_hold: Duration,
-    /// The command's stdout, if it differs from the stdout of this program.
-    pub(crate) stdout: Option<BorrowedFd<'a>>,
-    /// Whether the command is a crontab's line. Its background work then goes on until the supervisor stops it.
-    pub(crate) is_cron_job: bool,
-}
-
-impl<'a> LockedCommand<'a> {
-    /// A command under exclusive locks, with the stdout of this program.
-    pub(crate) fn new(global: &'a Global, names: &[LockName], lease: &LeaseFlags, command: &CommandFlags) -> Self {
-        let (names, lease_flags, command_flags) = (names.to_vec(), lease.clone(), command.clone());
-        Self {
-            global,
-            names,
-            mode: Mode::Exclusive,
-            lease_flags,
-            command_flags,
-            min_hold: Duration::ZERO,
-            stdout: None,
-            is_cron_job: false,
-        }
-    }
-}
 
 /// The guardian's main function: guards each run of the command from start to end, and then exits the process.
 pub(crate) fn run(channel: Channel, locked: &LockedCommand<'_>, options: &ProcessOptions) -> ! {
@@ -166,7 +130,7 @@ fn guard_once(
 
     let plan = Plan::new(locked.command_flags.on_lost, start.grace, start.deadline.map(Moment::from_nanos))
         .ending_with_supervisor(start.ends_with_supervisor)
-        .lingering_for((!locked.is_cron_job).then_some(start.grace));
+        .lingering_for((locked.role != Role::CronJob).then_some(start.grace));
     if lost || !plan.may_start(BootClock.now()) {
         not_started(locks, Report::TooLate)?;
         return Ok(Some(channel));
@@ -193,6 +157,7 @@ fn guard_once(
     let group = start.job.and_then(Pid::from_raw);
 
     let mut guardian = Guardian {
+        locked,
         channel,
         locks,
         command,
@@ -200,12 +165,13 @@ fn guard_once(
         end: None,
         plan,
         timer,
-        tree: Tree::of(Some(command)),
+        owes_term: false,
+        tree: locked.tree(Some(command)),
         children,
         tripwire: Tripwire::new(command, group),
         unkillable: None,
         left_behind: 0,
-        background: locked.is_cron_job.then(|| Background::new(start.grace)),
+        background: (locked.role == Role::CronJob).then(|| Background::new(start.grace)),
     };
 
     guardian.report(&Report::Started(command.as_raw_pid()));
@@ -258,6 +224,7 @@ fn make_inheritable(lock: &mut OwnedFd) -> io::Result<()> {
 }
 
 struct Guardian<'a> {
+    locked: &'a LockedCommand<'a>,
     /// `None` once the supervisor is gone.
     channel: Option<Channel>,
     locks: Vec<OwnedFd>,
@@ -269,6 +236,8 @@ struct Guardian<'a> {
     end: Option<WaitStatus>,
     plan: Plan,
     timer: Timer,
+    /// Whether only the main process has got the TERM of a stop. The others get theirs when it has ended.
+    owes_term: bool,
     tree: Tree,
     children: &'a OwnedFd,
     tripwire: Tripwire,
@@ -288,6 +257,9 @@ impl Guardian<'_> {
             let none_left = self.reap();
             if none_left && self.end.is_some() {
                 return self.finish();
+            }
+            if self.owes_term && self.end.is_some() {
+                self.terminate();
             }
 
             self.handle_requests();
@@ -366,65 +338,6 @@ impl Guardian<'_> {
                     step.into_iter().for_each(|step| self.take(step));
                 }
             }
-        }
-    }
-
-    fn forward(&mut self, signal: i32) {
-        let Some(signal) = fork::signal_of(signal) else { return };
-        if let Some(group) = self.own_group() {
-            self.tree.signal_group(group, signal);
-        } else if self.end.is_none() {
-            // A command such as `timeout` leaves the group that it has joined.
-            let groups = [self.job, os::group_of(self.command)];
-            self.signal_all(signal, |group| groups.contains(&group));
-        } else {
-            self.signal_all(signal, os::any_group);
-        }
-    }
-
-    /// As [`Tree::signal_all`]. With a foreign /proc, it signals the command directly if that has joined the job's
-    /// group.
-    fn signal_all(&mut self, signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
-        if self.job.is_some() && self.end.is_none() && tree::is_out_of_sight() {
-            let _ = rustix::process::kill_process(self.command, signal);
-        }
-        self.tree.signal_all(signal, meant)
-    }
-
-    /// The command's own process group, while the command runs. After its end, an unrelated process can get the same
-    /// id. The guardian then finds the remaining processes by walking the tree.
-    fn own_group(&self) -> Option<Pid> {
-        (self.end.is_none() && self.job.is_none()).then_some(self.command)
-    }
-
-    fn take(&mut self, step: Step) {
-        match step {
-            Step::Term => self.terminate(),
-            Step::Kill | Step::GiveUp => self.kill(),
-        }
-    }
-
-    fn terminate(&mut self) {
-        let own = self.own_group();
-        if let Some(group) = own {
-            self.tree.signal_group(group, Signal::TERM);
-        }
-        let reach = self.signal_all(Signal::TERM, |group| own.is_none() || group != own);
-        if self.end.is_some() {
-            self.left_behind = reach;
-        }
-        // Also send CONT: a stopped process would not see the TERM before the KILL.
-        self.signal_all(Signal::CONT, os::any_group);
-    }
-
-    fn kill(&mut self) {
-        if let Some(group) = self.own_group() {
-            // Kill the whole group first, in one call, so that no process escapes the walk by forking.
-            self.tree.signal_group(group, Signal::KILL);
-        }
-        let reach = self.signal_all(Signal::KILL, os::any_group);
-        if self.end.is_some() && self.left_behind == 0 && !self.plan.is_for_the_lease() {
-            self.left_behind = reach; // they got no TERM
         }
     }
 

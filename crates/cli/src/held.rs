@@ -46,7 +46,7 @@ pub(crate) trait AnyLease {
     /// Renews the first lease now.
     fn renew(&self) -> BoxFuture<'_, Result<Option<Duration>, Error>>;
 
-    /// Releases the locks. For several locks, it returns [`Release::HeldByOther`] if another client holds any of them.
+    /// Releases the locks. For several locks, it returns the worst result.
     fn release(self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>>;
 }
 
@@ -140,8 +140,8 @@ impl AnyLease for Several<Efficiency> {
     fn release(mut self: Box<Self>) -> BoxFuture<'static, Result<Release, Error>> {
         Box::pin(async move {
             let released = Several::release(&mut self).await?;
-            let is_taken = released.iter().any(|(_, release)| *release == Release::HeldByOther);
-            Ok(if is_taken { Release::HeldByOther } else { Release::Released })
+            let is_found = |loss: &Release| released.iter().any(|(_, release)| release == loss);
+            Ok([Release::HeldByOther, Release::AlreadyExpired].into_iter().find(is_found).unwrap_or(Release::Released))
         })
     }
 }

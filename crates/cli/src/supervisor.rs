@@ -11,15 +11,18 @@
 //! nobody; passing the URL in a descriptor or a file, which every program that the command starts could read as easily
 //! as the environment. For a named store, the text also has the name and its file, where a nested call finds the URL.
 
+mod ending;
+mod interruption;
 mod job_control;
 mod launcher;
 mod orphans;
 mod outcome;
+mod probe;
+mod release;
 mod store;
 
 use std::{
     cell::Cell,
-    ffi::OsString,
     io,
     os::fd::{AsFd, OwnedFd},
     sync::Arc,
@@ -27,9 +30,9 @@ use std::{
 };
 
 use fencepost::{
-    Efficiency, Error, LockName, Locks, Ttl,
+    Efficiency, Locks, Ttl,
     capabilities::FreedOnDeath,
-    claim::{LossReason, Release},
+    claim::LossReason,
     clock::{self, BootClock, Clock, Moment},
 };
 use fencepost_core::presence::Presence;
@@ -39,12 +42,12 @@ use tokio::sync::{SetOnce, watch};
 
 use self::{
     job_control::{RunsIn, undo_stop_key},
-    orphans::running_on,
     store::SupervisedStore,
 };
 pub(crate) use self::{
     launcher::{Launch, Launcher, MAX_LAUNCH_BYTES},
     outcome::{End, Outcome},
+    probe::{Probe, ProbeFailure},
 };
 use crate::{
     arguments::Global,
@@ -58,15 +61,14 @@ use crate::{
     os::{
         self, Change, Process,
         fork::{self, Side},
-        tree::{self, Tree},
+        tree,
     },
-    program,
     readable::Readable,
     runtime,
     signals::{self, Caught, Signals},
     take::{self, WaitingTime},
     terminal::Terminal,
-    wire::{Channel, Ended, GrantInfo, Report, Request, Start},
+    wire::{Channel, GrantInfo, Report, Request, Start},
 };
 
 const NOT_RENEWED: &str = "the lease was not renewed in time";
@@ -80,9 +82,13 @@ pub(crate) struct Supervisor<'a> {
     pub(crate) lingers_after: SetOnce<u8>,
     /// For a crontab's line: their programs, once the guardian has listed them.
     pub(crate) background: watch::Sender<Option<Programs>>,
-    /// Another holder that the release finds before this time may have worked beside the command. After it, the lease
-    /// has simply run out since the command's end.
+    /// If the release finds the lock gone before this time, another holder may have worked beside the command. After
+    /// it, the lease has simply run out since the command's end.
     unexplained_until: Cell<Moment>,
+    /// Whether this process has forwarded INT, QUIT or TERM to the command.
+    is_asked_to_end: Cell<bool>,
+    /// Why this process stops the command although it still has the lease.
+    stop_reason: Cell<Option<String>>,
     channel: Arc<Channel<Readable>>,
     /// The owner tokens whose release waits for the end of the command.
     owners_in_use: watch::Sender<Vec<String>>,
@@ -125,6 +131,8 @@ impl LockedCommand<'_> {
                 lingers_after: SetOnce::new(),
                 background: watch::Sender::default(),
                 unexplained_until: Cell::default(),
+                is_asked_to_end: Cell::default(),
+                stop_reason: Cell::default(),
                 guardian: Some(&guardian),
                 terminal: Terminal::of_this_session(),
                 freed_on_death: Cell::new(FreedOnDeath::AtOnce),
@@ -210,15 +218,6 @@ impl Supervisor<'_> {
         self.locked.command_flags.grace(&self.locked.lease_flags).min(most)
     }
 
-    /// The result of `work`, unless a signal ends this process first.
-    pub(crate) async fn unless_interrupted<T>(&self, work: impl Future<Output = T>) -> Result<T, Ending> {
-        tokio::select! {
-            biased;
-            answer = work => Ok(answer),
-            signal = self.signals.next_end() => Err(Ending::interrupted(signal)),
-        }
-    }
-
     /// Runs the command under the lease, from its start to its end. Only a leader passes a `term`.
     pub(crate) async fn run(&self, held: &dyn AnyLease, term: Option<u64>) -> Outcome {
         self.run_with(held, GrantInfo { term, ..held.grant_info() }).await
@@ -248,30 +247,21 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Awaits the release. It adds the fences, the time since `began`, and any problem of the release to the ending.
-    pub(crate) async fn released(
-        &self,
-        release: impl Future<Output = Result<Release, Error>>,
-        fences: Vec<u64>,
-        began: Moment,
-        ending: Ending,
-    ) -> Ending {
-        let lasted = BootClock.now().since(began);
-        let released = release.await;
-        let is_unexplained = ending.exit_code != exit::LOST && BootClock.now() < self.unexplained_until.get();
-        let ending = match released {
-            // On stores that send no message about a loss, the release can be the first to notice one.
-            Ok(Release::HeldByOther) if is_unexplained => ending
-                .adding("the release found the lock with another client, so both may have worked at the same time"),
-            Ok(_) => ending,
-            Err(error) => ending.adding(error.to_string()),
-        };
-        Ending { held_ms: Some(exit::millis(lasted)), ..ending.with_fences(&self.locked.names, &fences) }
-    }
-
     /// Ends the command as after a loss: with TERM, and with KILL after the grace time.
     pub(crate) fn stop_command(&self) {
         self.send(&Request::Lost);
+    }
+
+    /// Like [`stop_command`](Self::stop_command), and the outcome gives `reason` for the stop.
+    pub(crate) fn stop_command_because(&self, reason: String) {
+        self.stop_reason.set(Some(reason));
+        self.stop_command();
+        self.wake_guardian();
+    }
+
+    /// Whether a signal has asked the command to end, so that it may be finishing its work.
+    pub(crate) fn is_asked_to_end(&self) -> bool {
+        self.is_asked_to_end.get()
     }
 
     /// Tells the guardian that this process has released the lock, or has tried to.
@@ -313,6 +303,7 @@ impl Supervisor<'_> {
         let mut command: Option<Pid> = None;
         let mut came_while_it_ran = None;
         let mut overdue = None;
+        self.stop_reason.set(None);
 
         loop {
             tokio::select! {
@@ -327,6 +318,7 @@ impl Supervisor<'_> {
                         undo_stop_key(caught.number, place); // the command may ignore the key
                     }
                     came.push(caught);
+                    self.is_asked_to_end.set(asked_to_end(&came, None));
                     let command_got_it = caught.by_key && place == RunsIn::InThisJob && command.is_some();
                     if !command_got_it {
                         self.send(&Request::Signal(caught.number));
@@ -359,14 +351,13 @@ impl Supervisor<'_> {
                             Some((_, LossReason::HeldTooLong)) => HELD_TOO_LONG.into(),
                             Some((_, reason)) => format!("the lease is lost: {}", held.explain(reason)),
                             None if announced.is_some() && announced == held.hold_until() => HELD_TOO_LONG.into(),
-                            None => overdue.unwrap_or_else(|| held.explain(&NOT_RENEWED)),
+                            None => self.stop_reason.take().or(overdue).unwrap_or_else(|| held.explain(&NOT_RENEWED)),
                         };
                         let outcome = self.ended(held, &ended, by_interrupt_key, &why, lost);
                         let by_quit_key = by_key && ended.signal == Some(Signal::QUIT.as_raw());
                         // Some shells do not forward the HUP of a closed terminal. Then only the command gets that
                         // signal.
-                        let has_closed = || self.terminal.is_some() && Terminal::of_this_session().is_none();
-                        let by_hang_up = ended.signal == Some(Signal::HUP.as_raw()) && has_closed();
+                        let by_hang_up = ended.signal == Some(Signal::HUP.as_raw()) && self.has_lost_terminal();
                         let asked_by = |signals| outcome.by_our_signal || by_quit_key || by_hang_up || asked_to_end(signals, ended.signal);
                         let cut_short = asked_by(&came[..came_while_it_ran.unwrap_or(came.len())]);
                         return Outcome { by_our_signal: asked_by(&came), cut_short, ..outcome };
@@ -408,91 +399,7 @@ impl Supervisor<'_> {
         let often = self.locked.lease_flags.ttl.get().min(left.max(Ttl::MIN)) / 12;
         clock::sleep(&BootClock, often.max(Duration::from_millis(1))).await;
     }
-
-    fn not_started(&self, error: i32) -> Outcome {
-        let program = self.locked.command_flags.command.first().map(OsString::as_os_str).unwrap_or_default();
-        let error = io::Error::from_raw_os_error(error);
-        let (outcome, code, missing) = match error.kind() {
-            io::ErrorKind::NotFound => ("not_found", exit::NOT_FOUND, program::lacks(program)),
-            _ => ("not_executable", exit::NOT_EXECUTABLE, None),
-        };
-        let why = missing.unwrap_or_else(|| format!("{error}{}", program::hint_for(program)));
-        End::NotStarted.with(Ending::coded(outcome, code).saying(format!("{}: {why}", program.display())))
-    }
-
-    fn too_late(&self) -> Outcome {
-        let why = "the lease ended before fencepost could start the command; run it again";
-        End::TooLate.with(Ending::coded("lost", exit::LOST).saying(format!("{}: {why}", self.named(None))))
-    }
-
-    /// The lock that a message is about.
-    fn named(&self, loss: Option<&Loss>) -> String {
-        match (loss, &self.locked.names[..]) {
-            (Some((name, _)), _) | (None, [name]) => format!("lock {name:?}"),
-            (None, names) => format!("locks {}", exit::listed(names)),
-        }
-    }
-
-    /// Builds the outcome from the guardian's report. `why` is the reason to give if the command was stopped.
-    fn ended(
-        &self,
-        held: &dyn AnyLease,
-        ended: &Ended,
-        by_interrupt_key: bool,
-        why: &str,
-        lost: Option<Loss>,
-    ) -> Outcome {
-        let mut message = Vec::new();
-        // After a pause, this process can learn of the lease's end before it learns that the command had ended earlier.
-        let is_by_time = |(_, reason): &Loss| matches!(reason, LossReason::Expired | LossReason::HeldTooLong);
-        let ended_first = ended.in_time && !ended.for_the_lease;
-        let lost = if ended_first { lost.filter(|loss| !is_by_time(loss)) } else { lost };
-        if let Some(deadline) = held.deadline().filter(|_| ended_first && lost.is_none()) {
-            self.unexplained_until.set(deadline);
-        }
-
-        let stopped = ended.for_the_lease || lost.is_some() && self.locked.command_flags.on_lost != OnLost::Ignore;
-        let (end, ending) = if stopped {
-            message.push(format!(
-                "{}: {why}, so fencepost stopped the command; check its work, and run it again if needed",
-                self.named(lost.as_ref())
-            ));
-            (End::Stopped, Ending::coded("lost", exit::LOST))
-        } else {
-            (End::Code(ended.code), Ending { by_interrupt_key, ..Ending::coded("ended", ended.code) })
-        };
-
-        let left_behind = match ended.left_behind {
-            0 => None,
-            1 => Some("ended 1 process that the command left behind".into()),
-            many => Some(format!("ended {many} processes that the command left behind")),
-        };
-        message.extend(left_behind.clone());
-        message.extend(ended.unkillable.as_deref().map(running_on));
-        let outcome = end.with(if message.is_empty() { ending } else { ending.saying(message.join("; ")) });
-        let stopped_because = stopped.then(|| why.to_owned());
-        Outcome { runs_on: ended.unkillable.is_some(), stopped_because, left_behind, ..outcome }
-    }
-
-    /// This process has inherited the command from the dead guardian. It must kill the command before it releases the
-    /// lock.
-    async fn guardian_died(&self, place: RunsIn, command: Option<Pid>) -> Outcome {
-        let mut left = None;
-        if self.guardian.is_some() {
-            left = orphans::kill(Tree::of(command)).await;
-        } else if let Some(group) = command.filter(|_| !os::HAS_PARENT_DEATH_SIGNAL) {
-            // Only on Linux has the keeper inherited the command.
-            let _ = rustix::process::kill_process_group(group, Signal::KILL);
-        }
-        self.take_terminal_back(place);
-        let command = left.as_deref().map(running_on);
-        let command = command.unwrap_or_else(|| "fencepost killed the command before it released the lock".into());
-        End::Broken.with(Ending::internal(format!("somebody killed the guardian process; {command}")))
-    }
 }
-
-/// The lock that was lost, and why.
-type Loss = (LockName, LossReason);
 
 /// Whether a signal in `came` asks this process to end too. INT, QUIT and TERM always do.
 /// Another signal does only if the command died of it.

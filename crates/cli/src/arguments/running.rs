@@ -120,6 +120,18 @@ impl CommandFlags {
     }
 }
 
+// Which of the command's processes get signals.
+#[derive(Debug, Args)]
+pub(crate) struct SignalFlags {
+    /// Forward signals to the command's main process only, so that it can stop or reload its own workers
+    ///
+    /// Use it for servers such as gunicorn and Celery. By default, the command's whole process group gets each signal.
+    /// The TERM after a lost lease also goes to the main process first, but KILL still ends all processes before the
+    /// lease does. A wrapper script must start the server with `exec`, or the server never gets the signal.
+    #[arg(long)]
+    pub(crate) signal_main_only: bool,
+}
+
 // How to acquire a lock.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LeaseFlags {

@@ -2,14 +2,18 @@
 //!
 //! # Design
 //!
-//! **Only INT, QUIT and TERM end an election.** `elect` passes other signals on, and ends if the command dies of them:
-//! HUP reloads some commands and ends others. `elect` waits for a store that is unreachable, because its supervisor
-//! would start it again anyway. Rejected: ending with the command, which `--once` does.
+//! **INT, QUIT and TERM end an election.** A leader forwards other signals, and ends if the command dies of them: HUP
+//! reloads some commands and ends others. A standby ignores HUP, USR1 and USR2. Rejected: ending with the command,
+//! which `--once` does.
+//!
+//! **`elect` outlasts an outage only once it has reached the store.** At the start, an unreachable store is more often
+//! a wrong address, so `elect` exits with 69 as `run` does, and leaves the next attempt to its service manager.
 
 mod flags;
+mod health;
 mod report;
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use fencepost::{
     Attempt, Efficiency, Error, Locks,
@@ -17,17 +21,18 @@ use fencepost::{
     election::{Campaign, Leadership},
     error::Retry,
 };
+use futures_util::future::OptionFuture;
 
 pub(super) use self::flags::Elect;
-use self::{flags::Priority, report::Report};
+use self::{flags::Priority, health::HealthCheck, report::Report};
 use crate::{
     arguments::Global,
     display,
     exit::{self, Ending},
-    guardian::LockedCommand,
+    guardian::{LockedCommand, Role},
     held::AnyLease,
     long_wait::LongWait,
-    supervisor::{End, Supervisor},
+    supervisor::{End, Outcome, Probe, ProbeFailure, Supervisor},
     take::{self, WaitingTime, with_flags},
 };
 
@@ -43,15 +48,18 @@ pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
     let waiting_time = WaitingTime::begin(elect.lease_flags.wait);
     let names = std::slice::from_ref(&elect.name);
     let locked = LockedCommand::new(global, names, &elect.lease_flags, &elect.command_flags);
-    locked.supervise(async |supervisor| {
+    let locked = LockedCommand { role: Role::Leader, signals_main_only: elect.signal_flags.signal_main_only, ..locked };
+    locked.supervise_with_probe(elect.health_check.as_deref(), async |supervisor, probe| {
         let report = Report::open(global, elect).await?;
-        Candidate { elect, supervisor, report }.stand(waiting_time).await
+        Candidate { elect, supervisor, probe, report }.stand(waiting_time).await
     })
 }
 
 struct Candidate<'a> {
     elect: &'a Elect,
     supervisor: &'a Supervisor<'a>,
+    /// Runs the health check, if there is one.
+    probe: Option<&'a Probe<'a>>,
     report: Report<'a>,
 }
 
@@ -67,6 +75,8 @@ enum How {
     Long,
     Short,
     Failed,
+    /// The health check has ended the leadership.
+    Unhealthy,
 }
 
 impl Candidate<'_> {
@@ -89,15 +99,19 @@ impl Candidate<'_> {
                 How::Long => Duration::ZERO,
                 How::Short => FIRST_PAUSE,
                 How::Failed => pause,
+                // Outside the queue for that long, this candidate lets the others go first whatever its priority.
+                How::Unhealthy => health::interval(self.elect.lease_flags.ttl).min(MAX_PAUSE),
             };
             pause = if let How::Failed = how { (pause * 2).min(MAX_PAUSE) } else { FIRST_PAUSE };
 
             // Jitter, so that candidates with the same failure do not all try again at the same time.
             let span = span.mul_f64(fastrand::f64().mul_add(0.25, 0.75));
+            let mut unsaid = Some(message);
             let pausing = async {
                 // `unless_interrupted` polls this first. It must see a signal that came during the release before the
                 // announcement.
                 tokio::task::yield_now().await;
+                let message = unsaid.take().unwrap_or_default();
                 self.report.say(&match span {
                     Duration::ZERO => format!("{message}; this process is a candidate again"),
                     span => format!("{message}; this process is a candidate again in {}", display::span(span)),
@@ -108,7 +122,7 @@ impl Candidate<'_> {
             if let Err(interrupted) = self.supervisor.unless_interrupted(pausing).await {
                 // A failed claim may have left a record in the store.
                 waiting_time.part(locks.close()).await;
-                return Err(interrupted);
+                return Err(interrupted.adding_any(unsaid));
             }
             waiting_time = WaitingTime::begin(self.elect.lease_flags.wait);
         }
@@ -160,18 +174,23 @@ impl Candidate<'_> {
         let began = BootClock.now();
         let term = leadership.term();
         self.report.leads(&leadership, self.supervisor.grace(leadership.lease()));
-        let outcome = self.supervisor.run(leadership.lease(), Some(term)).await;
+        let (outcome, unhealthy) = self.run_checked(&leadership).await;
         self.report.leads_no_more();
 
         let lasted = BootClock.now().since(began);
         let fences = leadership.lease().grant_info().fences;
-        let ending = self.supervisor.released(leadership.resign(), fences, began, outcome.ending).await;
+        let released = self.supervisor.released(leadership.resign(), fences, began, outcome.ending, None);
+        let (ending, _) = tokio::join!(released, OptionFuture::from(self.probe.map(Probe::cancel)));
+        if unhealthy == Some(ProbeFailure::GuardianDied) {
+            return Err(Ending { outcome: "failed".into(), exit_code: exit::INTERNAL, ..ending });
+        }
         let hopeless = outcome.runs_on || matches!(outcome.end, End::NotStarted | End::Broken);
         if self.elect.once || outcome.by_our_signal || hopeless {
             return Err(ending);
         }
 
         let how = match outcome.end {
+            _ if unhealthy.is_some() => How::Unhealthy,
             _ if lasted >= SHORT => How::Long,
             End::Code(0) => How::Short,
             _ => How::Failed,
@@ -185,6 +204,22 @@ impl Candidate<'_> {
             (_, message) => format!("term {term}: {}", message.unwrap_or_default()),
         };
         Ok(Over { message: summary, how })
+    }
+
+    /// Runs the command, and stops it if it is unhealthy. In that case, it also returns the last failure of the check.
+    async fn run_checked(&self, leadership: &Leadership<Efficiency>) -> (Outcome, Option<ProbeFailure>) {
+        let mut running = pin!(self.supervisor.run(leadership.lease(), Some(leadership.term())));
+        let Some(probe) = self.probe else { return (running.await, None) };
+        let check = HealthCheck { supervisor: self.supervisor, probe };
+        let (reason, failure) = tokio::select! {
+            biased;
+            outcome = &mut running => return (outcome, None),
+            unhealthy = check.until_unhealthy(leadership) => unhealthy,
+        };
+
+        self.report.leads_no_more();
+        self.supervisor.stop_command_because(reason);
+        (running.await, Some(failure))
     }
 
     /// For `--priority never`: waits for a signal or for the end of the wait timeout.

@@ -16,6 +16,7 @@ use fencepost::{
     Attempt, Efficiency, Locks, Ttl, Wait,
     claim::{Contention, Holder},
     clock::{self, BootClock, Clock, Moment},
+    jobs::{Recording, RunNote},
     once::{Due, Tick, Turn},
     scheduler::{Scheduled, TickBegun, TickTurn},
 };
@@ -23,7 +24,7 @@ use fencepost::{
 use self::schedule::OnSchedule;
 use crate::{
     arguments::{
-        CommandFlags, Global, LeaseFlags, Wanted,
+        CommandFlags, Global, LeaseFlags, SignalFlags, Wanted,
         values::{period, span},
     },
     display,
@@ -77,6 +78,8 @@ pub(crate) struct Run {
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "0s")]
     pub(crate) min_hold: Duration,
     #[command(flatten)]
+    signal_flags: SignalFlags,
+    #[command(flatten)]
     pub(crate) command_flags: CommandFlags,
 }
 
@@ -104,7 +107,8 @@ impl Run {
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     let waiting_time = WaitingTime::begin(run.lease_flags.wait);
     let locked = LockedCommand::new(global, &run.wanted.names, &run.lease_flags, &run.command_flags);
-    let locked = LockedCommand { mode: run.wanted.mode(), min_hold: run.min_hold, ..locked };
+    let signals_main_only = run.signal_flags.signal_main_only;
+    let locked = LockedCommand { mode: run.wanted.mode(), min_hold: run.min_hold, signals_main_only, ..locked };
     let cannot_keep = |error| Ending::internal(format!("cannot keep the command's stderr: {error}"));
     let (errors, stderr) = match run.keep_stderr.then(std::io::pipe).transpose() {
         Ok(pipe) => pipe.unzip(),
@@ -133,6 +137,9 @@ struct Acquired {
     at: Moment,
     timing: Timing,
 }
+
+/// How the command has ended, and the note in its record if it has one.
+type Ran = (Outcome, Option<RunNote>);
 
 /// Decides whether the command is due.
 enum Timing {
@@ -230,39 +237,45 @@ impl Invocation<'_> {
 
     async fn hold(&self, Acquired { held, at, timing }: Acquired, stderr: Option<&mut Relay>) -> Ending {
         let fences = held.grant_info().fences;
-        let outcome = match timing {
+        let (outcome, note) = match timing {
             Timing::Always => self.run_command(&*held, stderr).await,
             Timing::Schedule(turn) => self.run_tick(&*held, *turn, stderr).await,
             Timing::Period(tick) => match self.claim_period(*tick, &*held).await {
-                Ok(turn) => self.settle_period(turn, self.run_command(&*held, stderr).await).await,
+                Ok(turn) => {
+                    let (outcome, note) = self.run_command(&*held, stderr).await;
+                    (self.settle_period(turn, outcome).await, note)
+                }
                 Err(ending) => {
-                    let released = self.supervisor.released(held.release(), fences, at, ending.clone());
+                    let released = self.supervisor.released(held.release(), fences, at, ending.clone(), None);
                     return self.waiting_time.part(released).await.unwrap_or(ending);
                 }
             },
         };
         let Outcome { ending, by_our_signal, .. } = outcome;
         let ending = if by_our_signal { ending } else { self.keep_for_min_hold(&*held, at, ending).await };
-        self.supervisor.released(held.release(), fences, at, ending).await
+        self.supervisor.released(held.release(), fences, at, ending, note).await
     }
 
     /// Runs the command, with a record if the flags ask for one.
-    async fn run_command(&self, held: &dyn AnyLease, stderr: Option<&mut Relay>) -> Outcome {
+    async fn run_command(&self, held: &dyn AnyLease, stderr: Option<&mut Relay>) -> Ran {
         let period = self.run.once_per.map(Ttl::get);
         let recording = (self.run.record || period.is_some()).then(|| held.record_run(period));
+        let note = recording.as_ref().map(Recording::note);
         let outcome = self.supervisor.run(held, None).await;
         if let Some(recording) = recording {
             recorded::finish(recording, &outcome, stderr).await;
         }
-        outcome
+        (outcome, note)
     }
 
     /// Runs the command as an attempt at a tick, and stores how the attempt ended.
-    async fn run_tick(&self, held: &dyn AnyLease, turn: TickTurn, stderr: Option<&mut Relay>) -> Outcome {
+    async fn run_tick(&self, held: &dyn AnyLease, turn: TickTurn, stderr: Option<&mut Relay>) -> Ran {
         let recording = turn.record_run();
+        let note = recording.note();
         let grant = GrantInfo { tick: Some((turn.tick_unix_ms(), turn.attempt())), ..held.grant_info() };
         let outcome = self.supervisor.run_with(held, grant).await;
-        recorded::finish_tick(turn, recorded::explained(recording, &outcome, stderr).await, outcome).await
+        let recording = recorded::explained(recording, &outcome, stderr).await;
+        (recorded::finish_tick(turn, recording, outcome).await, Some(note))
     }
 
     /// `--once-per`: claims the turn under the lock, so that no host finds the command due while another one runs it.
@@ -335,6 +348,7 @@ impl Invocation<'_> {
             (_, reason) = held.lost() => match ending.exit_code {
                 exit::LOST => ending,
                 _ => {
+                    self.supervisor.mark_loss_as_reported();
                     let reason = held.explain(&reason);
                     ending.adding(format!("the lease was lost after the command, before --min-hold was over: {reason}"))
                 }

@@ -10,7 +10,7 @@ use std::{
 use nix::sys::signal::SigSet;
 use rustix::{io::Errno, process::Pid};
 
-use super::LockedCommand;
+use super::{LockedCommand, Role};
 use crate::{os::fork, wire::Start};
 
 /// What the command's process starts with. It inherits the rest from this program.
@@ -63,7 +63,7 @@ fn prepared(
     if let Some(directory) = &options.directory {
         command.current_dir(directory);
     }
-    if locked.is_cron_job {
+    if locked.role == Role::CronJob {
         // Only `fencepost cron` itself reports to systemd. Programs such as podman would use the socket too.
         command.env_remove("NOTIFY_SOCKET");
     }

@@ -44,11 +44,11 @@ use super::{Supervisor, await_end, broken, fork_helper, orphans, store::Supervis
 use crate::{
     arguments::{CommandFlags, Global, LeaseFlags},
     exit::{self, Ending},
-    guardian::{self, LockedCommand, ProcessOptions},
+    guardian::{self, LockedCommand, ProcessOptions, Role},
     os::{
         self, Change,
         fork::{self, Side},
-        tree::{self, Tree},
+        tree,
     },
     readable::Readable,
     runtime,
@@ -92,7 +92,7 @@ impl Launch {
     fn locked_command<'a>(&self, global: &'a Global) -> Result<LockedCommand<'a>, fencepost::Error> {
         let (lease, command) = self.flags()?;
         let locked = LockedCommand::new(global, &[LockName::new(&self.name)?], &lease, &command);
-        Ok(LockedCommand { mode: self.mode, is_cron_job: true, ..locked })
+        Ok(LockedCommand { mode: self.mode, role: Role::CronJob, ..locked })
     }
 }
 
@@ -164,6 +164,8 @@ impl<'a> Launcher<'a> {
             lingers_after: SetOnce::new(),
             background: watch::Sender::default(),
             unexplained_until: Cell::default(),
+            is_asked_to_end: Cell::default(),
+            stop_reason: Cell::default(),
             guardian: None,
             terminal: None,
             freed_on_death: Cell::new(locks.capabilities().freed_on_death),
@@ -229,7 +231,7 @@ fn keeper_main(launch: &Launch, received: Vec<OwnedFd>, global: &Global, mask: S
     }
 
     runtime::block_on(async {
-        if let Some(left) = orphans::kill(Tree::of(None)).await {
+        if let Some(left) = orphans::kill(locked.tree(None)).await {
             exit::say(&format!("{}: {}", launch.name, orphans::running_on(&left)));
         }
         Ok(Ending::done())

@@ -105,6 +105,27 @@ fn a_signal_while_waiting_ends_it_and_leaves_nobody_in_the_queue() {
 }
 
 #[test]
+fn a_standby_survives_the_signals_that_reload_a_leader() {
+    let world = World::new();
+    let mut leader = world.elect(&[], LEAD);
+    pid_and_term(&mut leader);
+    let mut standby = world.elect(&[], LEAD);
+    world.await_waiters("scheduler", 1);
+    // The kernel delivers the lower numbers first, and fencepost would exit with the first that it does not ignore.
+    let other = world.elect(&[], LEAD);
+    world.await_waiters("scheduler", 2);
+    for signal in [Signal::HUP, Signal::USR1, Signal::USR2, Signal::TERM] {
+        other.signal(signal);
+    }
+    other.ended().with_code(143);
+
+    standby.signal(Signal::HUP);
+    standby.error_with("ignored HUP");
+    drop(leader);
+    pid_and_term(&mut standby);
+}
+
+#[test]
 #[ignore = "timed"]
 fn the_higher_priority_leads_next_and_never_never_does() {
     let world = World::new();

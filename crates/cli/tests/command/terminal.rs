@@ -6,9 +6,9 @@ use std::{
 };
 
 use fencepost_servers::KilledOnDrop;
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process};
 
-use crate::world::{LONG, World, eventually, guardian_of, within};
+use crate::world::{LONG, World, ends_within, eventually, guardian_of, within};
 
 struct Typist {
     child: KilledOnDrop,
@@ -273,4 +273,26 @@ fn once_keeps_nothing_of_a_command_whose_terminal_has_closed() {
     drop(typist);
     let again = world.finish(&["once", "--wait", "20s", "a", "--", "sh", "-c", "echo again"]);
     assert_eq!((again.code, again.stdout.as_str()), (0, "again\n"), "{}", again.stderr);
+}
+
+#[test]
+fn a_standby_on_a_terminal_ends_only_when_that_closes() {
+    let world = World::new();
+    let _leader = world.hold(&[], "a");
+    for in_background in [false, true] {
+        let mut typist = Typist::of(&world, "exec sh -i");
+        typist.types(&format!("$FENCEPOST elect --once a -- true {}\n", if in_background { "&" } else { "" }));
+        world.await_waiters("a", 1);
+        let standby = world.who("a")["waiters"][0]["pid"].as_i64().unwrap();
+        let standby = Pid::from_raw(standby.try_into().unwrap()).unwrap();
+        kill_process(standby, Signal::HUP).unwrap();
+        typist.sees("ignored HUP");
+
+        drop(typist);
+        if in_background {
+            // The kernel tells only the foreground job. Bash passes the hang-up on to the others, and dash does not.
+            kill_process(standby, Signal::HUP).unwrap();
+        }
+        assert!(ends_within(standby, LONG), "in the background: {in_background}");
+    }
 }

@@ -92,6 +92,7 @@ impl Line<'_> {
             }
         };
 
+        let note = recording.note();
         let run = Run { line: &self, lease: &lease, began, tick_unix_ms, attempt };
         let (supervisor, mut relay) = match self.start().await {
             Ok(started) => started,
@@ -110,7 +111,10 @@ impl Line<'_> {
             never = timing::renew_often(&lease, &self.entry.options, &BootClock) => match never {},
         };
         let fences = lease.grant_info().fences;
-        let mut ending = supervisor.released(Lease::release(&mut lease), fences, began, ending).await;
+        let before_release = ending.message.clone();
+        let mut ending = supervisor.released(Lease::release(&mut lease), fences, began, ending, Some(note)).await;
+        // The release adds to the message only if it has failed or found a loss.
+        let level = if level == Level::INFO && ending.message != before_release { Level::WARN } else { level };
         supervisor.dismiss();
 
         tokio::select! {

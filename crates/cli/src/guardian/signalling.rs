@@ -1,0 +1,97 @@
+//! Decides which of the command's processes get a signal, and sends it.
+//!
+//! # Design
+//!
+//! **By default, a signal goes to the command's whole process group.** A shell script without `exec` would otherwise
+//! die and leave its program running. A server that manages workers needs the opposite, so `--signal-main-only` gives
+//! forwarded signals, and the TERM after a loss, to the main process alone, like systemd's `KillMode=mixed`.
+//!
+//! **KILL, TSTP and CONT are never limited to the main process.** KILL keeps the guarantee of the lease. The terminal
+//! stops a whole group, so the whole group has to be continued.
+
+use rustix::process::{Pid, Signal};
+
+use super::{Guardian, plan::Step};
+use crate::os::{self, fork, tree};
+
+impl Guardian<'_> {
+    pub(super) fn forward(&mut self, signal: i32) {
+        let Some(signal) = fork::signal_of(signal) else { return };
+        if self.signals_main_only() && ![Signal::TSTP, Signal::CONT].contains(&signal) {
+            self.signal_main(signal);
+        } else if let Some(group) = self.own_group() {
+            self.tree.signal_group(group, signal);
+        } else if self.end.is_none() {
+            // A command such as `timeout` leaves the group that it has joined.
+            let groups = [self.job, os::group_of(self.command)];
+            self.signal_all(signal, |group| groups.contains(&group));
+        } else {
+            self.signal_all(signal, os::any_group);
+        }
+    }
+
+    fn signals_main_only(&self) -> bool {
+        self.locked.signals_main_only && self.end.is_none()
+    }
+
+    /// Call it only while the command runs, since an unrelated process can get its pid afterwards.
+    fn signal_main(&self, signal: Signal) {
+        let _ = rustix::process::kill_process(self.command, signal);
+    }
+
+    /// As [`Tree::signal_all`](tree::Tree::signal_all). With a foreign /proc, it signals the command directly if that
+    /// has joined the job's group.
+    fn signal_all(&mut self, signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
+        if self.job.is_some() && self.end.is_none() && tree::is_out_of_sight() {
+            self.signal_main(signal);
+        }
+        self.tree.signal_all(signal, meant)
+    }
+
+    /// The command's own process group, while the command runs. After its end, an unrelated process can get the same
+    /// id. The guardian then finds the remaining processes by walking the tree.
+    fn own_group(&self) -> Option<Pid> {
+        (self.end.is_none() && self.job.is_none()).then_some(self.command)
+    }
+
+    pub(super) fn take(&mut self, step: Step) {
+        match step {
+            Step::Term => self.terminate(),
+            Step::Kill | Step::GiveUp => self.kill(),
+        }
+    }
+
+    pub(super) fn terminate(&mut self) {
+        self.owes_term = self.signals_main_only();
+        if self.owes_term {
+            self.signal_main(Signal::TERM);
+        } else {
+            self.terminate_all();
+        }
+        // Also send CONT: a stopped process would not see the TERM before the KILL.
+        self.signal_all(Signal::CONT, os::any_group);
+    }
+
+    fn terminate_all(&mut self) {
+        let own = self.own_group();
+        if let Some(group) = own {
+            self.tree.signal_group(group, Signal::TERM);
+        }
+        let reach = self.signal_all(Signal::TERM, |group| own.is_none() || group != own);
+        if self.end.is_some() {
+            self.left_behind = reach;
+        }
+    }
+
+    fn kill(&mut self) {
+        self.owes_term = false;
+        if let Some(group) = self.own_group() {
+            // Kill the whole group first, in one call, so that no process escapes the walk by forking.
+            self.tree.signal_group(group, Signal::KILL);
+        }
+        let reach = self.signal_all(Signal::KILL, os::any_group);
+        if self.end.is_some() && self.left_behind == 0 && !self.plan.is_for_the_lease() {
+            self.left_behind = reach; // they got no TERM
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! `elect --health-check`: a leader that is alive but does not work gives up the lead.
+
+use std::fs;
+
+use rustix::process::{Pid, Signal};
+
+use crate::world::{LONG, Running, World, ends_within, eventually, is_alive};
+
+const LEAD: &str = "echo $$; exec sleep 1000";
+
+/// Starts a daemon, and adds a line with its pid to the file `checks`.
+const LEAVES_A_DAEMON: &str = "setsid sleep 1000 & echo $! >>checks";
+
+/// A candidate whose check runs every second.
+fn candidate(world: &World, flags: &[&str], check: &str, script: &str) -> Running {
+    let mut command = world.command(&["elect", "a", "--ttl=3s", "--health-check", check]);
+    Running::of(command.args(flags).args(["--", "sh", "-c", script]).current_dir(world.directory.path()))
+}
+
+fn checks(world: &World) -> Vec<String> {
+    let text = fs::read_to_string(world.directory.path().join("checks")).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
+}
+
+fn daemons(world: &World) -> Vec<Pid> {
+    checks(world).iter().map(|pid| Pid::from_raw(pid.parse().unwrap()).unwrap()).collect()
+}
+
+#[test]
+#[ignore = "timed"]
+fn after_a_slow_start_three_failures_in_a_row_stop_the_command() {
+    let world = World::new();
+    let check = "echo $FENCEPOST_TERM >>checks; echo noise; test $(wc -l <checks) = 4 || exit 7";
+    let script = "trap 'echo stopped; exit' TERM; echo $FENCEPOST_TERM; sleep 1000 & wait";
+    let mut leader = candidate(&world, &["--once", "--json"], check, script);
+    let term = leader.line();
+
+    let finished = leader.ended().with_code(76);
+    assert_eq!((finished.stdout.as_str(), checks(&world)), ("stopped\n", vec![term; 7]));
+    let message = finished.ending()["message"].to_string();
+    assert!(message.contains("the health check failed 3 times in a row (exit code 7)"), "{message}");
+}
+
+#[test]
+#[ignore = "timed"]
+#[cfg(not(fencepost_portable))]
+fn a_check_that_hangs_fails_and_a_candidate_of_lower_priority_takes_over() {
+    let world = World::new();
+    let check = format!("{LEAVES_A_DAEMON}; test ! -e hangs || sleep 1000");
+    let mut first = candidate(&world, &["--priority=9"], &check, LEAD);
+    let command = first.line_pid();
+    let mut second = candidate(&world, &["--priority=1"], "true", LEAD);
+    world.await_waiters("a", 1);
+    eventually(|| checks(&world).len() >= 2);
+
+    fs::write(world.directory.path().join("hangs"), "").unwrap();
+    second.line_pid();
+    assert!(!is_alive(command) && !daemons(&world).into_iter().any(is_alive));
+    world.await_waiters("a", 1);
+    first.error_with("3 times in a row (no result within 1.0 s)");
+}
+
+#[test]
+#[ignore = "timed"]
+#[cfg(not(fencepost_portable))]
+fn a_running_check_ends_with_the_command_and_with_fencepost() {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let world = World::new();
+        let leader = candidate(&world, &[], &format!("{LEAVES_A_DAEMON}; sleep 1000"), LEAD);
+        eventually(|| !checks(&world).is_empty());
+        leader.signal(signal);
+        leader.ended();
+        assert!(daemons(&world).into_iter().all(|daemon| ends_within(daemon, LONG)));
+    }
+}
+
+#[test]
+#[ignore = "timed"]
+fn a_command_that_was_asked_to_stop_may_fail_its_checks_while_it_finishes() {
+    let world = World::new();
+    let check = "if test -e stopping; then echo >>checks; false; else touch healthy; fi";
+    let finish = "touch checks stopping; until test $(wc -l <checks) -ge 5; do sleep 0.1; done; exit 0";
+    let leader = candidate(&world, &[], check, &format!("trap '{finish}' TERM; sleep 1000 & wait"));
+    eventually(|| world.directory.path().join("healthy").exists());
+    leader.signal(Signal::TERM);
+    leader.ended().with_code(0);
+}
+
+#[test]
+#[ignore = "timed"]
+fn a_leader_that_cannot_check_any_more_stops_its_command_and_exits() {
+    let world = World::new();
+    let mut leader = candidate(&world, &[], "kill -KILL $PPID", LEAD);
+    let command = leader.line_pid();
+    let stderr = leader.ended().with_code(70).stderr;
+    assert!(!is_alive(command) && stderr.contains("guardian process of the health check"), "{stderr}");
+}
+
+#[test]
+fn a_check_that_could_have_no_effect_is_refused() {
+    let world = World::new();
+    for (flags, check) in [(&["--on-lost=ignore"][..], "true"), (&[], " ")] {
+        let stderr = candidate(&world, flags, check, LEAD).ended().with_code(64).stderr;
+        assert!(stderr.contains("--health-check") && !stderr.contains("unexpected"), "{stderr}");
+    }
+}

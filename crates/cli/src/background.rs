@@ -2,8 +2,12 @@
 //!
 //! # Design
 //!
-//! **Known agents are no work.** `gpg` starts one by itself, which never ends. They stay while any other process is
-//! left, since that may need them. Rejected: ending idle processes, since a backup can wait for hours.
+//! **GnuPG's daemons belong to no line.** The first `gpg` starts them, and every other `gpg` of the user connects to
+//! them. So once they have detached, they neither keep a lock nor get a signal, however their line ends. They do not
+//! pile up, since each keyring has one of each. Rejected: TERM without KILL, after which a new `gpg` has to wait.
+//!
+//! **Other known agents are no work.** Each `ssh-agent` is private to its line, and never ends. Agents stay while any
+//! other process is left, since that may need them. Rejected: ending idle processes, since a backup can wait for hours.
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 
@@ -12,6 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::display;
 
+/// The programs that a line leaves running if they have detached into a session of their own.
+pub(crate) const SHARED_DAEMONS: &[&str] = &["dirmngr", "gpg-agent", "keyboxd", "scdaemon"];
+/// GnuPG's daemons count as the line's own agents while they have not detached.
 const AGENTS: [&str; 5] = ["dirmngr", "gpg-agent", "keyboxd", "scdaemon", "ssh-agent"];
 /// A process that outlives the shell by less, such as that of `> >(logger)`, is not worth a note.
 const FIRST_LOOK_AFTER: Duration = Duration::from_millis(100);

@@ -48,6 +48,7 @@ use std::{
 use fencepost::clock::{BootClock, Clock, Moment};
 use rustix::{
     event::{PollFd, PollFlags, poll},
+    fs::FlockOperation,
     io::Errno,
     process::{Pid, Signal, WaitStatus},
 };
@@ -351,6 +352,12 @@ impl Guardian<'_> {
     /// Closes the locks' descriptors and reports the end. In this order, the receiver of the report finds the lock
     /// free.
     fn finish(&mut self) -> io::Result<()> {
+        if self.locked.role == Role::CronJob && self.channel.is_none() && self.unkillable.is_none() {
+            // A shared daemon may have inherited the descriptors, and no supervisor is left to unlock them.
+            for lock in &self.locks {
+                let _ = rustix::fs::flock(lock, FlockOperation::Unlock);
+            }
+        }
         self.locks.clear();
         self.report(&Report::Ended(Ended {
             code: self.exit_code(),

@@ -7,6 +7,7 @@ use rustix::process::Pid;
 
 use crate::{
     arguments::{CommandFlags, Global, LeaseFlags},
+    background,
     os::tree::Tree,
 };
 
@@ -59,6 +60,7 @@ impl<'a> LockedCommand<'a> {
 
     /// The processes that must end before the lease does.
     pub(crate) fn tree(&self, command: Option<Pid>) -> Tree {
-        Tree::of(command)
+        let tree = Tree::of(command);
+        if self.role == Role::CronJob { tree.sparing(background::SHARED_DAEMONS) } else { tree }
     }
 }

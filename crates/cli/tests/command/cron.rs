@@ -3,6 +3,7 @@
 mod alarms;
 mod edits;
 mod fleet;
+mod gnupg;
 mod lines;
 mod operating;
 

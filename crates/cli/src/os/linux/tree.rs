@@ -19,11 +19,18 @@ use rustix::{
 use crate::os::{self, Change, group_of};
 
 /// The processes of a command.
-pub(crate) struct Tree;
+pub(crate) struct Tree {
+    spared: &'static [&'static str],
+}
 
 impl Tree {
     pub(crate) fn of(_command: Option<Pid>) -> Self {
-        Self
+        Self { spared: &[] }
+    }
+
+    /// Leaves out the daemons with these program names, and their descendants. A daemon is a process in another session.
+    pub(crate) fn sparing(self, programs: &'static [&'static str]) -> Self {
+        Self { spared: programs }
     }
 
     /// Sets a moment by which any earlier search for processes must return. On Linux, a search never blocks, so this
@@ -32,7 +39,10 @@ impl Tree {
 
     /// The next change of a child. Without a child, a subreaper has no descendant either.
     pub(crate) fn next_change(&mut self) -> Change {
-        os::next_change()
+        match os::next_change() {
+            Change::Nothing if self.has_only_spared_children() => Change::NoneLeft,
+            change => change,
+        }
     }
 
     /// Signals a process group in one call, so that no member escapes by forking.
@@ -45,7 +55,7 @@ impl Tree {
     /// It can miss processes that start during the call. To kill all, call it until [`Change::NoneLeft`].
     pub(crate) fn signal_all(&mut self, signal: Signal, meant: impl Fn(Option<Pid>) -> bool) -> usize {
         let mut reached = 0;
-        walk(|parent, child| {
+        self.walk(|parent, child| {
             if meant(group_of(child)) {
                 // A process that is gone or has left the tree does not count. One that we may not signal counts.
                 reached += usize::from(matches!(signal_one(parent, child, signal), Ok(()) | Err(Errno::PERM)));
@@ -57,7 +67,7 @@ impl Tree {
     /// The descendants that have not ended, or that /proc hides.
     pub(crate) fn alive(&mut self) -> Vec<i32> {
         let mut alive = Vec::new();
-        walk(|_, child| {
+        self.walk(|_, child| {
             if stat(child).is_none_or(|stat| !stat.has_ended) {
                 alive.push(child.as_raw_pid());
             }
@@ -72,6 +82,48 @@ impl Tree {
             Err(_) => "unknown".into(), // it has just ended, or /proc hides it
         };
         self.alive().into_iter().map(name).collect()
+    }
+
+    /// Visits every descendant once, along with its parent.
+    fn walk(&self, mut visit: impl FnMut(Pid, Pid)) {
+        if is_out_of_sight() {
+            return;
+        }
+
+        let mut visited = HashSet::new();
+        // One child that ends can hide another from the kernel's list for a moment (proc(5)).
+        for _ in 0..2 {
+            let families = Families::now();
+            let mut seen = HashSet::new();
+            let mut open = vec![rustix::process::getpid()];
+            while let Some(parent) = open.pop() {
+                for child in
+                    families.children_of(parent).into_iter().filter(|child| seen.insert(*child) && !self.spares(*child))
+                {
+                    if visited.insert(child) {
+                        visit(parent, child);
+                    }
+                    open.push(child);
+                }
+            }
+        }
+    }
+
+    /// Every other descendant has an ancestor among the children. A child that ends stays in the list until this
+    /// process reaps it, so one pass cannot miss a process that forks and exits.
+    fn has_only_spared_children(&self) -> bool {
+        if self.spared.is_empty() || is_out_of_sight() {
+            return false;
+        }
+        let children = Families::now().children_of(rustix::process::getpid());
+        !children.is_empty() && children.into_iter().all(|child| self.spares(child))
+    }
+
+    fn spares(&self, process: Pid) -> bool {
+        let own_session = || stat(rustix::process::getpid()).map(|own| own.session);
+        !self.spared.is_empty()
+            && os::program_of(process).is_some_and(|program| self.spared.contains(&program.as_str()))
+            && stat(process).is_some_and(|stat| !stat.has_ended && Some(stat.session) != own_session())
     }
 }
 
@@ -90,29 +142,6 @@ pub(crate) fn is_out_of_sight() -> bool {
 pub(crate) fn siblings() -> impl Iterator<Item = Pid> {
     let children = rustix::process::getppid().map(|parent| Families::now().children_of(parent));
     children.into_iter().flatten().filter(|child| *child != rustix::process::getpid())
-}
-
-/// Visits every descendant once, along with its parent.
-fn walk(mut visit: impl FnMut(Pid, Pid)) {
-    if is_out_of_sight() {
-        return;
-    }
-
-    let mut visited = HashSet::new();
-    // One child that ends can hide another from the kernel's list for a moment (proc(5)).
-    for _ in 0..2 {
-        let families = Families::now();
-        let mut seen = HashSet::new();
-        let mut open = vec![rustix::process::getpid()];
-        while let Some(parent) = open.pop() {
-            for child in families.children_of(parent).into_iter().filter(|child| seen.insert(*child)) {
-                if visited.insert(child) {
-                    visit(parent, child);
-                }
-                open.push(child);
-            }
-        }
-    }
 }
 
 /// The children of each process.
@@ -172,7 +201,6 @@ fn listed_children_of(pid: Pid) -> Vec<Pid> {
 pub(super) struct Stat {
     pub(super) has_ended: bool,
     pub(super) parent: Option<Pid>,
-    #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only the service reads it"))]
     pub(super) session: i32,
     /// In clock ticks since the boot.
     #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only the service reads it"))]
@@ -222,11 +250,11 @@ mod tests {
         std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
         let mut child = Command::new(program).arg("1000").stdin(Stdio::null()).spawn().unwrap();
         let pid = child.id().try_into().unwrap();
-        assert!(Tree.alive().contains(&pid));
+        assert!(Tree::of(None).alive().contains(&pid));
         child.kill().unwrap();
         let ended = rustix::process::WaitIdOptions::EXITED | rustix::process::WaitIdOptions::NOWAIT;
         rustix::process::waitid(rustix::process::WaitId::Pid(Pid::from_raw(pid).unwrap()), ended).unwrap();
-        assert!(!Tree.alive().contains(&pid));
+        assert!(!Tree::of(None).alive().contains(&pid));
         // Both ways to find a child find it.
         for families in [Families::Listed, Families::gathered()] {
             let children = families.children_of(rustix::process::getpid());
@@ -246,7 +274,7 @@ ctypes.CDLL(None).pthread_exit(0)";
         while !fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") Z ") {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        let is_alive = Tree.alive().contains(&pid);
+        let is_alive = Tree::of(None).alive().contains(&pid);
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(is_alive);

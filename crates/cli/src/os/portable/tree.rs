@@ -49,6 +49,11 @@ impl Tree {
         Self { command, ..Self::default() }
     }
 
+    /// Changes nothing, because a daemon that has detached is out of reach here anyway.
+    pub(crate) fn sparing(self, _programs: &'static [&'static str]) -> Self {
+        self
+    }
+
     pub(crate) fn return_by(&mut self, limit: Option<Moment>) {
         self.limit = limit;
     }

@@ -59,6 +59,7 @@ use crate::{
     lease::Lease,
     lock::Exclusive,
     locks::Locks,
+    observe::{Candidacy, ClientMetrics},
     request::{Attempt, LeaseOptions, acquire_lease, lease_options},
 };
 use proclamation::{Proclamation, keep_published};
@@ -167,6 +168,7 @@ impl<P: Purpose> Campaign<P> {
         }
 
         let client = self.election.locks.client().clone();
+        let candidacy = client.shared::<ClientMetrics>().elections.enter(&self.election.name);
         let started = client.clock.now();
         let mut yields = 0;
 
@@ -184,7 +186,7 @@ impl<P: Purpose> Campaign<P> {
                 let _ = lease.release().await; // if it fails, the drop repeats it
                 continue;
             }
-            return self.lead(lease).await.map(Attempt::Acquired);
+            return self.lead(lease, candidacy).await.map(Attempt::Acquired);
         }
     }
 
@@ -206,7 +208,7 @@ impl<P: Purpose> Campaign<P> {
         Ok(waiters.any(|waiter| priority_of(&waiter.claimant) > ours))
     }
 
-    async fn lead(self, lease: Lease<P>) -> Result<Leadership<P>, Error> {
+    async fn lead(self, lease: Lease<P>, candidacy: Option<Candidacy>) -> Result<Leadership<P>, Error> {
         let term_counter = self.election.term_counter()?;
         let Election { locks, cell, .. } = self.election;
         let client = locks.client();
@@ -216,8 +218,10 @@ impl<P: Purpose> Campaign<P> {
         let term = proclamation.term();
         let proclamation = Arc::new(Mutex::new(proclamation));
         let (leading, resigned) = oneshot::channel();
+        let gauge = candidacy.map(|candidacy| candidacy.win(&*client.clock));
+        let pause = self.options.ttl / 3;
         let publishing =
-            keep_published(client.clock.clone(), proclamation.clone(), lease.state(), resigned, self.options.ttl / 3);
+            keep_published(client.clock.clone(), proclamation.clone(), lease.state(), resigned, pause, gauge);
         // Before the first value, so that it is withdrawn if the caller gives up meanwhile (C1).
         client.cleaner.run(publishing);
         let leadership = Leadership { lease, term, proclamation, _leading: leading };

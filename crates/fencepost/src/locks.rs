@@ -1,7 +1,8 @@
 //! Opening a store and asking it for locks.
 
+mod builder;
+
 use std::{
-    fmt,
     marker::PhantomData,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -10,18 +11,15 @@ use std::{
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource},
     claim::Mode,
-    clock::{BootClock, Clock},
+    clock::Clock,
     error::{Error, ErrorKind, Operation},
-    limits::Wait,
     listing::PageRequest,
-    name::{LockName, Namespace},
+    name::LockName,
     purpose::{Correctness, Decided, Efficiency, Purpose, TypedStore, Undecided},
-    scheme::Scheme,
-    secret::Secret,
     store::Store,
-    url::StoreUrl,
 };
 
+pub use self::builder::LocksBuilder;
 use crate::{
     barrier::{Barrier, Latch},
     breaks::Breaks,
@@ -31,9 +29,9 @@ use crate::{
     jobs::Jobs,
     lock::{AnyMode, Reentrant, RwLock, SeveralRequest},
     members::{self, Group, GroupMember, Members},
-    observe::Observed,
+    observe::{ClientMetrics, DetachedLosses, Observed},
     once::{Once, OncePer},
-    outage, registry,
+    registry,
     request::LockRequest,
     scheduler::{Schedule, Scheduled},
     semaphore::Semaphore,
@@ -68,17 +66,7 @@ impl Locks {
 
     /// Opens a store with a namespace, a clock, metrics or a scheme of your own.
     pub fn builder(url: &str) -> LocksBuilder<'_> {
-        LocksBuilder {
-            url,
-            namespace: None,
-            clock: BootClock::shared(),
-            scheme: None,
-            layers: Vec::new(),
-            password: None,
-            observed: false,
-            metric_groups: Vec::new(),
-            wait: Wait::Once,
-        }
+        LocksBuilder::new(url)
     }
 
     /// Uses a store that you opened by its own type. The type says what its locks are for.
@@ -94,7 +82,10 @@ impl Locks {
     /// # Errors
     /// As for [`with_store`](Locks::with_store).
     pub fn with_observed_store<S: TypedStore>(store: Arc<S>, clock: Arc<dyn Clock>) -> Result<Locks<S::Serves>, Error> {
-        Ok(Locks::on(Client::start(Arc::new(Observed::new(store, clock.clone())), clock)?))
+        let observed = Arc::new(Observed::new(store, clock.clone()));
+        let client = Client::start(observed.clone(), clock)?;
+        client.shared::<ClientMetrics>().turn_on(&observed);
+        Ok(Locks::on(client))
     }
 }
 
@@ -156,6 +147,12 @@ impl<P: Purpose> Locks<P> {
         self.client.precision
     }
 
+    /// For the service: the counter of its clients' lost leases.
+    #[doc(hidden)]
+    pub fn detached_losses(&self) -> DetachedLosses {
+        self.client.shared::<ClientMetrics>().detached_losses()
+    }
+
     /// The recorded runs of jobs.
     pub fn jobs(&self) -> Jobs {
         Jobs { client: self.client.clone() }
@@ -209,8 +206,10 @@ impl<P: Purpose> Locks<P> {
     }
 
     /// For a program that takes locks for processes which can outlive it: turns takeover off where that has an effect.
+    /// It also turns the gauges of elections off, since this process is not the one that leads.
     #[doc(hidden)]
     pub fn for_other_processes(self) -> Self {
+        self.client.shared::<ClientMetrics>().elections.turn_off();
         if self.capabilities().expires { self.without_takeover() } else { self }
     }
 
@@ -375,121 +374,5 @@ impl<P> Locks<P> {
 impl<P> Clone for Locks<P> {
     fn clone(&self) -> Self {
         Self { client: self.client.clone(), purpose: PhantomData }
-    }
-}
-
-/// Opens [`Locks`]. Made by [`Locks::builder`].
-pub struct LocksBuilder<'a> {
-    url: &'a str,
-    namespace: Option<Namespace>,
-    clock: Arc<dyn Clock>,
-    scheme: Option<Scheme>,
-    layers: Vec<Layer>,
-    password: Option<Secret>,
-    observed: bool,
-    metric_groups: Vec<String>,
-    wait: Wait,
-}
-
-type Layer = Box<dyn FnOnce(Arc<dyn Store>) -> Arc<dyn Store> + Send + Sync>;
-
-impl fmt::Debug for LocksBuilder<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let url = StoreUrl::parse(self.url).ok(); // which shows no secret
-        f.debug_struct("LocksBuilder").field("url", &url).field("namespace", &self.namespace).finish_non_exhaustive()
-    }
-}
-
-impl LocksBuilder<'_> {
-    /// The prefix of everything that the store keeps. The default is `fencepost`, or for a store that you open by
-    /// its name, the namespace of the [configuration](crate::config).
-    ///
-    /// The library does not obey `FENCEPOST_NAMESPACE`. Without this call, it warns if that names another namespace.
-    pub fn namespace(mut self, namespace: Namespace) -> Self {
-        self.namespace = Some(namespace);
-        self
-    }
-
-    /// The clock that the client reads deadlines on. The default is [`BootClock`].
-    pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
-        self.clock = clock;
-        self
-    }
-
-    /// The password, or the token of Deno KV, in place of the URL's. The client calls a function at each login, so
-    /// short-lived tokens work. During a move, only the store that the URL names first gets it.
-    ///
-    /// ```no_run
-    /// # async fn fetch_token() -> std::io::Result<String> { Ok(String::new()) }
-    /// # async fn example() -> Result<(), fencepost::Error> {
-    /// use fencepost::{Locks, Secret};
-    ///
-    /// let url = "postgres://app@db.example/shop?sslmode=verify-full";
-    /// let locks = Locks::builder(url).password(Secret::from_fn(fetch_token)).open().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn password(mut self, password: impl Into<Secret>) -> Self {
-        self.password = Some(password.into());
-        self
-    }
-
-    /// Adds the scheme of a store from another crate, which exports it.
-    pub fn scheme(mut self, scheme: Scheme) -> Self {
-        self.scheme = Some(scheme);
-        self
-    }
-
-    /// Wraps the store in a [layer](fencepost_core::layer::StoreLayer) of your own. The last layer is the outermost.
-    pub fn layer<S: Store>(mut self, wrap: impl FnOnce(Arc<dyn Store>) -> S + Send + Sync + 'static) -> Self {
-        self.layers.push(Box::new(|store| Arc::new(wrap(store))));
-        self
-    }
-
-    /// Reports [metrics and traces](crate::observe).
-    pub fn observed(mut self) -> Self {
-        self.observed = true;
-        self
-    }
-
-    /// Like [`observed`](Self::observed), and gives the metrics of locks the label `group`. Its value is the longest of
-    /// these prefixes that the lock's name begins with, or else `other`.
-    pub fn metric_groups(mut self, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.metric_groups.extend(prefixes.into_iter().map(Into::into));
-        self.observed()
-    }
-
-    /// How long opening waits for a store that is unreachable or read-only, as during a restart or a switchover. The
-    /// default is one try. [`Wait::Forever`] gives up after [`OUTAGE_TIMEOUT`](crate::lock::OUTAGE_TIMEOUT).
-    pub fn wait(mut self, limit: impl Into<Wait>) -> Self {
-        self.wait = limit.into();
-        self
-    }
-
-    /// Opens the store.
-    ///
-    /// # Errors
-    /// As for [`Locks::open`].
-    ///
-    /// # Cancel safety
-    /// Safe: opening claims nothing.
-    pub async fn open(self) -> Result<Locks, Error> {
-        #[cfg(feature = "_tls")]
-        fencepost_core::tls::install_fallback_provider();
-        let open = || {
-            registry::open_with(
-                self.scheme,
-                self.url,
-                self.password.clone(),
-                self.namespace.clone(),
-                self.clock.clone(),
-            )
-        };
-        let mut store = outage::open_within(self.wait, &*self.clock, open).await?;
-        if self.observed {
-            store = Arc::new(Observed::with_groups(store, self.clock.clone(), self.metric_groups));
-        }
-        let store = self.layers.into_iter().fold(store, |store, wrap| wrap(store));
-        Ok(Locks::on(Client::start(store, self.clock)?))
     }
 }

@@ -35,8 +35,11 @@
 //! | `fencepost_lost_total` | counter | leases | `store`, `reason` | leases that ended before the client released them, except by `max_hold` |
 //! | `fencepost_missed_wakeups_total` | counter | waiters | `store` | waiters that slept at a free lock until the fallback check, because no message came |
 //! | `fencepost_errors_total` | counter | errors | `store`, `operation`, `kind` | calls to the store that failed |
+//! | `fencepost_election_leading` | gauge | | `election` | 1 while this process leads, and otherwise 0 from its first campaign on |
+//! | `fencepost_election_won_timestamp_seconds` | gauge | Unix time | `election` | when this process last won the election |
 //!
 //! With [groups of names](crate::LocksBuilder::metric_groups), the metrics of locks also have the label `group`.
+//! A client reports the first 1,000 elections in which it takes part, and warns if there are more.
 //!
 //! Traces, through `tracing`, on the target `fencepost`: a span `claim`, `turn` and `release` for each call, with the
 //! field `lock`. Neither ever carries an owner token.
@@ -49,12 +52,14 @@
 //! **The user lists the groups.** Rejected: a label with the name or its first part, since ids in names would make a
 //! series each.
 
+mod elections;
+mod losses;
 mod series;
 mod wait;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, MutexGuard},
+    sync::{Arc, MutexGuard, OnceLock},
 };
 
 use fencepost_core::{
@@ -74,7 +79,12 @@ use fencepost_core::{
 };
 use tracing::Instrument;
 
+pub(crate) use self::elections::{Candidacy, Leading};
+#[doc(hidden)]
+pub use self::losses::DetachedLosses;
 use self::{
+    elections::Elections,
+    losses::Losses,
     series::{Counted, Groups, Series},
     wait::observe_wait,
 };
@@ -85,8 +95,27 @@ pub struct Observed {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     cells: ObservedCells,
-    groups: Groups,
+    groups: Arc<Groups>,
     grants: Arc<OpenGrants>,
+    losses: Arc<Losses>,
+}
+
+/// The metrics of a client that no call of its store shows. They are off unless the store is [`Observed`].
+#[derive(Debug, Default)]
+pub(crate) struct ClientMetrics {
+    pub(crate) elections: Elections,
+    losses: OnceLock<Arc<Losses>>,
+}
+
+impl ClientMetrics {
+    pub(crate) fn turn_on(&self, store: &Observed) {
+        self.elections.turn_on();
+        self.losses.get_or_init(|| store.losses.clone());
+    }
+
+    pub(crate) fn detached_losses(&self) -> DetachedLosses {
+        DetachedLosses(self.losses.get().cloned())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -130,8 +159,9 @@ impl Observed {
     }
 
     pub(crate) fn with_groups(store: Arc<dyn Store>, clock: Arc<dyn Clock>, prefixes: Vec<String>) -> Self {
-        let groups = Groups::new(store.capabilities().store, prefixes);
-        Self { cells: ObservedCells(store.clone()), store, clock, groups, grants: Arc::default() }
+        let groups = Arc::new(Groups::new(store.capabilities().store, prefixes));
+        let losses = Arc::new(Losses::new(groups.clone(), clock.clone()));
+        Self { cells: ObservedCells(store.clone()), store, clock, groups, grants: Arc::default(), losses }
     }
 
     fn label(&self) -> &'static str {
@@ -167,8 +197,7 @@ impl Observed {
         let Some(OpenGrant { series, since, reported, .. }) = self.open_grants().remove(owner) else { return };
         series.record("fencepost_held_seconds", self.clock.now().since(since));
         if let Some(reason) = lost {
-            let reason = format!("{:?}", reported.unwrap_or(reason));
-            series.with("reason", &reason).increment("fencepost_lost_total");
+            self.losses.count(&series, owner, reported.unwrap_or(reason));
         }
     }
 

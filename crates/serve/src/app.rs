@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Locks};
+use fencepost::{Efficiency, Locks, observe::DetachedLosses};
 use fencepost_core::files::Files;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    auth::Tokens, cancellable::Cancellable, config::Config, parent::ParentLeases, rewriting::Warnings,
-    session_leases::SessionLeases, stopping::Stopping, streams::Streams, usage::Usage, watcher::Watcher,
+    auth::Tokens, cancellable::Cancellable, config::Config, leaderships::Leaderships, parent::ParentLeases,
+    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, usage::Usage,
+    watcher::Watcher,
 };
 
 /// How many leases of its parent a private service releases at a time.
@@ -27,9 +28,34 @@ pub(crate) struct App {
     pub(crate) usage: Usage,
     pub(crate) watcher: Watcher,
     pub(crate) warnings: Warnings,
+    pub(crate) leaderships: Leaderships,
+    pub(crate) losses: DetachedLosses,
 }
 
 impl App {
+    pub(crate) fn new(
+        locks: Locks<Efficiency>,
+        config: Config,
+        stopping: Stopping,
+        tokens: Option<Files<Tokens>>,
+    ) -> Self {
+        Self {
+            losses: locks.detached_losses(),
+            locks,
+            config,
+            stopping,
+            tokens,
+            kept: SessionLeases::default(),
+            of_parent: ParentLeases::default(),
+            streams: Streams::default(),
+            cancellable: Cancellable::default(),
+            usage: Usage::default(),
+            watcher: Watcher::default(),
+            warnings: Warnings::default(),
+            leaderships: Leaderships::default(),
+        }
+    }
+
     /// Whether there are leases that would end with this process, which their clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
         self.kept.count() > 0 && self.locks.store().grants_end_with_process() && !self.of_parent.are_released_at_end()

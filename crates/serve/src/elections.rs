@@ -20,6 +20,7 @@ use crate::{
     events,
     hold::{self, Request},
     input::{Name, Named, Params, Span, Taking},
+    leaderships::Tenure,
     problem::{NO_LEADER, Problem, UNAVAILABLE},
     view,
 };
@@ -85,6 +86,7 @@ pub(crate) async fn lead(
     let queued = candidate.campaign(&app, &request)?;
     let Request { name, ttl, .. } = request;
     let wait = candidate.wait.map(Duration::from);
+    app.leaderships.note_candidate(&name, &**app.locks.clock());
     let (first, limit) = hold::first_try(&app, &name, wait, once.attempt()).await?;
     peer.vanishes_within(ttl / 2);
 
@@ -94,7 +96,9 @@ pub(crate) async fn lead(
             Attempt::Busy(busy) => hold::wait(&app, &name, ttl, &busy, &client, queued.wait(limit).attempt()).await,
         };
         let Some(leadership) = leadership else { return };
-        hold::keep(&app, leadership.lease(), Some(leadership.term()), ttl, &client).await;
+        let lease = leadership.lease();
+        app.leaderships.note_win(&name, *lease.owner(), Tenure::While(lease.watcher()), &**app.locks.clock());
+        hold::keep(&app, lease, Some(leadership.term()), ttl, &client).await;
         if let Err(error) = leadership.resign().await {
             tracing::debug!(%error, "the leadership is given up in the background");
         }

@@ -57,7 +57,9 @@ pub(crate) async fn readyz(State(app): State<Arc<App>>) -> Result<&'static str, 
     responses((status = 200, description = "The metrics", content_type = "text/plain", body = String)))]
 pub(crate) async fn metrics(State(app): State<Arc<App>>, access: Access) -> impl IntoResponse {
     let of_locks = recorder().map(PrometheusHandle::render).unwrap_or_default();
-    let text = [of_locks, app.capacity_metrics(), jobs::metrics::render(&app, &access).await].concat();
+    let of_jobs = jobs::metrics::render(&app, &access).await;
+    let of_elections = app.leaderships.render(&access, app.locks.clock().now());
+    let text = [of_locks, app.capacity_metrics(), of_jobs, of_elections].concat();
     ([jobs::metrics::CONTENT_TYPE], text)
 }
 

@@ -1,4 +1,4 @@
-//! `GET /leader` beside a candidate: whether it leads, for load balancers and probes.
+//! `GET /leader` and `GET /metrics` beside a candidate: whether it leads, for load balancers, probes and Prometheus.
 //!
 //! # Design
 //!
@@ -15,7 +15,7 @@ use axum::{
 };
 use fencepost::{
     Efficiency, Error, LeaseWatcher, LockName, Locks,
-    clock::{self, BootClock, Clock, Moment},
+    clock::{self, BootClock, Clock, Moment, wall_unix_ms},
     election::{Election, Leader},
 };
 use fencepost_core::{mutex::Mutex, task};
@@ -24,6 +24,8 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
+    jobs::metrics::CONTENT_TYPE,
+    leaderships::{self, Gauges},
     probes::{self, Pages},
     problem::{NO_LEADER, Problem},
     view::{self, millis},
@@ -37,7 +39,7 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Answers `GET /leader` while this process is a candidate: 200 with its value while it leads, else 503 with the
-/// leader.
+/// leader. `GET /metrics` has the same answer as [gauges](fencepost::observe) for Prometheus.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -80,6 +82,14 @@ struct Ours {
     term: u64,
     word: String,
     ends_early: Duration,
+    won_unix_ms: u64,
+}
+
+impl Ours {
+    fn lasts(&self) -> bool {
+        // `remaining` is `None` on stores without a TTL.
+        self.lease.as_ref().is_some_and(|lease| lease.remaining().is_none_or(|left| left > self.ends_early))
+    }
 }
 
 /// The store's last reply about the leader.
@@ -118,9 +128,10 @@ impl LeaderPage {
         Ok(())
     }
 
-    /// This process leads with this leader value, until the lease has only `ends_early` left.
+    /// This process leads with this leader value, until the lease has only `ends_early` left. Call it once for each term.
     pub fn leads(&self, lease: LeaseWatcher, term: u64, word: impl Into<String>, ends_early: Duration) {
-        *self.known.ours.lock() = Some(Ours { lease: Some(lease), term, word: word.into(), ends_early });
+        let won_unix_ms = wall_unix_ms(&BootClock);
+        *self.known.ours.lock() = Some(Ours { lease: Some(lease), term, word: word.into(), ends_early, won_unix_ms });
     }
 
     /// This process has ended its work as the leader.
@@ -148,11 +159,11 @@ async fn observe(known: Arc<Known>, locks: Locks<Efficiency>, election: Election
 
 impl Pages for Known {
     fn paths(&self) -> &[&str] {
-        &["/leader"]
+        &["/leader", "/metrics"]
     }
 
-    fn get<'a>(&'a self, _path: &'a str) -> BoxFuture<'a, Response> {
-        Box::pin(async { self.leader() })
+    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Response> {
+        Box::pin(async move { if path == "/metrics" { self.metrics() } else { self.leader() } })
     }
 }
 
@@ -173,14 +184,19 @@ impl Known {
         holders.find(|holder| holder.claimant.without_process() == leader.claimant)?.since_unix_ms
     }
 
+    fn metrics(&self) -> Response {
+        let ours = self.ours.lock();
+        let gauges = Gauges {
+            name: &self.name,
+            is_leading: ours.as_ref().is_some_and(Ours::lasts),
+            won_unix_ms: ours.as_ref().map(|ours| ours.won_unix_ms),
+        };
+        ([CONTENT_TYPE], leaderships::to_text(&[gauges])).into_response()
+    }
+
     fn leader(&self) -> Response {
         let ended = match &*self.ours.lock() {
-            // `remaining` is `None` on stores without a TTL.
-            Some(Ours { lease: Some(lease), word, ends_early, .. })
-                if lease.remaining().is_none_or(|left| left > *ends_early) =>
-            {
-                return word.clone().into_response();
-            }
+            Some(ours) if ours.lasts() => return ours.word.clone().into_response(),
             ours => ours.as_ref().map(|ours| ours.term),
         };
         NotLeading::new(&self.name, self.seen.lock().clone(), ended).into_response()

@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Ttl, Wait,
-    claim::{Claim, Holder, Holding, Release, Renewal, Want},
+    claim::{Claim, Holder, Holding, LossReason, Release, Renewal, Want},
     clock::{Moment, wall_unix_ms},
     lock::{AnyMode, Owner},
     store::deadline,
@@ -36,6 +36,8 @@ use crate::{
     view::millis,
 };
 
+const NOT_HELD: &str = "the lock is free, or another client holds it";
+
 /// A lease that is held: for a lock, or for work that is done once.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Granted {
@@ -53,7 +55,7 @@ pub(crate) struct Granted {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     slots: Vec<u32>,
     /// How long the lease lasts unless you renew it.
-    remaining_ms: u64,
+    pub(crate) remaining_ms: u64,
     /// Whether the store frees the lock as soon as this service dies, even before `remaining_ms` is over.
     ends_with_service: bool,
 }
@@ -145,6 +147,9 @@ impl App {
         let owner = *lease.owner();
         let fence = lease.issued_fence();
         let slots = lease.slots().to_vec();
+        if let Some(limit) = lease.hold_until() {
+            self.losses.note_limit(&owner, limit);
+        }
         let remaining = if self.locks.store().any_client_renews() {
             lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl)
         } else {
@@ -157,7 +162,10 @@ impl App {
     /// Gives the client of a lease its TTL again.
     pub(crate) async fn renew(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
         let asked_at = self.now();
-        let holder = self.holder(name, owner).await?;
+        let holder = self.holder_to_renew(name, owner).await?;
+        if labels::max_hold_of(&holder).is_some() {
+            self.losses.note_limit(owner, asked_at.after(self.may_be_held(&holder)));
+        }
         let remaining = match self.kept.renew(owner, self.now()) {
             Some(remaining) => remaining?,
             None => self.renew_in_store(name, owner, &holder, asked_at).await?,
@@ -167,7 +175,10 @@ impl App {
 
     pub(crate) async fn check(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
         let asked_at = self.now();
-        let holder = self.holder(name, owner).await?;
+        // A check counts no loss, since others than the holder ask too, also after the release.
+        let Some(holder) = self.locks.store().holder(name, owner).await? else {
+            return Err(self.lost(name, owner, NOT_HELD).await.0);
+        };
         let remaining = match self.kept.remaining(owner, self.now()) {
             Some(Duration::ZERO) => return Err(Problem::lost(name.as_str(), "it has expired")),
             Some(remaining) => remaining,
@@ -180,17 +191,23 @@ impl App {
         // End the holder's stream also if the caller disconnects or the reply is lost: the store may have released the
         // lock.
         let _stream = Presence::until(|| self.streams.released(name, owner));
+        let is_first = self.losses.note_release(owner);
         let released = match self.kept.remove(name, owner) {
             Some(mut lease) => lease.release().await?,
             // The owner token decides, whatever the mode.
             None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await?,
         };
         self.of_parent.remove(owner);
-        match released {
-            Release::Released => Ok(()),
-            Release::AlreadyExpired => Err(self.lost(name, owner, "it had expired, or was released before").await),
-            Release::HeldByOther => Err(self.lost(name, owner, "another client holds the lock now").await),
+        let (why, reason) = match released {
+            Release::Released => return Ok(()),
+            Release::AlreadyExpired => ("it had expired, or was released before", LossReason::Expired),
+            Release::HeldByOther => ("another client holds the lock now", LossReason::TakenOver),
+        };
+        let (problem, broken) = self.lost(name, owner, why).await;
+        if is_first {
+            self.losses.count(name, owner, broken.unwrap_or(reason));
         }
+        Err(problem)
     }
 
     fn granted(&self, name: &LockName, owner: &Owner, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {
@@ -226,7 +243,10 @@ impl App {
         match self.locks.store().renew(&[Arc::new(claim)]).await.pop() {
             // etcd renews to the TTL of the grant, which can reach beyond `max_hold`.
             Some(Ok(Renewal::Renewed { counted_from, ttl })) => Ok(self.left(counted_from.moment(), ttl).min(most)),
-            Some(Ok(Renewal::Lost(reason))) => Err(Problem::lost(name.as_str(), reason)),
+            Some(Ok(Renewal::Lost(reason))) => {
+                self.note_failed_renewal(name, owner, reason);
+                Err(Problem::lost(name.as_str(), reason))
+            }
             Some(Err(error)) => Err(error.into()),
             None => Err(Problem::new(problem::UNAVAILABLE, "the store gave no answer")),
         }
@@ -261,18 +281,26 @@ impl App {
         most.saturating_sub(Duration::from_millis(holder.since_unix_ms.map_or(0, |since| now.saturating_sub(since))))
     }
 
-    pub(crate) async fn holder(&self, name: &LockName, owner: &Owner) -> Result<Holder, Problem> {
-        match self.locks.store().holder(name, owner).await? {
-            Some(holder) => Ok(holder),
-            None => Err(self.lost(name, owner, "the lock is free, or another client holds it").await),
+    /// The store's record of a lease that its client wants to renew. If there is none, the lease counts as lost.
+    pub(crate) async fn holder_to_renew(&self, name: &LockName, owner: &Owner) -> Result<Holder, Problem> {
+        if let Some(holder) = self.locks.store().holder(name, owner).await? {
+            return Ok(holder);
         }
+        let (problem, broken) = self.lost(name, owner, NOT_HELD).await;
+        self.note_failed_renewal(name, owner, broken.unwrap_or(LossReason::Expired));
+        Err(problem)
     }
 
-    /// The problem `lost`. It also names who broke the lock, if somebody did.
-    async fn lost(&self, name: &LockName, owner: &Owner, why: &str) -> Problem {
+    fn note_failed_renewal(&self, name: &LockName, owner: &Owner, reason: LossReason) {
+        self.losses.count_at_renewal(name, owner, reason);
+        self.leaderships.note_end(name, owner);
+    }
+
+    /// The problem `lost`. If somebody broke the lock, it says who, and comes with the reason for the metrics.
+    async fn lost(&self, name: &LockName, owner: &Owner, why: &str) -> (Problem, Option<LossReason>) {
         match self.locks.breaks().of(owner).await.filter(|entry| entry.name == name.as_str()) {
-            Some(entry) => Problem::lost(name.as_str(), format!("{why}; {entry}")),
-            None => Problem::lost(name.as_str(), why),
+            Some(entry) => (Problem::lost(name.as_str(), format!("{why}; {entry}")), Some(LossReason::Deleted)),
+            None => (Problem::lost(name.as_str(), why), None),
         }
     }
 

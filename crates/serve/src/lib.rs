@@ -42,6 +42,7 @@ mod input;
 mod jobs;
 mod labels;
 mod leader;
+mod leaderships;
 mod leases;
 mod listing;
 mod names;

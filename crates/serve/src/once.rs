@@ -181,9 +181,13 @@ pub(crate) async fn keep(
     Name(key): Name,
     Body(Keep { owner, result, without_result }): Body<Keep>,
 ) -> Result<StatusCode, Problem> {
+    if without_result == Some(true) && !result.is_null() {
+        return Err(Problem::field("without_result", "leave out `result`"));
+    }
+
+    let is_first = app.losses.note_release(&owner);
     let once = app.locks.once(key.as_str());
     let kept = match without_result {
-        Some(true) if !result.is_null() => return Err(Problem::field("without_result", "leave out `result`")),
         Some(true) => match once.keep(&owner, &Unsent).await {
             Err(NotKept::Unfit(_)) => Ok(()),
             other => other,
@@ -191,6 +195,12 @@ pub(crate) async fn keep(
         _ => once.keep(&owner, &result).await,
     };
 
+    if let Err(NotKept::Unknown(error)) = &kept
+        && let ErrorKind::Lost(reason) = error.kind()
+        && is_first
+    {
+        app.losses.count(&lock(&key)?, &owner, reason);
+    }
     if !matches!(kept, Err(NotKept::Unknown(_))) {
         // The release in `keep` can have failed. A dropped lease is released in the background.
         drop(app.kept.remove(&lock(&key)?, &owner));

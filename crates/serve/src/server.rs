@@ -84,10 +84,7 @@ impl Service {
         let (listener, address) = Listener::bind(&config.listen).await?;
         health::recorder();
         let (stop, stopping) = Stopping::channel();
-        let (kept, of_parent, streams, cancellable, usage, watcher, warnings) = Default::default();
-        let locks = locks.for_efficiency().for_other_processes();
-        let app =
-            App { locks, config, stopping, tokens, kept, of_parent, streams, cancellable, usage, watcher, warnings };
+        let app = App::new(locks.for_efficiency().for_other_processes(), config, stopping, tokens);
         Ok(Self { app: Arc::new(app), tls: tls.map(Arc::new), listener, address, stop })
     }
 

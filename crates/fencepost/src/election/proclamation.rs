@@ -15,6 +15,7 @@ use crate::{
     cell::{Cell, Edit, Update},
     client::{cleaner::LATE_REQUEST, watchdog::LeaseState},
     lease::Lease,
+    observe::Leading,
 };
 
 /// The leader value in the cell of its election.
@@ -124,13 +125,14 @@ async fn next_term(term_counter: &Cell<u64>) -> Result<u64, Error> {
     }
 }
 
-/// Publishes the value again before it expires. When the leadership ends, withdraws the value.
+/// Publishes the value again before it expires. When the leadership ends, drops `gauge` and withdraws the value.
 pub(super) async fn keep_published(
     clock: Arc<dyn Clock>,
     proclamation: Arc<Mutex<Proclamation>>,
     state: Arc<LeaseState>,
     resigned: oneshot::Receiver<()>,
     pause: Duration,
+    gauge: Option<Leading>,
 ) {
     let publishing = async {
         let mut failed = false;
@@ -154,6 +156,7 @@ pub(super) async fn keep_published(
         _ = state.lost() => {}
         () = publishing => {}
     }
+    drop(gauge);
 
     let mut proclamation = proclamation.lock().await;
     if proclamation.ended {

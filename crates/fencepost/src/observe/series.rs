@@ -54,6 +54,10 @@ impl Series {
         }
     }
 
+    pub(super) fn of_election(name: &LockName) -> Self {
+        Self { labels_0_24: Vec::new(), labels_0_25: Arc::default() }.with("election", name.as_str())
+    }
+
     /// The metrics with one more label.
     pub(super) fn with(&self, key: &'static str, value: &str) -> Self {
         let value = Arc::<str>::from(value);
@@ -73,6 +77,18 @@ impl Series {
     pub(super) fn record(&self, name: &'static str, duration: Duration) {
         metrics::histogram!(name, self.labels_0_24.clone()).record(duration);
         metrics_0_25::histogram!(name, self.labels_0_25.clone()).record(duration);
+    }
+
+    /// Makes a gauge appear, at zero if it is new.
+    pub(super) fn register_gauge(&self, name: &'static str) {
+        metrics::gauge!(name, self.labels_0_24.clone()).increment(0);
+        metrics_0_25::gauge!(name, self.labels_0_25.clone()).increment(0);
+    }
+
+    /// Sets a gauge.
+    pub(super) fn set(&self, name: &'static str, value: f64) {
+        metrics::gauge!(name, self.labels_0_24.clone()).set(value);
+        metrics_0_25::gauge!(name, self.labels_0_25.clone()).set(value);
     }
 
     /// Raises a gauge by one, until the result is dropped.

@@ -21,7 +21,7 @@ use metrics_0_25::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedStri
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 
 use crate::{
-    faults::{Call, Fate, Faulty},
+    faults::{Call, Fate, Faulty, settle},
     held,
 };
 
@@ -216,7 +216,45 @@ fn a_recorder_of_metrics_0_25_gets_the_series_too() {
     assert!(series.contains_key("fencepost_held_seconds a"), "{series:?}");
 }
 
-/// Keeps each series under its name and its labels, without the store.
+#[test]
+fn gauges_say_whether_this_process_leads_and_when_it_has_won() {
+    let recorder = NewerRecorder::default();
+    let gauge = |name: &str| {
+        let value = recorder.0.lock().unwrap().get(&format!("fencepost_election_{name}")).cloned();
+        value.map(|value| f64::from_bits(value.load(Relaxed)))
+    };
+    let work = async {
+        let clock = ManualClock::new();
+        let open = || Locks::builder("memory:gauges").clock(Arc::new(clock.clone()));
+        let rival =
+            open().open().await.unwrap().for_efficiency().election("boss").unwrap().campaign("a").await.unwrap();
+        assert_eq!(gauge("leading"), None, "a client without metrics");
+        let locks = open().observed().open().await.unwrap().for_efficiency();
+        let election = locks.election("boss").unwrap();
+        assert_matches!(election.campaign("b").wait(Duration::ZERO).attempt().await.unwrap(), Attempt::Busy(_));
+        assert_eq!((gauge("leading"), gauge("won_timestamp_seconds")), (Some(0.0), None));
+
+        rival.resign().await.unwrap();
+        let deposed = election.campaign("b").await.unwrap();
+        let won = gauge("won_timestamp_seconds").unwrap();
+        assert_eq!(gauge("leading"), Some(1.0));
+        locks.store().force(deposed.lease().name(), None).await.unwrap();
+        settle().await;
+        assert_eq!(gauge("leading"), Some(0.0), "although the program still has the guard");
+
+        clock.advance(Duration::from_secs(2));
+        let leadership = election.campaign("b").await.unwrap();
+        assert_eq!(gauge("leading"), Some(1.0));
+        assert!(gauge("won_timestamp_seconds") > Some(won));
+        leadership.resign().await.unwrap();
+        settle().await;
+        assert_eq!(gauge("leading"), Some(0.0));
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    metrics_0_25::with_local_recorder(&recorder, || runtime.block_on(work));
+}
+
+/// Keeps each series under its name and its labels, without the first label: the store or the election.
 #[derive(Default)]
 struct NewerRecorder(Mutex<HashMap<String, Arc<AtomicU64>>>);
 

@@ -20,6 +20,7 @@ use crate::{
     caller::Caller,
     input::{self, Body, FenceInput, Name, Named},
     labels,
+    leaderships::Tenure,
     leases::Granted,
     problem::Problem,
 };
@@ -71,6 +72,7 @@ pub(crate) async fn campaign(
     let ttl = request.detach(&app);
     let wait = candidate.wait.map_or(Wait::Once, |span| Wait::from(Duration::from(span)));
     let campaign = candidate.campaign(&app, &request)?.wait(wait);
+    app.leaderships.note_candidate(&request.name, &**app.locks.clock());
     let leadership = match app.stopping.unless_begun(campaign.attempt()).await? {
         Attempt::Acquired(leadership) => leadership,
         Attempt::Busy(busy) => return Err(Problem::busy(request.name.as_str(), &busy)),
@@ -80,6 +82,7 @@ pub(crate) async fn campaign(
     let owner = *lease.owner();
     let lease = app.hand_over(lease, ttl).await?;
     app.of_parent.set_term(&owner, term);
+    app.leaderships.note_win(&request.name, owner, tenure(&app, &lease), &**app.locks.clock());
     Ok((StatusCode::CREATED, Json(Elected { lease, term, term_str: term.to_string() })))
 }
 
@@ -96,9 +99,10 @@ pub(crate) async fn renew_leadership(
     Body(Incumbent { owner, term, word }): Body<Incumbent>,
 ) -> Result<Json<Granted>, Problem> {
     let word = checked_value(Some(word))?;
-    let holder = app.holder(&name, &owner).await?;
+    let holder = app.holder_to_renew(&name, &owner).await?;
     let granted = app.renew(&name, &owner).await?;
     app.of_parent.set_term(&owner, term.get());
+    app.leaderships.note_renewal(&name, owner, tenure(&app, &granted), &**app.locks.clock());
 
     let ttl = labels::ttl_of(&holder).min(app.may_be_held(&holder));
     let election = app.locks.election(name.as_str())?;
@@ -132,6 +136,7 @@ impl App {
     /// Withdraws the leader value, and releases the lease.
     pub(crate) async fn resign(&self, name: &LockName, owner: &Owner, term: u64) -> Result<(), Problem> {
         let election = self.locks.election(name.as_str())?;
+        self.leaderships.note_end(name, owner);
         let withdraw = async {
             let states = self.locks.store().inspect(Some(name)).await?;
             match states.first().and_then(|state| state.holders.first()) {
@@ -144,6 +149,10 @@ impl App {
         publish(self, withdraw).await;
         self.release(name, owner).await
     }
+}
+
+fn tenure(app: &App, lease: &Granted) -> Tenure {
+    Tenure::Until(app.locks.clock().now().after(Duration::from_millis(lease.remaining_ms)))
 }
 
 /// The lease decides who leads, so a failure to change the leader value does not fail the request.

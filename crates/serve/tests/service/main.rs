@@ -12,6 +12,7 @@ mod guards;
 mod holding;
 mod leases;
 mod listing;
+mod metrics;
 mod once;
 mod page;
 mod proxies;

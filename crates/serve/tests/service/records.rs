@@ -62,8 +62,8 @@ fn metrics_say_that_the_store_is_unreachable() {
 #[test]
 #[ignore = "needs Prometheus"]
 fn the_alerts_fire_and_end() {
-    let tested =
-        Command::new("promtool").args(["test", "rules", "jobs.test.yml", "locks.test.yml"]).current_dir(RULES).output();
+    let files = ["elections.test.yml", "jobs.test.yml", "locks.test.yml"];
+    let tested = Command::new("promtool").args(["test", "rules"]).args(files).current_dir(RULES).output();
     let tested = tested.expect("the package prometheus must be installed");
     assert!(tested.status.success(), "{tested:?}");
 }

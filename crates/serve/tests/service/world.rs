@@ -38,7 +38,16 @@ impl World {
         Self::set_up(Some(store), |_| {})
     }
 
+    /// The metrics of the names with this prefix are apart from those of other tests.
+    pub(crate) fn with_group(store: &str, prefix: &str) -> Self {
+        Self::start(Some(store), Some(prefix), |_| {})
+    }
+
     pub(crate) fn set_up(store: Option<&str>, set: impl FnOnce(&mut Config)) -> Self {
+        Self::start(store, None, set)
+    }
+
+    fn start(store: Option<&str>, group: Option<&str>, set: impl FnOnce(&mut Config)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let store = store.map_or_else(|| format!("file:{}/locks", directory.path().display()), str::to_owned);
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -47,7 +56,7 @@ impl World {
         set(&mut config);
 
         let (service, locks) = runtime.block_on(async {
-            let locks = Locks::builder(&store).observed().open().await.unwrap();
+            let locks = Locks::builder(&store).metric_groups(group).open().await.unwrap();
             let service = Service::bind(locks, config).await.unwrap();
             (service, Locks::open(&store).await.unwrap().for_efficiency())
         });

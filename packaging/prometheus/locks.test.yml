@@ -25,3 +25,15 @@ tests:
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="FencepostLeaseLost"})', eval_time: 16m, exp_samples: [{ labels: "{}", value: 1 }] }
       - { expr: ALERTS, eval_time: 30m }
+
+  - name: an outage of a minute never alerts, and one of ten minutes alerts until shortly after its end
+    interval: 15s
+    input_series:
+      - { series: 'fencepost_errors_total{instance="short", store="Redis", kind="Unavailable"}', values: "0x20 10+10x4 50x100" }
+      - { series: 'fencepost_errors_total{instance="long", store="Redis", kind="Unavailable"}', values: "0x20 10+10x39 400x65" }
+    promql_expr_test:
+      - { expr: 'count_over_time(ALERTS{instance="short", alertstate="firing"}[30m])', eval_time: 30m }
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ labels: '{alertname="FencepostStoreUnavailable", instance="long"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 18m }

@@ -8,7 +8,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lost a lock on {{ $labels.store }}: {{ $labels.reason }}"
       - alert: FencepostStoreUnavailable
-        expr: sum by (instance, store) (rate(fencepost_errors_total{kind="Unavailable"}[5m])) > 0
+        # The window must be well below `for`, or the errors of a short outage would alert after it is over.
+        expr: sum by (instance, store) (rate(fencepost_errors_total{kind="Unavailable"}[2m])) > 0
         for: 5m
         annotations:
           summary: "{{ $labels.store }} does not answer {{ $labels.instance }}"

@@ -496,7 +496,7 @@ impl<P, H> Drop for Lease<P, H> {
         let lost = self.release_state == ReleaseState::NotStarted && self.held.state.loss().is_some();
         if self.release_state != ReleaseState::Done && !lost {
             self.held.client.watchdog.forget(self.held.state.claim.owner());
-            self.held.state.report_loss(LossReason::Closed);
+            self.held.state.report_drop();
             self.held.client.cleaner.release(self.held.state.claim.clone(), LastRequest::Answered);
         } else if lost {
             self.held.client.watchdog.forget(self.held.state.claim.owner());

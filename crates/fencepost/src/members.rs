@@ -1,30 +1,35 @@
 //! Groups of processes that share work: each shard has one owner, and moves when members come or go.
 //!
-//! ```
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), fencepost::Error> {
-//! use fencepost::{Locks, members::ShardEvent};
+//! This member runs one task for each of its shards:
+//!
+//! ```no_run
+//! use fencepost::{Correctness, Error, Fence, Locks, members::ShardEvent};
 //! use std::{collections::HashMap, time::Duration};
 //!
-//! let ttl = Duration::from_secs(10);
-//! let locks = Locks::open("memory:members").await?.fenced()?;
-//! let member = locks.members("indexers")?.join("host-1", ttl).await?;
-//! let mut shards = member.shards(4, ttl)?;
-//! let mut leases = HashMap::new();
-//! while leases.len() < 4 { // a service loops for as long as it runs
-//!     match shards.next().await? {
-//!         ShardEvent::Gained { shard, lease } => {
-//!             leases.insert(shard, lease); // start the work of this shard; if it loses the lease, call `shards.lost(shard)`
-//!         }
-//!         ShardEvent::Leave { shard } => {
-//!             leases.remove(&shard); // end the work first: the next owner waits for this lease
+//! # async fn index(shard: u32, fence: Fence) {}
+//! async fn run_shards(locks: &Locks<Correctness>, id: &str) -> Result<(), Error> {
+//!     let ttl = Duration::from_secs(10);
+//!     let member = locks.members("indexers")?.join(id, ttl).await?;
+//!     let mut shards = member.shards(64, ttl)?;
+//!     let mut tasks = HashMap::new();
+//!     loop {
+//!         match shards.next().await? {
+//!             ShardEvent::Gained { shard, lease } => {
+//!                 let work = async move { lease.run(index(shard, lease.fence())).await };
+//!                 tasks.insert(shard, tokio::spawn(work));
+//!             }
+//!             ShardEvent::Leave { shard } => {
+//!                 if let Some(task) = tasks.remove(&shard) {
+//!                     task.abort(); // drops the lease, for which the next owner waits
+//!                 }
+//!             }
 //!         }
 //!     }
 //! }
-//! assert_eq!(member.present().len(), 1);
-//! # Ok(())
-//! # }
 //! ```
+//!
+//! If a lease is lost or a task panics, the member leaves that shard and gains it again. A task that returns gives its
+//! shard up; call [`Shards::lost`] to get it back.
 //!
 //! | to do | call |
 //! |---|---|
@@ -32,7 +37,9 @@
 //! | divide work that may be done twice now and then | [`Member::owns`] |
 //! | see who is there | [`Member::present`], [`Locks::members_of`], [`Locks::groups`] |
 
+mod ending;
 mod groups;
+mod hashing;
 mod heartbeat;
 mod shards;
 
@@ -63,8 +70,9 @@ use crate::{
 };
 use groups::GroupList;
 pub use groups::{Group, GroupMember, MAX_GROUPS};
+pub use hashing::owner_of;
 use heartbeat::{FailureDetector, Heartbeat};
-pub use shards::{MAX_SHARDS, ShardEvent, Shards, owner_of};
+pub use shards::{MAX_SHARDS, ShardEvent, Shards};
 
 /// The most members of one group. Each of them watches all others.
 pub const MAX_MEMBERS: usize = 500;
@@ -132,10 +140,10 @@ impl<P: Purpose> Members<P> {
         Ok(Self { locks, name: name.to_owned(), cell, group_list })
     }
 
-    /// Joins the group as `id`, until you drop the [`Member`]. If this process dies, another member sees that after
-    /// `ttl`, a third of its own TTL, and 2 ms for each member, at the latest. If that member cannot read the group for
-    /// a while, at most half of its own TTL counts. After an outage of twice the longest TTL, the group is empty: for a
-    /// moment, the first member back owns all keys and asks for all shards.
+    /// Joins the group as `id`, until you drop the [`Member`]. If this process dies, another member notices within
+    /// `ttl`, plus a third of its own TTL, plus 2 ms for each member. If that member cannot read the group for a while,
+    /// it counts at most half of its own TTL for that gap. After an outage of twice the longest TTL, the group is empty,
+    /// so for a moment the first member back owns all keys and asks for all shards.
     ///
     /// If there is a member with this id, the call waits until that member sends a heartbeat, or its TTL has passed.
     ///
@@ -296,7 +304,7 @@ impl<P: Purpose> Member<P> {
     pub fn owns(&self, key: &str) -> bool {
         // After a pause, the view is old until the heartbeat has run.
         let is_alive = self.members.locks.client().clock.now() < *self.alive_until.borrow();
-        is_alive && shards::is_owner(&self.id, &self.view.borrow(), key)
+        is_alive && hashing::is_owner(&self.id, &self.view.borrow(), key)
     }
 }
 

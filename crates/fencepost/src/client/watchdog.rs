@@ -35,7 +35,7 @@ use tokio::{
 };
 
 use self::state::ByOwner;
-pub(crate) use self::state::LeaseState;
+pub(crate) use self::state::{Dropped, LeaseState};
 use super::cleaner::{Cleaner, LastRequest};
 
 /// Leases renewed by one call of the store.

@@ -1,4 +1,9 @@
 //! Shards: the parts of a group's work. The member that owns a shard holds its lock.
+//!
+//! # Design
+//!
+//! **A lost lease is a `Leave`, and then a new request.** A program that only follows the events then stops the old work
+//! before it gets the shard again. Rejected: a new kind of event, which would break each `match` on [`ShardEvent`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,12 +14,16 @@ use std::{
 use fencepost_core::{
     claim::Mode,
     error::{Error, ErrorKind, Operation},
+    owner::Owner,
     purpose::{Decided, Purpose},
 };
-use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Member, Members};
+use super::{
+    Member, Members,
+    ending::{self, Ending},
+    hashing::is_owner,
+};
 use crate::{
     client::watchdog::LeaseState,
     lease::Lease,
@@ -25,6 +34,9 @@ impl<P: Decided> Member<P> {
     /// Divides the work of the group into `count` shards, with numbers from 0. Each member holds the lock
     /// `GROUP/shard/NUMBER`, with this `ttl`, for each of its shards. All members must use the same `count`.
     ///
+    /// Use many more shards than members, because the hash spreads a few shards unevenly: with 16 shards and 8 members,
+    /// one of the members is usually idle.
+    ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] for 0 shards, or more than [`MAX_SHARDS`].
     pub fn shards(&self, count: u32, ttl: Duration) -> Result<Shards<'_, P>, Error> {
@@ -34,6 +46,7 @@ impl<P: Decided> Member<P> {
         }
 
         let (has_answer, answered) = mpsc::unbounded_channel();
+        let (has_ended, ended) = mpsc::unbounded_channel();
         Ok(Shards {
             member: self,
             count,
@@ -43,6 +56,9 @@ impl<P: Decided> Member<P> {
             requested: BTreeMap::new(),
             has_answer,
             answered,
+            has_ended,
+            ended,
+            recovered: BTreeSet::new(),
             seen: None,
             to_leave: Vec::new(),
             to_ask_for: Vec::new(),
@@ -63,18 +79,39 @@ pub struct Shards<'a, P> {
     ttl: Duration,
     /// The shards that `next` has reported as gained, and not as left.
     owned: BTreeSet<u32>,
-    /// The newest lease of each shard that was not left. A late call of `lost` can be about an older one.
-    leases: BTreeMap<u32, Weak<LeaseState>>,
+    /// The newest lease of each shard that has not moved. A late call of `lost` can be about an older one.
+    leases: BTreeMap<u32, Granted>,
     /// Dropping a receiver cancels the request for that shard, or releases its lease.
     requested: BTreeMap<u32, oneshot::Receiver<Answer<P>>>,
     /// Each request sends the number of its shard here when it has a result.
     has_answer: mpsc::UnboundedSender<u32>,
     answered: mpsc::UnboundedReceiver<u32>,
+    /// The watcher of each lease reports its end here.
+    has_ended: mpsc::UnboundedSender<(u32, Owner, Ending)>,
+    ended: mpsc::UnboundedReceiver<(u32, Owner, Ending)>,
+    /// The shards that `next` has asked for again by itself. Only these can be back before the program calls `lost`.
+    recovered: BTreeSet<u32>,
     seen: Option<BTreeSet<String>>,
     to_leave: Vec<u32>,
     /// The shards that were lost, or whose request has failed. To divide all shards anew for each would take quadratic
     /// time.
     to_ask_for: Vec<u32>,
+}
+
+/// A lease that the program has got from [`Shards::next`].
+struct Granted {
+    owner: Owner,
+    state: Weak<LeaseState>,
+    /// Whether to ask for the shard again, also if the program ends this lease on purpose.
+    is_wanted_again: bool,
+    /// Dropping it ends the watcher.
+    watching: Option<oneshot::Sender<()>>,
+}
+
+impl Granted {
+    fn lasts(&self) -> bool {
+        self.state.upgrade().is_some_and(|state| state.loss().is_none())
+    }
 }
 
 /// A change to the shards of this member.
@@ -87,8 +124,8 @@ pub enum ShardEvent<P> {
         /// The lock of the shard. It can be lost, like any lease.
         lease: Lease<P>,
     },
-    /// The shard belongs to another member, or this one is cut off from the store. Finish the work on it and release
-    /// the lease.
+    /// Stop the work on this shard, and release its lease. The shard belongs to another member now, this one is cut off
+    /// from the store, or the lease is gone. If the shard still belongs to this member, it is gained again.
     Leave {
         /// The number of the shard.
         shard: u32,
@@ -97,6 +134,9 @@ pub enum ShardEvent<P> {
 
 impl<P: Purpose> Shards<'_, P> {
     /// Waits for the next change. This member asks for new shards and leaves others only while you call it.
+    ///
+    /// If the lease of a shard is lost, or a panic drops it, this returns [`ShardEvent::Leave`], and the next call asks
+    /// for the shard again. After a panic, the event comes a second later.
     ///
     /// # Errors
     /// As for [`LockRequest::attempt`] for one of the shards; the next call asks for
@@ -107,6 +147,11 @@ impl<P: Purpose> Shards<'_, P> {
     /// Safe: no event is lost.
     pub async fn next(&mut self) -> Result<ShardEvent<P>, Error> {
         loop {
+            // Before any request, so that the program stops the old work on a shard first.
+            if let Some(shard) = self.to_leave.pop() {
+                return Ok(ShardEvent::Leave { shard });
+            }
+
             let view = self.member.present();
             let lost = std::mem::take(&mut self.to_ask_for);
             if self.seen.as_ref() == Some(&view) {
@@ -116,8 +161,8 @@ impl<P: Purpose> Shards<'_, P> {
                 self.seen = Some(view);
             }
 
-            if let Some(shard) = self.to_leave.pop() {
-                return Ok(ShardEvent::Leave { shard });
+            if !self.to_leave.is_empty() {
+                continue;
             }
 
             let seen = self.seen.clone().unwrap_or_default();
@@ -125,13 +170,17 @@ impl<P: Purpose> Shards<'_, P> {
 
             let error = tokio::select! {
                 biased;
+                Some((shard, owner, ending)) = self.ended.recv() => {
+                    self.note_end(shard, owner, ending);
+                    continue;
+                }
                 Some(shard) = self.answered.recv() => {
                     let Some(Ok(answer)) = self.requested.get_mut(&shard).map(|receiver| receiver.try_recv()) else { continue };
                     self.requested.remove(&shard);
                     match answer {
                         Ok(Attempt::Acquired(lease)) => {
                             self.owned.insert(shard);
-                            self.leases.insert(shard, Arc::downgrade(&lease.state()));
+                            self.watch(shard, lease.state());
                             return Ok(ShardEvent::Gained { shard, lease });
                         }
                         failed => {
@@ -152,12 +201,61 @@ impl<P: Purpose> Shards<'_, P> {
         }
     }
 
-    /// Call this when you have lost or released the lease of a shard. If the shard still belongs to this member,
-    /// [`next`](Shards::next) asks for it again. Without this call, the shard has no owner until it passes to another
-    /// member.
+    /// Makes [`next`](Shards::next) ask for a shard again, if it still belongs to this member. Call it when you have
+    /// released or dropped the lease and want the shard back. A lease that was lost needs no call, and takes no harm.
+    ///
+    /// Without this call, a shard that you have given up has no owner until it passes to another member. If you have
+    /// dropped its lease without a `release`, the client warns of that after one TTL.
     pub fn lost(&mut self, shard: u32) {
+        if let Some(granted) = self.leases.get_mut(&shard) {
+            // The call can be about the lease before this one. A request would then wait behind our own lease for ever.
+            if self.recovered.contains(&shard) && granted.lasts() {
+                granted.is_wanted_again = true;
+                return;
+            }
+            granted.watching = None;
+        }
+        self.ask_again(shard);
+    }
+
+    fn ask_again(&mut self, shard: u32) {
         self.owned.remove(&shard);
         self.to_ask_for.extend((shard < self.count).then_some(shard));
+    }
+
+    fn watch(&mut self, shard: u32, state: Arc<LeaseState>) {
+        let owner = *state.claim.owner();
+        let (watching, unwanted) = oneshot::channel::<()>();
+        let granted =
+            Granted { owner, state: Arc::downgrade(&state), is_wanted_again: false, watching: Some(watching) };
+        self.leases.insert(shard, granted);
+
+        let has_ended = self.has_ended.clone();
+        let report = move |ending| _ = has_ended.send((shard, owner, ending)); // the `Shards` may be gone
+        let client = self.member.members.locks.client().clone();
+        self.member.members.locks.client().cleaner.run(async move {
+            tokio::select! {
+                biased;
+                _ = unwanted => {}
+                _ = client.closed() => {}
+                () = ending::watch(&client, &state, report) => {}
+            }
+        });
+    }
+
+    fn note_end(&mut self, shard: u32, owner: Owner, ending: Ending) {
+        let is_watched = |granted: &&mut Granted| granted.owner == owner && granted.watching.is_some();
+        let Some(granted) = self.leases.get_mut(&shard).filter(is_watched) else { return };
+        if ending == Ending::Deliberate && !granted.is_wanted_again {
+            return;
+        }
+
+        granted.watching = None;
+        if ending == Ending::Accident && self.owned.contains(&shard) {
+            self.recovered.insert(shard);
+            self.to_leave.push(shard);
+        }
+        self.ask_again(shard);
     }
 
     /// Requests those of `shards` that belong to this member now, and leaves the others.
@@ -165,8 +263,8 @@ impl<P: Purpose> Shards<'_, P> {
         for shard in shards {
             if !is_owner(self.member.id(), view, &shard.to_string()) {
                 self.requested.remove(&shard); // this cancels the request
-                let lease = self.leases.remove(&shard).and_then(|lease| lease.upgrade());
-                if self.owned.remove(&shard) || lease.is_some_and(|lease| lease.loss().is_none()) {
+                let lease = self.leases.remove(&shard);
+                if self.owned.remove(&shard) || lease.is_some_and(|lease| lease.lasts()) {
                     self.to_leave.push(shard);
                 }
             } else if !self.owned.contains(&shard) && !self.requested.contains_key(&shard) {
@@ -200,27 +298,6 @@ impl<P> std::fmt::Debug for Shards<'_, P> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shards").field("count", &self.count).field("owned", &self.owned).finish_non_exhaustive()
     }
-}
-
-/// Which of `members` owns `key`; `None` if there are no members.
-///
-/// It is the member with the highest hash: the first eight bytes, as a big-endian number, of the SHA-256 of the member,
-/// a zero byte and the key. This is the same on every machine and in every version.
-pub fn owner_of<'a>(members: impl Iterator<Item = &'a str>, key: &str) -> Option<&'a str> {
-    members.max_by_key(|member| rank(member, key))
-}
-
-/// Whether [`owner_of`] would return `member`. It stops at the first member of a higher rank, so it needs only a few
-/// hashes.
-pub(super) fn is_owner(member: &str, members: &BTreeSet<String>, key: &str) -> bool {
-    let own = rank(member, key);
-    members.contains(member) && members.iter().all(|other| rank(other, key) <= own)
-}
-
-/// If two hashes are equal, the greater name wins.
-fn rank<'a>(member: &'a str, key: &str) -> (u64, &'a str) {
-    let digest = Sha256::new().chain_update(member).chain_update([0]).chain_update(key).finalize();
-    (u64::from_be_bytes(digest[..8].try_into().expect("a digest has 32 bytes")), member)
 }
 
 #[cfg(test)]
@@ -272,32 +349,5 @@ mod tests {
                 () = given_back => {}
             }
         }
-    }
-
-    #[test]
-    fn only_the_keys_of_a_member_that_comes_or_goes_move() {
-        let all = ["a", "b", "c", "d"];
-        let without: Vec<_> = all.into_iter().filter(|member| *member != "c").collect();
-        let mut of_c = 0;
-        for key in 0..1000 {
-            let key = key.to_string();
-            let before = owner_of(all.into_iter(), &key);
-            let after = owner_of(without.iter().copied(), &key);
-            if before == Some("c") {
-                of_c += 1;
-            } else {
-                assert_eq!(before, after);
-            }
-        }
-        assert!((200..300).contains(&of_c), "about a quarter: {of_c}");
-        assert_eq!(owner_of(std::iter::empty(), "x"), None);
-    }
-
-    /// Another version of this library, or another language, must come to the same answers.
-    #[test]
-    fn the_hash_is_what_it_was() {
-        let owners: String =
-            (0..12).filter_map(|key| owner_of(["a", "b", "c"].into_iter(), &key.to_string())).collect();
-        assert_eq!(owners, "bbaacbbbccba");
     }
 }

@@ -34,6 +34,7 @@ mod schedules;
 mod scoped;
 mod settings;
 mod several;
+mod shards;
 mod table_faults;
 mod table_kinds;
 mod table_requests;

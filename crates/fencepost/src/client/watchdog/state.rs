@@ -30,10 +30,19 @@ pub(crate) struct LeaseState {
 #[derive(Debug, Default)]
 struct Health {
     loss: Option<LossReason>,
+    /// Set if the lease has ended because its guard was dropped.
+    dropped: Option<Dropped>,
     /// Wakes the tasks that await the loss. The first of them allocates it, which keeps other leases small.
     notifier: Option<Arc<Notify>>,
     /// Why the last renewal failed, unless one has succeeded since.
     renewal_failure: Option<Error>,
+}
+
+/// How a guard was dropped.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Dropped {
+    Normally,
+    InPanic,
 }
 
 impl LeaseState {
@@ -68,6 +77,10 @@ impl LeaseState {
         self.health.lock().loss
     }
 
+    pub(crate) fn dropped(&self) -> Option<Dropped> {
+        self.health.lock().dropped
+    }
+
     /// Completes when the lease is lost. Cancel safe.
     pub(crate) async fn lost(&self) -> LossReason {
         let notifier = self.health.lock().notifier.get_or_insert_default().clone();
@@ -95,6 +108,16 @@ impl LeaseState {
             Some(failure) if !is_ended_by_holder => format!("{reason} (the last renewal failed: {failure})"),
             _ => reason.to_string(),
         }
+    }
+
+    /// Ends the lease because its guard is being dropped.
+    pub(crate) fn report_drop(&self) {
+        let mut health = self.health.lock();
+        if health.loss.is_none() {
+            health.dropped = Some(if std::thread::panicking() { Dropped::InPanic } else { Dropped::Normally });
+        }
+        drop(health);
+        self.report_loss(LossReason::Closed);
     }
 
     pub(crate) fn report_loss(&self, reason: LossReason) {

@@ -38,8 +38,10 @@ pub enum Migrated {
 }
 
 /// Creates the tables and functions in the schema that `config` names, or upgrades them, in one transaction. Clients
-/// can work meanwhile. The role must be able to create a schema, and must own the tables of an older version. Roles
-/// that use locks need fewer permissions, see [`script`].
+/// can work meanwhile, and a schema that is up to date is only read, so a service can call this at every start.
+///
+/// The role must be able to create tables in the schema, or the schema itself if it is missing. For an upgrade, it must
+/// own the tables. Roles that use locks need fewer permissions, see [`script`].
 ///
 /// # Errors
 /// [`PermissionDenied`](ErrorKind::PermissionDenied) without permission to create;
@@ -96,6 +98,9 @@ async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrat
             Some(_) if failure.kind == ErrorKind::PermissionDenied => {
                 Err(failure.advise("run `fencepost migrate` with the role that owns the schema and its tables"))
             }
+            None if failure.kind == ErrorKind::PermissionDenied => Err(failure.advise(
+                "run `fencepost migrate` with a role that can create a schema in this database, or that owns the schema",
+            )),
             _ => Err(failure),
         },
     }

@@ -79,7 +79,7 @@ const STEPS: [&str; VERSION as usize - 1] = [include_str!("sql/from_1.sql")];
 /// Columns that were added to the tables of this version. The functions of earlier programs do not need them.
 const COLUMNS: &str = include_str!("sql/columns.sql");
 
-/// Placeholders for the functions of earlier releases, which their `prune` counts.
+/// Placeholders for the functions of earlier releases, which their `prune` counts. Only an upgrade installs them.
 const STAND_INS: &str = include_str!("sql/stand_ins.sql");
 
 /// They replace the functions of an older version.
@@ -318,7 +318,7 @@ pub(crate) fn diagnosis(schema: &str) -> String {
 
 /// Creates the tables and functions, as one script.
 pub(crate) fn schema(schema: &str) -> String {
-    within(schema, &stamped(&[&[TABLES], &FUNCTIONS[..], &[TRIGGERS, STAND_INS]].concat().join("\n"), &FUNCTIONS))
+    within(schema, &stamped(&[&[TABLES], &FUNCTIONS[..], &[TRIGGERS]].concat().join("\n"), &FUNCTIONS))
 }
 
 /// Upgrades the tables and functions of version `from` to this one; `None` if that is impossible. It also replaces the
@@ -353,6 +353,7 @@ pub(crate) fn permissions(schema: &str) -> String {
 fn within(schema: &str, text: &str) -> String {
     text.replace("fencepost.", &format!("{schema}."))
         .replace("SCHEMA IF NOT EXISTS fencepost;", &format!("SCHEMA IF NOT EXISTS {schema};"))
+        .replace("to_regnamespace('fencepost')", &format!("to_regnamespace('{schema}')"))
         .replace("IN SCHEMA fencepost ", &format!("IN SCHEMA {schema} "))
         .replace("ON SCHEMA fencepost ", &format!("ON SCHEMA {schema} "))
 }

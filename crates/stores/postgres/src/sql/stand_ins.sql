@@ -3,6 +3,9 @@
 -- its functions that has changed since gets a stand-in: an overload of `is_unused` that nobody calls, and whose source
 -- is a comment from that script alone. Their `migrate` counts in the same way, and so leaves newer functions in place.
 --
+-- Only a database that those releases may have used gets stand-ins; `before_functions.sql` finds that out. Their locks
+-- work without them.
+--
 -- A checksum covers the name and the source of a released function, without schemas and without the stamp. Later
 -- releases do not count, so the lists never change.
 
@@ -14,6 +17,9 @@ DECLARE
     stand_in pg_catalog.regprocedure;
     released record;
 BEGIN
+    IF NOT pg_catalog.current_setting('fencepost_upgrade.needs_stand_ins')::pg_catalog.bool THEN
+        RETURN;
+    END IF;
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     ours := (SELECT relnamespace FROM pg_class WHERE oid = 'fencepost.locks'::regclass);
     FOR stand_in IN SELECT oid FROM pg_proc WHERE pronamespace = ours AND proname = 'is_unused' AND prosrc LIKE '--%' LOOP

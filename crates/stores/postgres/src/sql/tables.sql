@@ -3,7 +3,13 @@
 -- Everything lies in one schema. Rows of `locks` stay when a lock is released, so that its fence goes on rising (F4); a
 -- row that is deleted all the same leaves its fence behind in `state.floor`.
 
-CREATE SCHEMA IF NOT EXISTS fencepost;
+-- `IF NOT EXISTS` alone would demand the permission to create schemas even if this one exists.
+DO $$
+BEGIN
+    IF pg_catalog.to_regnamespace('fencepost') IS NULL THEN
+        CREATE SCHEMA IF NOT EXISTS fencepost;
+    END IF;
+END $$;
 
 -- One row, with the state that all locks share.
 CREATE TABLE fencepost.state (

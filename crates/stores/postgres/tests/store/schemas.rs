@@ -1,4 +1,4 @@
-//! The option `schema` in a URL that was copied from Prisma, where it names the application's schema.
+//! Schemas that exist before `migrate`: an administrator's, or the application's own in a URL that was copied from Prisma.
 
 use fencepost_core::{diagnosis::Severity, store::Store};
 use fencepost_postgres::migrate;
@@ -36,5 +36,21 @@ async fn c4_an_applications_own_table_is_not_taken_for_ours() {
     let url = format!("{}?schema=public", server.url("postgres"));
     for error in [open(&url).await.unwrap_err(), migrate(&config(&url)).await.unwrap_err()] {
         assert!(error.advice().is_some_and(|advice| advice.contains("remove `schema=public`")), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn c4_the_owner_of_a_schema_migrates_without_the_permission_to_create_one() {
+    let server = PostgresServer::start();
+    server.sql("postgres", "CREATE ROLE shop LOGIN; CREATE SCHEMA locks AUTHORIZATION shop");
+    server.sql("postgres", "CREATE SCHEMA others; GRANT USAGE ON SCHEMA others TO shop");
+    let url = |schema: &str| format!("postgres://shop@{}/postgres?schema={schema}", server.address());
+    migrate(&config(&url("locks"))).await.unwrap();
+    take(&open(&url("locks")).await.unwrap(), "x", TTL).await;
+
+    for schema in ["missing", "others"] {
+        let error = migrate(&config(&url(schema))).await.unwrap_err();
+        assert!(error.advice().unwrap().contains("owns the schema"), "{error}");
     }
 }

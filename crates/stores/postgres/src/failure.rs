@@ -130,8 +130,13 @@ pub(crate) fn connecting(error: &tokio_postgres::Error, address: &str) -> Failur
     }
 
     if text.contains("password missing") {
-        return Failure::denied(format!("{address} requires a password"))
-            .advise("write it into the URL, or name its file with `?password_file=/path`");
+        let advice = "write it into the URL, or name its file with `?password_file=/path`";
+        // A URL without a host means this address here, but the local socket in `psql`, which often needs no password.
+        let socket = match cfg!(unix) && address.starts_with("127.0.0.1:") {
+            true => "; to use the local socket as `psql` does, write `?host=/var/run/postgresql` in place of a host",
+            false => "",
+        };
+        return Failure::denied(format!("{address} requires a password")).advise(format!("{advice}{socket}"));
     }
     if text.contains("Connection refused") {
         return Failure::nothing_listens(address);

@@ -334,6 +334,7 @@ async fn passwords_databases_and_addresses_that_are_wrong() {
         assert_eq!((error.kind(), error.retry()), (ErrorKind::PermissionDenied, Retry::AfterChange), "{error}");
         assert!(!error.to_string().contains("hunter"), "{error}");
     }
+    assert!(refused(&bob("")).await.advice().unwrap().contains("?host=/var/run/postgresql"));
     // The right password gets as far as the permissions.
     assert!(refused(&bob(":hunter2")).await.to_string().contains("schema"));
     let error = refused(&server.url("nowhere")).await;

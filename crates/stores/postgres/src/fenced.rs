@@ -21,7 +21,9 @@ use fencepost_core::{
 use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
 
 use self::strict::quoted;
-pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK, set_fence};
+#[expect(deprecated)]
+pub use self::strict::set_fence;
+pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
 use crate::{
     config::{PostgresConfig, SecuredConfig},
     connection::Connection,
@@ -93,7 +95,10 @@ impl FencedTable {
     }
 
     /// Writes `fence` to a row, and reads the row: the first step of a new holder. `key` is the condition for the row,
-    /// with parameters from `$2` on, such as `id = $2`. On a strict table, call [`set_fence`] first.
+    /// with parameters from `$2` on, such as `id = $2`.
+    ///
+    /// On a strict table, first run `SELECT fencepost_advance($1, $2)` in the same transaction, with the lock's name and
+    /// the fence. `deadpool-postgres` wraps the driver's types, so pass `&*transaction` or `&**client` there.
     ///
     /// # Errors
     /// [`Refused::Stale`] if the row has seen a newer fence.

@@ -6,8 +6,12 @@
 //!
 //! ```no_run
 //! # async fn example(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use fencepost_core::{limits::Wait, name::{LockName, Namespace}};
-//! use fencepost_postgres::transaction::{self, RowWait};
+//! # mod fencepost {
+//! #     pub use fencepost_core::{limits::Wait, name::{LockName, Namespace}};
+//! #     pub mod stores { pub use fencepost_postgres as postgres; }
+//! # }
+//! use fencepost::stores::postgres::transaction::{self, RowWait};
+//! use fencepost::{LockName, Namespace, Wait};
 //!
 //! let mut transaction = client.transaction().await?;
 //! // One row, which the database locks anyway when it is written.

@@ -33,8 +33,13 @@ pub const NO_FENCE: &str = "FP010";
 /// The SQLSTATE by which a strict table rejects a write to a row of a lock that the transaction does not hold.
 pub const WRONG_LOCK: &str = "FP011";
 
-/// A table that rejects each `INSERT`, `UPDATE` and `DELETE` unless the transaction has [set a fence](set_fence) that
-/// is at least as new as the row's. [`FencedTable::strict`](super::FencedTable::strict) makes one.
+/// A table that rejects each `INSERT`, `UPDATE` and `DELETE` unless the transaction has run
+/// `SELECT fencepost_add_fence($1, $2)` with its lock and a fence that is at least as new as the row's.
+/// [`FencedTable::strict`](super::FencedTable::strict) makes one.
+///
+/// With `sqlx`, write to it through `fencepost::sqlx::fenced`. For other drivers, "Other drivers" in
+/// `docs/guides/fence-a-resource.md` has the statements. If your driver hides the SQLSTATE, as Diesel does, check the
+/// error's constraint name: `fencepost_stale`, `fencepost_wrong_lock` or `fencepost_no_fence`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrictTable {
     /// The quoted name, with its schema if the user has named one.
@@ -45,7 +50,7 @@ pub struct StrictTable {
 
 impl StrictTable {
     /// Declares the lock of each row, as in `accounts/{id}`. The table then rejects updates and deletes under other
-    /// locks, and all writes whose fence [names no lock](set_fence).
+    /// locks, and all writes whose fence names no lock.
     ///
     /// # Errors
     /// `InvalidInput` for braces that are empty or not in pairs.
@@ -54,6 +59,7 @@ impl StrictTable {
     }
 
     /// The SQL that adds the column, the triggers and their tables. It can be run again, and upgrades an older table.
+    /// It takes no lock on a table that is up to date.
     pub fn install_statements(&self) -> Vec<String> {
         vec![block(&format!(
             include_str!("../sql/strict_table.sql"),
@@ -61,6 +67,8 @@ impl StrictTable {
             column = literal(&self.column),
             old_lock = literal(&self.lock_of("OLD")),
             new_lock = literal(&self.lock_of("NEW")),
+            lock_columns = self.lock_columns(),
+            is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
             functions = include_str!("../sql/strict_functions.sql"),
             trigger = format_args!(
                 include_str!("../sql/strict_trigger.sql"),
@@ -79,6 +87,9 @@ impl StrictTable {
 
     /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names. It logs a warning if
     /// the triggers cannot protect this kind of table completely, or if it removes a [declared lock](Self::lock).
+    ///
+    /// A service can call this at every start, because it takes no lock on a table that is up to date. To change or
+    /// repair a table, it waits for the table's open transactions, and gives up within the URL's `timeout`.
     ///
     /// # Errors
     /// As for [`PostgresStore::open`](crate::PostgresStore::open). The kind is `Misconfigured` if the table is missing,
@@ -113,6 +124,12 @@ impl StrictTable {
         format!(include_str!("../sql/strict_warnings.sql"), table = literal(&self.table), old_lock = old_lock)
     }
 
+    /// The names of the columns in the declared lock, as a list of strings.
+    fn lock_columns(&self) -> String {
+        let parts = self.lock.iter().flat_map(|lock| lock.parts(|_| String::new(), literal));
+        parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
+    }
+
     /// An expression for the declared lock of a row. It is null if there is none, or if one of its columns is null.
     fn lock_of(&self, row: &str) -> String {
         let Some(lock) = &self.lock else { return "NULL::text".to_owned() };
@@ -123,14 +140,16 @@ impl StrictTable {
 
 /// Sets the fence for all writes of this transaction to strict tables. It ends with the transaction.
 ///
-/// This fence names no lock, so the table cannot distinguish it from another lock's fence. Prefer
-/// `SELECT fencepost_add_fence($1, $2)`.
+/// This fence names no lock, so the table cannot distinguish it from another lock's fence, and a table with a
+/// [declared lock](StrictTable::lock) rejects it. Run `SELECT fencepost_add_fence($1, $2)` with the lock's name and the
+/// fence instead, which works with every strict table and every driver.
 ///
 /// # Errors
 /// If the connection or the transaction has failed. A stale fence is an error of the writes that follow.
 ///
 /// # Cancel safety
 /// The fence may be set or not; doing it again is safe.
+#[deprecated(note = "a table with `--lock` rejects this fence; run `SELECT fencepost_add_fence($1, $2)` instead")]
 pub async fn set_fence(transaction: &Transaction<'_>, fence: Fence) -> Result<(), tokio_postgres::Error> {
     transaction
         .batch_execute(&format!("SELECT set_config('fencepost.fence', txid_current() || ':{fence}', true)"))

@@ -20,7 +20,7 @@ BEGIN
     -- A column that existed before may allow null. Null counts as 0, or an update to null would let the row accept any fence.
     IF coalesce(offered, 0) OPERATOR(pg_catalog.<) seen THEN
         RAISE EXCEPTION 'the fence % is stale: this row of % has seen %', coalesce(offered, 0), TG_TABLE_NAME, seen
-            USING ERRCODE = 'FP002', DETAIL = seen::pg_catalog.text,
+            USING ERRCODE = 'FP002', CONSTRAINT = 'fencepost_stale', DETAIL = seen::pg_catalog.text,
             HINT = 'stop the work that the lock protects. If the lock has not passed on, another lock has written the row; '
                 'or, if the fences come from clocks, compare the clocks of the servers that issue them.';
     END IF;

@@ -38,7 +38,8 @@
 
             -- This lease had the row before another lock wrote it, so the data that its holder has read is out of date.
             IF is_overtaken AND stated >= seen AND owner <> chosen AND NOT (buried OR advancing) AND declared IS NULL THEN
-                RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, owner USING ERRCODE = 'FP011',
+                RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, owner
+                    USING ERRCODE = 'FP011', CONSTRAINT = 'fencepost_wrong_lock',
                     HINT = 'that lock has written the row since yours did. Protect each row with one lock.';
             END IF;
         END;

@@ -2,9 +2,10 @@
 --     TRANSACTION:FENCE, TRANSACTION:bypass, or TRANSACTION:FENCE:MODE and a line `LOCK<tab>FENCE` for each lease.
 -- The setting names its transaction, so a value that somebody sets for a whole session does not count.
 -- With several leases, the first FENCE is the word `several`, which tables of 0.1.2 reject.
-IF to_regprocedure(format('%s.fencepost_set_fence(bigint)', home)) IS NULL THEN
+IF to_regprocedure(format('%s.fencepost_set_fence(bigint)', home)) IS NULL
+    OR to_regprocedure(format('%s.fencepost_bypass_fence()', home)) IS NULL THEN
     EXECUTE format($create$
-        CREATE FUNCTION %1$s.fencepost_set_fence(fence bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+        CREATE OR REPLACE FUNCTION %1$s.fencepost_set_fence(fence bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
             PERFORM set_config('fencepost.fence', txid_current() || ':' || fence, true);
         END $$;
         CREATE OR REPLACE FUNCTION %1$s.fencepost_bypass_fence() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
@@ -12,9 +13,10 @@ IF to_regprocedure(format('%s.fencepost_set_fence(bigint)', home)) IS NULL THEN
         END $$
     $create$, home);
 END IF;
-IF to_regprocedure(format('%s.fencepost_advance(text, bigint)', home)) IS NULL THEN
+IF to_regprocedure(format('%s.fencepost_advance(text, bigint)', home)) IS NULL
+    OR to_regprocedure(format('%s.fencepost_add_fence(text, bigint)', home)) IS NULL THEN
     EXECUTE format($create$
-        CREATE FUNCTION %1$s.fencepost_advance(lock text, fence bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+        CREATE OR REPLACE FUNCTION %1$s.fencepost_advance(lock text, fence bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
             IF (lock ~ '^[^\t\n]+$' AND fence > 0) IS NOT TRUE THEN
                 RAISE EXCEPTION 'no fence is set: pass the name of a lock, and a fence above 0' USING ERRCODE = 'FP010';
             END IF;

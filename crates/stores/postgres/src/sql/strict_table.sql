@@ -1,5 +1,6 @@
 -- Makes a table reject each write of a transaction that has set no fence, or an older one than the row has seen.
 -- One atomic statement, which you can run again. It also upgrades a table of an earlier release.
+-- If the table is up to date, it only reads the catalog, so it takes no lock on the table and waits for nobody.
 DECLARE
     target     regclass := to_regclass({table});
     fence      name := {column};
@@ -8,6 +9,9 @@ DECLARE
     tombstones text;
     former     text;
     moves      text;
+    missing    name;
+    body       text;
+    pins_text  boolean;
     key        record;
     member     record;
     warning    text;
@@ -36,8 +40,8 @@ BEGIN
            string_agg(format('OLD.%I', attname), ', ' ORDER BY place) AS old_values,
            string_agg(format('NEW.%I', attname), ', ' ORDER BY place) AS new_values,
            string_agg(format('key_%s', place), ', ' ORDER BY place) AS copies,
-           string_agg(format('key_%s %s OLD.%I', place, equals, attname), ' AND ') AS is_old,
-           string_agg(format('key_%1$s %2$s origin.key_%1$s', place, equals), ' AND ') AS is_origin
+           string_agg(format('key_%s %s OLD.%I', place, equals, attname), ' AND ' ORDER BY place) AS is_old,
+           string_agg(format('key_%1$s %2$s origin.key_%1$s', place, equals), ' AND ' ORDER BY place) AS is_origin
     INTO key
     FROM pg_constraint JOIN pg_index ON indexrelid = conindid, unnest(conkey) WITH ORDINALITY AS part (number, place),
         pg_attribute, coalesce((
@@ -52,6 +56,42 @@ BEGIN
             HINT = 'add one, so that the fence of a deleted row can be kept';
     END IF;
 
+    SELECT wanted INTO missing FROM unnest(ARRAY[{lock_columns}]::name[]) AS wanted
+    WHERE wanted <> fence AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND attname = wanted);
+    IF FOUND THEN
+        RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: column %I does not exist', target, missing),
+            HINT = 'check the names in the braces of its lock';
+    END IF;
+    IF strpos({old_lock}, format('OLD."%s"', replace(fence, '"', '""'))) > 0 THEN
+        RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: its lock is named by the fence', target),
+            HINT = 'name the lock by columns that stay the same, such as the key';
+    END IF;
+
+    FOR warning IN
+{warnings}    LOOP
+        RAISE WARNING '%: %', target, warning;
+    END LOOP;
+
+    -- The triggers of a table with partitions use one setting for each depth of triggers. Their names start with this.
+    moves := (SELECT format('fencepost.move_%s_', md5(tombstones)) FROM pg_class WHERE oid = target AND relkind = 'p');
+    former := regexp_replace(tombstones, '(\."?fencepost_)deleted_', '\1former_');
+    body := format($body$
+{trigger}    $body$, fence, tombstones, key.copies, key.old_values, key.new_values, former, {old_lock}, {new_lock},
+        key.is_old, key.is_origin, moves);
+    -- The text of a time or of bytes depends on the session's settings, but a row must have one lock for all writers.
+    -- Each setting costs time in each call, so other tables get none.
+    pins_text := EXISTS (
+        SELECT FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
+        WHERE attrelid = target AND typcategory IN ('D', 'T', 'U') AND typname <> 'uuid'
+            AND strpos({old_lock}, format('OLD."%s"', replace(attname, '"', '""'))) > 0
+    );
+
+    IF
+{is_up_to_date}    THEN
+        RETURN;
+    END IF;
+
+    -- This statement locks the table, also if it has the column. So two installations run one after the other.
     EXECUTE format('ALTER TABLE %s ADD COLUMN IF NOT EXISTS %I bigint NOT NULL DEFAULT 0', target, fence);
     IF (SELECT atttypid <> 'bigint'::regtype OR attgenerated <> '' FROM pg_attribute
         WHERE attrelid = target AND attname = fence) THEN
@@ -68,52 +108,25 @@ BEGIN
 
     -- The table of tombstones also records the lock of each live row, in an entry without `deleted_at`.
     -- A column for the lock in the user's table would change `SELECT *`.
-    former := regexp_replace(tombstones, '(\."?fencepost_)deleted_', '\1former_');
     IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = tombstones::regclass AND attname = 'lock') THEN
+        EXECUTE format('ALTER TABLE %s ADD lock text, ADD advanced boolean; DROP TABLE IF EXISTS %s', tombstones, former);
+    END IF;
+    IF to_regclass(former) IS NULL THEN
         EXECUTE format('
-            ALTER TABLE %1$s ADD lock text, ADD advanced boolean;
-            DROP TABLE IF EXISTS %2$s;
             CREATE TABLE %2$s AS SELECT %3$s, lock, fence, deleted_at AS left_at FROM %1$s WITH NO DATA;
             ALTER TABLE %2$s ADD PRIMARY KEY (%3$s, lock), ALTER left_at SET DEFAULT now(), OWNER TO %4$s',
             tombstones, former, key.copies, (SELECT relowner::regrole FROM pg_class WHERE oid = tombstones::regclass));
     END IF;
 
-    BEGIN
-        EXECUTE format('SELECT %s FROM %s AS old LIMIT 0', {old_lock}, target);
-    EXCEPTION WHEN undefined_column THEN
-        RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: %s', target, SQLERRM),
-            HINT = 'check the names in the braces of its lock';
-    END;
-    IF strpos({old_lock}, format('OLD."%s"', replace(fence, '"', '""'))) > 0 THEN
-        RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: its lock is named by the fence', target),
-            HINT = 'name the lock by columns that stay the same, such as the key';
-    END IF;
-
-    FOR warning IN
-{warnings}    LOOP
-        RAISE WARNING '%: %', target, warning;
-    END LOOP;
-
-    -- The triggers of a table with partitions use one setting for each depth of triggers. Their names start with this.
-    moves := (SELECT format('fencepost.move_%s_', md5(tombstones)) FROM pg_class WHERE oid = target AND relkind = 'p');
-
 {functions}
     -- The function runs as its owner, so writers need no permissions on the tombstones.
     EXECUTE format(
         'CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql '
-        'SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L', tombstones, format($body$
-{trigger}    $body$, fence, tombstones, key.copies, key.old_values, key.new_values, former, {old_lock}, {new_lock},
-        key.is_old, key.is_origin, moves));
+        'SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L', tombstones, body);
     -- A plan that was made for an empty table would scan all tombstones for each row.
     -- The cost of a scan that cannot be avoided would then start the JIT compiler.
     EXECUTE format('ALTER FUNCTION %s() SET enable_seqscan = off SET jit = off', tombstones);
-    -- The text of a time or of bytes depends on the session's settings, but a row must have one lock for all writers.
-    -- Each setting costs time in each call, so other tables get none.
-    IF EXISTS (
-        SELECT FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
-        WHERE attrelid = target AND typcategory IN ('D', 'T', 'U') AND typname <> 'uuid'
-            AND strpos({old_lock}, format('OLD."%s"', replace(attname, '"', '""'))) > 0
-    ) THEN
+    IF pins_text THEN
         EXECUTE format('ALTER FUNCTION %s() SET TimeZone = ''UTC'' SET DateStyle = ISO SET IntervalStyle = postgres '
             'SET bytea_output = hex', tombstones);
     END IF;

@@ -46,14 +46,16 @@ BEGIN
             END IF;
         END IF;
         RAISE EXCEPTION 'TRUNCATE cannot check the fences of %%', TG_TABLE_NAME
-            USING ERRCODE = 'FP010', HINT = 'use DELETE, or first run SELECT fencepost_bypass_fence().';
+            USING ERRCODE = 'FP010', CONSTRAINT = 'fencepost_no_fence',
+            HINT = 'use DELETE, or first run SELECT fencepost_bypass_fence().';
     END IF;
 
     IF (split_part(head, ':', 1) = txid_current()::text
         AND head ~ '^[0-9]+:(?:[1-9][0-9]*|bypass|(?:[1-9][0-9]*|several):(?:advance|write))$'
         AND (leases = '') = (split_part(head, ':', 3) = '')) IS NOT TRUE THEN
         RAISE EXCEPTION 'no fence is set in this transaction, so %% rejects the %%', TG_TABLE_NAME, TG_OP
-            USING ERRCODE = 'FP010', HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE) after BEGIN. '
+            USING ERRCODE = 'FP010', CONSTRAINT = 'fencepost_no_fence',
+            HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE) after BEGIN. '
                 'For maintenance, run SELECT fencepost_bypass_fence() instead.';
     END IF;
 
@@ -104,13 +106,16 @@ BEGIN
         -- A fence without a name may be that of another lock, and would then lock the declared one out.
         IF stated IS NOT NULL AND declared IS NOT NULL THEN
             RAISE EXCEPTION 'this row of %% belongs to the lock %%, and the fence names no lock', TG_TABLE_NAME, declared
-                USING ERRCODE = 'FP011', HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE), or upgrade the client.';
+                USING ERRCODE = 'FP011', CONSTRAINT = 'fencepost_wrong_lock',
+                HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE) in place of set_fence. '
+                    'A client of 0.1.2 needs an upgrade.';
         END IF;
     ELSE
         chosen := coalesce(chosen, substr(split_part(leases, E'\t', 1), 2));
         stated := nullif(split_part(split_part(leases, E'\n' || chosen || E'\t', 2), E'\n', 1), '');
         IF stated IS NULL THEN
-            RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, chosen USING ERRCODE = 'FP011',
+            RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, chosen
+                USING ERRCODE = 'FP011', CONSTRAINT = 'fencepost_wrong_lock',
                 HINT = 'hold that lock too, and add its fence. If the row has passed to your lock, advance it first.';
         END IF;
     END IF;
@@ -171,7 +176,7 @@ BEGIN
 
     IF stated < seen THEN
         RAISE EXCEPTION 'the fence %% is stale: this row of %% has seen %%', stated, TG_TABLE_NAME, seen
-            USING ERRCODE = 'FP002', DETAIL = seen::text,
+            USING ERRCODE = 'FP002', CONSTRAINT = 'fencepost_stale', DETAIL = seen::text,
             HINT = 'stop the work that the lock protects. If the lock has not passed on, '
                 'the row has the fence of another lock or store: reset it.';
     END IF;

@@ -1,12 +1,13 @@
 //! Tables that check every write against the fence of its transaction.
 
 mod games;
+mod installing;
 mod kinds;
 mod model;
 
 use assert_matches::assert_matches;
 use fencepost_core::{error::ErrorKind, fence::Fence, url::StoreUrl};
-use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK, fence_table, set_fence};
+use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK, fence_table};
 use fencepost_servers::{PgBouncer, PostgresServer};
 use tokio_postgres::Client;
 
@@ -275,7 +276,10 @@ async fn partitions_and_child_tables_are_strict_until_the_removal() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+#[allow(deprecated)] // `set_fence` must keep working
 async fn a_holder_advances_a_row_of_a_table_with_odd_names() {
+    use fencepost_postgres::fenced::set_fence;
+
     let server = PostgresServer::start();
     let quoted = r#""My Shop"."$fencepost$ %s '\""#;
     let columns = r#"(seen int, "$body$" text, PRIMARY KEY (seen, "$body$"))"#;
@@ -292,4 +296,30 @@ async fn a_holder_advances_a_row_of_a_table_with_odd_names() {
     set_fence(&transaction, old).await.unwrap();
     let error = transaction.batch_execute(&format!("DELETE FROM {quoted}")).await.unwrap_err();
     assert_matches!(Refused::of(error), Refused::Stale { seen: 10 });
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn other_drivers_advance_a_row_with_a_declared_lock_and_tell_the_errors_apart() {
+    let (server, mut client) = strict(ORDERS).await;
+    let table = FencedTable::new("orders").unwrap();
+    let url = StoreUrl::parse(&server.url("postgres")).unwrap();
+    table.strict().lock("orders/{id}").unwrap().install(url).await.unwrap();
+
+    let transaction = client.transaction().await.unwrap();
+    transaction.execute("SELECT fencepost_advance($1, $2)", &[&"orders/1", &10_i64]).await.unwrap();
+    table.advance(&transaction, "id = $2", &[&1_i32], Fence::new(10).unwrap()).await.unwrap();
+    transaction.commit().await.unwrap();
+
+    // Diesel shows the name of the constraint, but no SQLSTATE.
+    for (call, constraint) in [
+        ("1", "fencepost_no_fence"),
+        ("fencepost_add_fence('orders/1', 9)", "fencepost_stale"),
+        ("fencepost_add_fence('orders/2', 11)", "fencepost_wrong_lock"),
+        ("fencepost_set_fence(11)", "fencepost_wrong_lock"),
+    ] {
+        let write = format!("SELECT {call}; UPDATE orders SET total = 1 WHERE id = 1");
+        let error = client.batch_execute(&write).await.unwrap_err();
+        assert_eq!(error.as_db_error().unwrap().constraint(), Some(constraint), "{call}");
+    }
 }

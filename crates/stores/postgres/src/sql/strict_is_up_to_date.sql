@@ -1,0 +1,38 @@
+        -- A condition of strict_table.sql: the rest of that script would change nothing. It reads only the catalog.
+        EXISTS (
+            SELECT FROM pg_attribute WHERE attrelid = target AND attname = fence AND atttypid = 'bigint'::regtype AND attgenerated = ''
+        )
+        AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass(tombstones) AND attname = 'lock')
+        AND to_regclass(former) IS NOT NULL
+        AND NOT EXISTS (
+            SELECT FROM unnest(ARRAY[
+                'set_fence(bigint)', 'bypass_fence()', 'advance(text, bigint)', 'add_fence(text, bigint)', 'recheck(text, bigint)'
+            ]) AS signature
+            WHERE to_regprocedure(format('%s.fencepost_%s', home, signature)) IS NULL
+        )
+        AND EXISTS (
+            SELECT FROM pg_proc AS f JOIN pg_class AS t ON t.oid = target
+            WHERE f.oid = to_regprocedure(tombstones || '()') AND prosrc = body AND prosecdef
+                AND proconfig[1:3] = ARRAY['search_path=pg_catalog, pg_temp', 'enable_seqscan=off', 'jit=off']
+                AND cardinality(proconfig) = CASE WHEN pins_text THEN 7 ELSE 3 END
+                AND has_function_privilege(relowner, f.oid, 'EXECUTE') AND NOT has_function_privilege('public', f.oid, 'EXECUTE')
+        )
+        -- The table, its partitions and its children have all their triggers, enabled, and not that of a basic table.
+        AND NOT EXISTS (
+            WITH RECURSIVE family (id) AS (
+                SELECT target::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id
+            )
+            SELECT FROM family JOIN pg_class ON pg_class.oid = id, (VALUES
+                -- The bits of tgtype: 1 for each row, 2 before, 4 insert, 8 delete, 16 update, 32 truncate.
+                ('fencepost_truncate', 34, false), ('fencepost_before', 31, false), ('fencepost_after', 29, false),
+                ('fencepost_a_move', 5, true)
+            ) AS wanted (trigger_name, trigger_type, is_for_moves)
+            WHERE (moves IS NOT NULL OR NOT is_for_moves) AND NOT EXISTS (
+                SELECT FROM pg_trigger
+                WHERE tgrelid = id AND tgname = trigger_name AND tgtype = trigger_type AND tgenabled IN ('O', 'A')
+                    AND tgfoid = to_regprocedure(tombstones || '()') AND tgattr::text = ''
+                    AND (tgqual IS NOT NULL) = is_for_moves AND (tgnargs > 0) = is_for_moves
+            ) OR (id = target OR NOT relispartition) AND EXISTS (
+                SELECT FROM pg_trigger WHERE tgrelid = id AND tgname = 'fencepost_refuse_stale_fence'
+            )
+        )

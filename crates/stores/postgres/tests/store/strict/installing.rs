@@ -1,0 +1,72 @@
+//! The installation of a strict table at every start of a service.
+
+use fencepost_core::url::StoreUrl;
+use fencepost_postgres::fenced::FencedTable;
+use fencepost_servers::PostgresServer;
+
+use super::{ORDERS, connected};
+
+const PARTITIONS: &str = "CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY LIST (id); \
+    CREATE TABLE one PARTITION OF orders FOR VALUES IN (1)";
+/// All that an installation makes. It leaves the function of a basic table, which other tables may use.
+const INSTALLED: &str = "\
+    SELECT pg_get_triggerdef(oid) || tgenabled::text FROM pg_trigger WHERE tgname LIKE 'fencepost%' UNION ALL \
+    SELECT concat(proname, md5(pg_get_functiondef(oid)), proacl) FROM pg_proc \
+    WHERE proname LIKE 'fencepost%' AND proname <> 'fencepost_refuse_stale_fence' UNION ALL \
+    SELECT table_name || '.' || column_name FROM information_schema.columns WHERE table_schema = 'public' ORDER BY 1";
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn installing_a_table_that_is_up_to_date_takes_no_lock_on_it() {
+    let server = PostgresServer::start();
+    let children = format!("{ORDERS}; CREATE TABLE child () INHERITS (orders)");
+    let times = "CREATE TABLE orders (id timestamptz, part int, PRIMARY KEY (part, id))";
+    for (database, schema) in [("children", &*children), ("partitions", PARTITIONS), ("times", times)] {
+        server.sql("postgres", &format!("CREATE DATABASE {database}"));
+        server.sql(database, schema);
+        let table = FencedTable::new("orders").unwrap().strict().lock("orders/{id}").unwrap();
+        let url = StoreUrl::parse(&format!("{}?timeout=20s", server.url(database))).unwrap();
+        table.install(url.clone()).await.unwrap();
+
+        // This mode conflicts with every lock, and it covers partitions and children.
+        let blocker = connected(&server.url(database)).await;
+        blocker.batch_execute("BEGIN; LOCK orders IN ACCESS EXCLUSIVE MODE").await.unwrap();
+        table.install(url).await.expect(database);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn installing_again_repairs_each_kind_of_damage() {
+    let server = PostgresServer::start();
+    server.sql("postgres", PARTITIONS);
+    let client = connected(&server.url("postgres")).await;
+    let table = FencedTable::new("orders").unwrap();
+    let install = table.strict().lock("orders/{id}").unwrap().install_statements().join(";");
+    client.batch_execute(&install).await.unwrap();
+    let intact = server.sql("postgres", INSTALLED);
+
+    for damage in [
+        "DROP TRIGGER fencepost_after ON orders",
+        "DROP TRIGGER fencepost_a_move ON orders",
+        "DROP TRIGGER fencepost_truncate ON one",
+        "ALTER TABLE one DISABLE TRIGGER fencepost_before",
+        "DROP TRIGGER fencepost_before ON orders; \
+         CREATE TRIGGER fencepost_before BEFORE UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION fencepost_deleted_orders()",
+        "ALTER TABLE orders DROP fence",
+        "DROP TABLE fencepost_deleted_orders",
+        "DROP TABLE fencepost_former_orders",
+        "DROP FUNCTION fencepost_add_fence",
+        "DROP FUNCTION fencepost_recheck",
+        "ALTER FUNCTION fencepost_deleted_orders SECURITY INVOKER",
+        "ALTER FUNCTION fencepost_deleted_orders RESET search_path",
+        "GRANT EXECUTE ON FUNCTION fencepost_deleted_orders TO PUBLIC",
+        &table.strict().lock("other/{id}").unwrap().install_statements().join(";"),
+        &table.script(),
+    ] {
+        client.batch_execute(damage).await.unwrap();
+        assert_ne!(server.sql("postgres", INSTALLED), intact, "{damage}");
+        client.batch_execute(&install).await.unwrap();
+        assert_eq!(server.sql("postgres", INSTALLED), intact, "{damage}");
+    }
+}

@@ -1,5 +1,7 @@
 //! Fills the names of a strict table into the SQL that installs it.
 
+use std::collections::BTreeSet;
+
 use fencepost_core::fence::pattern::LockPattern;
 
 use super::schema::{quoted, text};
@@ -13,6 +15,8 @@ const COPY: &str = "_2";
 
 /// An interrupted installation of 0.1.3 leaves these triggers, which reject all writes.
 const LEFT_BY_0_1_3: [&str; 3] = ["no_insert", "no_update", "no_delete"];
+
+const PROCEDURES: &str = include_str!("../sql/strict_procedures.sql");
 
 /// The lowest and the highest hash of a lock, which `strict_earlier_fences.sql` reserves.
 const LOWEST_HASH: &str = "REPEAT(X'00', 32)";
@@ -52,7 +56,7 @@ struct Check<'a> {
 impl Script<'_> {
     /// The statements that add the routines, columns and tables.
     pub(super) fn preparation(&self) -> Vec<String> {
-        [include_str!("../sql/strict_procedures.sql"), &self.tables()].into_iter().flat_map(statements).collect()
+        [PROCEDURES, &self.tables()].into_iter().flat_map(statements).collect()
     }
 
     /// The statements that add the triggers or replace them. After each one, the table still checks all writes.
@@ -69,6 +73,40 @@ impl Script<'_> {
         all
     }
 
+    /// A query that returns a row if the [`preparation`](Self::preparation) has nothing to do.
+    pub(super) fn is_prepared(&self) -> String {
+        let mut columns = BTreeSet::from([text("fencepost_lock"), text("fencepost_advanced")]);
+        columns.extend(self.lock.iter().flat_map(|lock| lock.parts(|_| String::new(), text)));
+        columns.remove("");
+        let heads = PROCEDURES.lines().filter(|line| line.starts_with("CREATE") && line.contains("PROCEDURE"));
+        let procedures: Vec<_> =
+            heads.filter_map(|head| head.split('(').next()?.rsplit(' ').next()).map(text).collect();
+
+        format!(
+            include_str!("../sql/strict_is_prepared.sql"),
+            problems = self.problems().trim_end(),
+            table_text = text(self.table),
+            column_text = text(self.column),
+            prefix = self.prefix,
+            column_count = columns.len(),
+            columns = Vec::from_iter(columns).join(", "),
+            procedure_count = procedures.len(),
+            procedures = procedures.join(", "),
+        )
+    }
+
+    /// The name of each trigger, and the statement that creates it.
+    pub(super) fn final_triggers(&self) -> Vec<(String, String)> {
+        let names = TRIGGERS.iter().map(|name| format!("{}_{name}", self.prefix));
+        names.zip(statements(&self.triggers("", ""))).collect()
+    }
+
+    /// The names of the triggers that the [`replacement`](Self::replacement) drops for good.
+    pub(super) fn obsolete_triggers(&self) -> Vec<String> {
+        let temporary = temporary_triggers().map(|name| format!("{}_{name}", self.prefix));
+        temporary.chain([self.basic_trigger.to_owned()]).collect()
+    }
+
     pub(super) fn removal(&self) -> Vec<String> {
         let prefix = &self.prefix;
         let tables = format!("DROP TABLE IF EXISTS `{prefix}_guard`, `{prefix}_deleted`, `{prefix}_former`");
@@ -76,8 +114,7 @@ impl Script<'_> {
     }
 
     fn drop_temporary_triggers(&self) -> impl Iterator<Item = String> {
-        let copies = TRIGGERS.map(|name| self.drop_trigger(&format!("{name}{COPY}")));
-        copies.into_iter().chain(LEFT_BY_0_1_3.map(|name| self.drop_trigger(name)))
+        temporary_triggers().map(|name| self.drop_trigger(&name))
     }
 
     fn drop_trigger(&self, name: &str) -> String {
@@ -92,11 +129,20 @@ impl Script<'_> {
             column = quoted(self.column),
             column_text = text(self.column),
             key = self.list(|name, _| name),
-            key_text = text(&self.key.join(".")),
+            problems = self.problems().trim_end(),
             key_as_columns = self.list(|name, place| format!("{name} AS key_{place}")),
             key_columns = self.key_columns(),
             prefix = self.prefix,
             old_lock = self.lock_of("OLD"),
+        )
+    }
+
+    fn problems(&self) -> String {
+        format!(
+            include_str!("../sql/strict_problems.sql"),
+            table_text = text(self.table),
+            key_text = text(&self.key.join(".")),
+            prefix = self.prefix,
         )
     }
 
@@ -218,6 +264,11 @@ impl Script<'_> {
     fn list(&self, part: impl Fn(String, usize) -> String) -> String {
         self.key.iter().zip(1..).map(|(name, place)| part(quoted(name), place)).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The endings of the names of triggers that only an interrupted installation leaves behind.
+fn temporary_triggers() -> impl Iterator<Item = String> {
+    TRIGGERS.iter().map(|name| format!("{name}{COPY}")).chain(LEFT_BY_0_1_3.map(str::to_owned))
 }
 
 fn statements(script: &str) -> Vec<String> {

@@ -30,6 +30,7 @@ use fencepost_core::{
 };
 
 use super::{
+    installed::is_up_to_date,
     schema::{limit_waits, named, quoted, text},
     script::Script,
 };
@@ -78,7 +79,8 @@ impl StrictTable {
     }
 
     /// The SQL that adds the columns, the triggers and what they need. Run it on one connection. It can be run again,
-    /// and upgrades an older table.
+    /// and upgrades an older table. Unlike [`install`](Self::install), it always replaces the triggers, and so waits for
+    /// the table's open transactions.
     pub fn install_statements(&self) -> Vec<String> {
         let script = self.script();
         [script.preparation(), script.replacement()].concat()
@@ -94,6 +96,9 @@ impl StrictTable {
     /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names. It logs a warning if
     /// it removes a [declared lock](Self::lock).
     ///
+    /// A service can call this at every start, because it leaves a table that is up to date alone, and so waits for no
+    /// dump or transaction. It needs the `TRIGGER` permission to see that.
+    ///
     /// # Errors
     /// As for [`MysqlStore::open`](crate::MysqlStore::open). The kind is `Misconfigured` if the table is missing, or if
     /// triggers cannot check all writes to it.
@@ -107,6 +112,10 @@ impl StrictTable {
         let installed = async {
             let key = if self.key.is_empty() { self.primary_key(&connection).await? } else { self.key.clone() };
             let table = Self { key, ..self.clone() };
+            if is_up_to_date(&connection, &table.script()).await? {
+                return Ok(());
+            }
+
             let removes_lock = self.lock.is_none() && self.has_declared_lock(&connection).await?;
             run(&connection, config, table.script().preparation()).await?;
             // With this lock, the installation waits for open transactions once, and not for each trigger.

@@ -20,25 +20,7 @@ BEGIN
     SET fencepost_problem = CASE
         WHEN fencepost_id IS NULL
             THEN 'the server does not show transactions; set performance_schema = ON, with its default instruments'
-        WHEN @@global.log_bin AND @@global.binlog_format = 'STATEMENT'
-            THEN 'replicas would run the triggers without a fence; set binlog_format to ROW or MIXED'
-        WHEN NOT EXISTS (
-            SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = {table_text}
-            AND engine = 'InnoDB' AND create_options NOT LIKE '%partitioned%')
-            THEN 'the database has no InnoDB table of this name without partitions'
-        WHEN NOT {key_text} <=> (
-            SELECT GROUP_CONCAT(column_name ORDER BY seq_in_index SEPARATOR '.') FROM information_schema.statistics
-            WHERE table_schema = DATABASE() AND table_name = {table_text} AND index_name = 'PRIMARY')
-            THEN 'the table has no primary key, or another one than this SQL was made for; name its columns with --key'
-        WHEN EXISTS (
-            SELECT 1 FROM information_schema.referential_constraints
-            WHERE constraint_schema = DATABASE() AND table_name = {table_text}
-            AND CONCAT(update_rule, delete_rule) REGEXP 'CASCADE|SET')
-            THEN 'a foreign key with CASCADE or SET NULL changes rows without running triggers; make it RESTRICT'
-        WHEN EXISTS (
-            SELECT 1 FROM information_schema.triggers WHERE trigger_schema = DATABASE()
-            AND trigger_name = '{prefix}_insert' AND event_object_table <> {table_text})
-            THEN 'a renamed table has the triggers of this name; remove them with --remove, and fence both tables'
+{problems}
         WHEN NOT fencepost_fits
             THEN 'the column cannot hold fences; make it a plain BIGINT, or name another column'
     END;
@@ -71,14 +53,14 @@ BEGIN
         SELECT 1 FROM information_schema.columns
         WHERE table_schema = DATABASE() AND table_name = '{prefix}_deleted' AND column_name = 'lock_name'
     ) THEN
-        -- This table keeps the fences of the former locks of each row. A hash keeps the key within the limit of an index.
         DROP TABLE IF EXISTS `{prefix}_former`;
-        CREATE TABLE `{prefix}_former` (
-            lock_hash BINARY(32) NOT NULL DEFAULT '', fence BIGINT NOT NULL DEFAULT 0,
-            left_at DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP, PRIMARY KEY ({key_columns}, lock_hash)
-        ) ENGINE = InnoDB SELECT {key_as_columns} FROM {table} LIMIT 0;
         ALTER TABLE `{prefix}_deleted` ADD COLUMN lock_name VARBINARY(512);
     END IF;
+    -- This table keeps the fences of the former locks of each row. A hash keeps the key within the limit of an index.
+    CREATE TABLE IF NOT EXISTS `{prefix}_former` (
+        lock_hash BINARY(32) NOT NULL DEFAULT '', fence BIGINT NOT NULL DEFAULT 0,
+        left_at DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP, PRIMARY KEY ({key_columns}, lock_hash)
+    ) ENGINE = InnoDB SELECT {key_as_columns} FROM {table} LIMIT 0;
     IF NOT EXISTS (
         SELECT 1 FROM information_schema.columns
         WHERE table_schema = DATABASE() AND table_name = '{prefix}_deleted' AND column_name = 'advanced'

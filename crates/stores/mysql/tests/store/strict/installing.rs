@@ -1,7 +1,7 @@
 //! The installation of a strict table beside its writers.
 
 use fencepost_core::url::StoreUrl;
-use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE};
+use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE, StrictTable};
 use fencepost_servers::MysqlServer;
 use mysql_async::prelude::Queryable;
 
@@ -63,4 +63,82 @@ pub(super) async fn the_table_checks_its_writes_after_each_step(server: &MysqlSe
     let written = server.sql("SELECT id FROM steps.accounts WHERE balance = 1 OR id > 8 AND id % 3 <> 2");
     assert_eq!(written, [""; 0], "the server must undo all of a rejected statement");
     assert_eq!(server.sql("SHOW TRIGGERS FROM steps").iter().filter(|row| row.starts_with("fencepost_")).count(), 5);
+}
+
+/// All that an installation makes.
+const INSTALLED: &str = "\
+    SELECT trigger_name, action_order, SHA2(action_statement, 256), definer FROM information_schema.triggers \
+    WHERE trigger_schema = DATABASE() ORDER BY 1; \
+    SELECT routine_name FROM information_schema.routines WHERE routine_schema = DATABASE() ORDER BY 1; \
+    SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = DATABASE() ORDER BY 1, 2";
+
+#[tokio::test]
+#[ignore = "needs MariaDB"]
+async fn only_a_damaged_table_is_installed_again_on_mariadb() {
+    only_a_damaged_table_is_installed_again(&MysqlServer::start()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn only_a_damaged_table_is_installed_again_on_mysql() {
+    let server = MysqlServer::start_oracle(&["performance_schema=ON"]);
+    only_a_damaged_table_is_installed_again(&server).await;
+    server.sql("UPDATE performance_schema.setup_instruments SET enabled = 'NO' WHERE name = 'transaction'");
+    assert!(super::install(&server, "plain").await.unwrap_err().contains("performance_schema"));
+}
+
+async fn only_a_damaged_table_is_installed_again(server: &MysqlServer) {
+    server.sql(
+        "CREATE TABLE orders (id INT PRIMARY KEY, customer INT); CREATE TABLE plain (a INT, b INT, PRIMARY KEY (b, a)); \
+         CREATE USER owner; GRANT ALL ON test.* TO owner; CREATE USER leaver; GRANT ALL ON *.* TO leaver",
+    );
+    let url = |user: &str| StoreUrl::parse(&format!("mysql://{user}@{}/test?timeout=20s", server.address())).unwrap();
+    let basic = FencedTable::new("orders").unwrap();
+    let orders = basic.strict().lock("orders/{id}").unwrap();
+    let plain = FencedTable::new("plain").unwrap().strict();
+    orders.install(url("root")).await.unwrap();
+    server.sql(&script(&plain.clone().key(&["b", "a"]).unwrap()));
+
+    // A dump locks all tables, and a stalled writer keeps its transaction open.
+    let dump = "LOCK TABLES orders READ, plain READ, fencepost_probe READ, fencepost_empty READ";
+    let writer = "BEGIN; CALL fencepost_add_fence('a', 1); INSERT INTO orders (id) VALUES (1); SELECT * FROM plain";
+    for statements in [dump, writer] {
+        let mut blocker = connect(server, "root").await;
+        assert_eq!(outcome(&mut blocker, statements).await, ACCEPTED);
+        for user in ["root", "owner"] {
+            orders.install(url(user)).await.expect(statements);
+            plain.install(url(user)).await.expect(statements);
+        }
+        blocker.disconnect().await.unwrap();
+    }
+
+    let intact = server.sql(INSTALLED);
+    for damage in [
+        "DROP TRIGGER fencepost_orders_delete",
+        "CREATE TRIGGER fencepost_orders_delete_2 BEFORE DELETE ON orders FOR EACH ROW PRECEDES fencepost_orders_delete DO 1",
+        "ALTER TABLE orders DROP fencepost_lock, DROP fencepost_advanced",
+        "DROP TABLE fencepost_orders_guard",
+        "DROP TABLE fencepost_orders_former",
+        "DROP PROCEDURE fencepost_reject",
+        &script(&basic.strict().lock("other/{id}").unwrap()),
+    ] {
+        server.sql(damage);
+        assert_ne!(server.sql(INSTALLED), intact, "{damage}");
+        orders.install(url("root")).await.unwrap();
+        assert_eq!(server.sql(INSTALLED), intact, "{damage}");
+    }
+
+    server.sql("DROP TRIGGER fencepost_orders_delete");
+    orders.install(url("leaver")).await.unwrap();
+    server.sql("DROP USER leaver");
+    orders.install(url("root")).await.unwrap();
+    assert_eq!(server.sql(INSTALLED), intact, "the triggers' definer is gone");
+
+    server.sql("CREATE TABLE customers (id INT PRIMARY KEY)");
+    server.sql("ALTER TABLE orders ADD FOREIGN KEY (customer) REFERENCES customers (id) ON DELETE CASCADE");
+    assert!(orders.install(url("root")).await.unwrap_err().to_string().contains("CASCADE"));
+}
+
+fn script(table: &StrictTable) -> String {
+    format!("DELIMITER //\n{} //", table.install_statements().join(" //\n"))
 }

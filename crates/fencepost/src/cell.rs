@@ -136,6 +136,9 @@ impl<T> Cell<T> {
 impl<T: Serialize + DeserializeOwned> Cell<T> {
     /// Reads the value; `None` if there is none.
     ///
+    /// While the store is unreachable, the call retries for 10 seconds, so that a short outage goes unnoticed. If you
+    /// need an answer sooner, as a readiness probe does, wrap the call in `tokio::time::timeout`.
+    ///
     /// # Errors
     /// [`ErrorKind::Corrupt`] if the value is not a `T`; [`ErrorKind::Unavailable`] if the store does not answer.
     ///

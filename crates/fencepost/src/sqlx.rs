@@ -23,7 +23,7 @@
 //! ```
 
 mod advance;
-mod begin;
+mod checkout;
 mod database;
 mod error;
 mod fenced;

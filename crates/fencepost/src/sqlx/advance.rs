@@ -13,12 +13,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use fencepost_core::clock::{self, BootClock, Clock};
+use fencepost_core::clock::{self, BootClock, Clock, Moment};
 use sqlx::{Pool, Transaction};
 
 use super::{
     Database, Error, Row,
-    begin::begin,
+    checkout::Checkout,
     database::{Advance, sql},
     row::{self, Version},
 };
@@ -30,40 +30,83 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 const WARN_AFTER: Duration = Duration::from_millis(500);
 
 /// The transaction of the work, after the advance has committed.
-pub(super) struct Begun<DB: Database> {
-    pub(super) transaction: Transaction<'static, DB>,
+pub(super) struct Begun<'c, DB: Database> {
+    pub(super) transaction: Transaction<'c, DB>,
     pub(super) mark: DB::Mark,
     pub(super) versions: Vec<Version>,
 }
 
-pub(super) async fn advance<DB: Database>(pool: &Pool<DB>, rows: &[Row<'_, DB>]) -> Result<Begun<DB>, Error> {
-    if rows.is_empty() {
-        return Err(Error::Invalid("no row is named; name at least the one that the lock protects".to_owned()));
+/// The tries to advance the rows of one call.
+pub(super) struct Tries<'r, 'l, DB: Database> {
+    rows: &'r [Row<'l, DB>],
+    /// The row that the last try has reached.
+    current: &'r Row<'l, DB>,
+    conflicts: u32,
+    /// How long the next try waits for a locked row.
+    wait: Duration,
+    first_timeout: Option<Moment>,
+    has_warned: bool,
+}
+
+impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
+    pub(super) fn new(rows: &'r [Row<'l, DB>]) -> Result<Self, Error> {
+        let Some(current) = rows.first() else {
+            return Err(Error::Invalid("no row is named; name at least the one that the lock protects".to_owned()));
+        };
+        Ok(Self { rows, current, conflicts: 1, wait: FIRST_WAIT, first_timeout: None, has_warned: false })
     }
 
-    let mut conflicts = 1;
-    let mut wait = FIRST_WAIT;
-    let mut first_timeout = None;
-    let mut has_warned = false;
-    loop {
-        let mut current = &rows[0];
-        match try_advance(pool, rows, wait, &mut current).await {
-            // The last writes of an older holder must not make the present one fail.
-            Err(error) if error.is_conflict() && conflicts < CONFLICT_TRIES => conflicts += 1,
-            Err(Error::Database(sqlx::Error::Database(reply))) if DB::is_end_of_wait(&*reply) => {
-                let now = BootClock.now();
-                let waited = FIRST_WAIT + now.since(*first_timeout.get_or_insert(now));
-                if waited >= WARN_AFTER && !has_warned {
-                    has_warned = true;
-                    current.warn_of_row_lock();
-                }
+    pub(super) async fn advance<'c>(&mut self, checkout: &'c mut Checkout<DB>) -> Result<Begun<'c, DB>, Error> {
+        let leases = row::leases(self.rows);
+        let mut transaction = checkout.begin().await?;
 
-                let left = time_left(pool, waited).await?;
-                clock::sleep(&BootClock, wait.min(LONGEST_PAUSE).min(left)).await;
-                wait = next_wait(wait, waited, left);
-            }
-            outcome => return outcome,
+        let mut shapes = BTreeMap::new();
+        let mut versions = Vec::new();
+        for row in self.rows {
+            self.current = row;
+            let table = row.quoted_table();
+            let advance = Advance {
+                table: table.clone(),
+                known_shape: shapes.get(&table).copied(),
+                lease: row::leases(std::slice::from_ref(row)),
+                work_leases: (versions.len() + 1 == self.rows.len()).then(|| leases.clone()),
+                wait: self.wait,
+            };
+            let shape = DB::prepare_advance(&mut transaction, advance).await?;
+            shapes.insert(table, shape);
+            versions.push(row.advance(&mut transaction, shape, self.wait).await?);
         }
+
+        let mark = DB::begin_work(&mut transaction, leases, shapes.into_values().collect()).await?;
+        Ok(Begun { transaction, mark, versions })
+    }
+
+    /// Returns when the next try is due, or fails if `error` allows none.
+    pub(super) async fn pause_after(&mut self, error: Error, pool: &Pool<DB>) -> Result<(), Error> {
+        // The last writes of an older holder must not make the present one fail.
+        if error.is_conflict() && self.conflicts < CONFLICT_TRIES {
+            self.conflicts += 1;
+            return Ok(());
+        }
+        if !matches!(&error, Error::Database(sqlx::Error::Database(reply)) if DB::is_end_of_wait(&**reply)) {
+            return Err(self.current.explain(error));
+        }
+
+        let now = BootClock.now();
+        let waited = FIRST_WAIT + now.since(*self.first_timeout.get_or_insert(now));
+        if waited >= WARN_AFTER && !self.has_warned {
+            self.has_warned = true;
+            self.current.warn_of_row_lock();
+        }
+
+        let mut checkout = Checkout::acquire(pool).await?;
+        let left = time_left::<DB>(checkout.connection(), waited).await;
+        checkout.release();
+        let left = left?;
+
+        clock::sleep(&BootClock, self.wait.min(LONGEST_PAUSE).min(left)).await;
+        self.wait = next_wait(self.wait, waited, left);
+        Ok(())
     }
 }
 
@@ -74,49 +117,16 @@ fn next_wait(wait: Duration, waited: Duration, left: Duration) -> Duration {
     if wait.min(LONGEST_PAUSE) + next <= left { next } else { FIRST_WAIT }
 }
 
-/// Leaves the row that it has reached in `current`.
-async fn try_advance<'r, 'l, DB: Database>(
-    pool: &Pool<DB>,
-    rows: &'r [Row<'l, DB>],
-    wait: Duration,
-    current: &mut &'r Row<'l, DB>,
-) -> Result<Begun<DB>, Error> {
-    rows.iter().try_for_each(Row::check)?;
-    let leases = row::leases(rows);
-    let mut transaction = begin(pool).await?;
-
-    let mut shapes = BTreeMap::new();
-    let mut versions = Vec::new();
-    for row in rows {
-        *current = row;
-        let table = row.quoted_table();
-        let advance = Advance {
-            table: table.clone(),
-            known_shape: shapes.get(&table).copied(),
-            lease: row::leases(std::slice::from_ref(row)),
-            work_leases: (versions.len() + 1 == rows.len()).then(|| leases.clone()),
-            wait,
-        };
-        let shape = DB::prepare_advance(&mut transaction, advance).await?;
-        shapes.insert(table, shape);
-        versions.push(row.advance(&mut transaction, shape, wait).await?);
-    }
-
-    let mark = DB::begin_work(&mut transaction, leases, shapes.into_values().collect()).await?;
-    Ok(Begun { transaction, mark, versions })
-}
-
 /// The time until the first of the user's own timeouts. Fails as the server would if that is over.
-async fn time_left<DB: Database>(pool: &Pool<DB>, waited: Duration) -> Result<Duration, Error> {
-    let mut db = pool.acquire().await?;
-    let settings = DB::run(&mut db, vec![sql(DB::READ_TIMEOUTS)]).await?.concat();
+async fn time_left<DB: Database>(db: &mut DB::Connection, waited: Duration) -> Result<Duration, Error> {
+    let settings = DB::run(db, vec![sql(DB::READ_TIMEOUTS)]).await?.concat();
     let timeouts = settings.into_iter().zip(DB::RAISE_TIMEOUTS);
     let first = timeouts.filter_map(|(ms, fail)| Some((ms.filter(|ms| *ms > 0)?, fail))).min();
     let Some((ms, fail)) = first else { return Ok(Duration::MAX) };
 
     let left = Duration::from_millis(ms.unsigned_abs()).saturating_sub(waited);
     if left.is_zero() {
-        DB::run_text(&mut db, fail).await?;
+        DB::run_text(db, fail).await?;
     }
     Ok(left)
 }

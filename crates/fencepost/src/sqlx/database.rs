@@ -20,6 +20,8 @@ pub trait Dialect: sqlx::Database {
     const QUOTE: &'static str;
     /// Begins a transaction that waits for a concurrent write to its rows, where a snapshot would make it fail.
     const BEGIN: &'static str;
+    /// Whether `sqlx` can go on using a connection after the future of a statement was dropped.
+    const SURVIVES_DROPS: bool;
     /// The clause of a query that keeps others from changing its rows.
     const LOCKING: &'static str;
     /// An expression that identifies the version of a row, for [`is_own`](Dialect::is_own).
@@ -45,6 +47,9 @@ pub trait Dialect: sqlx::Database {
 
     /// Whether the limit of one of these two has ended a statement.
     fn is_end_of_wait(reply: &dyn DatabaseError) -> bool;
+
+    /// Whether a statement has named a column or a procedure that does not exist.
+    fn is_undefined(reply: &dyn DatabaseError) -> bool;
 
     /// Commits the advance, begins the transaction of the work, and states its leases.
     fn begin_work(

@@ -16,8 +16,8 @@ use sqlx::Pool;
 
 use super::{
     Database, Error, Row,
-    advance::{Begun, advance},
-    begin::begin,
+    advance::{Begun, Tries},
+    checkout::Checkout,
     database::State,
     error::is_disconnect,
     row::{self, Version},
@@ -29,15 +29,21 @@ use super::{
 /// The rows can have different leases, as in a transfer. New rows get the lease of the first one. Your own triggers see
 /// one update of each named row, before the work.
 ///
-/// At the end, a row may not show that no newer holder has existed: it is missing, may be new, or is behind a view or a
-/// column grant. `fenced` then renews its lease, and learns it from the store.
+/// Before the commit, `fenced` reads each named row to see whether a newer holder has reached it. A row cannot always
+/// tell: it may be missing or new, or a view or a column grant may hide who wrote it. `fenced` then renews the lease
+/// instead, because no newer holder can exist while the store still has this one.
+///
+/// The rows get their fences before the work begins. So if row-level security needs a tenant or a role, set it on the
+/// connection and not inside the work, or `fenced` cannot see the rows. The same holds for `search_path`.
 ///
 /// The work must not commit. On PostgreSQL, a `COMMIT` statement fails and rolls the work back. MySQL cannot prevent
 /// it: the work is then committed without a check, and the error is [`Error::Aborted`] or that of the work.
 ///
 /// A holder that is paused after a write keeps its row locked. `fenced` waits for a named row in growing tries,
 /// frees its connection between them, and logs one warning. Your `lock_timeout` and similar settings limit the whole
-/// wait. Set `idle_in_transaction_session_timeout`, so that PostgreSQL ends the paused transaction.
+/// wait. The work's own statements wait as usual, so write a named row first: a paused holder that has only inserted a
+/// unique key would block the next holder's insert. Set `idle_in_transaction_session_timeout`, so that PostgreSQL ends
+/// the paused transaction.
 ///
 /// # Errors
 /// Those of `work`, and [`Error`]. If the work fails and its holder is late, the error is [`Error::Stale`], at every
@@ -47,13 +53,60 @@ use super::{
 ///
 /// # Cancel safety
 /// The transaction rolls back, unless the commit has been sent. The rows can have the new fence. `sqlx` does not
-/// cancel a statement of the work, which keeps its connection until it ends.
+/// cancel a statement of the work, so the server goes on with it until it ends.
+///
+/// On PostgreSQL, the connection then returns to the pool. On MySQL, a dropped statement can leave `sqlx` waiting for a
+/// reply that never comes, so `fenced` closes the connection and the pool opens another one. For the same reason, put a
+/// timeout around the whole call on MySQL, and not around a statement inside the work.
 pub async fn fenced<DB: Database, T, E: From<Error>>(
     pool: &Pool<DB>,
     rows: &[Row<'_, DB>],
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
-    let Begun { mut transaction, mark, versions } = advance(pool, rows).await?;
+    let mut tries = Tries::new(rows)?;
+    let mut checkout;
+    let begun = loop {
+        rows.iter().try_for_each(Row::check)?;
+        checkout = Checkout::acquire(pool).await.map_err(Error::from)?;
+        let error = match tries.advance(&mut checkout).await {
+            Ok(begun) => break begun,
+            Err(error) => error,
+        };
+        checkout.release();
+        tries.pause_after(error, pool).await?;
+    };
+
+    let outcome = run_work(begun, rows, work).await;
+    checkout.release();
+    let (failure, versions) = match outcome {
+        Outcome::Final(result) => return result,
+        Outcome::RolledBack(failure, versions) => (failure, versions),
+    };
+
+    // A late holder can fail in many ways: by a conflict with its snapshot, a constraint, or a row that is gone.
+    let Ok(mut checkout) = Checkout::acquire(pool).await else { return Err(failure) };
+    let cause = find_cause(&mut checkout, rows, &versions).await;
+    checkout.release();
+    match cause {
+        Err(cause @ (Error::Stale(_) | Error::WrongLock(_) | Error::Invalid(_))) => Err(cause.into()),
+        _ => Err(failure),
+    }
+}
+
+/// How the transaction of the work has ended.
+enum Outcome<T, E> {
+    /// It is committed, or may be.
+    Final(Result<T, E>),
+    /// Nothing is committed, perhaps because the holder was late.
+    RolledBack(E, Vec<Version>),
+}
+
+async fn run_work<DB: Database, T, E: From<Error>>(
+    begun: Begun<'_, DB>,
+    rows: &[Row<'_, DB>],
+    work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
+) -> Outcome<T, E> {
+    let Begun { mut transaction, mark, versions } = begun;
     let done = work(&mut transaction).await;
 
     let state = match done {
@@ -71,20 +124,14 @@ pub async fn fenced<DB: Database, T, E: From<Error>>(
     };
 
     let ended = if done.is_ok() { transaction.commit().await } else { transaction.rollback().await };
-    let failure = match (done, ended) {
-        (Ok(done), Ok(())) => return Ok(done),
+    match (done, ended) {
+        (Ok(done), Ok(())) => Outcome::Final(Ok(done)),
         // The outcome is unknown, which no later check can change.
-        (Ok(_), Err(error)) if is_disconnect(&error) => return Err(Error::from(error).into()),
-        (Ok(_), Err(error)) => Error::from(error).into(),
+        (Ok(_), Err(error)) if is_disconnect(&error) => Outcome::Final(Err(Error::from(error).into())),
+        (Ok(_), Err(error)) => Outcome::RolledBack(Error::from(error).into(), versions),
         // `Stale` would tell the caller to repeat the work.
-        (Err(failure), _) if may_have_committed => return Err(failure),
-        (Err(failure), _) => failure,
-    };
-
-    // A late holder can fail in many ways: by a conflict with its snapshot, a constraint, or a row that is gone.
-    match find_cause(pool, rows, &versions).await {
-        Err(cause @ (Error::Stale(_) | Error::WrongLock(_) | Error::Invalid(_))) => Err(cause.into()),
-        _ => Err(failure),
+        (Err(failure), _) if may_have_committed => Outcome::Final(Err(failure)),
+        (Err(failure), _) => Outcome::RolledBack(failure, versions),
     }
 }
 
@@ -97,8 +144,12 @@ async fn check_commit<DB: Database>(
     rows.iter().try_for_each(Row::check)
 }
 
-async fn find_cause<DB: Database>(pool: &Pool<DB>, rows: &[Row<'_, DB>], versions: &[Version]) -> Result<(), Error> {
-    let mut transaction = begin(pool).await?;
+async fn find_cause<DB: Database>(
+    checkout: &mut Checkout<DB>,
+    rows: &[Row<'_, DB>],
+    versions: &[Version],
+) -> Result<(), Error> {
+    let mut transaction = checkout.begin().await?;
     DB::state_leases(&mut transaction, row::leases(rows)).await?;
     recheck(&mut *transaction, rows, versions).await?;
     if row::leases(rows).len() > 1 {

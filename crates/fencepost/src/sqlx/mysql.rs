@@ -24,6 +24,7 @@ impl Dialect for MySql {
     /// Updates and locking reads see the newest rows at every level. If MariaDB's snapshot isolation refuses one, the
     /// advance tries again.
     const BEGIN: &'static str = "BEGIN";
+    const SURVIVES_DROPS: bool = false;
     const LOCKING: &'static str = "FOR UPDATE";
     const VERSION: &'static str = "CAST(0 AS SIGNED)";
     const IDLE_TIMEOUT: &'static str = "MariaDB's idle_transaction_timeout or MySQL's wait_timeout";
@@ -61,6 +62,11 @@ impl Dialect for MySql {
     /// MariaDB reports 1969, and MySQL 3024.
     fn is_end_of_wait(reply: &dyn DatabaseError) -> bool {
         reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1969 | 3024))
+    }
+
+    /// The server reports 1054 for a column, and 1305 for a procedure.
+    fn is_undefined(reply: &dyn DatabaseError) -> bool {
+        reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1054 | 1305))
     }
 
     fn begin_work(db: &mut MySqlConnection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<i64, Error>> {

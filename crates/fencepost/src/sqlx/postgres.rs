@@ -30,12 +30,14 @@ const END_WORK: &str = "CLOSE fencepost_no_commit; \
 const IN_FAILED_TRANSACTION: &str = "25P02";
 const NO_SUCH_CURSOR: &str = "34000";
 const LOCK_NOT_AVAILABLE: &str = "55P03";
+const UNDEFINED_COLUMN: &str = "42703";
 
 impl Dialect for sqlx::Postgres {
     type Mark = ();
 
     const QUOTE: &'static str = "\"";
     const BEGIN: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+    const SURVIVES_DROPS: bool = true;
     /// `FOR UPDATE` would also wait for a paused holder that has only referred to the row by a foreign key.
     const LOCKING: &'static str = "FOR NO KEY UPDATE";
     const VERSION: &'static str = "xmin::text::bigint";
@@ -82,6 +84,10 @@ impl Dialect for sqlx::Postgres {
     fn is_end_of_wait(reply: &dyn DatabaseError) -> bool {
         let reply = reply.try_downcast_ref::<PgDatabaseError>();
         reply.is_some_and(|reply| reply.code() == LOCK_NOT_AVAILABLE && reply.routine() == Some("ProcessInterrupts"))
+    }
+
+    fn is_undefined(reply: &dyn DatabaseError) -> bool {
+        reply.code().is_some_and(|code| code == UNDEFINED_COLUMN)
     }
 
     fn begin_work(db: &mut PgConnection, _: Leases, _: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>> {

@@ -62,6 +62,9 @@ impl<'a, DB: Database> Row<'a, DB> {
 
     /// Accepts that the row does not exist. An older holder can then still insert it, so create it with a plain
     /// `INSERT`, never an upsert.
+    ///
+    /// Do not use this for a row that row-level security hides. Such a row gets no fence before the work, so the work
+    /// can read it while an older holder is still committing, and then overwrite that holder's update.
     pub fn missing_ok(self) -> Self {
         Self { missing_ok: true, ..self }
     }
@@ -102,12 +105,30 @@ impl<'a, DB: Database> Row<'a, DB> {
                 Err(Error::Stale(format!("a row of {} has seen the fence {fence}", self.table)))
             }
             None if !self.missing_ok => Err(Error::Invalid(format!(
-                "a named row of {} does not exist, so an older holder could still insert it; the work has not run; \
-                 name a row that exists, or call `missing_ok`",
+                "a named row of {} does not exist or is hidden, so an older holder could still write it; the work has \
+                 not run; if row-level security may hide the row, set the tenant, role and `search_path` on the \
+                 connection before `fenced`, not inside the work; use `missing_ok` only for a row that may really be \
+                 new, since it leaves a hidden row unprotected",
                 self.table
             ))),
             _ => Ok(shape.shows_writer.then(|| version.unwrap_or(0))),
         }
+    }
+
+    /// Names `fence-table` if the advance has failed because the fence column or MySQL's procedure does not exist.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        let Error::Database(sqlx::Error::Database(reply)) = &error else { return error };
+        // A misspelt column of the key has the same code.
+        let mut words = reply.message().split(|c: char| !c.is_alphanumeric() && c != '_');
+        if !(DB::is_undefined(&**reply) && words.any(|word| word == self.column || word == "fencepost_set_fence")) {
+            return error;
+        }
+        Error::Invalid(format!(
+            "{table} is not a strict table ({}); the work has not run; run `fencepost fence-table --strict {table}`, \
+             or name the table's fence column with `column`",
+            reply.message(),
+            table = self.table
+        ))
     }
 
     pub(super) fn warn_of_row_lock(&self) {

@@ -1,24 +1,48 @@
-use fencepost::{Correctness, Lease};
+use fencepost::{Correctness, Lease, stores::postgres::fenced::Refused};
+
+#[derive(Debug)]
+enum RefundError {
+    /// A newer holder has reached the order. Acquire the lock again and retry.
+    Stale,
+    Other(Refused),
+}
+
+impl From<tokio_postgres::Error> for RefundError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        match Refused::of(error) {
+            Refused::Stale { .. } => Self::Stale,
+            other => Self::Other(other),
+        }
+    }
+}
 
 async fn refund(
     db: &mut tokio_postgres::Client,
     lease: &Lease<Correctness>,
     order: i64,
-) -> Result<(), Box<dyn std::error::Error>> {
+) -> Result<(), RefundError> {
     let lock = lease.name().as_str();
     let fence = i64::from(lease.fence());
 
+    // 1. Advance the row, and commit.
     let advance = db.transaction().await?;
     advance.execute("SELECT fencepost_advance($1, $2)", &[&lock, &fence]).await?;
     let touch = "UPDATE orders SET fence = fence WHERE id = $1 RETURNING xmin::text";
     let version: String = advance.query_one(touch, &[&order]).await?.get(0);
     advance.commit().await?;
 
+    // 2. Begin the work.
     let work = db.transaction().await?;
     work.execute("SELECT fencepost_add_fence($1, $2)", &[&lock, &fence]).await?;
-    let total: i64 = work.query_one("SELECT total FROM orders WHERE id = $1", &[&order]).await?.get(0);
+
+    // 3. Read and write.
+    let read = "SELECT total FROM orders WHERE id = $1";
+    let total: i64 = work.query_one(read, &[&order]).await?.get(0);
     work.execute("INSERT INTO refunds VALUES ($1, $2)", &[&order, &total]).await?;
+
+    // 4. Check the row that was only read, and commit.
     let check = "SELECT FROM orders WHERE id = $1 AND xmin::text = $2 FOR NO KEY UPDATE";
-    work.query_opt(check, &[&order, &version]).await?.ok_or("a newer holder has reached the order")?;
+    let unchanged = work.query_opt(check, &[&order, &version]).await?;
+    unchanged.ok_or(RefundError::Stale)?;
     Ok(work.commit().await?)
 }

@@ -2,7 +2,10 @@
 
 use std::{
     future::{pending, poll_fn},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::Poll,
     time::Duration,
 };
@@ -13,8 +16,8 @@ use fencepost::{
     stores::{mysql, postgres},
     url::StoreUrl,
 };
-use fencepost_servers::{MysqlServer, PostgresServer};
-use sqlx::{Executor, PgPool, Pool, Postgres, pool::PoolOptions, query_scalar};
+use fencepost_servers::{Condition, MysqlServer, Network, PostgresServer};
+use sqlx::{Connection, Executor, MySql, PgPool, Pool, Postgres, pool::PoolOptions, query_scalar};
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
@@ -187,17 +190,70 @@ async fn a_dropped_fenced_call_leaves_no_transaction_open() {
     let pool = one_connection::<Postgres>(&server.url("postgres")).await;
     let lease = take(&open("dropped-calls").await, "items/1").await;
     let rows = [Row::new(&lease, "items").key("id", 1)];
-    let call = || Box::pin(fenced(&pool, &rows, async |_| Ok::<_, Error>(())));
+    let call = || fenced(&pool, &rows, async |_| Ok::<_, Error>(()));
     call().await.unwrap();
 
     for polls in 1..16 {
-        let mut call = call();
-        let mut left = polls;
-        let dropping = poll_fn(move |context| {
-            left -= 1;
-            if call.as_mut().poll(context).is_ready() || left == 0 { Poll::Ready(()) } else { Poll::Pending }
-        });
-        dropping.await;
+        drop_after(polls, call()).await;
         assert!(pool.execute("SAVEPOINT only_in_a_transaction").await.is_err(), "after {polls} polls");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs MariaDB"]
+async fn a_dropped_fenced_call_leaves_a_mysql_pool_usable() {
+    let server = MysqlServer::start();
+    server.sql(TABLES);
+    let table = mysql::fenced::FencedTable::new("items").unwrap().strict();
+    table.install(StoreUrl::parse(&format!("{}?timeout=1m", server.url())).unwrap()).await.unwrap();
+    // With slow replies, each of them takes a poll of its own.
+    let network = Network::before(server.address()).await.unwrap();
+    network.set(Condition::SlowReplies(Duration::from_millis(1)));
+    let url = format!("mysql://root@{}/test", network.address);
+    let pool = one_connection::<MySql>(&url).await;
+    let number = async |sql| query_scalar::<MySql, i64>(sql).fetch_one(&pool).await;
+    let lease = take(&open("dropped-mysql-calls").await, "items/1").await;
+    let rows = [Row::new(&lease, "items").key("id", 1)];
+
+    // The work never ends, so each call is dropped before its commit.
+    let has_worked = AtomicBool::new(false);
+    for polls in 1.. {
+        // `sqlx` loses track of the connection while it prepares a statement.
+        pool.acquire().await.unwrap().clear_cached_statements().await.unwrap();
+        let call = fenced(&pool, &rows, async |db| {
+            sqlx::query("UPDATE items SET sold = 1 WHERE id = ?").bind(1).execute(db).await?;
+            has_worked.store(true, Relaxed);
+            poll_fn(|context| {
+                context.waker().wake_by_ref();
+                Poll::<Result<(), Error>>::Pending
+            })
+            .await
+        });
+        drop_after(polls, call).await;
+
+        assert_matches!(number("SELECT CAST(@@in_transaction AS SIGNED)").await, Ok(0), "after {polls} polls");
+        assert_matches!(number("SELECT sold FROM items WHERE id = 1 FOR UPDATE").await, Ok(0), "after {polls} polls");
+        if has_worked.load(Relaxed) {
+            break;
+        }
+    }
+
+    // A call that runs to its end keeps its connection, whether it succeeds or fails.
+    let connection = "SELECT CAST(CONNECTION_ID() AS SIGNED)";
+    let before = number(connection).await.unwrap();
+    fenced(&pool, &rows, async |_| Ok::<_, Error>(())).await.unwrap();
+    fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute("SELECT nothing").await?)).await.unwrap_err();
+    fenced(&pool, &[Row::new(&lease, "items").key("id", 7)], async |_| Ok::<_, Error>(())).await.unwrap_err();
+    assert_eq!(number(connection).await.unwrap(), before);
+}
+
+/// Drops `call` once it has been polled so often, as a server does when its client hangs up.
+async fn drop_after(polls: u32, call: impl Future) {
+    let mut call = Box::pin(call);
+    let mut left = polls;
+    let polling = poll_fn(move |context| {
+        left -= 1;
+        if call.as_mut().poll(context).is_ready() || left == 0 { Poll::Ready(()) } else { Poll::Pending }
+    });
+    polling.await;
 }

@@ -11,7 +11,7 @@ use fencepost::{
     url::StoreUrl,
 };
 use fencepost_servers::{MysqlServer, PostgresServer};
-use sqlx::{Executor, Pool, query_scalar};
+use sqlx::{Executor, PgPool, Pool, postgres::PgConnectOptions, query_scalar};
 
 use super::{held, open, open_on};
 
@@ -109,10 +109,12 @@ macro_rules! keeps_all_promises {
             (vec![Row::new(&lease, "accounts")], "no key"),
             (vec![account(&lease, 7)], "does not exist"),
             (vec![Row::new(&lease, "plain").key("id", 1)], "late write"),
+            (vec![Row::new(&lease, "orders").key("id", 1)], "fence-table --strict orders"),
         ] {
             assert!(run(&rows, REFUND).await.unwrap_err().to_string().contains(message), "{message}");
         }
         assert_matches!(run(&[account(&lease, 5)], "SELECT nothing").await, Err(Error::Database(_)));
+        assert_matches!(run(&[Row::new(&lease, "accounts").key("di", 5)], REFUND).await, Err(Error::Database(_)));
         assert_eq!(number("SELECT COUNT(*) FROM refunds").await, 0);
 
         // The holder itself may create and delete its rows.
@@ -162,6 +164,28 @@ async fn sqlx_commits_nothing_stale_on_mysql_and_mariadb() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn the_advice_for_a_row_that_a_policy_hides_makes_it_visible() {
+    let server = crate::table_faults::shop().await;
+    server.sql(
+        "postgres",
+        "CREATE ROLE app LOGIN; GRANT ALL ON items TO app; ALTER TABLE items ENABLE ROW LEVEL SECURITY; \
+         CREATE POLICY tenants ON items USING (current_setting('app.tenant', true) = 'acme')",
+    );
+    let options: PgConnectOptions = format!("postgres://app@{}/postgres", server.address()).parse().unwrap();
+    let lease = take(&open("policies").await, "items/1").await;
+    let rows = [Row::new(&lease, "items").key("id", 1)];
+    let sell = async |options| {
+        let sale = "SET LOCAL app.tenant = 'acme'; UPDATE items SET sold = 1 WHERE id = 1";
+        let pool = PgPool::connect_with(options).await.unwrap();
+        fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute(sale).await?.rows_affected())).await
+    };
+
+    assert_matches!(sell(options.clone()).await, Err(Error::Invalid(advice)) if advice.contains("row-level security"));
+    assert_eq!(sell(options.options([("app.tenant", "acme")])).await.unwrap(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_recipe_commits_no_refund_that_rests_on_a_stale_read() {
     assert!(include_str!("../../../../docs/guides/fence-a-resource.md").contains(include_str!("recipe.rs")));
     let server = PostgresServer::start();
@@ -170,6 +194,8 @@ async fn the_recipe_commits_no_refund_that_rests_on_a_stale_read() {
     postgres::fenced::FencedTable::new("orders")
         .unwrap()
         .strict()
+        .lock("orders")
+        .unwrap()
         .install(StoreUrl::parse(&url).unwrap())
         .await
         .unwrap();
@@ -193,6 +219,8 @@ async fn the_recipe_commits_no_refund_that_rests_on_a_stale_read() {
     };
     let raced =
         tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(refund(&mut db, &lease, 2), overtake) });
-    assert_eq!(raced.await.unwrap().0.unwrap_err().to_string(), "a newer holder has reached the order");
+    assert_matches!(raced.await.unwrap().0, Err(RefundError::Stale));
+    assert_matches!(refund(&mut db, &lease, 2).await, Err(RefundError::Stale), "the table rejects its advance");
+    assert_matches!(refund(&mut db, &lease, 7).await, Err(RefundError::Other(Refused::Failed(_))));
     assert_eq!(server.value("postgres", "SELECT array_agg(id) FROM refunds"), "{1}");
 }

@@ -1,10 +1,9 @@
 import { randomUUID } from "node:crypto";
 import type { Activities } from "./activities.js";
-import { BusyError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { BusyError, hasCode, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { toSpan } from "./options.js";
-import { pause } from "./stopwatch.js";
+import { backoffMs, pause, RETRY_MS } from "./stopwatch.js";
 import { type Endpoint, type Reply, TIMEOUT_MS } from "./transport.js";
-import { RETRY_MS } from "./watchdog.js";
 
 /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
 const MAX_WAIT_MS = 600_000;
@@ -45,13 +44,19 @@ export function isLateGrant(error: unknown): boolean {
   return error instanceof UnavailableError && error.cause instanceof LeaseLostError;
 }
 
-/** Repeats the request through cut connections, and without a wait timeout also through outages. */
+/**
+ * Repeats the request through cut connections and restarts of the service, for as long as the call may wait. Without a
+ * wait timeout, it also outlasts a full service and an outage of the store.
+ */
 async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: AbortSignal): Promise<T> {
   const { endpoint, operation } = acquisition;
   const { transport } = endpoint;
   const deadline = performance.now() + waitMs;
   // A standby may start while the service is down. Other callers learn at once that their URL is wrong.
   const outlastsOutages = () => waitMs === Infinity && (transport.hasConnected || operation === "campaign");
+  let wasQueued = false;
+  const outlastsRestart = (error: unknown) =>
+    hasCode(error, "stopping", "unreachable") && (transport.hasReplied || wasQueued);
   let failures = 0;
   for (let leftMs = waitMs; ; leftMs = Math.max(0, deadline - performance.now())) {
     const roundMs = Math.min(leftMs, MAX_WAIT_MS);
@@ -64,19 +69,22 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
       if (error instanceof BusyError && roundMs === MAX_WAIT_MS && hasWaited && mayWait) continue;
       // A grant that came too late would come too late again.
       if (!(error instanceof UnavailableError) || isLateGrant(error)) throw error;
+      wasQueued ||= hasWaited && transport.hasConnected;
       failures = hasWaited && mayWait ? 0 : failures + 1;
-      if (failures >= transport.services.length) {
-        if (!outlastsOutages()) throw error;
-        if (failures === transport.services.length) warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
-        await pause(RETRY_MS * (1 + Math.random()), signal);
-      }
+      const pauses = failures - transport.services.length;
+      if (pauses < 0) continue;
+
+      if (!(outlastsOutages() || (mayWait && outlastsRestart(error)))) throw error;
+      // A call with a wait timeout reports a lasting outage by its error.
+      if (pauses === 0 && waitMs === Infinity) warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
+      await pause(Math.min(backoffMs(pauses), Math.max(0, deadline - performance.now())), signal);
     }
   }
 }
 
 async function request(acquisition: Acquisition<unknown>, waitMs: number, signal: AbortSignal): Promise<Reply> {
   const { endpoint, operation, delayMs = 0 } = acquisition;
-  const fields = { ...acquisition.fields, wait: toSpan(waitMs) };
+  const fields = { wait: toSpan(waitMs), ...acquisition.fields };
   const timeoutMs = waitMs + delayMs + TIMEOUT_MS;
   signal.throwIfAborted();
   const { transport, service } = endpoint;

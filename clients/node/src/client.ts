@@ -1,7 +1,7 @@
 import { hostname } from "node:os";
 import { type Acquisition, acquire, isLateGrant } from "./acquire.js";
 import { Activities } from "./activities.js";
-import { BusyError, FencepostError, failure, warn } from "./errors.js";
+import { BusyError, FencepostError, failure, warn, warnOfPassword } from "./errors.js";
 import { parseGrant } from "./grant.js";
 import type { Jsonified } from "./json.js";
 import { type Leadership, type Lease, type ReleaseOperation, RenewedLease, type Run } from "./lease.js";
@@ -21,10 +21,9 @@ import { repeat } from "./repeat.js";
 import { type Service, serviceAt } from "./service.js";
 import { type Several, SeveralLeases } from "./several.js";
 import { privateService } from "./sharing.js";
-import { pause, Stopwatch } from "./stopwatch.js";
+import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
 import { localTimeZone, Ticks } from "./ticks.js";
 import { Endpoint, type Reply, Transport } from "./transport.js";
-import { RETRY_MS } from "./watchdog.js";
 import { type OnlyWork, optionsAndWork, type Work } from "./work.js";
 
 /** `begin` of a job can wait for a tick that is this near. It is also the default pause between attempts. */
@@ -61,6 +60,7 @@ export class Fencepost implements AsyncDisposable {
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
     this.#transport = new Transport([url].flat().map((each) => serviceAt(each, options)));
     this.#client = options.client ?? `${hostname()} pid ${process.pid}`;
+    warnOfPassword("label", String(this.#client));
   }
 
   /** The form with default options. */
@@ -133,7 +133,10 @@ export class Fencepost implements AsyncDisposable {
     });
   }
 
-  /** Returns who leads an election, if anybody does. */
+  /**
+   * Returns who leads an election, if anybody does. Each call asks the store, so a call after an error reports the
+   * present leader too.
+   */
   async leader(name: string): Promise<Leader | undefined> {
     this.#activities.check();
     const { body } = await new Endpoint(this.#transport, "elections", name).get();
@@ -244,7 +247,8 @@ export class Fencepost implements AsyncDisposable {
     accept: Acquisition<T>["accept"],
     delayMs = 0,
   ): Promise<T> {
-    const fields = { ...toFields(others), client: this.#client };
+    warnOfPassword("name", endpoint.name);
+    const fields = Object.assign(toFields(others), { client: this.#client });
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
     const activities = this.#activities;
     return acquire({ activities, endpoint, operation, fields, delayMs, accept, discard }, waitMs, signal);

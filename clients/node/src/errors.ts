@@ -1,4 +1,5 @@
 import { inspect } from "node:util";
+import { masked } from "./masking.js";
 
 /** The base class of this package's errors. */
 export class FencepostError extends Error {
@@ -11,7 +12,7 @@ export class FencepostError extends Error {
   readonly code: string;
 
   constructor(code: string, message: string, options?: { cause?: unknown }) {
-    super(message, options);
+    super(masked(message), options);
     this.code = code;
   }
 }
@@ -71,5 +72,17 @@ export function messageOf(error: unknown): string {
 }
 
 export function warn(message: string): void {
-  process.emitWarning(message, "FencepostWarning");
+  process.emitWarning(masked(message), "FencepostWarning");
+}
+
+let hasWarnedOfPassword = false;
+
+/** Warns once of a password in text that the store keeps. */
+export function warnOfPassword(what: "name" | "label", text: string): void {
+  if (hasWarnedOfPassword || masked(text) === text) return;
+  hasWarnedOfPassword = true;
+  warn(
+    `the ${what} "${text}" seems to contain a password, and is stored as it is, so anyone who can read the store ` +
+      `or list its locks can see it; leave the password out of the ${what}, and change it`,
+  );
 }

@@ -1,12 +1,12 @@
 import { type Activities, forwardAbort } from "./activities.js";
-import { failure, InvalidRequestError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { failure, hasCode, InvalidRequestError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
 import type { Jsonified } from "./json.js";
 import type { ScheduleOptions } from "./options.js";
 import { storeResult } from "./result.js";
-import { pause, Stopwatch } from "./stopwatch.js";
+import { backoffMs, pause, Stopwatch } from "./stopwatch.js";
 import type { Endpoint } from "./transport.js";
-import { RETRY_MS, Watchdog } from "./watchdog.js";
+import { Watchdog } from "./watchdog.js";
 
 /** A held lock. The client renews it until it is released or lost. */
 export interface Lease extends AsyncDisposable {
@@ -22,8 +22,8 @@ export interface Lease extends AsyncDisposable {
   /** Throws a `LeaseLostError` unless the lock is held. It reads the clock, and sends no request. */
   check(): void;
   /**
-   * Releases the lock. Throws a `LeaseLostError` for a loss that `check` has not reported. If the service is
-   * unreachable, it emits a warning and the lock expires. Further calls do nothing.
+   * Releases the lock. Throws a `LeaseLostError` for a loss that `check` has not reported. If the service stays
+   * unreachable for 5 s, it emits a warning and the lock expires. Further calls do nothing.
    */
   release(): Promise<void>;
 }
@@ -188,7 +188,7 @@ export class RenewedLease implements Lease {
     const loss = this.#watchdog.poll();
     const hasLostRun = loss && this.#outcome !== "not_started" && !this.#outlastsClose?.();
     try {
-      await this.#sendRelease(hasLostRun ? "failed" : this.#outcome);
+      await this.#sendRelease(hasLostRun ? "failed" : this.#outcome, loss);
     } catch (error) {
       if (error instanceof LeaseLostError) return loss ?? error;
       if (!loss) warn(`${this.name} may stay locked until its TTL is over: ${messageOf(error)}`);
@@ -198,7 +198,7 @@ export class RenewedLease implements Lease {
     return loss;
   }
 
-  async #sendRelease(outcome: Outcome): Promise<void> {
+  async #sendRelease(outcome: Outcome, loss: LeaseLostError | undefined): Promise<void> {
     const isRun = this.#releaseOperation === "finish";
     const isStop = isRun && (outcome === "stopped" || outcome === "returned_after_stop");
     const fields = isRun ? { ...this.#identity, outcome } : this.#identity;
@@ -208,17 +208,19 @@ export class RenewedLease implements Lease {
       attempts++;
       return this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs: RELEASE_TIMEOUT_MS });
     };
-    for (;;) {
+    for (let pauses = 0; ; pauses++) {
       try {
         await this.#endpoint.failOver(attempt);
         return;
       } catch (error) {
         if (error instanceof LeaseLostError && attempts > 1) return; // an earlier attempt can have released the lock
         // A service before 0.1.5 knows no outcomes for a stop.
-        if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed");
-        // A run without a recorded end counts as failed, so that is worth a wait.
-        if (!(isRun && error instanceof UnavailableError && began.elapsedMs < RELEASE_TIMEOUT_MS)) throw error;
-        await pause(RETRY_MS);
+        if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed", loss);
+        // A run without a recorded end counts as failed, and a lock that outlives a restart of the service would use up
+        // the time of its waiters.
+        const isWorthWaiting = isRun ? error instanceof UnavailableError : !loss && hasCode(error, "unreachable");
+        if (!(isWorthWaiting && began.elapsedMs < RELEASE_TIMEOUT_MS)) throw error;
+        await pause(backoffMs(pauses));
       }
     }
   }

@@ -2,9 +2,9 @@
 
 import { hasCode, messageOf, UnavailableError, warn } from "./errors.js";
 import { type Jsonified, throughJson } from "./json.js";
-import { pause, Stopwatch } from "./stopwatch.js";
+import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
 import type { Endpoint } from "./transport.js";
-import { RETRY_MS, type Watchdog } from "./watchdog.js";
+import type { Watchdog } from "./watchdog.js";
 
 /** A service parses a result with this many levels but cannot store it, and so records the work as done. */
 const UNSTORABLE_DEPTH = 126;

@@ -1,13 +1,11 @@
+import { Alarm } from "./alarm.js";
 import { FencepostError, LeaseLostError, messageOf } from "./errors.js";
 import { type Grant, parseGrant } from "./grant.js";
+import { RETRY_MS } from "./stopwatch.js";
 import { type Endpoint, TIMEOUT_MS } from "./transport.js";
 
 /** The holder learns of a loss this long before the store can free the lock, or a fifth of the TTL if that is less. */
 const MAX_NOTICE_MS = 2000;
-/** The pause after a failed request, and between renewals of a lease that would end with the service. */
-export const RETRY_MS = 250;
-/** Timers stand still while the machine sleeps, so the watchdog reads the clocks at least this often. */
-const TICK_MS = 1000;
 /** Near `maxHoldMs` each renewal grants less, and the pauses would shrink to nothing. */
 const MIN_PAUSE_MS = 10;
 
@@ -24,7 +22,7 @@ export class Watchdog {
   #renewAtMs = Infinity;
   #lastError: unknown;
   #loss: LeaseLostError | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #alarm: Alarm | undefined;
   #running = false;
   #isMuted = false;
 
@@ -54,13 +52,13 @@ export class Watchdog {
   stop(): void {
     this.poll();
     this.#running = false;
-    clearTimeout(this.#timer);
+    this.#alarm?.cancel();
   }
 
   /** Ends the renewals, and reports that as a loss. */
   giveUp(reason: string): void {
     this.#lose(this.#lossBecause(reason));
-    clearTimeout(this.#timer);
+    this.#alarm?.cancel();
   }
 
   /** Returns the loss, if any. It reads the clocks, since no timer has run yet just after a pause. */
@@ -82,11 +80,11 @@ export class Watchdog {
   }
 
   #tick(): void {
-    clearTimeout(this.#timer);
+    this.#alarm?.cancel();
     if (this.poll() || !this.#running) return;
     if (this.#grant.sent.elapsedMs >= this.#renewAtMs) void this.#renew();
-    const pauseMs = Math.min(this.#renewAtMs - this.#grant.sent.elapsedMs, this.remainingMs, TICK_MS);
-    this.#timer = setTimeout(() => this.#tick(), Math.max(1, Math.ceil(pauseMs)));
+    const pauseMs = Math.min(this.#renewAtMs - this.#grant.sent.elapsedMs, this.remainingMs);
+    this.#alarm = new Alarm(pauseMs, () => this.#tick());
   }
 
   async #renew(): Promise<void> {

@@ -1,0 +1,51 @@
+import { Stopwatch } from "./stopwatch.js";
+
+/** How often the alarms are compared with the clocks. */
+const CHECK_MS = 1000;
+/** Node would fire a longer timer at once. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
+
+/**
+ * A timer that also counts the time in which the machine sleeps, while Node's timers stand still. One check serves all
+ * alarms, since a timer for each second of each lease would keep a process with many leases busy.
+ */
+export class Alarm {
+  static readonly #all = new Set<Alarm>();
+  static #nextCheck: NodeJS.Timeout | undefined;
+
+  readonly #set = new Stopwatch();
+  readonly #delayMs: number;
+  readonly #callback: () => void;
+  readonly #timer: NodeJS.Timeout;
+
+  /** It keeps the process alive. Like any timer it can ring a little early, and it does so after 24 days. */
+  constructor(delayMs: number, callback: () => void) {
+    this.#delayMs = Math.min(Math.max(1, Math.ceil(delayMs)), MAX_TIMER_MS);
+    this.#callback = callback;
+    this.#timer = setTimeout(() => this.#ring(), this.#delayMs);
+    Alarm.#all.add(this);
+    Alarm.#scheduleCheck();
+  }
+
+  cancel(): void {
+    clearTimeout(this.#timer);
+    Alarm.#all.delete(this);
+  }
+
+  #ring(): void {
+    this.cancel();
+    this.#callback();
+  }
+
+  static #scheduleCheck(): void {
+    Alarm.#nextCheck ??= setTimeout(Alarm.#check, CHECK_MS).unref();
+  }
+
+  static #check(): void {
+    Alarm.#nextCheck = undefined;
+    for (const alarm of Alarm.#all) {
+      if (alarm.#set.elapsedMs >= alarm.#delayMs) alarm.#ring();
+    }
+    if (Alarm.#all.size > 0) Alarm.#scheduleCheck();
+  }
+}

@@ -2,11 +2,9 @@ package fencepost;
 
 import com.google.gson.JsonObject;
 import fencepost.Transport.Reply;
-import java.lang.System.Logger.Level;
 import java.util.UUID;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
@@ -30,10 +28,15 @@ record Acquisition<L extends Lease>(
     /** The lease is started, or null. */
     record Result<L>(Reply reply, L lease) {}
 
-    /** Repeats the request through cut connections, and without a wait timeout also through outages. */
+    /**
+     * Repeats the request through cut connections and restarts of the service, for as long as the call may wait.
+     * Without a wait timeout, it also outlasts a full service and an outage of the store.
+     */
     Result<L> await(Options options) throws InterruptedException {
+        Log.warnOfPassword("name", endpoint.name());
         int services = endpoint.transport.urls.size();
         Stopwatch began = new Stopwatch();
+        boolean wasQueued = false;
         int failures = 0;
         for (long leftMs = options.waitMs(); ; leftMs = Math.max(0, options.waitMs() - began.elapsedMs())) {
             long roundMs = Math.min(leftMs, MAX_WAIT_MS);
@@ -45,17 +48,27 @@ record Acquisition<L extends Lease>(
                     throw error;
                 }
             } catch (UnavailableException error) {
-                failures = round.elapsedMs() >= WAITED_MS && began.elapsedMs() < options.waitMs() ? 0 : failures + 1;
                 // A grant that came too late would come too late again.
-                if (isLateGrant(error) || failures >= services && !outlastsOutages(options)) {
+                if (isLateGrant(error)) {
                     throw error;
                 }
-                if (failures == services) {
-                    Lease.LOG.log(Level.WARNING, "the wait for {0} goes on: {1}", endpoint.name(), error.getMessage());
+                boolean hasWaited = round.elapsedMs() >= WAITED_MS;
+                long restMs = options.waitMs() - began.elapsedMs();
+                wasQueued |= hasWaited && endpoint.transport.hasConnected;
+                failures = hasWaited && restMs > 0 ? 0 : failures + 1;
+                int pauses = failures - services;
+                if (pauses < 0) {
+                    continue;
                 }
-                if (failures >= services) {
-                    Thread.sleep(ThreadLocalRandom.current().nextLong(Watchdog.RETRY_MS, 2 * Watchdog.RETRY_MS));
+
+                if (!(outlastsOutages(options) || restMs > 0 && mayBeRestart(error, wasQueued))) {
+                    throw error;
                 }
+                // A call with a wait timeout reports a lasting outage by its exception.
+                if (pauses == 0 && options.waitMs() == Long.MAX_VALUE) {
+                    Log.warn("the wait for " + endpoint.name() + " goes on: " + error.getMessage());
+                }
+                Thread.sleep(Math.min(Endpoint.backoffMs(pauses), restMs));
             }
         }
     }
@@ -68,6 +81,11 @@ record Acquisition<L extends Lease>(
     /** A standby may start while the service is down. Other callers learn at once that their URL is wrong. */
     private boolean outlastsOutages(Options options) {
         return options.waitMs() == Long.MAX_VALUE && (endpoint.transport.hasConnected || operation.equals("campaign"));
+    }
+
+    private boolean mayBeRestart(UnavailableException error, boolean wasQueued) {
+        boolean isGone = error.code().equals("stopping") || error.code().equals("unreachable");
+        return isGone && (endpoint.transport.hasReplied || wasQueued);
     }
 
     private Result<L> attempt(long waitMs, Options options) throws InterruptedException {

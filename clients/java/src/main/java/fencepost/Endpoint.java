@@ -6,7 +6,9 @@ import com.google.gson.JsonObject;
 import fencepost.Transport.Reply;
 import fencepost.Transport.Request;
 import java.net.URLEncoder;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
 
 /** Requests about one lock, election, key or job. They go to one service until it fails, and then to the next. */
 final class Endpoint {
@@ -75,12 +77,13 @@ final class Endpoint {
 
     /**
      * Sends a request even if the thread is interrupted, as a cancelled task is, and keeps the interrupt. Repeats the
-     * request for up to {@code limitMs} while all services are unavailable.
+     * request for up to {@code limitMs} while all services are unavailable in a way that is worth waiting for.
      */
-    void sendDespiteInterrupts(long limitMs, Attempt attempt) {
+    void sendDespiteInterrupts(long limitMs, Predicate<UnavailableException> isWorthWaiting, Attempt attempt) {
         Stopwatch began = new Stopwatch();
         boolean interrupted = Thread.interrupted();
         try {
+            int pauses = 0;
             for (long pauseMs = 0; ; ) {
                 try {
                     TimeUnit.MILLISECONDS.sleep(pauseMs);
@@ -90,10 +93,10 @@ final class Endpoint {
                     interrupted = true;
                     pauseMs = 0;
                 } catch (UnavailableException error) {
-                    if (began.elapsedMs() >= limitMs) {
+                    if (began.elapsedMs() >= limitMs || !isWorthWaiting.test(error)) {
                         throw error;
                     }
-                    pauseMs = Watchdog.RETRY_MS;
+                    pauseMs = backoffMs(pauses++);
                 }
             }
         } finally {
@@ -101,6 +104,15 @@ final class Endpoint {
                 Thread.currentThread().interrupt();
             }
         }
+    }
+
+    /**
+     * Returns the pause after {@code pauses} earlier ones, up to twice {@code RETRY_MS}. The first are short, because a
+     * load balancer may send the next attempt to a service that is well.
+     */
+    static long backoffMs(int pauses) {
+        long leastMs = (long) Math.min(10 * Math.pow(2, pauses), Watchdog.RETRY_MS);
+        return ThreadLocalRandom.current().nextLong(leastMs, 2 * leastMs);
     }
 
     private Reply send(Request request) throws InterruptedException {

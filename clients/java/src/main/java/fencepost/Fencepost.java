@@ -5,7 +5,6 @@ import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import fencepost.Transport.Reply;
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.net.http.HttpClient;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -36,6 +35,9 @@ public final class Fencepost {
         this.transport = transport;
         this.client = client;
         this.gson = gson;
+        if (client != null) {
+            Log.warnOfPassword("label", client);
+        }
     }
 
     /** Begins a client of the service at {@code url}, such as {@code http://127.0.0.1:7171}. */
@@ -112,7 +114,10 @@ public final class Fencepost {
         });
     }
 
-    /** Returns who leads an election, if anybody does. */
+    /**
+     * Returns who leads an election, if anybody does. Each call asks the store, so a call after an exception reports
+     * the present leader too.
+     */
     public Optional<Leader> leader(String name) throws InterruptedException {
         if (new Endpoint(transport, "elections", name).get().body().get("leader") instanceof JsonObject leader) {
             return Optional.of(new Leader(leader.get("term_str").getAsLong(), leader.get("word").getAsString()));
@@ -179,7 +184,7 @@ public final class Fencepost {
     private Grant readGrant(Reply reply) {
         Grant grant = Grant.parse(reply);
         if (grant.endsWithService() && !hasWarned.getAndSet(true)) {
-            Lease.LOG.log(Level.WARNING, "if the service dies, its store frees all locks before their holders notice; "
+            Log.warn("if the service dies, its store frees all locks before their holders notice; "
                     + "check fences at the resource, or use a store with TTLs");
         }
         return grant;

@@ -7,7 +7,7 @@ public class FencepostException extends RuntimeException {
     private final String code;
 
     FencepostException(String code, String message, Throwable cause) {
-        super(message, cause);
+        super(Masking.masked(message), cause);
         this.code = code;
     }
 

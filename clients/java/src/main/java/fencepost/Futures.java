@@ -1,6 +1,5 @@
 package fencepost;
 
-import java.lang.System.Logger.Level;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -64,7 +63,7 @@ final class Futures {
     private static void release(Lease lease) {
         LeaseLostException loss = lease.end();
         if (loss != null) {
-            Lease.LOG.log(Level.WARNING, loss.getMessage());
+            Log.warn(loss.getMessage());
         }
     }
 }

@@ -1,6 +1,5 @@
 package fencepost;
 
-import java.lang.System.Logger.Level;
 import java.util.Set;
 import java.util.function.BooleanSupplier;
 
@@ -35,7 +34,8 @@ public final class Job implements AutoCloseable {
 
     private Job(String name, Rounds<?> rounds) {
         this.name = name;
-        this.thread = new Thread(() -> repeatUntilClosed(rounds), "fencepost " + name);
+        // Log lines and stack dumps show the name of a thread.
+        this.thread = new Thread(() -> repeatUntilClosed(rounds), "fencepost " + Masking.masked(name));
         this.thread.setDaemon(false);
     }
 
@@ -103,12 +103,12 @@ public final class Job implements AutoCloseable {
                     return;
                 }
                 if (lease == null && error instanceof FencepostException known && FATAL.contains(known.code())) {
-                    Lease.LOG.log(Level.ERROR, name + " has failed, and ends", error);
+                    Log.error(name + " has failed, and ends", error);
                     return;
                 }
                 boolean isUnavailable = lease == null && error instanceof UnavailableException;
                 if (!(isUnavailable && isInOutage || lease == null && error instanceof BusyException)) {
-                    Lease.LOG.log(Level.WARNING, name + " has failed, and goes on", error);
+                    Log.warn(name + " has failed, and goes on", error);
                 }
                 isInOutage = isUnavailable;
                 // The work may have left an interrupt that is not the job's end.

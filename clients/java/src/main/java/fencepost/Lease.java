@@ -2,7 +2,6 @@ package fencepost;
 
 import com.google.gson.Gson;
 import com.google.gson.JsonObject;
-import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
@@ -11,14 +10,13 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 
 /**
  * A held lock. The client renews it until it is closed or lost. A loss interrupts the thread that took the lock,
  * unless {@link Options#onLoss} names a callback. Thread-safe.
  */
 public class Lease implements AutoCloseable {
-    static final System.Logger LOG = System.getLogger("fencepost");
-
     /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
     private static final long RELEASE_TIMEOUT_MS = 5000;
 
@@ -84,8 +82,8 @@ public class Lease implements AutoCloseable {
     }
 
     /**
-     * Releases the lock, and clears an interrupt that a loss has caused. If the service is unreachable, it logs a
-     * warning and the lock expires. Further calls do nothing.
+     * Releases the lock, and clears an interrupt that a loss has caused. If the service stays unreachable for 5 s, it
+     * logs a warning and the lock expires. Further calls do nothing.
      *
      * @throws LeaseLostException if the lease was lost before
      */
@@ -172,7 +170,8 @@ public class Lease implements AutoCloseable {
 
     /** Tells the service that the lease has ended. A scheduled run adds its outcome. */
     void release(boolean isLost) {
-        sendRelease(new JsonObject());
+        // A lock that outlives a restart of the service would use up the time of its waiters.
+        sendRelease(new JsonObject(), error -> !isLost && error.code().equals("unreachable"));
     }
 
     /** Releases the lock, and returns the loss or null. */
@@ -190,14 +189,14 @@ public class Lease implements AutoCloseable {
             return loss != null ? loss : error;
         } catch (FencepostException error) {
             if (loss == null) {
-                LOG.log(Level.WARNING, "{0} may stay locked until its TTL is over: {1}", name(), error.getMessage());
+                Log.warn(name() + " may stay locked until its TTL is over: " + error.getMessage());
             }
         }
         return loss;
     }
 
-    /** Adds the lease's identity to {@code fields}, and sends them. */
-    void sendRelease(JsonObject fields) {
+    /** Adds the lease's identity to {@code fields}, and sends them. It waits out the errors that are worth it. */
+    void sendRelease(JsonObject fields, Predicate<UnavailableException> isWorthWaiting) {
         identity.entrySet().forEach(field -> fields.add(field.getKey(), field.getValue()));
         AtomicInteger attempts = new AtomicInteger();
         Endpoint.Attempt attempt = () -> {
@@ -205,8 +204,7 @@ public class Lease implements AutoCloseable {
             return endpoint.post(releaseOperation, fields, RELEASE_TIMEOUT_MS);
         };
         try {
-            // A run without a recorded end counts as failed, so that is worth a wait.
-            endpoint.sendDespiteInterrupts(fields.has("outcome") ? RELEASE_TIMEOUT_MS : 0, attempt);
+            endpoint.sendDespiteInterrupts(RELEASE_TIMEOUT_MS, isWorthWaiting, attempt);
         } catch (LeaseLostException error) {
             if (attempts.get() == 1) { // otherwise an earlier attempt can have released the lock
                 throw error;

@@ -1,7 +1,6 @@
 package fencepost;
 
 import com.google.gson.JsonObject;
-import java.lang.System.Logger.Level;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -23,8 +22,8 @@ final class NestingCheck {
         boolean conflicts = holds.contains(new Hold(thread, name, false))
                 || !hold.isShared() && holds.contains(new Hold(thread, name, true));
         if (conflicts && options.waitMs() > 0 && !hasWarned.getAndSet(true)) {
-            Lease.LOG.log(Level.WARNING, "a call waits for {0}, which the same thread holds; "
-                    + "locks are not re-entrant, so pass the lease to that call instead", name);
+            Log.warn("a call waits for " + name + ", which the same thread holds; "
+                    + "locks are not re-entrant, so pass the lease to that call instead");
         }
 
         Lease lease = acquisition.await(options).lease();

@@ -5,7 +5,6 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
-import java.lang.System.Logger.Level;
 
 /** Stores the result of {@code once}. The work has returned, so nothing here may leave the key to the next caller. */
 record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
@@ -23,14 +22,14 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
                 throw refusal;
             }
             String consequence = giveUpResult(error);
-            Lease.LOG.log(Level.WARNING, "the work of {0} is done, but {1}: {2}", endpoint.name(), consequence, error);
+            Log.warn("the work of " + endpoint.name() + " is done, but " + consequence + ": " + error);
         }
 
         try {
             return json == null ? value : gson.fromJson(json, type);
         } catch (Exception | Error error) {
-            Lease.LOG.log(Level.WARNING, "the work of {0} is done, and this call returns its result unchanged, "
-                    + "since Gson cannot read it back: {1}", endpoint.name(), error);
+            Log.warn("the work of " + endpoint.name() + " is done, and this call returns its result unchanged, "
+                    + "since Gson cannot read it back: " + error);
             return value;
         }
     }
@@ -66,7 +65,8 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
         JsonObject fields = identity.deepCopy();
         fields.add(field, value);
         long limitMs = watchdog.remainingMs();
-        endpoint.sendDespiteInterrupts(limitMs, () -> endpoint.post("keep", fields, Transport.TIMEOUT_MS));
+        endpoint.sendDespiteInterrupts(
+                limitMs, error -> true, () -> endpoint.post("keep", fields, Transport.TIMEOUT_MS));
     }
 
     private static boolean isLoss(FencepostException error) {

@@ -61,7 +61,7 @@ public final class Run extends Lease {
     private void finish(Outcome ended) {
         JsonObject fields = new JsonObject();
         fields.addProperty("outcome", ended.name().toLowerCase(Locale.ROOT));
-        sendRelease(fields);
+        sendRelease(fields, error -> true); // a run without a recorded end counts as failed
     }
 
     /** How a run has ended. A run that has not started uses up no attempt. */

@@ -4,7 +4,6 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import fencepost.Transport.Reply;
-import java.lang.System.Logger.Level;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
@@ -139,7 +138,7 @@ final class Ticks implements Job.Rounds<Run> {
         String warning = field instanceof JsonPrimitive text ? text.getAsString() : null;
         if (warning != null && !warnings.containsValue(warning)) {
             warnings.put(source, warning);
-            Lease.LOG.log(Level.WARNING, warning);
+            Log.warn(warning);
         }
     }
 

@@ -32,6 +32,8 @@ final class Transport {
     volatile int preferred;
     /** Whether a service or a proxy has ever accepted a connection. Until then, the URL may be wrong. */
     volatile boolean hasConnected;
+    /** Whether one of them has ever replied. A server of another kind accepts connections too, but speaks no HTTP. */
+    volatile boolean hasReplied;
 
     private final HttpClient http;
     private final String token;
@@ -72,6 +74,7 @@ final class Transport {
         try {
             HttpResponse<String> response = http.send(builder.build(), TimedBody.handler(sent, request.timeoutMs()));
             hasConnected = true;
+            hasReplied = true;
             return new Reply(decode(url, response), sent);
         } catch (IOException error) {
             if (!mayBeWrongUrl(error)) {

@@ -92,7 +92,7 @@ final class Driver extends Thread {
         if (start.has("others")) {
             start.getAsJsonArray("others").forEach(url -> urls.add(url.getAsString()));
         }
-        Fencepost.Builder builder = Fencepost.builder(urls).token(text(start, "token"));
+        Fencepost.Builder builder = Fencepost.builder(urls).token(text(start, "token")).client(text(start, "label"));
         Fencepost locks = (start.has("ca") ? builder.httpClient(trusting(text(start, "ca"))) : builder).build();
         String name = text(start, "name");
         JsonObject given = start.getAsJsonObject("options");
@@ -135,6 +135,8 @@ final class Driver extends Thread {
                 try (Lease outer = locks.lock(name, options)) {
                     return locks.withLock(name, options, this::followSteps);
                 }
+            case "fence":
+                return locks.withLock(name, options, lease -> Long.toString(lease.fence()));
             case "leader":
                 return locks.leader(name).map(leader -> leader.term() + " " + leader.value()).orElse("nobody");
             case "lead":

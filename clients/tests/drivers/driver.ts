@@ -30,11 +30,11 @@ for await (const line of createInterface(process.stdin)) {
 }
 
 async function call(id: number, start: Start, report: Report): Promise<string> {
-  const { name, url, others = [], token, ca } = start;
+  const { name, url, others = [], token, label: client, ca } = start;
   const cancel = new AbortController();
   steps.on(`${id}`, (step: Step) => step.do === "cancel" && cancel.abort(new Error("Cancelled")));
   const agent = ca ? new Agent({ ca: readFileSync(ca) }) : undefined;
-  const locks = start.isStore ? await Fencepost.open(url) : new Fencepost([url, ...others], { token, agent });
+  const locks = start.isStore ? await Fencepost.open(url) : new Fencepost([url, ...others], { token, client, agent });
   const options = { ...start.options, signal: cancel.signal };
   const work = (lease: Lease) => followSteps(id, lease, report);
   switch (start.do) {
@@ -63,6 +63,8 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
     case "nested":
       for (const _ of [1, 2]) await locks.withLock("earlier", options, () => {});
       return locks.withLock(name, options, () => locks.withLock(name, options, work));
+    case "fence":
+      return locks.withLock(name, options, (lease) => `${lease.fence}`);
     case "leader": {
       const leader = await locks.leader(name);
       return leader ? `${leader.term} ${leader.value}` : "nobody";

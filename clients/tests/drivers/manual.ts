@@ -3,6 +3,7 @@
 
 declare function ship(fence: bigint, signal: AbortSignal): Promise<void>;
 declare function runImport(term: bigint, signal: AbortSignal): Promise<void>;
+declare function routeTo(address: string | undefined): void;
 declare function cleanUp(tick: Date, signal: AbortSignal): Promise<void>;
 declare function reprice(total: number): Promise<number>;
 declare function render(): Promise<void>;

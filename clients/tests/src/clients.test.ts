@@ -8,6 +8,8 @@ import { FAULTS } from "./faults.js";
 import { FEATURES } from "./features.js";
 import { JOB_OPERATIONS } from "./job-operations.js";
 import { MANUAL } from "./manual.js";
+import { PASSWORDS } from "./passwords.js";
+import { RESTARTS } from "./restarts.js";
 import { SCHEDULES } from "./schedules.js";
 import { Servers } from "./servers.js";
 import { SEVERAL } from "./several.js";
@@ -32,8 +34,19 @@ describe("both clients", () => {
     }
   };
   describe("cases that mostly wait", { concurrency: 12 }, () =>
-    define({ ...FEATURES, ...SEVERAL, ...SCHEDULES, ...JOB_OPERATIONS, ...DEPLOYMENTS, ...ENDINGS, ...FAULTS }),
+    define({
+      ...FEATURES,
+      ...SEVERAL,
+      ...SCHEDULES,
+      ...JOB_OPERATIONS,
+      ...DEPLOYMENTS,
+      ...RESTARTS,
+      ...ENDINGS,
+      ...FAULTS,
+    }),
   );
   // These would use up the margins of the others.
-  describe("cases that keep the machine busy", { concurrency: 3 }, () => define({ ...MANUAL, ...CANCELLING }));
+  describe("cases that keep the machine busy", { concurrency: 3 }, () =>
+    define({ ...MANUAL, ...PASSWORDS, ...CANCELLING }),
+  );
 });

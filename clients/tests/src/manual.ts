@@ -33,6 +33,26 @@ export const MANUAL: Cases = {
     assert.equal(leader.errors + standby.errors, "");
   },
 
+  async "the manual's follower outlasts outages, and then finds the same leader"(world) {
+    const { client, servers, redis, store, service } = world;
+    const candidate = client.start("campaign", await servers.service(store), "importer", { value: "one" });
+    await candidate.expect("held");
+    await service.kill();
+    const follower = new Example(servers.test, client.language, "follower", service);
+    const until = async (line: string) => {
+      while ((await follower.line()) !== line);
+    };
+    assert.equal(await follower.line(), "nobody");
+    await service.launch();
+    await until("one");
+
+    redis.pause();
+    await until("nobody");
+    redis.resume();
+    await until("one");
+    await candidate.finish();
+  },
+
   async "the manual's fenced write fails after a newer holder's read or delete, and updates a row twice"({
     client,
     servers,

@@ -25,6 +25,8 @@ export interface Target {
   /** For Node: `url` is that of a store, for a private service. */
   isStore?: boolean;
   token?: string;
+  /** How listings name the client. */
+  label?: string;
   /** A file with the certificate to trust. */
   ca?: string;
 }
@@ -33,7 +35,8 @@ export interface Target {
  * Begins a call. `scoped` is `await using` or try-with-resources; in Java it learns of a loss by a callback. In `future`
  * and `task`, Java's work returns a `CompletableFuture` or a `FutureTask`. `cancelMany` cancels 1,000 calls at random
  * moments, and returns how many got no lock. For `several`, spaces separate the names, and commas the fences.
- * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself.
+ * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself,
+ * and `fence` returns the fence of a lock.
  */
 export interface Start extends Target {
   do:
@@ -44,6 +47,7 @@ export interface Start extends Target {
     | "once"
     | "unconvertible"
     | "nested"
+    | "fence"
     | "leader"
     | "lead"
     | "schedule"

@@ -77,6 +77,10 @@ export class Server implements Target {
     this.#process?.kill("SIGSTOP");
   }
 
+  resume(): void {
+    this.#process?.kill("SIGCONT");
+  }
+
   async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
     if (this.#process?.kill(signal)) await once(this.#process, "exit");
   }
@@ -135,9 +139,10 @@ export class Servers {
     const subject = "-subj /CN=tests -addext subjectAltName=IP:127.0.0.1";
     execFileSync("openssl", `${request} ${subject}`.split(" "), { cwd: this.folder, stdio: "pipe" });
     const block = readFileSync("manual.nginx", "utf8");
-    assert(block.includes("server 127.0.0.1:7171;") && block.includes("listen 443"), block);
+    const [listed, settings] = /(?:\s*server 127\.0\.0\.1:717\d([^;]*);.*)+/.exec(block) ?? [];
+    assert(listed && block.includes("listen 443"), block);
     const config = block
-      .replace("server 127.0.0.1:7171;", services.map((service) => `server 127.0.0.1:${service.port};`).join(""))
+      .replace(listed, services.map((service) => `server 127.0.0.1:${service.port}${settings};`).join(""))
       .replace("listen 443", `listen 127.0.0.1:${port}`)
       .replaceAll("/etc/fencepost", this.folder);
     const nginx = await this.#startNginx(port, config);

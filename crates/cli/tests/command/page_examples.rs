@@ -69,6 +69,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("scripts/packaging/pack-", "scripts/testing/test-clients packs the clients"),
     ("npm install ./fencepost", "scripts/testing/test-clients installs the packed files"),
     ("new Fencepost(", CLIENTS),
+    ("catch (FencepostException", CLIENTS),
     (" bench --", "measures for minutes; the tests of crates/testing/bench make each measurement once"),
     ("lab run", "plays scenarios; the tests of crates/testing/lab play all of them"),
     ("lab storm", "plays storms for minutes; storm.rs plays short ones"),

@@ -1,0 +1,13 @@
+// scripts/testing/test-clients appends the follower of docs/languages/node.md. The arguments are a service and its token.
+
+import { Fencepost } from "fencepost";
+
+const [url = "", token] = process.argv.slice(2);
+export const locks = new Fencepost(url, { token });
+
+export function routeTo(address: string | undefined): void {
+  console.log(address ?? "nobody");
+}
+
+// The example declares this function.
+void follow();

@@ -4,10 +4,16 @@ use std::time::Duration;
 
 use axum::{
     body::Bytes,
-    extract::{FromRequest, FromRequestParts, Path, Request},
+    extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Request},
 };
 use fencepost::{
-    LockName, Ttl, cell::MAX_CELL_BYTES, claim::Mode, lock::Owner, semaphore::MAX_PERMITS, url::parse_span,
+    LockName, Ttl,
+    cell::MAX_CELL_BYTES,
+    claim::Mode,
+    clock::{self, BootClock},
+    lock::Owner,
+    semaphore::MAX_PERMITS,
+    url::parse_span,
 };
 use http::{StatusCode, header, request::Parts};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
@@ -26,7 +32,9 @@ use crate::{
 };
 
 /// The longest body, in bytes: the longest result of `once`, and room for the other fields.
-pub(crate) const MAX_BODY: usize = MAX_CELL_BYTES + 4096;
+const MAX_BODY: usize = MAX_CELL_BYTES + 4096;
+/// A body must arrive within this time.
+const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The name in the path, or in the query.
 #[derive(Clone, Debug)]
@@ -213,13 +221,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     }
 }
 
-async fn read_body(request: Request) -> Result<Bytes, Problem> {
-    Bytes::from_request(request, &()).await.map_err(|refused| match refused.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            Problem::new(problem::TOO_LARGE, format!("the body is longer than the limit of {} KiB", MAX_BODY / 1024))
+async fn read_body(mut request: Request) -> Result<Bytes, Problem> {
+    DefaultBodyLimit::max(MAX_BODY).apply(&mut request);
+    // A timer of Tokio's would wake the runtime, and so cost every request two more system calls.
+    match clock::within(&BootClock, BODY_WITHIN, Bytes::from_request(request, &())).await {
+        Some(Ok(body)) => Ok(body),
+        Some(Err(refused)) if refused.status() == StatusCode::PAYLOAD_TOO_LARGE => {
+            let detail = format!("the body is longer than the limit of {} KiB", MAX_BODY / 1024);
+            Err(Problem::new(problem::TOO_LARGE, detail))
         }
-        _ => Problem::new(problem::SLOW, "the body did not arrive whole within 10 s"),
-    })
+        Some(Err(_)) | None => Err(Problem::new(problem::SLOW, "the body did not arrive whole within 10 s")),
+    }
 }
 
 fn refused<E: std::fmt::Display>(error: serde_path_to_error::Error<E>) -> Problem {

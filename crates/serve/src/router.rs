@@ -1,23 +1,17 @@
 //! The service's routes. Each handler has its own OpenAPI description.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use axum::{Router, body::Bytes, extract::DefaultBodyLimit, middleware, routing::get};
+use axum::{Router, body::Bytes, middleware, routing::get};
 use http::{Method, Uri, header};
-use tower_http::timeout::RequestBodyDeadlineLayer;
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use crate::{
     app::App,
-    cancel, description, elections, force, guard, health, hold,
-    input::MAX_BODY,
-    jobs, leases, listing, names, once, page,
+    cancel, description, elections, force, guard, health, hold, jobs, leases, listing, names, once, page,
     problem::{self, METHOD, NOT_FOUND, Problem},
     watch,
 };
-
-/// A body must arrive within this time.
-const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Advice for status 405. A mistyped operation becomes a part of the name, so the request reaches the lock's page,
 /// which takes only `GET`.
@@ -73,9 +67,10 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/openapi.json", get(move || async move { ([(header::CONTENT_TYPE, "application/json")], description) }))
         .fallback(async || Problem::new(NOT_FOUND, "see /openapi.json for all pages"))
         .method_not_allowed_fallback(async |method: Method, uri: Uri| wrong_method(&method, &uri))
-        .layer(middleware::from_fn_with_state(app.clone(), cancel::unless_cancelled))
-        .layer(middleware::from_fn_with_state(app.clone(), guard::guard))
-        .layer(DefaultBodyLimit::max(MAX_BODY))
-        .layer(RequestBodyDeadlineLayer::new(BODY_WITHIN))
+        // One call for both, since each call adds boxes that every request has to clone. The guard runs first.
+        .layer((
+            middleware::from_fn_with_state(app.clone(), guard::guard),
+            middleware::from_fn_with_state(app.clone(), cancel::unless_cancelled),
+        ))
         .with_state(app)
 }

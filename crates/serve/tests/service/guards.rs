@@ -166,6 +166,19 @@ fn slow_clients_hold_nobody_up() {
 }
 
 #[test]
+#[ignore = "timed"]
+fn a_body_that_never_ends_is_refused() {
+    let world = World::new();
+    let mut connection = TcpStream::connect(world.address).unwrap();
+    connection.write_all(b"POST /v1/locks/a/take HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50\r\n\r\n{").unwrap();
+
+    connection.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let mut status = [0; 12];
+    connection.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 408");
+}
+
+#[test]
 fn null_means_the_default() {
     let world = World::new();
     assert_eq!(world.post("/v1/locks/a/take", r#"{"shared": null, "wait": null}"#).status, 201);

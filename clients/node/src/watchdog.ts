@@ -82,12 +82,30 @@ export class Watchdog {
   #tick(): void {
     this.#alarm?.cancel();
     if (this.poll() || !this.#running) return;
-    if (this.#grant.sent.elapsedMs >= this.#renewAtMs) void this.#renew();
+    if (this.#grant.sent.elapsedMs >= this.#renewAtMs) this.#renewOrEnqueue();
     const pauseMs = Math.min(this.#renewAtMs - this.#grant.sent.elapsedMs, this.remainingMs);
     this.#alarm = new Alarm(pauseMs, () => this.#tick());
   }
 
+  /**
+   * A renewal waits for its turn for a quarter of the time that is left, so that others which hang cannot cost it its
+   * lease (R1). It never waits if it is how the holder learns that the service has died.
+   */
+  #renewOrEnqueue(): void {
+    if (!this.#grant.endsWithService && this.#endpoint.transport.renewals.enqueueIfFull(this.#atTurn)) {
+      this.#renewAtMs = this.#grant.sent.elapsedMs + this.remainingMs / 4;
+    } else {
+      void this.#renew();
+    }
+  }
+
+  readonly #atTurn = (): void => {
+    if (this.#running && !this.poll()) void this.#renew();
+  };
+
   async #renew(): Promise<void> {
+    const { renewals } = this.#endpoint.transport;
+    renewals.begin(this.#atTurn);
     this.#renewAtMs = Infinity;
     try {
       // If this connection is dead, there is time left to try another one.
@@ -102,6 +120,7 @@ export class Watchdog {
         this.#lose(this.#lossBecause(`it ends with the service (${error.message})`));
       }
     }
+    renewals.end();
     this.#tick();
   }
 

@@ -51,6 +51,25 @@ describe("connections to a private service", { concurrency: true, timeout: 90_00
     await assert.rejects(locks.lock("a"), { message: /enableNetConnect/ });
   });
 
+  it("connections: renewals take turns, but one stops waiting for others that hang (r1)", async (test) => {
+    const renewing = new Map<string, Socket>();
+    await using locks = await openWith(test, (socket, name, request) => {
+      if (request.includes("/renew?")) renewing.set(name, renewing.get(name) ?? socket);
+      else socket.write(jsonReply({ owner: "a", remaining_ms: 21_000 }));
+    });
+    const began = performance.now();
+    await Promise.all(Array.from({ length: 65 }, (_, index) => locks.lock(`${index}`)));
+
+    // They are due after 7 s, and time out 6 s later. The last one waits for a quarter of its remaining 12 s.
+    await eventually(() => renewing.size === 65);
+    const tookMs = performance.now() - began;
+    assert(tookMs > 9900, `all were renewing after ${tookMs} ms`);
+    assert(
+      [...renewing.values()].every((socket) => !socket.closed),
+      "it has waited until another timed out",
+    );
+  });
+
   it("connections: a result that needs several reads arrives whole", async () => {
     await using locks = await Fencepost.open("memory:long");
     const result = "é".repeat(100_000);
@@ -71,11 +90,17 @@ describe("connections to a private service", { concurrency: true, timeout: 90_00
 });
 
 /** Opens a client whose requests go to `reply`, with the name that they ask about. */
-async function openWith(test: TestContext, reply: (socket: Socket, name: string) => unknown): Promise<Fencepost> {
+async function openWith(
+  test: TestContext,
+  reply: (socket: Socket, name: string, request: string) => unknown,
+): Promise<Fencepost> {
   const folder = mkdtempSync(`${tmpdir()}/connections-`);
   const server = createServer((socket) => {
     socket.on("error", () => {});
-    socket.on("data", (request) => reply(socket, decodeURIComponent(/name=(\S+)/.exec(`${request}`)?.[1] ?? "")));
+    socket.on("data", (bytes) => {
+      const request = bytes.toString();
+      reply(socket, decodeURIComponent(/name=(\S+)/.exec(request)?.[1] ?? ""), request);
+    });
   });
   await once(server.listen(`${folder}/socket`).unref(), "listening");
   test.after(() => rmSync(folder, { recursive: true }));
@@ -86,6 +111,10 @@ async function openWith(test: TestContext, reply: (socket: Socket, name: string)
 }
 
 function leaderReply(word: string): string {
-  const body = JSON.stringify({ leader: { term_str: "1", word } });
+  return jsonReply({ leader: { term_str: "1", word } });
+}
+
+function jsonReply(fields: object): string {
+  const body = JSON.stringify(fields);
   return `HTTP/1.1 200 OK\r\ncontent-length: ${Buffer.byteLength(body)}\r\n\r\n${body}`;
 }

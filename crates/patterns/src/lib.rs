@@ -1,7 +1,7 @@
 //! Ways to do without a lock, and resources that reject late holders.
 //!
 //! The best lock is often none. [`choosing`] asks what you need and recommends a solution; `fencepost advise` and
-//! `docs/guides/patterns-without-a-lock.md` show the same tree.
+//! `docs/reference/advice.md` show the same tree.
 //!
 //! Without a lock: [`atomic`] changes of Redis keys and PostgreSQL rows, [`update`]s of any value on any store, tickets
 //! that one worker at a time gets (`claims`), and [`rate`] limits. For work that is done once for its key there is

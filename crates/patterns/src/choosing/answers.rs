@@ -5,24 +5,23 @@ use super::{Answer, ByHand, Needs, examples};
 pub(super) static NO_LOCK: Answer = Answer {
     word: "no-lock",
     title: "No lock",
-    because: "No two processes change the same data. Inside one process, use a mutex, or an actor: one task that \
-              owns the data.",
+    because: "Since no two processes change the same data, you need no distributed lock. Inside one process, use a \
+              mutex, or an actor: a single task that owns the data.",
     rust: "\
 async fn add(total: &tokio::sync::Mutex<u64>, amount: u64) {
     *total.lock().await += amount;
 }",
     by_hand: &[],
-    still: &[
-        "A deployment or a person can start a second copy of the process. If that would do harm, the data is shared.",
-    ],
+    still: &["A deployment or a colleague can start a second copy of the process. If that would do harm, the data is \
+         shared after all."],
     needs: Needs::NoLock,
 };
 
 pub(super) static CONDITIONAL_UPDATE: Answer = Answer {
     word: "conditional-update",
     title: "Conditional update",
-    because: "The store compares and changes the value atomically. No update is lost, a dead client blocks nobody, \
-              and it is faster than a lock.",
+    because: "Let the store check and change the value in one atomic step. That way no update is lost and a dead \
+              client blocks nobody, and it is faster than a lock.",
     rust: include_str!("../../snippets/take.rs").trim_ascii_end(),
     by_hand: &[
         ByHand {
@@ -47,11 +46,11 @@ EVAL \"if tonumber(redis.call('GET', KEYS[1]) or '0') < 1 then return 0 end redi
         },
     ],
     still: &[
-        "Under heavy contention, most attempts fail. Split the value, or give it one owner.",
-        "After a lost reply, only a version tells whether the change was applied.",
-        "A change across two stores is not atomic.",
-        "If the change needs several statements in PostgreSQL, take a \
-         [transaction lock](../reference/transaction-locks.md#transaction-lock) (`--need transaction`).",
+        "Under heavy contention, most attempts fail. In that case, split the value or give it a single owner.",
+        "If a reply is lost, you cannot tell whether the change was applied unless the value has a version.",
+        "A change that spans two stores is not atomic.",
+        "If the change needs several statements in PostgreSQL, take a [transaction lock](#transaction-lock) instead \
+         (`--need transaction`).",
     ],
     needs: Needs::NoLock,
 };
@@ -59,9 +58,9 @@ EVAL \"if tonumber(redis.call('GET', KEYS[1]) or '0') < 1 then return 0 end redi
 pub(super) static TRANSACTION_LOCK: Answer = Answer {
     word: "transaction-lock",
     title: "Transaction lock",
-    because: "PostgreSQL holds the lock until your transaction ends, so no holder can write late. You need no lease, \
-              fence, table or second connection. In Python, call `transaction_lock` of `fencepost.sql`, \
-              `fencepost.django` or `fencepost.sqlalchemy`.",
+    because: "PostgreSQL holds this lock until your transaction ends, so no holder can write after it has lost the \
+              lock. You therefore need no lease, fence, table or second connection. In Python, call \
+              `transaction_lock` from `fencepost.sql`, `fencepost.django` or `fencepost.sqlalchemy`.",
     rust: "\
 use fencepost::sqlx::{Error, transaction_lock};
 use std::time::Duration;
@@ -80,11 +79,12 @@ async fn settle(pool: &sqlx::PgPool) -> Result<(), Error> {
 SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || '\\x00'::bytea || convert_to($1, 'UTF8')), 'hex'))::bit(64)::bigint);",
     }],
     still: &[
-        "It does not exclude a lease of the same name, such as that of `fencepost run`. All writers must take the same \
-         kind of lock.",
-        "It needs the isolation level `READ COMMITTED`. An older snapshot would hide the writes of the last holder.",
-        "A rollback does not undo effects outside the database, such as a mail.",
-        "A paused holder keeps the lock. Limit that with PostgreSQL's `idle_in_transaction_session_timeout`.",
+        "It does not exclude a lease with the same name, such as one taken by `fencepost run`, so all writers must \
+         take the same kind of lock.",
+        "It needs the isolation level `READ COMMITTED`, because an older snapshot would hide the previous holder's \
+         writes.",
+        "A rollback does not undo effects outside the database, such as a mail that you have sent.",
+        "A paused holder keeps the lock. Set PostgreSQL's `idle_in_transaction_session_timeout` to limit how long.",
     ],
     needs: Needs::NoLock,
 };
@@ -92,8 +92,8 @@ SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || '\\x00'::bytea
 pub(super) static ONCE: Answer = Answer {
     word: "once",
     title: "Once for each key",
-    because: "Retries of a request share an idempotency key. The first does the work, and the others get its stored \
-              result.",
+    because: "Give all retries of a request the same idempotency key. The first one does the work, and the others \
+              get its stored result.",
     rust: "\
 use fencepost::{Efficiency, Error, Locks};
 
@@ -120,10 +120,11 @@ INSERT INTO seen (key, result) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING RETU
         examples::ONCE_OVER_HTTP,
     ],
     still: &[
-        "A key expires after 24 hours by default, and a later retry repeats the work.",
-        "So does a crash or a lost lease before the result is stored, unless the provider checks the key too, or \
-         work and result share a transaction, as in `fencepost::patterns::requests` on PostgreSQL.",
-        "A caller that makes a new key for each try is not protected.",
+        "A key expires after 24 hours by default, and a retry that comes later repeats the work.",
+        "The work is also repeated if the worker crashes or loses its lease before the result is stored. To be safe \
+         from that, have the provider check the key too, or commit the work and the result in one transaction, as \
+         `fencepost::patterns::requests` does on PostgreSQL.",
+        "A caller that makes up a new key for each attempt is not protected.",
     ],
     needs: Needs::Cells,
 };
@@ -131,7 +132,8 @@ INSERT INTO seen (key, result) VALUES ($1, $2) ON CONFLICT (key) DO NOTHING RETU
 pub(super) static CLAIM: Answer = Answer {
     word: "claim",
     title: "Claim",
-    because: "The store gives each task to one worker. A dead worker's tasks return to the queue after a timeout.",
+    because: "Let workers claim tasks for a limited time. The store gives each task to one worker, and if that \
+              worker dies, its tasks return to the queue when the time is up.",
     rust: include_str!("../../snippets/tickets.rs").trim_ascii_end(),
     by_hand: &[ByHand {
         language: "sql",
@@ -145,9 +147,9 @@ RETURNING id;
 UPDATE pieces SET done = clock_timestamp() WHERE id = $2 AND worker = $1 AND done IS NULL;",
     }],
     still: &[
-        "A paused worker can still run a reassigned task. The store rejects only its acknowledgement, so run side \
-         effects [once for each key](#once-for-each-key), keyed by the task.",
-        "A task that crashes its worker returns for ever. Limit its attempts.",
+        "A paused worker can still carry out a task that has gone to another. The store rejects only its \
+         acknowledgement, so run side effects [once for each key](#once-for-each-key), with the task as the key.",
+        "A task that crashes its worker keeps coming back, so limit its attempts.",
     ],
     needs: Needs::NoLock,
 };
@@ -155,7 +157,8 @@ UPDATE pieces SET done = clock_timestamp() WHERE id = $2 AND worker = $1 AND don
 pub(super) static RATE: Answer = Answer {
     word: "rate",
     title: "Rate limit",
-    because: "For each key, the store atomically checks and advances the time of the next allowed call.",
+    because: "For each key, the store remembers when the next call is allowed, and it checks and advances that time \
+              in one atomic step.",
     rust: include_str!("../../snippets/rates.rs").trim_ascii_end(),
     by_hand: &[ByHand {
         language: "redis",
@@ -164,17 +167,17 @@ pub(super) static RATE: Answer = Answer {
 SET report:due 1 NX EX 900",
     }],
     still: &[
-        "A caller can be paused after it was allowed, and act later.",
-        "A failover that loses writes allows extra calls.",
+        "A caller can be paused after it was allowed, and then act later than the limit intended.",
+        "A failover that loses writes lets extra calls through.",
     ],
     needs: Needs::NoLock,
 };
 
 pub(super) static PARTITION: Answer = Answer {
     word: "partition",
-    title: "Partition",
-    because: "Each shard has a single writer, which holds one lock for all its changes and is notified when the shard \
-              moves.",
+    title: "Shards",
+    because: "Split the data into shards, and give each shard a single writer. That writer holds one lock for all \
+              its changes, and is notified when the shard moves to another process.",
     rust: "\
 use fencepost::{Correctness, Locks, members::ShardEvent};
 use std::{collections::HashMap, time::Duration};
@@ -185,20 +188,17 @@ async fn own_a_share(locks: &Locks<Correctness>, name: &str) -> Result<(), fence
     let mut shards = member.shards(64, ttl)?;
     let mut ours = HashMap::new();
     loop {
-        match tokio::time::timeout(ttl / 10, shards.next()).await {
-            Ok(event) => match event? {
-                ShardEvent::Gained { shard, lease } => drop(ours.insert(shard, lease)), // write with lease.fence()
-                ShardEvent::Leave { shard } => drop(ours.remove(&shard)),               // finish first
-            },
-            // Ask again for the shards whose leases are lost.
-            Err(_) => ours.extract_if(|_, lease| lease.check().is_err()).for_each(|(shard, _)| shards.lost(shard)),
+        match shards.next().await? {
+            ShardEvent::Gained { shard, lease } => drop(ours.insert(shard, lease)), // write with lease.fence()
+            ShardEvent::Leave { shard } => drop(ours.remove(&shard)),               // finish first
         }
     }
 }",
     by_hand: &[],
     still: &[
-        "A paused former owner can still write. Check the shard's fence at the resource, or make such writes harmless.",
-        "A hot key overloads its owner.",
+        "A former owner that was paused can still write. Check the shard's fence at the resource, or make such \
+         writes harmless.",
+        "A very busy key can overload its owner, since no other process can help with it.",
     ],
     needs: Needs::Fence,
 };
@@ -206,7 +206,8 @@ async fn own_a_share(locks: &Locks<Correctness>, name: &str) -> Result<(), fence
 pub(super) static WORKFLOW_ID: Answer = Answer {
     word: "workflow-id",
     title: "Workflow id",
-    because: "Give the job a fixed id: Temporal runs only one workflow with that id at a time.",
+    because: "Give the job a fixed workflow id. Temporal runs only one workflow with that id at a time, so you need \
+              no lock.",
     rust: "",
     by_hand: &[ByHand {
         language: "python",
@@ -217,21 +218,22 @@ except WorkflowAlreadyStartedError:
     print(\"it runs already\")",
     }],
     still: &[
-        "A timed-out activity can overlap its retry or the next run. If that would damage data, take a fenced lock in \
-         the activity.",
-        "The id excludes only workflows of the same namespace.",
+        "An activity that has timed out can overlap with its retry or with the next run. If that would damage data, \
+         take a fenced lock inside the activity.",
+        "The id only excludes workflows in the same namespace.",
     ],
     needs: Needs::NoLock,
 };
 
 /// For each answer about a job.
-const RUNS_ON_EACH_HOST: &str = "A lock only keeps runs apart, so the timer of each host can run a short job in turn. \
-    For one run at each scheduled time, use `fencepost cron` or `fencepost run --schedule`, without `--wait`.";
+const RUNS_ON_EACH_HOST: &str = "A lock only keeps runs from overlapping. If a job finishes before another host's \
+    timer fires, that host runs it again. For one run per scheduled time, use `fencepost cron` or \
+    `fencepost run --schedule`, without `--wait`.";
 
 pub(super) static EFFICIENCY_LOCK: Answer = Answer {
     word: "efficiency-lock",
     title: "Efficiency lock",
-    because: "A second holder does no harm, but should be rare.",
+    because: "Since a second holder would only waste effort, you need a lock that makes that rare, but no fence.",
     rust: "\
 use fencepost::{ErrorKind, Locks};
 use std::time::Duration;
@@ -251,7 +253,7 @@ async fn rebuild_cache(url: &str) -> Result<(), fencepost::Error> {
         ByHand {
             language: "sh",
             text: "\
-# From a timer: one run for each tick, on all hosts together.
+# From a timer on every host: only one of them runs the job each time.
 fencepost run --schedule '0 3 * * *' cache -- ./rebuild-cache.sh
 # On demand: skip the work while another process does it.
 fencepost run --wait 0s cache -- ./rebuild-cache.sh",
@@ -267,8 +269,8 @@ EVAL \"if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KE
     ],
     still: &[
         RUNS_ON_EACH_HOST,
-        "A pause beyond the TTL, or a failover, can produce two holders.",
-        "A dead holder blocks the work for up to a TTL.",
+        "A pause that outlasts the TTL, or a failover, can produce two holders.",
+        "A dead holder blocks the work for up to one TTL.",
     ],
     needs: Needs::AnyStore,
 };
@@ -276,10 +278,10 @@ EVAL \"if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KE
 pub(super) static FENCED_LOCK: Answer = Answer {
     word: "fenced-lock",
     title: "Correctness lock with a fence",
-    because: "The lock excludes other clients, and the resource rejects late writes. A new holder advances the \
-              resource's fence, then reads, then writes. The resource checks and writes atomically. If the work \
-              is one PostgreSQL transaction, a transaction lock is simpler and faster: see \
-              `fencepost advise --shared yes --need transaction`.",
+    because: "The lock keeps other clients out, and the resource rejects the late writes of a client that has lost \
+              it. Each new holder advances the resource's fence, then reads, then writes, and the resource checks \
+              the fence atomically with the write. If the work is one PostgreSQL transaction, a transaction lock is \
+              simpler and faster: see `fencepost advise --shared yes --need transaction`.",
     rust: "\
 use fencepost::{Locks, patterns::fenced::FencedFile};
 use std::time::Duration;
@@ -313,7 +315,7 @@ UPDATE invoices SET state = 'settled' WHERE id = $2 AND fence = $1;",
         ByHand {
             language: "sh",
             text: "\
-# From a timer: one run for each tick, on all hosts together.
+# From a timer on every host: only one of them runs the job each time.
 fencepost run --fenced --schedule '0 3 * * *' settle -- sh -c './your-job.sh --fence \"$FENCEPOST_FENCE\"'
 # On demand: each call runs, one at a time.
 fencepost run --fenced settle -- sh -c './your-job.sh --fence \"$FENCEPOST_FENCE\"'",
@@ -322,9 +324,9 @@ fencepost run --fenced settle -- sh -c './your-job.sh --fence \"$FENCEPOST_FENCE
         examples::FENCE_OVER_HTTP,
     ],
     still: &[
-        "Until you advance its fence, the resource accepts older holders.",
-        "Writes without a fence are not checked, so forbid them.",
-        "A lost lease leaves work half done. Make it atomic or resumable.",
+        "The resource accepts older holders until you advance its fence, so do that before you read.",
+        "Writes that carry no fence are not checked, so forbid them.",
+        "A lost lease can leave the work half done, so make it atomic or resumable.",
         RUNS_ON_EACH_HOST,
     ],
     needs: Needs::Fence,
@@ -333,8 +335,9 @@ fencepost run --fenced settle -- sh -c './your-job.sh --fence \"$FENCEPOST_FENCE
 pub(super) static UNCHECKED: Answer = Answer {
     word: "unchecked",
     title: "Put a check in front, or accept the risk",
-    because: "No lock alone makes this safe. Route all writes through a fence check, such as the HTTP layer of \
-              `fencepost::patterns::fenced`, or make them idempotent.",
+    because: "No lock can make this safe on its own, because the resource would accept a late write. Either route \
+              all writes through a fence check, such as the HTTP layer in `fencepost::patterns::fenced`, or make \
+              them idempotent.",
     rust: "\
 use fencepost::Locks;
 use std::time::Duration;
@@ -350,14 +353,14 @@ async fn drive(url: &str) -> Result<(), fencepost::Error> {
     by_hand: &[ByHand {
         language: "sh",
         text: "\
-# From a timer: one run for each tick, on all hosts together.
+# From a timer on every host: only one of them runs the job each time.
 fencepost run --fenced --on-lost kill --schedule '0 3 * * *' robot -- ./drive.sh
 # On demand: each call runs, one at a time.
 fencepost run --fenced --on-lost kill robot -- ./drive.sh",
     }],
     still: &[
-        "A holder can pause between its check and its write.",
-        "A request in flight can arrive after the lease ends.",
+        "A holder can be paused between checking its lease and writing.",
+        "A request that is already in flight can arrive after the lease has ended.",
         RUNS_ON_EACH_HOST,
     ],
     needs: Needs::Fence,

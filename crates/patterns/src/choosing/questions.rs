@@ -20,8 +20,8 @@ pub static TREE: &Question = &Question {
 static NEED: Question = Question {
     word: "need",
     asks: "What do the processes share?",
-    since: "If the data is in one PostgreSQL database, try `transaction` first. Most of the others have a solution \
-            without a lock.",
+    since: "If the data is in one PostgreSQL database, try `transaction` first. Most of the other cases can be \
+            solved without a lock.",
     choices: &[
         Choice { word: "state", says: "a value, such as a balance, a row or a file", next: Next::Ask(&WHERE) },
         Choice {
@@ -48,8 +48,8 @@ static NEED: Question = Question {
 static WHERE: Question = Question {
     word: "conditional",
     asks: "Does its store have atomic conditional writes?",
-    since: "PostgreSQL, Redis, etcd and ZooKeeper can, in a statement, a script or a transaction. A program that \
-            reads, compares and then writes does it in three.",
+    since: "PostgreSQL, Redis, etcd and ZooKeeper can compare and write in one step, with a statement, a script or a \
+            transaction. If your program reads, compares and then writes, another one can get in between.",
     choices: &[
         Choice {
             word: "yes",
@@ -67,7 +67,7 @@ static WHERE: Question = Question {
 static SPLIT: Question = Question {
     word: "split",
     asks: "Can each part of it belong to one process for a long time?",
-    since: "The owner of a part changes it without asking for each change.",
+    since: "The owner of a part can then change it without taking a lock for every change.",
     choices: &[
         Choice {
             word: "yes",
@@ -81,8 +81,8 @@ static SPLIT: Question = Question {
 static BREACH: Question = Question {
     word: "breach",
     asks: "What does it cost if two processes do it at once for some seconds?",
-    since: "A lock between processes is a lease. A process that was paused can believe in a lease that has ended. So \
-            a lock makes two at once rare, not impossible.",
+    since: "A lock between processes is a lease, and a process that was paused may not notice that its lease has \
+            expired. So a lock makes two holders rare, but not impossible.",
     choices: &[
         Choice {
             word: "work",
@@ -96,8 +96,8 @@ static BREACH: Question = Question {
 static CHECKS: Question = Question {
     word: "checks",
     asks: "Can the resource reject a write with an older fencing token?",
-    since: "This number is the fence, which rises with each grant of a lock. Only the resource can recognise a late \
-            write.",
+    since: "A fencing token, or fence, is a number that rises with each grant of a lock. Only the resource can use it \
+            to recognise a late write.",
     choices: &[
         Choice {
             word: "yes",

@@ -8,8 +8,9 @@
 //! stays locked while its client is paused, since MySQL has no time limit for idle transactions; stored procedures,
 //! which need permissions of their own and differ between MariaDB and MySQL.
 //!
-//! **Values are sent as hexadecimal literals.** Nothing depends on `sql_mode`, character sets or quoting, a first use
-//! costs one round trip, and proxies need to know no prepared statements.
+//! **Bytes are sent as hexadecimal digits**, so nothing depends on `sql_mode`, character sets or quoting. Values travel
+//! as literals at first, which costs one round trip and works through any proxy. `prepared.rs` binds them as parameters
+//! once a direct connection repeats a statement.
 //!
 //! **The time is that of the statement's start,** `UTC_TIMESTAMP`. It depends on no time zone, and a statement that
 //! waited for a row sees a time that lies in the past: a lease then seems to last a little longer, which harms nobody.

@@ -37,6 +37,8 @@ pub(crate) struct Job {
     problems: Vec<&'static str>,
     /// Its pause, while that lasts.
     pause: Option<Pause>,
+    /// The job that was paused, if `fencepost cron` has taken this one for an edit of it and copied the pause.
+    pause_inherited_from: Option<String>,
     /// Its last 20 runs and all older ones that are running, the newest first.
     runs: Vec<Run>,
     /// The last run that succeeded, however long ago.
@@ -110,6 +112,7 @@ impl Job {
                 reason: pause.reason.clone(),
                 until_unix_ms: pause.until_unix_ms,
             }),
+            pause_inherited_from: health.pause.and_then(|pause| pause.inherited_from.clone()),
             name: job.name,
             period_ms: job.period_ms,
             schedule: job.schedule,

@@ -13,6 +13,7 @@ mod report;
 mod retired;
 mod shell;
 mod source;
+mod subject;
 mod syntax;
 mod timing;
 mod traps;

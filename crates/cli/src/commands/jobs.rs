@@ -15,7 +15,7 @@ use crate::{
     display,
     exit::{self, Ending},
     listing::{
-        runs::{Pause, Run},
+        runs::{Pause, Run, inherited_pause_hint},
         view::aligned,
     },
     runtime, stdout, take,
@@ -55,6 +55,8 @@ struct Job<'a> {
     problems: Vec<&'static str>,
     /// Its pause, while that lasts.
     pause: Option<Pause<'a>>,
+    /// The job that was paused, if `cron` has taken this one for an edit of it and copied the pause.
+    pause_inherited_from: Option<&'a str>,
     /// Its last 20 runs and all older ones that are running, the newest first.
     runs: Vec<Run<'a>>,
     /// The last run that succeeded, however long ago.
@@ -115,6 +117,8 @@ fn check(global: &Global, args: &Jobs, mut all: Vec<Job<'_>>) -> Ending {
         let awaits_first_tick = args.name.is_none() && !job.record.has_run() && job.next_due_unix_ms.is_some();
         if args.name.is_some() && job.is_unknown() {
             job.add_overdue("has no recorded run".into());
+        } else if args.name.is_some() && job.has_only_failed_trials() {
+            job.add_overdue("has never succeeded, and no host has loaded it".into());
         } else if let Some(max_age) =
             args.max_age.filter(|&max_age| !awaits_first_tick && !job.succeeded_within(max_age))
         {
@@ -199,6 +203,7 @@ impl<'a> Job<'a> {
             next_due_unix_ms: health.next_due_unix_ms,
             problems: health.problems.iter().map(|problem| problem.as_str()).collect(),
             pause: health.pause.map(Pause::of),
+            pause_inherited_from: health.pause.and_then(|pause| pause.inherited_from.as_deref()),
             runs: job.runs.iter().map(Run::of).collect(),
             last_success: job.last_success.as_ref().map(Run::of),
             complaints: health.problems.iter().map(complain).collect(),
@@ -214,10 +219,18 @@ impl<'a> Job<'a> {
         self.runs.is_empty() && self.schedule.is_none()
     }
 
-    /// Advice for a name that `cron` has generated, if the job is replaced, has failed or is overdue.
+    fn has_only_failed_trials(&self) -> bool {
+        !self.record.has_run() && self.last_success.is_none() && self.schedule.is_none()
+    }
+
+    /// Advice for a job that is replaced or has inherited a pause, and for a name that `cron` has generated if the job
+    /// has failed or is overdue.
     fn edit_hint(&self) -> Option<String> {
         if let Some(successor) = self.record.successor().map(display::harmless) {
             return Some(format!("its crontab line is now the job {successor}, whose success ends an earlier alarm"));
+        }
+        if let Some(origin) = self.pause_inherited_from {
+            return Some(inherited_pause_hint(self.name, origin));
         }
 
         let (program, hash) = self.name.rsplit_once('-')?;

@@ -99,6 +99,15 @@ impl fmt::Display for Run<'_> {
     }
 }
 
+/// Explains why `job` has the pause of the job `origin`, and how to end it.
+pub(crate) fn inherited_pause_hint(job: &str, origin: &str) -> String {
+    display::harmless(&format!(
+        "it has inherited the pause of {origin}, since its crontab line looks like an edit of that job's; if it is \
+         another job, run `fencepost resume-job {}`, and give different crontabs their own --namespace",
+        shlex::try_quote(job).unwrap_or_default()
+    ))
+}
+
 #[derive(Debug, Serialize)]
 pub(crate) struct Pause<'a> {
     #[serde(flatten)]

@@ -36,7 +36,8 @@ impl Jobs {
         };
 
         let until_unix_ms = now + span.as_millis() as u64;
-        let pause = Pause { by: (*self.client.claimant).clone(), reason, until_unix_ms, missed_unix_ms };
+        let pause =
+            Pause { by: (*self.client.claimant).clone(), reason, until_unix_ms, inherited_from: None, missed_unix_ms };
         let mut set = |tick_log: &mut TickLog| {
             tick_log.set_pause(&pause, &schedule, &time_zone);
             true

@@ -9,6 +9,7 @@
 //! stopped halfway. Rejected: a list of the hosts that have each job, which needs their heartbeats.
 
 use fencepost_core::{
+    clock::wall_unix_ms,
     error::{Error, ErrorKind},
     name::LockName,
 };
@@ -45,7 +46,7 @@ impl Jobs {
         let passed = job.replaced.as_ref().and_then(|mark| mark.paused_until_unix_ms);
         let pause = job.pause.filter(|pause| pause.until_unix_ms > at_unix_ms && Some(pause.until_unix_ms) != passed);
         if let Some(pause) = &pause {
-            let pause = Pause { missed_unix_ms: None, ..pause.clone() };
+            let pause = Pause { inherited_from: Some(old.to_string()), missed_unix_ms: None, ..pause.clone() };
             let mut pass = |tick_log: &mut TickLog| extend_pause(tick_log, &pause, schedule, time_zone);
             TickLog::edit(&TickLog::cell(&self.client, new)?, &mut pass).await?;
         }
@@ -58,6 +59,32 @@ impl Jobs {
             Some(Replaced { by: new.to_string(), at_unix_ms, paused_until_unix_ms, succeeded_unix_ms: None }),
         )
         .await
+    }
+
+    /// For `fencepost cron`: the pause that the successor of `old` has inherited, while it lasts.
+    ///
+    /// A host of 0.1.6 copies a pause without its origin, so this call adds that.
+    #[doc(hidden)]
+    pub async fn inherited_pause(&self, old: &Job) -> Result<Option<Pause>, Error> {
+        let now = wall_unix_ms(&*self.client.clock);
+        let Some(mark) = old.replaced.as_ref().filter(|mark| mark.paused_until_unix_ms > Some(now)) else {
+            return Ok(None);
+        };
+
+        let mut inherited = None;
+        let mut note_origin = |tick_log: &mut TickLog| {
+            inherited = tick_log.pause().filter(|pause| Some(pause.until_unix_ms) == mark.paused_until_unix_ms);
+            let unnoted = inherited.as_mut().filter(|pause| pause.inherited_from.is_none());
+            let Some((pause, (schedule, time_zone))) = unnoted.zip(old.schedule.as_ref().zip(old.time_zone.as_ref()))
+            else {
+                return false;
+            };
+            pause.inherited_from = Some(old.name.clone());
+            tick_log.set_pause(pause, schedule, time_zone);
+            true
+        };
+        TickLog::edit(&TickLog::cell(&self.client, &LockName::new(&mark.by)?)?, &mut note_origin).await?;
+        Ok(inherited)
     }
 
     /// For `fencepost cron`: a host has loaded `name` at this time. If the job was replaced, it counts again from its
@@ -78,6 +105,7 @@ impl Jobs {
                 by: (*self.client.claimant).clone(),
                 reason: None,
                 until_unix_ms: tick + 1,
+                inherited_from: None,
                 missed_unix_ms: None,
             });
             let mut follow_successor = |tick_log: &mut TickLog| {

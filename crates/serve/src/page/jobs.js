@@ -11,6 +11,8 @@ const jobs = new Records("jobs");
 const needsAttention = (job) => job.problems.length > 0;
 const outcomeOf = (run) => run.outcome.replace("_", " ");
 const runTime = (ms) => (ms < 1000 ? `${Math.max(0, Math.floor(ms))} ms` : span(ms));
+/** A client of the service comes before the service, whose process holds the lock for it. */
+const runnerOf = (run) => (run.labels?.client ? `${run.labels.client} via ${process(run)}` : process(run));
 const manualNote = (run, schedule) => schedule && run.tick_unix_ms === null && "manual run";
 const shortMoment = (unixMs) =>
   new Date(unixMs).toLocaleString("en-GB", { weekday: "short", day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", timeZoneName: "short" });
@@ -23,7 +25,7 @@ function durationOf(run) {
 function factsOf(run, schedule) {
   const duration = durationOf(run);
   const facts = [manualNote(run, schedule), duration !== null && runTime(duration), run.exit_code && `exit code ${run.exit_code}`];
-  return [...facts, run.attempt > 1 && `attempt ${run.attempt}`, process(run)].filter(Boolean).join(" · ");
+  return [...facts, run.attempt > 1 && `attempt ${run.attempt}`, runnerOf(run)].filter(Boolean).join(" · ");
 }
 
 function drawRun(run, schedule) {
@@ -44,7 +46,7 @@ function drawStrip({ runs, schedule }) {
   return make("span", "strip", ...bars.reverse());
 }
 
-function drawName({ name, problems, pause, schedule, time_zone, period_ms }) {
+function drawName({ name, problems, pause, pause_inherited_from: origin, schedule, time_zone, period_ms }) {
   const badges = problems.flatMap((problem) => [" ", make("b", "badge problem", PROBLEMS[problem] ?? problem)]);
   if (pause) badges.push(" ", make("b", "badge paused", "paused"));
   const period = period_ms === null ? "no schedule" : `once per ${span(period_ms)}`;
@@ -53,6 +55,12 @@ function drawName({ name, problems, pause, schedule, time_zone, period_ms }) {
   if (GENERATED_NAME.test(name) && (problems.includes("overdue") || problems.includes("failed"))) {
     const cure = ["If so, run ", make("code", "", `fencepost forget-job ${name}`), ", and give the line a ", make("code", "", "--name"), "."];
     lines.push(make("small", "", "Its crontab line may have been edited, which renames the job. ", ...cure));
+  }
+  if (origin) {
+    const cause = ["It has inherited the pause of ", written(origin), ", since its crontab line looks like an edit of that job's. "];
+    const resume = make("code", "", "fencepost resume-job ", written(name));
+    const cure = ["If it is another job, run ", resume, ", and give different crontabs their own ", make("code", "", "--namespace"), "."];
+    lines.push(make("small", "", ...cause, ...cure));
   }
   return make("span", "name", make("strong", "", written(name)), ...badges, ...lines);
 }
@@ -65,7 +73,8 @@ function drawLastRun({ runs, last_success, schedule }) {
   const when = run.outcome === "running" ? ` for ${age}` : ` ${span(since(run.ended_unix_ms ?? run.started_unix_ms))} ago`;
   const success = last_success ? `last success ${span(since(last_success.ended_unix_ms))} ago` : "no success yet";
   const cause = run.reason ?? run.stderr?.split("\n").at(-1).trim().slice(0, 200);
-  const more = run.outcome === "succeeded" ? [`took ${runTime(durationOf(run))} on ${run.host}`, cause] : [`on ${run.host}`, cause, success];
+  const where = run.labels?.client ? runnerOf(run) : run.host;
+  const more = run.outcome === "succeeded" ? [`took ${runTime(durationOf(run))} on ${where}`, cause] : [`on ${where}`, cause, success];
   const lines = [manualNote(run, schedule), ...more].filter(Boolean).map((line) => make("small", "", written(line)));
   return make("span", "last", make("b", run.outcome, outcomeOf(run)), when, ...lines);
 }
@@ -106,7 +115,7 @@ function drawJobs(matches) {
     return row;
   });
   if (drawn.length !== known.size || drawn.some((row, place) => row !== list.children[place])) list.replaceChildren(...drawn);
-  const none = all.length ? "No job matches the filter" : "No job has a recorded run. fencepost run records it with --schedule, --once-per or --record.";
+  const none = all.length ? "No job matches the filter" : "No job has a recorded run. fencepost cron records its jobs, and so does fencepost run with --schedule, --once-per or --record.";
   setText("jobs-note", jobs.failure || (found.length || !jobs.entries ? "" : none));
   const part = found.length < all.length ? `${found.length.toLocaleString("en")} of ` : "";
   const cut = found.length > MAX_JOBS ? `; the page shows the first ${MAX_JOBS}` : "";

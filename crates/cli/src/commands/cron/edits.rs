@@ -3,6 +3,7 @@
 //! # Design
 //!
 //! **Only a clear case counts.** A wrong guess would silence the alarm of a removed job, and could pause another one.
+//! Since even a clear case can be wrong, the host announces each replacement and each inherited pause.
 //!
 //! **The store has the last version of each path.** A new container knows nothing of the file before it. Different
 //! crontabs can have the same path, so a starting host believes only a version that resembles its file. If no line is
@@ -14,7 +15,7 @@ use fencepost::{Efficiency, Error, LockName, Locks, cell::Edit, claim::Claimant}
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use super::{crontab::Crontab, job, retired};
+use super::{crontab::Crontab, job, retired, subject};
 
 const READS_AT_ONCE: usize = 32;
 /// Each new container has another name, so the store keeps only the latest hosts.
@@ -37,6 +38,9 @@ pub(super) struct Version(BTreeMap<String, Outline>);
 struct Outline {
     default_name: String,
     schedule: String,
+    /// A hash of what the command runs. Hosts of 0.1.6 leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
 }
 
 /// Stores that the file has changed from `before`, or at a start from the stored version. Returns the old and the new
@@ -78,7 +82,8 @@ pub(super) async fn store(
 
 impl Stored {
     fn after(earlier: Option<Self>, jobs: &Version, host: &str) -> Self {
-        let others = earlier.filter(|earlier| earlier.jobs == *jobs).into_iter().flat_map(|earlier| earlier.hosts);
+        let others =
+            earlier.filter(|earlier| earlier.jobs.has_lines_of(jobs)).into_iter().flat_map(|earlier| earlier.hosts);
         Self { jobs: jobs.clone(), hosts: [host.to_owned()].into_iter().chain(others).take(MAX_HOSTS).collect() }
     }
 
@@ -94,7 +99,8 @@ impl Version {
     pub(super) fn of(crontab: &Crontab) -> Self {
         let outlines = crontab.entries.iter().map(|(name, entry)| {
             let schedule = Vec::from_iter(entry.schedule.expression().split_whitespace()).join(" ");
-            (name.clone(), Outline { default_name: entry.default_name.clone(), schedule })
+            let subject = entry.launch.command.last().map(|command| subject::digest(command));
+            (name.clone(), Outline { default_name: entry.default_name.clone(), schedule, subject })
         });
         Self(outlines.collect())
     }
@@ -117,20 +123,35 @@ impl Version {
         2 * in_both > (self.0.len() + next.0.len()) / 2
     }
 
+    fn has_lines_of(&self, other: &Self) -> bool {
+        let is_same = |(name, line): (&String, &Outline)| {
+            other
+                .0
+                .get(name)
+                .is_some_and(|its| (&its.default_name, &its.schedule) == (&line.default_name, &line.schedule))
+        };
+        self.0.len() == other.0.len() && self.0.iter().all(is_same)
+    }
+
     fn without(&self, other: &Self) -> Vec<(&String, &Outline)> {
         self.0.iter().filter(|(name, _)| !other.0.contains_key(*name)).collect()
     }
 }
 
 impl Outline {
-    /// The only job with this command, or else the only one with this program and schedule.
+    /// The only job with this command, or else the only one with this schedule that runs the same thing.
     fn only_match<'a>(&self, jobs: &[(&'a String, &'a Self)]) -> Option<(&'a String, &'a Self)> {
         let only = |is_alike: &dyn Fn(&Self) -> bool| {
             let mut alike = jobs.iter().filter(|(_, line)| is_alike(line));
             alike.next().filter(|_| alike.next().is_none()).copied()
         };
         only(&|line| line.default_name == self.default_name)
-            .or_else(|| only(&|line| line.schedule == self.schedule && line.program() == self.program()))
+            .or_else(|| only(&|line| line.schedule == self.schedule && line.runs_the_same_as(self)))
+    }
+
+    fn runs_the_same_as(&self, other: &Self) -> bool {
+        let subjects = self.subject.as_ref().zip(other.subject.as_ref());
+        self.program() == other.program() && subjects.is_none_or(|(own, others)| own == others)
     }
 
     fn program(&self) -> Option<&str> {
@@ -173,8 +194,8 @@ mod tests {
     async fn a_replaced_job_counts_again_if_it_still_runs_after_an_hour() {
         for (minutes_ago, is_expected) in [(50, false), (70, true)] {
             let locks = Locks::open(&format!("memory:replaced-{minutes_ago}")).await.unwrap().for_efficiency();
-            let (name, old) = load(&locks, "* * * * * * php a", 100).await;
-            load(&locks, "* * * * * * php b", minutes_ago).await;
+            let (name, old) = load(&locks, "* * * * * * php artisan a", 100).await;
+            load(&locks, "* * * * * * php artisan b", minutes_ago).await;
             assert!(runs(&old).await);
 
             let job = locks.jobs().get(&name).await.unwrap();
@@ -185,40 +206,54 @@ mod tests {
     #[tokio::test]
     async fn a_rollback_does_not_repeat_the_tick_of_the_edited_line() {
         let locks = Locks::open("memory:rollback").await.unwrap().for_efficiency();
-        load(&locks, "@yearly php a", 2_000_000).await;
-        assert!(runs(&load(&locks, "@yearly php b", 1_000_000).await.1).await);
-        assert!(!runs(&load(&locks, "@yearly php a", 0).await.1).await);
+        load(&locks, "@yearly php artisan a", 2_000_000).await;
+        assert!(runs(&load(&locks, "@yearly php artisan b", 1_000_000).await.1).await);
+        assert!(!runs(&load(&locks, "@yearly php artisan a", 0).await.1).await);
     }
 
     #[test]
     fn a_similar_line_alone_does_not_relate_the_files_of_two_hosts() {
         let version = |lines| Version::of(&crontab(lines));
-        let backup = version("@daily php backup");
+        let backup = version("@daily php artisan backup");
         let stored = Stored::after(Some(Stored::after(None, &backup, "a")), &backup, "b");
         assert_eq!(
-            ["a", "b", "c"].map(|host| stored.precedes(&version("@daily php mails"), host)),
+            ["a", "b", "c"].map(|host| stored.precedes(&version("@daily php artisan mails"), host)),
             [true, true, false]
         );
 
-        let stored = Stored::after(None, &version("@daily php backup; @hourly sync"), "a");
-        assert!(stored.precedes(&version("@daily php mails; @hourly sync"), "c"));
+        let stored = Stored::after(None, &version("@daily php artisan backup; @hourly sync"), "a");
+        assert!(stored.precedes(&version("@daily php artisan mails; @hourly sync"), "c"));
+    }
+
+    #[test]
+    fn a_version_that_0_1_6_has_stored_keeps_its_hosts_and_its_edits() {
+        let version = |lines| Version::of(&crontab(lines));
+        let unchanged = version("@daily sh cleanup 30");
+        let name = unchanged.0.keys().next().unwrap();
+        let stored = serde_json::json!({"jobs": {name: {"default_name": name, "schedule": "@daily"}}, "hosts": ["a"]});
+        let stored: Stored = serde_json::from_value(stored).unwrap();
+
+        assert_eq!(stored.jobs.edits(&version("@daily sh cleanup 60")).len(), 1);
+        assert_eq!(Stored::after(Some(stored), &unchanged, "b").hosts, ["b", "a"]);
     }
 
     #[test]
     fn only_a_clear_successor_replaces_a_line() {
         let version = |lines| Version::of(&crontab(lines));
         for (before, after, edits) in [
-            ("0 3 * * * php a", "0  3 * * * cd /srv && /bin/php b", 1),
-            ("@daily php a; @daily php b", "@daily php b; @daily php c", 1),
-            ("@daily php a; @hourly php b", "@daily php c; @hourly php d", 2),
-            ("@daily php a; @daily php b", "=a; @daily php a; =b; @hourly php b", 2),
-            ("@daily php a; @daily php b", "=a; @daily php a", 1),
-            ("@daily php a; @daily php b", "@daily php b", 0),
-            ("@daily php a; @daily php b", "@daily php c", 0),
-            ("@daily php a", "@daily php b; @daily php c", 0),
-            ("@daily php a", "@hourly php b", 0),
-            ("@daily php a", "@daily perl a", 0),
-            ("=php-20270101; @daily php a", "@daily php b", 0),
+            ("0 3 * * * php artisan a", "0  3 * * * cd /srv && /bin/php artisan b", 1),
+            ("@daily php artisan a; @daily php artisan b", "@daily php artisan b; @daily php artisan c", 1),
+            ("@daily php artisan a; @hourly php artisan b", "@daily php artisan c; @hourly php artisan d", 2),
+            ("@daily php artisan a; @daily php artisan b", "=a; @daily php artisan a; =b; @hourly php artisan b", 2),
+            ("@daily php artisan a; @daily php artisan b", "=a; @daily php artisan a", 1),
+            ("@daily php artisan a; @daily php artisan b", "@daily php artisan b", 0),
+            ("@daily php artisan a; @daily php artisan b", "@daily php artisan c", 0),
+            ("@daily php artisan a", "@daily php artisan b; @daily php artisan c", 0),
+            ("@daily php artisan a", "@hourly php artisan b", 0),
+            ("@daily php artisan a", "@daily perl a", 0),
+            ("@daily sh cleanup", "@daily sh invoices", 0),
+            ("@daily sh cleanup 30; @daily sh mails a", "@daily sh cleanup 60; @daily sh mails b", 2),
+            ("=php-20270101; @daily php artisan a", "@daily php artisan b", 0),
         ] {
             assert_eq!(version(before).edits(&version(after)).len(), edits, "{before} -> {after}");
         }

@@ -13,9 +13,9 @@ use tracing::Level;
 use super::{
     crontab::Crontab,
     edits::{self, Version},
-    retired,
+    retired::{self, Departure},
 };
-use crate::{arguments::Global, exit, systemd};
+use crate::{arguments::Global, display, exit, listing::runs::inherited_pause_hint, systemd};
 
 /// The pause before a host that is not ready tries the store again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -85,7 +85,7 @@ impl<'a> Report<'a> {
             compared.send_replace(current.clone());
 
             match retired::sync_names(locks, self.file, &current).await {
-                Ok(removed) => removed.iter().for_each(|name| self.warn_of_removed(name)),
+                Ok(departures) => departures.iter().for_each(|departure| self.warn_of(departure)),
                 Err(error) if !is_ready && stops_all_jobs(&error) => {
                     self.warn(&format!("{error}; this host is not ready, and tries again in {RETRY_AFTER:?}"));
                     clock::sleep(&BootClock, RETRY_AFTER).await;
@@ -123,10 +123,12 @@ impl<'a> Report<'a> {
             match edits::store(locks, self.file, before, crontab).await {
                 Ok(edits) => {
                     for (old, new) in edits {
-                        self.log(
-                            Level::INFO,
-                            &format!("{new} replaces {old}; `fencepost jobs {old}` has the earlier runs"),
+                        let message = format!(
+                            "{new} replaces {old}, whose ticks are no longer due; `fencepost jobs {old}` has the \
+                             earlier runs; if {old} belongs to another crontab at this path, give each crontab its own \
+                             --namespace"
                         );
+                        self.log(Level::INFO, &message);
                     }
                     return true;
                 }
@@ -142,13 +144,21 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn warn_of_removed(&self, name: &str) {
-        self.warn(&format!(
-            "{} no longer has the job {name}, which will count as overdue; when no host has it any more, run \
-             `fencepost forget-job {}`",
-            self.file.display(),
-            shlex::try_quote(name).unwrap_or_default()
-        ));
+    fn warn_of(&self, departure: &Departure) {
+        self.warn(&match departure {
+            Departure::Removed { name, is_paused } => format!(
+                "{} no longer has the job {name}, which will count as overdue{}; when no host has it any more, run \
+                 `fencepost forget-job {}`",
+                self.file.display(),
+                if *is_paused { " after its pause, and that pause applies to no other line" } else { "" },
+                shlex::try_quote(name).unwrap_or_default()
+            ),
+            Departure::PassedOnPause { name, successor, pause } => format!(
+                "{successor} is paused until {}: {}",
+                display::instant(pause.until_unix_ms),
+                inherited_pause_hint(successor, name)
+            ),
+        });
     }
 
     fn log(&self, level: Level, message: &str) {

@@ -21,6 +21,8 @@ const NO_ATTEMPT: u32 = 0;
 const REASON: &str = "reason";
 /// The label with a tick that was missed before the pause.
 const MISSED: &str = "missed";
+/// The label with the job from which the pause was copied.
+const INHERITED: &str = "inherited";
 
 /// No tick of a job begins before a certain time. Made by [`Jobs::pause`](crate::jobs::Jobs::pause).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub struct Pause {
     pub reason: Option<String>,
     /// The end, in milliseconds since 1970.
     pub until_unix_ms: u64,
+    /// The job that was paused, if `fencepost cron` has taken this one for an edit of its line and copied the pause.
+    pub inherited_from: Option<String>,
     /// The tick for which the job was overdue at the start. That counts again after the end.
     pub(crate) missed_unix_ms: Option<u64>,
 }
@@ -50,12 +54,17 @@ impl TickLog {
             by: Claimant { labels: Vec::new(), ..by.clone() },
             reason,
             until_unix_ms: *tick_unix_ms,
+            inherited_from: by.label(INHERITED).map(str::to_owned),
             missed_unix_ms: by.label(MISSED).and_then(|tick| tick.parse().ok()),
         })
     }
 
     pub(crate) fn set_pause(&mut self, pause: &Pause, schedule: &str, time_zone: &str) {
-        let labels = [(REASON, pause.reason.clone()), (MISSED, pause.missed_unix_ms.map(|tick| tick.to_string()))];
+        let labels = [
+            (REASON, pause.reason.clone()),
+            (MISSED, pause.missed_unix_ms.map(|tick| tick.to_string())),
+            (INHERITED, pause.inherited_from.clone()),
+        ];
         let labels = labels.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
         self.pause = Some(Entry {
             tick_unix_ms: between_ticks(pause.until_unix_ms),

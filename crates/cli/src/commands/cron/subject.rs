@@ -1,0 +1,91 @@
+//! What a crontab's command runs. Two commands with different subjects are never edits of each other.
+//!
+//! The first word is not enough, since `sh cleanup` and `sh invoices` are different jobs. Further arguments are too
+//! much, since `sh cleanup --days 30` and `sh cleanup --days 60` are the same one.
+
+use sha2::{Digest, Sha256};
+
+/// Programs whose next operand is a script or another program.
+const RUNNERS: &str = "ash bash bun chronic command dash env exec ionice java ksh lua make nice node nodejs nohup \
+    npx perl php pypy pwsh python Rscript ruby runuser setsid sh sleep sudo time timeout ts-node tsx uvx zsh \
+    [ [[ if test";
+/// Programs with a subcommand, a lock file, a host or a setting before that operand.
+const RUNNERS_AFTER_A_WORD: &str =
+    "bundle cargo chroot composer deno flock go npm pipenv pnpm poetry set source ssh su uv yarn .";
+/// Programs with a subcommand and a container before it.
+const RUNNERS_AFTER_TWO_WORDS: &str = "docker docker-compose kubectl podman";
+
+/// A hash of the subject. It is short, since a URL can contain a password and every client can read the store.
+pub(super) fn digest(command: &str) -> String {
+    hex::encode(&Sha256::digest(subject(command).join(" "))[..2])
+}
+
+/// The first program, and the operands that say what it runs or fetches.
+fn subject(command: &str) -> Vec<&str> {
+    let mut words =
+        command.split(|c: char| c.is_whitespace() || ";&|(){}'\"`".contains(c)).filter(|word| !word.is_empty());
+    let mut subject = Vec::new();
+    let mut wanted: usize = 1;
+    while let Some(word) = words.next() {
+        let file = word.rsplit('/').next().unwrap_or(word);
+        // Values that somebody tunes: options, variables, redirections, and numbers such as `10m`.
+        let is_number = word.trim_end_matches(['s', 'm', 'h', 'd']).parse::<f64>().is_ok();
+        if word.starts_with('-') || word.contains(['=', '<', '>']) || is_number {
+            continue;
+        }
+
+        match file {
+            // After an option's value, such as the user in `sudo -u www php`, another runner can follow.
+            _ if wanted == 0 && operands(file) == 0 => break,
+            "cd" => _ = words.next(),
+            "curl" | "wget" => {
+                subject.push(file);
+                subject.extend(words.filter(|word| word.contains("://") || word.starts_with("localhost")));
+                break;
+            }
+            _ => {
+                subject.push(file);
+                wanted = wanted.saturating_sub(1).max(operands(file));
+                if subject.len() == 1 && wanted == 0 {
+                    break;
+                }
+            }
+        }
+    }
+    subject
+}
+
+/// How many of the operands of `program` belong to the subject.
+fn operands(program: &str) -> usize {
+    let unversioned = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let is_listed = |list: &&str| list.split(' ').any(|known| known == program || known == unversioned);
+    [RUNNERS, RUNNERS_AFTER_A_WORD, RUNNERS_AFTER_TWO_WORDS].iter().rposition(is_listed).map_or(0, |place| place + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_subject_is_the_script_behind_interpreters_and_wrappers() {
+        for (command, expected) in [
+            ("/opt/backup.sh --all sh | sh", "backup.sh"),
+            ("cd /srv && DEBUG=1 /bin/sh -e /srv/cleanup old >/tmp/log 2>&1", "sh cleanup"),
+            ("sh cleanup && curl https://monitor.example/ping", "sh cleanup"),
+            ("nice -n 10 timeout 10m python3.12 -m shop.mails --days 30", "nice timeout python3.12 shop.mails"),
+            ("flock -n /run/shop.lock ./sync all", "flock shop.lock sync"),
+            ("sudo -u www php artisan mails", "sudo www php artisan"),
+            ("docker compose exec app php cron.php daily", "docker compose exec app php cron.php"),
+            ("bash -c 'cd /srv; ./report.sh pdf'", "bash report.sh"),
+            (
+                "curl -m 10 -H 'Token: a' https://shop.example/cron?task=mails",
+                "curl https://shop.example/cron?task=mails",
+            ),
+            (". /etc/profile; ./report.sh pdf", ". profile report.sh"),
+            ("(cd /srv && ./report.sh pdf)", "report.sh"),
+            ("[ -x /opt/report ] && /opt/report pdf", "[ report"),
+        ] {
+            assert_eq!(subject(command).join(" "), expected, "{command}");
+        }
+    }
+}

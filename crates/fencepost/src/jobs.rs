@@ -29,8 +29,10 @@
 //! **Records do not expire, and their number has a limit.** A job that stopped long ago is the one that must show.
 //! Rejected: dropping the oldest job when the list is full, which would end its alert.
 
+mod asked;
 mod control;
 mod detached;
+mod due;
 mod forgotten;
 mod health;
 mod listing;
@@ -50,12 +52,12 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::recording::Timing;
+use self::{asked::Asked, loaded::Loaded, replaced::Replaced, tick_log::TickLog};
 pub use self::{
     health::{Health, Problem},
     recording::{RETURNED_AFTER_STOP, Recording, RunNote, STOPPED},
     tick_log::Pause,
 };
-use self::{loaded::Loaded, replaced::Replaced, tick_log::TickLog};
 use crate::{
     calendar::Schedule,
     cell::{Cell, Edit},
@@ -103,10 +105,11 @@ pub struct Job {
     pub last_success: Option<Run>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded: Option<Loaded>,
-    /// The change before `loaded`, if its hosts may be the newer ones. Old clients of the service load their schedule
-    /// again before each tick.
+    /// The change before `loaded`, if its hosts may be the newer ones. Only the service of 0.1.6 stores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded_before: Option<Loaded>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    asked: Vec<Asked>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced: Option<Replaced>,
     /// The start of its last trial.
@@ -118,6 +121,9 @@ pub struct Job {
     /// From the tick log: the highest tick that has begun.
     #[serde(skip)]
     highest_tick_unix_ms: Option<u64>,
+    /// From the tick log: the expression and the time zone of the tick before that one.
+    #[serde(skip)]
+    previous_schedule: Option<(String, String)>,
 }
 
 /// One run of a job. Its times are milliseconds since 1970, on the clock of its host.

@@ -1,6 +1,6 @@
 //! Whether a job needs attention. The command, the metrics and the page all ask here, so they agree.
 
-use super::{Job, Outcome, Pause, Run, tick_log::USUAL_SKEW_MS};
+use super::{Job, MAX_RUNS, Outcome, Pause, Run, tick_log::USUAL_SKEW_MS};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -31,10 +31,12 @@ pub struct Health<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Problem<'a> {
-    /// This run is the last one that is over. It did not succeed, and no later attempt at its tick is running.
+    /// This run is the last one that is over, and did not succeed. While a later attempt at its tick is running, it
+    /// counts only if the run before that tick did not succeed either.
     /// An overlapping run that was stopped or has vanished counts for 20 minutes, even if later ticks succeed.
     Failed(&'a Run),
     /// No run has started within the allowed delay of a tick, by default 5 minutes, or within one and a half periods.
+    /// A missed tick still counts while a later one is running.
     Overdue,
     /// This run has outlasted the job's interval or its own maximum hold time. Without the latter, the limit is three
     /// times the longest recorded success and at least an hour, or a day before the first success.
@@ -46,8 +48,7 @@ pub enum Problem<'a> {
 impl Job {
     /// Its state at this time, in milliseconds since 1970.
     pub fn health(&self, now_unix_ms: u64) -> Health<'_> {
-        let (next_due_unix_ms, overdue_unix_ms) =
-            self.due(now_unix_ms).filter(|(due, _)| !self.leaves_to_successor(*due)).unzip();
+        let (next_due_unix_ms, overdue_unix_ms) = self.due(now_unix_ms).unzip();
         let pause = self.pause.as_ref().filter(|pause| now_unix_ms < pause.until_unix_ms);
         if pause.is_some() {
             return Health { next_due_unix_ms, problems: Vec::new(), pause };
@@ -59,9 +60,8 @@ impl Job {
         // A run that hangs is the reason why the next one does not start.
         let is_overdue = too_long.is_none_or(|run| self.overlaps(run))
             && overdue_unix_ms.is_some_and(|overdue| now_unix_ms > overdue);
-        let failure = self.failure().filter(|run| !self.is_redone(run)).or_else(|| self.interruption(now_unix_ms));
         let problems = [
-            failure.filter(|run| !self.is_trial(run)).map(Problem::Failed),
+            self.failure().or_else(|| self.interruption(now_unix_ms)).map(Problem::Failed),
             is_overdue.then_some(Problem::Overdue),
             too_long.map(Problem::TooLong),
             future_tick.map(Problem::FutureTick),
@@ -69,30 +69,25 @@ impl Job {
         Health { next_due_unix_ms, problems: problems.into_iter().flatten().collect(), pause }
     }
 
-    /// For `fencepost pause-job` and `resume-job`: the latest tick, if the job was loaded then and has not run since.
-    #[doc(hidden)]
-    pub fn tick_without_run(&self, now_unix_ms: u64) -> Option<u64> {
-        let since = self.runs.first().map(Run::began).max(self.awaited_since())?;
-        self.parsed_schedule()?.latest_tick(now_unix_ms).filter(|tick| *tick > since)
-    }
-
-    /// The tick for which the job is overdue, or was when its current pause began.
-    pub(super) fn missed_tick(&self, now_unix_ms: u64) -> Option<u64> {
-        let health = self.health(now_unix_ms);
-        match health.pause {
-            Some(pause) => pause.missed_unix_ms,
-            None => health.next_due_unix_ms.filter(|_| health.problems.contains(&Problem::Overdue)),
-        }
-    }
-
     fn failure(&self) -> Option<&Run> {
-        let end = Run::last_seen;
-        let over = self.runs.iter().filter(|run| run.outcome != Outcome::Running);
-        let last =
-            over.reduce(|last, older| if self.overlaps(older) && end(older) > end(last) { older } else { last })?;
+        let counts = |run: &Run| run.outcome != Outcome::Succeeded && !self.is_trial(run) && !self.is_redone(run);
+        let last = self.last_over(|_| true).filter(|run| counts(run))?;
         let repeats = |run: &Run| run.outcome == Outcome::Running && run.tick_unix_ms == last.tick_unix_ms;
-        let is_repeated = last.tick_unix_ms.is_some() && self.runs.iter().any(repeats);
-        (last.outcome != Outcome::Succeeded && !is_repeated).then_some(last)
+        if last.tick_unix_ms.is_none() || !self.runs.iter().any(repeats) {
+            return Some(last);
+        }
+
+        // Only a first failure is excused while it is repeated. Otherwise each attempt would interrupt the alarm, and a
+        // monitor that waits for some minutes would never fire. Many attempts can push the tick before out of the record.
+        let before = self.last_over(|run| run.tick_unix_ms != last.tick_unix_ms);
+        before.map_or(self.runs.len() >= MAX_RUNS, counts).then_some(last)
+    }
+
+    fn last_over(&self, is_wanted: impl Fn(&Run) -> bool) -> Option<&Run> {
+        let over = self.runs.iter().filter(|run| run.outcome != Outcome::Running && is_wanted(run));
+        over.reduce(
+            |last, older| if self.overlaps(older) && older.last_seen() > last.last_seen() { older } else { last },
+        )
     }
 
     /// An overlapping run that was recently interrupted. Later ticks do not repeat its work, but a manual run may have.
@@ -108,36 +103,6 @@ impl Job {
             at.abs_diff(now_unix_ms) < INTERRUPTION_MS && manual_success.is_none_or(|run| run.last_seen() < at)
         };
         self.runs.iter().find(|run| run.outcome != Outcome::Succeeded && run.interrupted_unix_ms.is_some_and(counts))
-    }
-
-    /// When the next run is due, and from when on it is overdue.
-    fn due(&self, now: u64) -> Option<(u64, u64)> {
-        if self.runs.is_empty() && self.awaited_since().is_none() {
-            return None;
-        }
-        // A time far in the future comes from a wrong clock, which must not silence the check until then.
-        let horizon = now.saturating_add(USUAL_SKEW_MS);
-        let mut runs = self.runs.iter().filter(|run| run.started_unix_ms <= horizon);
-        let last = runs.clone().next().map_or(0, Run::began);
-        if let Some(schedule) = self.parsed_schedule() {
-            let loaded = self.awaited_since().filter(|since| *since <= horizon);
-            let paused = self.pause.as_ref().map(|pause| pause.until_unix_ms);
-            let since = last.max(loaded.unwrap_or(0));
-            let ended_pause = self.pause.as_ref().filter(|pause| pause.until_unix_ms <= now);
-            let before_change = self.missed_before_change().filter(|_| paused <= Some(now));
-            let missed = [ended_pause.and_then(|pause| pause.missed_unix_ms), before_change];
-            if let Some(tick) = missed.into_iter().flatten().find(|tick| *tick > last) {
-                return Some((tick, tick));
-            }
-
-            let due = schedule.next_tick(since.max(paused.unwrap_or(0)))?;
-            let grace = self.allowed_delay_ms.unwrap_or_else(|| schedule.usual_delay_ms(due));
-            return Some((due, due.saturating_add(grace)));
-        }
-        let period = self.period_ms?;
-        // A manual run does the work, but begins no period.
-        let period_began = runs.find(|run| !run.is_untimed).map_or(last, Run::began);
-        Some((period_began.saturating_add(period), last.saturating_add(period).saturating_add(period / 2)))
     }
 
     fn time_limit_ms(&self, run: &Run) -> u64 {
@@ -172,7 +137,7 @@ impl Run {
     }
 
     /// Its start, or its tick if a timer has fired early.
-    fn began(&self) -> u64 {
+    pub(super) fn began(&self) -> u64 {
         self.started_unix_ms.max(self.tick_unix_ms.unwrap_or(0))
     }
 }
@@ -257,6 +222,13 @@ mod tests {
             let job = on_weekdays(&[run("running", tick + 1, json!({"tick_unix_ms": tick})), failed.clone()]);
             assert_eq!(problems(&job, tick + 2), expected);
         }
+    }
+
+    #[test]
+    fn a_tick_whose_attempts_fill_the_record_counts_while_it_is_repeated() {
+        let mut runs = vec![run("failed", FRIDAY, json!({"tick_unix_ms": FRIDAY})); MAX_RUNS];
+        runs[0] = run("running", FRIDAY + 1, json!({"tick_unix_ms": FRIDAY}));
+        assert_eq!(problems(&on_weekdays(&runs), FRIDAY + 2), ["failed"]);
     }
 
     #[test]

@@ -2,9 +2,8 @@
 //!
 //! # Design
 //!
-//! **While hosts have two schedules, the one with the later tick decides.** The record cannot tell which hosts will
-//! stay: an old host often makes its last run after all new ones have started. Rejected: a heartbeat of each host,
-//! which would cost requests all day.
+//! **The schedule that was loaded last decides, even if another one has run since.** An old host often makes its last
+//! run after all new ones have started. Rejected: a heartbeat of each host, which would cost requests all day.
 
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ const RARE_MS: u64 = 3_600_000;
 pub(super) struct Loaded {
     schedule: String,
     time_zone: String,
-    since_unix_ms: u64,
+    pub(super) since_unix_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     change: Option<Change>,
 }
@@ -38,8 +37,8 @@ struct Change {
 }
 
 impl Jobs {
-    /// Records that a timer has this job, and returns the record. The service does not know when its client's timer has
-    /// started.
+    /// Records that a timer has this job, and returns the record. `started_unix_ms` is `None` for a client of the
+    /// service, which may be no timer at all.
     pub(crate) async fn note_loaded(
         &self,
         name: &LockName,
@@ -47,27 +46,14 @@ impl Jobs {
         allowed_delay: Option<Duration>,
         started_unix_ms: Option<u64>,
     ) -> Result<Job, Error> {
-        let now = wall_unix_ms(&*self.client.clock);
         let cell = self.record::<Job>(name)?;
         let mut found = cell.fetch().await?;
         loop {
             let mut job = found.value.clone().unwrap_or_else(|| Job::new(name));
-            let is_newer = |known: &Loaded| {
-                started_unix_ms.is_some_and(|started| (started + 1..=now).contains(&known.since_unix_ms))
-            };
-            let other = job.loaded.as_ref().filter(|known| !known.is(schedule, now));
-            if other.is_some_and(is_newer) {
-                return Ok(job);
+            match started_unix_ms {
+                Some(started) => self.load(name, &mut job, schedule, allowed_delay, started).await?,
+                None => self.ask(name, &mut job, schedule, allowed_delay).await?,
             }
-
-            if other.is_some() || job.has_other_timing(schedule, now) {
-                self.complete(name, &mut job).await?; // a tick within a pause was not missed
-                job.reschedule(schedule, allowed_delay, now);
-            } else if job.is_new() {
-                job.set_schedule(schedule, allowed_delay);
-            }
-            job.loaded.get_or_insert_with(|| Loaded::new(schedule, now));
-            job.loaded_before.take_if(|_| started_unix_ms.is_some());
             if found.value.as_ref() == Some(&job) {
                 return Ok(job);
             }
@@ -79,14 +65,58 @@ impl Jobs {
             }
         }
     }
+
+    async fn load(
+        &self,
+        name: &LockName,
+        job: &mut Job,
+        schedule: &Schedule,
+        allowed_delay: Option<Duration>,
+        started_unix_ms: u64,
+    ) -> Result<(), Error> {
+        let now = wall_unix_ms(&*self.client.clock);
+        let other = job.loaded.as_ref().filter(|known| !known.is(schedule, now));
+        if other.is_some_and(|known| (started_unix_ms + 1..=now).contains(&known.since_unix_ms)) {
+            return Ok(()); // a newer host has changed the schedule
+        }
+
+        if other.is_some() || job.has_other_timing(schedule, now) {
+            self.complete(name, job).await?; // a tick within a pause was not missed
+            job.reschedule(schedule, allowed_delay, now);
+        } else if job.is_new() {
+            job.set_schedule(schedule, allowed_delay);
+        }
+        job.loaded.get_or_insert_with(|| Loaded::new(schedule, now));
+        job.loaded_before = None;
+        Ok(())
+    }
+
+    async fn ask(
+        &self,
+        name: &LockName,
+        job: &mut Job,
+        schedule: &Schedule,
+        allowed_delay: Option<Duration>,
+    ) -> Result<(), Error> {
+        let now = wall_unix_ms(&*self.client.clock);
+        if job.must_keep_asking(schedule, now) {
+            let mut present = job.clone();
+            self.complete(name, &mut present).await?; // a tick within a pause was not missed
+            present.choose_schedule(now);
+            job.ask(schedule, present.change_to(schedule, allowed_delay, now), now);
+        } else if job.is_new() {
+            job.set_schedule(schedule, allowed_delay);
+            job.loaded.get_or_insert_with(|| Loaded::new(schedule, now));
+        }
+        Ok(())
+    }
 }
 
 impl Job {
     /// Whether a timer had the job with this schedule before the tick.
     pub(crate) fn was_loaded_before(&self, schedule: &Schedule, tick_unix_ms: u64) -> bool {
-        self.loaded
-            .as_ref()
-            .is_some_and(|loaded| loaded.since_unix_ms < tick_unix_ms && loaded.is(schedule, tick_unix_ms))
+        let mut known = self.loaded.iter().chain(self.confirmed_schedules());
+        known.any(|loaded| loaded.since_unix_ms < tick_unix_ms && loaded.is(schedule, tick_unix_ms))
     }
 
     /// When a timer loaded the job, if that was new or had another schedule before.
@@ -104,43 +134,58 @@ impl Job {
 
     /// Replaces the stored schedule, which each run writes too, by the one that decides what is due.
     pub(super) fn choose_schedule(&mut self, now_unix_ms: u64) {
+        self.choose_loaded_schedule(now_unix_ms);
+        if let Some(asked) = self.asked_schedule(now_unix_ms) {
+            self.adopt(&asked);
+            self.loaded = Some(asked);
+        }
+    }
+
+    fn choose_loaded_schedule(&mut self, now_unix_ms: u64) {
         let Some((stored, mut loaded)) = self.parsed_schedule().zip(self.loaded.clone()) else { return };
         if loaded.since_unix_ms > now_unix_ms + USUAL_SKEW_MS {
             return; // it comes from a wrong clock
         }
 
         let last_start = self.last_scheduled_start();
-        if !loaded.is(&stored, now_unix_ms) && last_start <= loaded.since_unix_ms {
-            // A host of 0.1.5 has not stored the change.
-            loaded.change.get_or_insert_with(|| Change {
-                allowed_delay_ms: self.allowed_delay_ms,
-                missed_unix_ms: self.missed_tick(loaded.since_unix_ms),
-            });
-            self.adopt(&loaded);
-            self.loaded = Some(loaded.clone());
+        if !loaded.is(&stored, now_unix_ms) {
+            if last_start <= loaded.since_unix_ms {
+                // A host of 0.1.5 has not stored the change.
+                loaded.change.get_or_insert_with(|| Change {
+                    allowed_delay_ms: self.allowed_delay_ms,
+                    missed_unix_ms: self.missed_tick(loaded.since_unix_ms),
+                });
+                self.loaded = Some(loaded.clone());
+            }
+            if loaded.change.is_some() && loaded.is_rolling_out_at(last_start) {
+                self.adopt(&loaded);
+            }
         }
 
-        let next_tick = |schedule: Option<Schedule>| schedule?.next_tick(last_start.max(loaded.since_unix_ms));
-        let before = self.loaded_before.clone();
-        for other in before.iter().chain([&loaded]).filter(|other| other.is_rolling_out_at(last_start)) {
-            if next_tick(Schedule::new(&other.schedule, &other.time_zone).ok()) > next_tick(self.parsed_schedule()) {
-                self.adopt(other);
-            }
+        let since = last_start.max(loaded.since_unix_ms);
+        if let Some(before) = self.loaded_before.clone().filter(|before| before.is_rolling_out_at(last_start))
+            && before.next_tick(since) > self.parsed_schedule().and_then(|schedule| schedule.next_tick(since))
+        {
+            self.adopt(&before);
         }
     }
 
     fn reschedule(&mut self, schedule: &Schedule, allowed_delay: Option<Duration>, now_unix_ms: u64) {
         self.choose_schedule(now_unix_ms);
         let last_start = self.last_scheduled_start();
-        let is_known = |known: &Loaded| known.is(schedule, now_unix_ms) && known.is_rolling_out_at(last_start);
+        let is_known = |known: &Loaded| {
+            known.is(schedule, now_unix_ms) && known.change.is_some() && known.is_rolling_out_at(last_start)
+        };
         if !self.loaded.as_ref().is_some_and(is_known) {
-            let missed_unix_ms = self.missed_tick(now_unix_ms).or_else(|| self.open_rare_tick(now_unix_ms));
-            let change = Change { allowed_delay_ms: allowed_delay.map(millis), missed_unix_ms };
-            self.loaded_before =
-                self.loaded.take().filter(|known| known.change.is_some() && known.is_rolling_out_at(now_unix_ms));
-            self.loaded = Some(Loaded { change: Some(change), ..Loaded::new(schedule, now_unix_ms) });
+            self.loaded = Some(self.change_to(schedule, allowed_delay, now_unix_ms));
         }
         self.set_schedule(schedule, allowed_delay);
+    }
+
+    fn change_to(&self, schedule: &Schedule, allowed_delay: Option<Duration>, now_unix_ms: u64) -> Loaded {
+        let missed_unix_ms = self.missed_tick(now_unix_ms).or_else(|| self.open_rare_tick(now_unix_ms));
+        let change = Change { allowed_delay_ms: allowed_delay.map(millis), missed_unix_ms };
+        Loaded { change: Some(change), ..Loaded::new(schedule, now_unix_ms) }
     }
 
     /// A tick that is due and still within its allowed delay. No host with the new schedule catches up on it.
@@ -150,6 +195,7 @@ impl Job {
     }
 
     fn adopt(&mut self, loaded: &Loaded) {
+        self.period_ms = None;
         self.schedule = Some(loaded.schedule.clone());
         self.time_zone = Some(loaded.time_zone.clone());
         if let Some(change) = &loaded.change {
@@ -157,7 +203,7 @@ impl Job {
         }
     }
 
-    fn has_other_timing(&self, schedule: &Schedule, now_unix_ms: u64) -> bool {
+    pub(super) fn has_other_timing(&self, schedule: &Schedule, now_unix_ms: u64) -> bool {
         match self.schedule.as_ref().zip(self.time_zone.as_ref()) {
             Some((expression, time_zone)) => !schedule.agrees_with(expression, time_zone, now_unix_ms),
             None => self.period_ms.is_some(),
@@ -165,7 +211,7 @@ impl Job {
     }
 
     /// If manual runs have pushed that run out of the record, the oldest of them stands for it.
-    fn last_scheduled_start(&self) -> u64 {
+    pub(super) fn last_scheduled_start(&self) -> u64 {
         let last = self.runs.iter().find(|run| run.tick_unix_ms.is_some()).or(self.runs.last());
         last.map_or(0, |run| run.started_unix_ms)
     }
@@ -185,7 +231,12 @@ impl Loaded {
         }
     }
 
-    fn is(&self, schedule: &Schedule, now_unix_ms: u64) -> bool {
+    /// Its first tick after this time, and after it was loaded.
+    pub(super) fn next_tick(&self, unix_ms: u64) -> Option<u64> {
+        Schedule::new(&self.schedule, &self.time_zone).ok()?.next_tick(unix_ms.max(self.since_unix_ms))
+    }
+
+    pub(super) fn is(&self, schedule: &Schedule, now_unix_ms: u64) -> bool {
         schedule.agrees_with(&self.schedule, &self.time_zone, now_unix_ms)
     }
 

@@ -29,6 +29,7 @@ impl Jobs {
         job.take_successes(&tick_log, has_vanished);
         job.pause = tick_log.pause();
         job.highest_tick_unix_ms = tick_log.highest_tick();
+        job.previous_schedule = tick_log.previous_schedule();
         Ok(())
     }
 

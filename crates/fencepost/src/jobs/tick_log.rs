@@ -249,6 +249,11 @@ impl TickLog {
         self.ticks.first().map(|entry| entry.tick_unix_ms)
     }
 
+    /// The expression and the time zone of the tick before the highest one.
+    pub(super) fn previous_schedule(&self) -> Option<(String, String)> {
+        self.ticks.get(1).map(|entry| (entry.schedule.clone(), entry.time_zone.clone()))
+    }
+
     pub(crate) fn find(&self, tick_unix_ms: u64) -> Option<&Entry> {
         self.ticks.iter().find(|entry| entry.tick_unix_ms == tick_unix_ms)
     }

@@ -1,22 +1,25 @@
 //! Runs by hand of a line that no host has loaded. Nobody expects its work yet, so its failure is no problem.
+//!
+//! That ends with the first success, since another timer may start the job in this way every night.
 
 use fencepost_core::{error::Error, name::LockName};
 
-use super::{Job, Jobs, Outcome, Run};
+use super::{Job, Jobs, Run};
 use crate::cell::Edit;
 
 impl Jobs {
-    /// For `fencepost cron --run`: marks the last run as a trial, if the job has had nothing but trials. After a
-    /// failure, the job leaves the list, since the corrected line can have another name.
+    /// For `fencepost cron --run`: marks the last run as a trial, if the job has had nothing but trials. A job that
+    /// has never succeeded leaves the list, since the corrected line can have another name.
     #[doc(hidden)]
     pub async fn note_trial(&self, name: &LockName) -> Result<(), Error> {
         let mut has_failed = false;
         let mark = |job: Option<Job>| {
+            has_failed = false;
             let job = job.filter(|job| job.schedule.is_none() && job.runs.iter().skip(1).all(|run| job.is_trial(run)));
-            let last = job.as_ref().and_then(|job| job.runs.first());
-            let tried_unix_ms = last.map(|run| run.started_unix_ms);
-            has_failed = last.is_some_and(|run| run.outcome != Outcome::Succeeded);
-            job.map_or(Edit::Leave, |job| Edit::Write(Job { tried_unix_ms, ..job }))
+            let Some(mut job) = job else { return Edit::Leave };
+            job.tried_unix_ms = job.runs.first().map(|run| run.started_unix_ms);
+            has_failed = job.last_success.is_none();
+            Edit::Write(job)
         };
         self.record(name)?.update(mark).await?.settled("the record of the job")?;
 
@@ -35,6 +38,9 @@ impl Job {
     }
 
     pub(super) fn is_trial(&self, run: &Run) -> bool {
-        run.is_untimed && Some(run.started_unix_ms) <= self.tried_unix_ms
+        let follows = |success: &Run| success.id != run.id && success.started_unix_ms <= run.started_unix_ms;
+        run.is_untimed
+            && Some(run.started_unix_ms) <= self.tried_unix_ms
+            && !self.last_success.as_ref().is_some_and(follows)
     }
 }

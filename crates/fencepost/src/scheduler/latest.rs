@@ -61,16 +61,24 @@ impl<P: Purpose> Scheduled<P> {
         LatestTick::of(settings.decide(Arrival::Again, settings.read_state(ticks.0).await, ticks))
     }
 
-    /// Like [`latest_tick`](Self::latest_tick), and records that a timer has loaded the job.
+    /// Like [`latest_tick`](Self::latest_tick), and records that a client has asked about this schedule. That creates a
+    /// new job. An existing one gets the schedule only while the client asks again as often as it is told to.
     #[doc(hidden)]
     pub async fn outlook(&self) -> Result<Outlook, Error> {
         let settings = &self.settings;
         let now = wall_unix_ms(&*settings.client.clock);
-        let ticks @ (latest, _) = settings.ticks_around(now)?;
-        let state = settings.load_and_read_state(latest, None).await;
+        let ticks @ (latest, next) = settings.ticks_around(now)?;
+        let (state, ask_again) = settings.load_and_read_state(latest, None).await;
+        let ask_again = ask_again.filter(|pause| *pause < Duration::from_millis(next - now));
+        let decision = match (settings.decide(Arrival::Again, state, ticks), ask_again) {
+            (Decision::Wait(pause), Some(limit)) => Decision::Wait(pause.min(limit)),
+            (Decision::Skip, Some(pause)) => Decision::Wait(pause),
+            (decision, _) => decision,
+        };
+
         let arrival = settings.arrival_after(latest, now);
         Ok(Outlook {
-            latest: LatestTick::of(settings.decide(Arrival::Again, state, ticks)),
+            latest: LatestTick::of(decision),
             catch_up: settings.decide(arrival, state, ticks) == Decision::Run,
             missed: settings.miss(arrival, state, latest),
         })
@@ -128,33 +136,45 @@ impl Settings {
     }
 
     /// Also records that a timer has the job. Its schedule can be new even if the latest tick needs no run.
-    pub(super) async fn load_and_read_state(&self, tick_unix_ms: u64, started_unix_ms: Option<u64>) -> TickState {
+    ///
+    /// The second result tells a client of the service when it has to ask again.
+    pub(super) async fn load_and_read_state(
+        &self,
+        tick_unix_ms: u64,
+        started_unix_ms: Option<u64>,
+    ) -> (TickState, Option<Duration>) {
         let state = self.read_state(tick_unix_ms).await;
         if state == TickState::Unknown {
-            return state;
+            return (state, None);
         }
 
-        let loaded = boxed(self.load(state, tick_unix_ms, started_unix_ms));
-        match clock::within(&*self.client.clock, LOOK_WITHIN, loaded).await {
-            Some(Ok(state)) => state,
+        let clock = &*self.client.clock;
+        let load = async {
+            let jobs = Jobs { client: self.client.clone() };
+            let job = jobs.note_loaded(&self.name, &self.schedule, self.allowed_delay, started_unix_ms).await?;
+            let ask_again = job.ask_again_after(&self.schedule, wall_unix_ms(clock));
+            Ok::<_, Error>((self.correct(state, tick_unix_ms, &jobs, job).await?, ask_again))
+        };
+        let state = match clock::within(clock, LOOK_WITHIN, boxed(load)).await {
+            Some(Ok(loaded)) => return loaded,
             // A slow record must not hold up a run.
             _ if matches!(state, TickState::Expected | TickState::AttemptsLeft) => state,
             Some(Err(error)) if error.is_worth_waiting_out() => TickState::Unknown,
             None => TickState::Unknown,
             // The record of the first run reports an error.
             Some(_) => state,
-        }
+        };
+        (state, None)
     }
 
     /// Corrects `state`, which comes from the tick log, by the job's record.
-    async fn load(
+    async fn correct(
         &self,
         state: TickState,
         tick_unix_ms: u64,
-        started_unix_ms: Option<u64>,
+        jobs: &Jobs,
+        mut job: Job,
     ) -> Result<TickState, Error> {
-        let jobs = Jobs { client: self.client.clone() };
-        let mut job = jobs.note_loaded(&self.name, &self.schedule, self.allowed_delay, started_unix_ms).await?;
         match state {
             TickState::Expected => {}
             TickState::Unexpected if job.was_loaded_before(&self.schedule, tick_unix_ms) => {}

@@ -170,7 +170,7 @@ impl Timer {
             let state = match arrival {
                 Arrival::Before => TickState::Unknown, // the call reads the tick log
                 Arrival::Again if self.has_loaded => settings.read_state(latest).await,
-                _ => settings.load_and_read_state(latest, Some(self.started_unix_ms)).await,
+                _ => settings.load_and_read_state(latest, Some(self.started_unix_ms)).await.0,
             };
             self.has_loaded |= state != TickState::Unknown;
             if let Some(warning) = settings.miss(arrival, state, latest) {

@@ -1,5 +1,6 @@
 //! Work that is done once for each tick of a schedule. The clock starts at 01:00 on a day in 1970.
 
+mod alarms;
 mod endings;
 mod operating;
 mod records;

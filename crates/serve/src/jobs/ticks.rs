@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State};
 use fencepost::{
-    Efficiency, Error, Lease, LockName,
+    Efficiency, Error, ErrorKind, Lease, LockName,
     clock::wall_unix_ms,
     jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED},
     lock::{AnyMode, Owner},
@@ -141,7 +141,8 @@ pub(crate) struct NextTick {
     /// If you have started after the latest tick: a warning that no host has begun it in time. Log it.
     #[serde(skip_serializing_if = "Option::is_none")]
     missed: Option<String>,
-    /// If the latest tick may still become joinable: ask again after this time, which is below `remaining_ms`.
+    /// If the latest tick may still become joinable, or the job has not run on this schedule yet: ask again after this
+    /// time, which is below `remaining_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     recheck_ms: Option<u64>,
     /// The latest tick, in milliseconds since 1970.
@@ -158,7 +159,8 @@ pub(crate) struct NextTick {
 /// Ask when to call `begin`
 ///
 /// For clients without a timer that reads schedules. It checks the fields as `begin` does, and adds a new job to the
-/// list of jobs. It also answers while the store is unreachable.
+/// list of jobs. An existing job gets another schedule only while you keep asking as `recheck_ms` says, so one request
+/// is a harmless preview. It also answers while the store is unreachable.
 #[utoipa::path(post, path = "/v1/jobs/{name}/next", tag = "once", request_body = BeginTick,
     params(Named),
     responses(
@@ -295,16 +297,20 @@ async fn end_run(
     exit_code: Option<u8>,
 ) -> Result<(), Error> {
     let jobs = app.locks.jobs();
-    match ended {
-        Ended::Succeeded => jobs.finish(name.as_str(), &owner, Outcome::Succeeded, exit_code).await?,
-        Ended::Failed => jobs.finish(name.as_str(), &owner, Outcome::Failed, exit_code).await?,
-        Ended::Stopped => jobs.finish_stopped(&name, &owner, exit_code, STOPPED).await?,
-        Ended::ReturnedAfterStop => jobs.finish_stopped(&name, &owner, exit_code, RETURNED_AFTER_STOP).await?,
-        Ended::NotStarted => jobs.give_back(name.as_str(), &owner).await?,
+    let recorded = match ended {
+        Ended::Succeeded => jobs.finish(name.as_str(), &owner, Outcome::Succeeded, exit_code).await,
+        Ended::Failed => jobs.finish(name.as_str(), &owner, Outcome::Failed, exit_code).await,
+        Ended::Stopped => jobs.finish_stopped(&name, &owner, exit_code, STOPPED).await,
+        Ended::ReturnedAfterStop => jobs.finish_stopped(&name, &owner, exit_code, RETURNED_AFTER_STOP).await,
+        Ended::NotStarted => jobs.give_back(name.as_str(), &owner).await,
+    };
+
+    // After any other error, the client repeats the request, and must keep its lock until then.
+    if recorded.as_ref().err().is_none_or(|error| matches!(error.kind(), ErrorKind::Lost(_))) {
+        // The end counts, also if the lease is over or ends only with its TTL. The release counts a loss.
+        let _ = app.release(&name, &owner).await;
     }
-    // The end counts, also if the lease is over or ends only with its TTL.
-    let _ = app.release(&name, &owner).await;
-    Ok(())
+    recorded
 }
 
 impl BeginTick {

@@ -32,6 +32,19 @@ fn a_client_without_a_timer_learns_the_next_tick_and_takes_nothing() {
 }
 
 #[test]
+fn a_preview_leaves_the_schedule_of_a_job_alone_and_a_timer_that_keeps_asking_changes_it() {
+    let world = World::new();
+    let begun = world.post("/v1/jobs/ci/report/begin", &daily(json!({})));
+    finish(&world, &begun, "succeeded");
+    let is_yearly = || world.get("/v1/jobs/ci/report").json()["schedule"] == "@yearly";
+    let ask = || world.post("/v1/jobs/ci/report/next", r#"{"schedule": "@yearly"}"#).json();
+
+    assert_eq!(ask()["recheck_ms"], 1000);
+    assert!(!is_yearly());
+    eventually(|| ask()["recheck_ms"].is_u64() && is_yearly());
+}
+
+#[test]
 fn a_starting_client_learns_whether_to_join_the_latest_tick() {
     let world = World::new();
     let body = daily(json!({ "attempts": 3, "retry_pause": "0s", "allowed_delay": "1h" }));

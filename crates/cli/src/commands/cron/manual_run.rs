@@ -82,7 +82,7 @@ async fn acquire(
     let is_loaded = record().await.is_none_or(|job| job.schedule.is_some());
     if !is_loaded {
         let warning = "warning: no host has loaded this job in this store; unless the line is new, stop this run, and \
-            use the store and namespace of your hosts";
+            use the store and namespace of your hosts; until the job has succeeded once, its failures raise no alarm";
         host.log(&entry.launch.name, Level::WARN, warning);
     }
 

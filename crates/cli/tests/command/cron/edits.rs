@@ -72,6 +72,13 @@ fn a_pause_and_its_end_follow_a_line_through_edits_and_a_rollback() {
     let new = edit("two");
     reload(&hosts[0]);
     assert_eq!(job(&world, &new)["pause"], pause);
+    assert_eq!(job(&world, &new)["pause_inherited_from"], old.as_str());
+    for shown in [hosts[0].log(), world.finish(&["jobs"]).stdout, world.finish(&["jobs", &new]).stdout] {
+        let hint = shown.lines().find(|line| line.contains(&format!("inherited the pause of {old}"))).expect(&shown);
+        assert!(hint.contains(&format!("resume-job {new}")) && hint.contains("--namespace"), "{hint}");
+    }
+    assert_eq!(world.finish(&["jobs", "--check"]).with_code(0).stdout, "");
+
     world.finish(&["resume-job", &new]).with_code(0);
     reload(&hosts[1]);
     assert_eq!(job(&world, &new)["pause"], Value::Null);
@@ -80,6 +87,22 @@ fn a_pause_and_its_end_follow_a_line_through_edits_and_a_rollback() {
     let _host = host_of(&world, &old);
     assert_eq!([&old, &new].map(|name| is_listed(&world, name)), [true, false]);
     assert_eq!(job(&world, &old)["pause"], Value::Null);
+}
+
+#[test]
+fn another_script_of_the_same_interpreter_inherits_no_pause_and_ends_no_alarm() {
+    let world = World::new();
+    let (schedule, _) = daily();
+    let cleanup = edit(&world, &format!("{schedule} sh cleanup"));
+    let host = host_of(&world, &cleanup);
+    world.finish(&["pause-job", &cleanup, "--for=30d"]).with_code(0);
+
+    let invoices = edit(&world, &format!("{schedule} sh invoices"));
+    reload(&host);
+    eventually(|| job(&world, &invoices)["schedule"].is_string());
+    assert_eq!(job(&world, &invoices)["pause"], Value::Null);
+    assert!(is_listed(&world, &cleanup) && job(&world, &cleanup)["next_due_unix_ms"].is_u64());
+    assert!(host.log().contains(&format!("forget-job {cleanup}")), "{}", host.log());
 }
 
 #[test]
@@ -138,6 +161,21 @@ fn another_crontab_with_the_same_path_replaces_no_job() {
     let theirs = edit(&world, "@yearly echo theirs\n@yearly false");
     let _theirs = host_of(&world, &theirs);
     assert!(is_listed(&world, &ours) && job(&world, &ours)["next_due_unix_ms"].is_u64());
+}
+
+#[test]
+fn a_job_that_only_another_timer_starts_raises_an_alarm_once_it_has_succeeded() {
+    let world = World::new();
+    let run = |code| {
+        write(&world, &format!("# fencepost: --name backup\n@yearly exit {code}"));
+        by_hand(&world, "backup", &[]).ended().with_code(code);
+    };
+    run(1);
+    assert!(world.finish(&["jobs", "--check", "backup"]).with_code(79).stdout.contains("never succeeded"));
+    run(0);
+    world.finish(&["jobs", "--check"]).with_code(0);
+    run(1);
+    assert!(world.finish(&["jobs", "--check"]).with_code(79).stdout.contains("backup: failed"));
 }
 
 #[test]

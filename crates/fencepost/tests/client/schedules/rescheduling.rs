@@ -5,6 +5,7 @@ use std::time::Duration;
 use fencepost::{
     Correctness, LockName, Locks,
     clock::{ManualClock, wall_unix_ms},
+    scheduler::LatestTick,
 };
 use fencepost_core::cells::{Change, Expected};
 use serde_json::json;
@@ -125,13 +126,48 @@ async fn an_old_host_that_looks_again_or_ends_its_run_does_not_undo_the_change()
     assert_overdue_after(245, &locks, &clock).await;
 }
 
+/// Calls the service's `next` for this long, as often as it asks for.
+async fn keep_asking(locks: &Locks<Correctness>, clock: &ManualClock, schedule: &str, mut span: Duration) {
+    while !span.is_zero() {
+        let outlook = job(locks, schedule, "UTC").outlook().await.unwrap();
+        let LatestTick::Undecided(pause) = outlook.latest else { panic!("{outlook:?}") };
+        assert_eq!(problems(locks).await, NONE);
+        clock.advance(pause.min(span));
+        span = span.saturating_sub(pause);
+    }
+}
+
 #[tokio::test]
 async fn an_old_client_of_the_service_that_asks_last_does_not_undo_the_change() {
     let (locks, clock) = after_a_run("service", OFTEN).await;
-    for schedule in [OFTEN, NIGHTLY, OFTEN, OFTEN] {
-        job(&locks, schedule, "UTC").outlook().await.unwrap();
+    for (schedule, seconds) in [(NIGHTLY, 10), (OFTEN, 1), (NIGHTLY, 1800)] {
+        keep_asking(&locks, &clock, schedule, seconds * SECOND).await;
     }
-    assert_overdue_after(245, &locks, &clock).await;
+    assert_eq!(locks.jobs().get("report").await.unwrap().schedule.unwrap(), NIGHTLY);
+}
+
+#[tokio::test]
+async fn a_client_of_the_service_that_falls_silent_before_its_first_run_leaves_the_earlier_tick_due() {
+    for (old, new) in [(OFTEN, NIGHTLY), (NIGHTLY, OFTEN)] {
+        let (locks, clock) = after_a_run(&format!("silent-{}", old.len()), old).await;
+        keep_asking(&locks, &clock, new, 10 * SECOND).await;
+        assert_overdue_after(15, &locks, &clock).await;
+    }
+}
+
+#[tokio::test]
+async fn the_two_schedules_that_the_service_of_0_1_6_has_stored_still_count() {
+    let (locks, clock) = open("change-stored").await;
+    let loaded = |schedule| json!({"schedule": schedule, "time_zone": "UTC", "since_unix_ms": 1000, "change": {}});
+    let stored = json!({
+        "name": "report", "schedule": OFTEN, "time_zone": "UTC", "runs": [],
+        "loaded": loaded(OFTEN), "loaded_before": loaded(NIGHTLY),
+    });
+    let change = Change::write(LockName::new("job/report").unwrap(), Expected::Absent, stored.to_string().as_bytes());
+    locks.store().cells().unwrap().change(&change.unwrap()).await.unwrap();
+
+    let record = locks.jobs().get("report").await.unwrap();
+    assert_eq!(record.health(wall_unix_ms(&clock)).next_due_unix_ms, Some(5 * 3_600_000));
 }
 
 #[tokio::test]

@@ -15,8 +15,9 @@ use std::{
 
 use clap::Args;
 use fencepost::{
-    Efficiency, ErrorKind, LockName, Ttl,
+    Efficiency, ErrorKind, Lease, LockName, Ttl,
     cell::MAX_CELL_BYTES,
+    claim::Release,
     clock::{BootClock, Clock},
     once::{Begun, Kept, NotKept, OnceGuard, Refusal},
 };
@@ -211,8 +212,8 @@ impl Invocation<'_> {
                 self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, ending, &mut must_end).await
             }
             _ => {
-                guard.leave().await;
-                ending
+                let found = Lease::release(&mut guard.into_lease()).await.ok(); // after an error, the drop repeats the release
+                self.with_loss(ending, found)
             }
         };
 
@@ -243,7 +244,7 @@ impl Invocation<'_> {
         ending: Ending,
         must_end: &mut bool,
     ) -> Ending {
-        let mut storing = pin!(guard.keep(printed));
+        let mut storing = pin!(guard.keep_and_report(printed));
         let mut stored = self.supervisor.unless_interrupted(&mut storing).await;
         if stored.is_err() {
             *must_end = true;
@@ -253,7 +254,8 @@ impl Invocation<'_> {
             stored = self.supervisor.unless_interrupted(storing).await;
         }
 
-        let message = match stored {
+        let ending = self.with_loss(ending, stored.as_ref().ok().and_then(|(_, found)| *found));
+        let message = match stored.map(|(kept, _)| kept) {
             Ok(Ok(())) => return ending,
             // The output is printed already, so only the exit code can keep the caller from using it.
             Ok(Err(why @ NotKept::AnotherWas)) => {
@@ -268,6 +270,12 @@ impl Invocation<'_> {
             Err(_) => "the result may not be stored, so a later call may run the command again".into(),
         };
         ending.adding(message)
+    }
+
+    /// Adds the message about a loss that only the release has `found`.
+    fn with_loss(&self, ending: Ending, found: Option<Release>) -> Ending {
+        let loss = found.and_then(|found| self.supervisor.unreported_loss(found, &ending));
+        ending.adding_any(loss.map(str::to_owned))
     }
 }
 

@@ -27,11 +27,13 @@ fn assert_noted_success(world: &World, name: &str) {
 
 #[test]
 #[ignore = "needs Redis; quick"]
-fn run_and_elect_report_it_and_keep_the_exit_code() {
+fn run_once_and_elect_report_it_and_keep_the_exit_code() {
     let (server, world) = World::on_redis(&[]);
-    let calls: [(&[&str], i32); 3] = [
+    let calls: [(&[&str], i32); 5] = [
         (&["run", "a"], 0),
         (&["run", "a", "b"], 3),
+        (&["once", "--again", "--fingerprint=same", "kept"], 0),
+        (&["once", "--retry-failed", "failed"], 76),
         (&["elect", "--once", "a"], 0),
     ];
     for (call, code) in calls {

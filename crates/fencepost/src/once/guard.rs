@@ -1,6 +1,6 @@
 //! The right to do the work of a key, and the two ways to give it up.
 
-use fencepost_core::{future::boxed, purpose::Purpose, store::BoxFuture};
+use fencepost_core::{claim::Release, future::boxed, purpose::Purpose, store::BoxFuture};
 use serde::Serialize;
 
 use super::{NotKept, json, record::ResultCell};
@@ -41,7 +41,17 @@ impl<P: Purpose> OnceGuard<P> {
         self.keep_json(json::encode(value)).await
     }
 
+    /// For `fencepost once`: like [`keep`](Self::keep), and also returns what the release has found, unless it failed.
+    #[doc(hidden)]
+    pub async fn keep_and_report<T: Serialize>(self, value: &T) -> (Result<(), NotKept>, Option<Release>) {
+        self.store(json::encode(value)).await
+    }
+
     pub(super) async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+        self.store(json).await.0
+    }
+
+    async fn store(self, json: serde_json::Result<serde_json::Value>) -> Stored {
         let cleaner = self.result_cell.cell.raw.client.cleaner.clone();
         let mut storing = Storing { cleaner, rest: None };
         let kept = storing.rest.insert(boxed(self.store_and_leave(json))).await;
@@ -49,7 +59,7 @@ impl<P: Purpose> OnceGuard<P> {
         kept
     }
 
-    async fn store_and_leave(mut self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+    async fn store_and_leave(mut self, json: serde_json::Result<serde_json::Value>) -> Stored {
         // While the lease lasts, nobody does the work again.
         let lasts = self.lease.remaining().unwrap_or(MAX_OUTAGE).min(MAX_OUTAGE);
         self.result_cell.cell.raw.outage_limit = self.result_cell.cell.raw.outage_limit.max(lasts);
@@ -58,8 +68,7 @@ impl<P: Purpose> OnceGuard<P> {
         let cleaner = &self.result_cell.cell.raw.client.cleaner;
         let kept = cleaner.before_release(self.lease.name(), self.result_cell.keep(json)).await;
 
-        self.leave().await;
-        kept
+        (kept, self.lease.release().await.ok()) // after an error, dropping the lease repeats the release
     }
 
     /// Frees the key without a result. The next client does the work.
@@ -71,17 +80,20 @@ impl<P: Purpose> OnceGuard<P> {
     }
 }
 
+/// Whether the result was kept, and what the release has found.
+type Stored = (Result<(), NotKept>, Option<Release>);
+
 /// A result on its way to the store. If its caller is dropped, the cleaner takes over.
 struct Storing {
     cleaner: Cleaner,
-    rest: Option<BoxFuture<'static, Result<(), NotKept>>>,
+    rest: Option<BoxFuture<'static, Stored>>,
 }
 
 impl Drop for Storing {
     fn drop(&mut self) {
         let Some(rest) = self.rest.take() else { return };
         self.cleaner.run(async move {
-            if let Err(why) = rest.await {
+            if let (Err(why), _) = rest.await {
                 why.warn();
             }
         });

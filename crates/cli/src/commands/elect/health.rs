@@ -188,6 +188,6 @@ mod tests {
 
     #[test]
     fn the_interval_is_a_third_of_the_ttl_and_at_least_a_second() {
-        assert_eq!([Ttl::DEFAULT, Ttl::MIN].map(|ttl| interval(ttl).as_secs()), [10, 1]);
+        assert_eq!([Ttl::DEFAULT, Ttl::new(Ttl::MIN).unwrap()].map(|ttl| interval(ttl).as_secs()), [10, 1]);
     }
 }

@@ -6,6 +6,7 @@ use fencepost::{
     Error, ErrorKind, LockName,
     claim::{Contention, Mode},
 };
+use fencepost_core::secret::masked;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tracing::Level;
@@ -156,9 +157,9 @@ impl Ending {
         Self { outcome: outcome.into(), exit_code, ..Self::default() }
     }
 
-    /// Sets the message for people.
+    /// Sets the message for people, without the passwords of any URLs that it quotes.
     pub(crate) fn saying(mut self, message: impl Into<String>) -> Self {
-        self.message = Some(message.into());
+        self.message = Some(masked(&message.into()).into_owned());
         self
     }
 

@@ -3,6 +3,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use fencepost_core::secret::masked;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -64,10 +65,12 @@ impl MakeWriter<'_> for EventWriter {
 
 impl Write for EventWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        if !log_line::is_json() {
-            return Stderr::WhileWorking.write(event);
+        let text = String::from_utf8_lossy(event);
+        if log_line::is_json() {
+            exit::log(self.0, None, text.trim());
+        } else {
+            Stderr::WhileWorking.write_all(masked(&text).as_bytes())?;
         }
-        exit::log(self.0, None, String::from_utf8_lossy(event).trim());
         Ok(event.len())
     }
 

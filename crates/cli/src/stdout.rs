@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 
+use fencepost_core::secret::masked;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -12,7 +13,7 @@ use crate::{arguments::Global, exit::Ending};
 /// Prints a result as text, or as JSON with `--json`.
 #[must_use = "the answer may not have been written"]
 pub(crate) fn show<T: serde::Serialize>(global: &Global, answer: &T, in_words: impl FnOnce(&T) -> String) -> Ending {
-    if global.json { print_json(answer) } else { print(&in_words(answer)) }
+    if global.json { print_json(answer) } else { print(&masked(&in_words(answer))) }
 }
 
 pub(crate) fn print_json(value: &impl serde::Serialize) -> Ending {

@@ -8,6 +8,7 @@ pub mod http;
 pub mod invisible;
 #[cfg(feature = "http")]
 pub mod issued;
+mod masking;
 pub mod primary;
 pub mod scheme;
 pub mod secret;

@@ -4,6 +4,7 @@ pub(crate) mod cleaner;
 mod ignored;
 pub(crate) mod late_claims;
 pub(crate) mod spawned;
+mod stored_passwords;
 pub(crate) mod takeover;
 pub(crate) mod watchdog;
 
@@ -29,8 +30,8 @@ use fencepost_core::{
 use tokio::{runtime::Handle, sync::SetOnce};
 
 use self::{
-    cleaner::Cleaner, ignored::IgnoredOptions, late_claims::LateClaims, spawned::Spawned, takeover::Neighbours,
-    watchdog::Watchdog,
+    cleaner::Cleaner, ignored::IgnoredOptions, late_claims::LateClaims, spawned::Spawned,
+    stored_passwords::StoredPasswords, takeover::Neighbours, watchdog::Watchdog,
 };
 use crate::{os::claim_list, outage::LastWarning};
 
@@ -56,6 +57,7 @@ pub(crate) struct Client {
     /// Records claims for takeover. `None` if no other process can take locks over.
     claim_list: Option<claim_list::Writer>,
     pub(crate) ignored: IgnoredOptions,
+    pub(crate) stored_passwords: StoredPasswords,
     pub(crate) neighbours: Neighbours,
     /// Of this client's waiters far back in a lock's queue, only the one that holds this mutex watches for dead
     /// holders.
@@ -90,6 +92,7 @@ impl Client {
         Ok(Arc::new(Self {
             claim_list: can_be_taken_over.then(claim_list::Writer::new),
             ignored: IgnoredOptions::default(),
+            stored_passwords: StoredPasswords::default(),
             // Where leases do not expire, the store itself frees the lock of a dead process.
             outlives_process: AtomicBool::new(!store.capabilities().expires),
             store,

@@ -67,6 +67,21 @@ fn a_wait_for_an_unreachable_store_says_why() {
     assert_eq!(job.line(), "ran");
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn only_a_url_that_has_never_worked_is_doubted() {
+    let (server, world) = World::on_redis(&[]);
+    let _holder = world.hold(&[], "a");
+    let mut waiter = world.run(&["--wait", "1m"], "a", "true");
+    world.await_waiters("a", 1);
+    server.kill();
+
+    let warning = waiter.error_with("still waiting");
+    assert!(warning.contains("check that the server is running") && !warning.contains("URL"), "{warning}");
+    let newcomer = world.finish(&["run", "--wait", "0s", "a", "--", "true"]).with_code(69);
+    assert!(newcomer.stderr.contains("correct the host and port in the URL"), "{}", newcomer.stderr);
+}
+
 fn waits_until_writable(world: &World, cause: &str, make_writable: impl FnOnce()) {
     let impatient = ["0s", "3s"].map(|wait| world.run(&["--wait", wait], "a", "true"));
     let key = world.directory.path().display();

@@ -41,6 +41,7 @@ pub struct Failure<C> {
     /// The server's own words.
     quote: Option<Box<str>>,
     advice: Option<Cow<'static, str>>,
+    doubts_url: bool,
     refusal: Option<Refusal>,
 }
 
@@ -49,7 +50,8 @@ impl<C: Cause> Failure<C> {
     pub fn new(kind: ErrorKind, applied: Applied, message: impl Into<Box<str>>) -> Self {
         let pending = applied == Applied::Unknown;
         let message = message.into();
-        Self { kind, applied, pending, cause: C::default(), message, quote: None, advice: None, refusal: None }
+        let cause = C::default();
+        Self { kind, applied, pending, cause, message, quote: None, advice: None, doubts_url: false, refusal: None }
     }
 
     /// The server is unreachable, or refuses for now. Nothing was applied.
@@ -80,7 +82,7 @@ impl<C: Cause> Failure<C> {
     /// The host refuses the connection.
     pub fn nothing_listens(address: &str) -> Self {
         Self::unavailable(format!("nothing listens at {address}"))
-            .advise("start the server, or correct the host and port in the URL")
+            .advise_on_url("start the server, or correct the host and port in the URL")
     }
 
     /// The server sent a reply that is not part of its protocol.
@@ -115,12 +117,18 @@ impl<C: Cause> Failure<C> {
 
     /// Adds what the user should do next.
     pub fn advise(self, advice: impl Into<Cow<'static, str>>) -> Self {
-        Self { advice: Some(advice.into()), ..self }
+        Self { advice: Some(advice.into()), doubts_url: false, ..self }
+    }
+
+    /// Like [`advise`](Self::advise), for advice to correct the URL. It is given only while the store is being opened.
+    #[doc(hidden)] // for stores
+    pub fn advise_on_url(self, advice: &'static str) -> Self {
+        Self { doubts_url: true, ..self.advise(advice) }
     }
 
     /// Takes the advice of the failure that has caused this one.
     pub fn advise_as(self, other: &Self) -> Self {
-        Self { advice: other.advice.clone(), ..self }
+        Self { advice: other.advice.clone(), doubts_url: other.doubts_url, ..self }
     }
 
     /// Adds what happened next.
@@ -191,7 +199,7 @@ impl<C: Cause> Failure<C> {
             error = error.caused_by(quote);
         }
         if let Some(advice) = self.advice() {
-            error = error.advise(advice);
+            error = if self.doubts_url { error.advise_on_url(advice) } else { error.advise(advice) };
         }
         if self.cause.is_read_only() {
             error = error.read_only();

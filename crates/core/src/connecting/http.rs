@@ -251,7 +251,7 @@ fn unreachable(error: &legacy::Error, address: &str) -> Error {
     } else {
         format!("no connection to {address}: {text}")
     };
-    unavailable(message).not_applied().advise("start the server, or correct the host and port in the URL")
+    unavailable(message).not_applied().advise_on_url("start the server, or correct the host and port in the URL")
 }
 
 /// The error and all its causes. `io::Error::source` skips the error that it wraps, so this asks for that one.

@@ -415,7 +415,7 @@ fn misplaced_option(before_options: &str) -> Option<&str> {
 }
 
 /// Whether the value of an option is a secret, and not the name of a file with one.
-fn is_secret(option: &str) -> bool {
+pub(super) fn is_secret(option: &str) -> bool {
     let option = option.to_ascii_lowercase();
     SECRET.iter().any(|part| option.contains(part)) && !option.ends_with("file")
 }

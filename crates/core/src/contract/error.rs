@@ -14,6 +14,7 @@ use std::{error::Error as StdError, fmt, io};
 use crate::{
     claim::{Contention, LossReason},
     name::LockName,
+    secret::masked,
 };
 
 /// What went wrong, what state the lock is in now, and whether a retry can help.
@@ -32,6 +33,7 @@ struct Inner {
     operation: Operation,
     message: String,
     advice: Option<String>,
+    doubts_url: bool,
     lock: Option<LockName>,
     store: Option<&'static str>,
     contention: Option<Box<Contention>>,
@@ -156,6 +158,10 @@ impl Error {
 
     /// What the user should do next, if something helps.
     pub fn advice(&self) -> Option<&str> {
+        // A URL that has opened the store is right, and advice to correct it would mislead during an outage.
+        if self.0.doubts_url && self.0.operation != Operation::Open {
+            return Some("check that the server is running and can be reached");
+        }
         self.0.advice.as_deref()
     }
 
@@ -193,6 +199,7 @@ impl Error {
             operation,
             message: message.into(),
             advice: None,
+            doubts_url: false,
             lock: None,
             store: None,
             contention: None,
@@ -264,7 +271,15 @@ impl Error {
     /// Adds what the user should do next, as a sentence.
     pub fn advise(mut self, advice: impl Into<String>) -> Self {
         self.0.advice = Some(advice.into());
+        self.0.doubts_url = false;
         self
+    }
+
+    /// Like [`advise`](Error::advise), for advice to correct the URL. It is given only while the store is being opened.
+    pub(crate) fn advise_on_url(self, advice: impl Into<String>) -> Self {
+        let mut error = self.advise(advice);
+        error.0.doubts_url = true;
+        error
     }
 
     /// Sets the operation that failed.
@@ -346,10 +361,11 @@ impl fmt::Display for Error {
             write!(f, "{what} {lock:?}: ")?;
         }
 
-        f.write_str(&inner.message)?;
+        // Messages and servers quote names and keys, which can contain a password.
+        f.write_str(&masked(&inner.message))?;
         let mut below = inner.source.as_deref().map(|source| source as &dyn StdError);
         while let Some(source) = below {
-            write!(f, ": {source}")?;
+            write!(f, ": {}", masked(&source.to_string()))?;
             below = source.source();
         }
 
@@ -359,8 +375,8 @@ impl fmt::Display for Error {
                 operation => write!(f, " (the {operation} may have taken effect)")?,
             }
         }
-        if let Some(advice) = &inner.advice {
-            write!(f, "; {advice}")?;
+        if let Some(advice) = self.advice() {
+            write!(f, "; {}", masked(advice))?;
         }
         Ok(())
     }
@@ -440,6 +456,15 @@ mod tests {
         let message = |operation| Error::new(ErrorKind::Unavailable, operation, "no answer").to_string();
         assert_eq!(message(Operation::Release), "no answer (the release may have taken effect)");
         assert_eq!(message(Operation::Inspect), "no answer");
+    }
+
+    #[test]
+    fn no_part_of_an_error_shows_a_password() {
+        let url = "postgres://app:tulip77@db/shop";
+        let error = Error::new(ErrorKind::Busy, Operation::Claim, url).caused_by(url).advise(url);
+        let error = error.on_lock(&LockName::new(url).unwrap());
+        assert_eq!(format!("{error:?}").matches("postgres://app:***@db/shop").count(), 4);
+        assert_eq!(error.lock().unwrap().to_string(), url);
     }
 
     #[test]

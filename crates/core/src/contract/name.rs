@@ -1,10 +1,11 @@
 //! Names of locks and the namespace they live in (C3).
 
-use std::{fmt, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 use crate::{
     error::{Error, ErrorKind, Operation},
     invisible,
+    secret::masked,
 };
 
 /// The longest name or namespace, in bytes of UTF-8.
@@ -64,6 +65,12 @@ impl LockName {
     /// The name as it was given.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The name for messages and logs. If it contains a URL with a password, that password is replaced by `***`, as it
+    /// is by `Debug`. `Display` prints the exact name, because programs build keys from it.
+    pub fn masked(&self) -> Cow<'_, str> {
+        masked(&self.0)
     }
 }
 
@@ -126,7 +133,7 @@ impl fmt::Display for LockName {
 
 impl fmt::Debug for LockName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.as_str())
+        write!(f, "{:?}", self.masked())
     }
 }
 

@@ -98,7 +98,7 @@ impl Cleaner {
             // `close` has warned once for all unreleased locks.
             if error.kind() != ErrorKind::Closed {
                 let lock = claim.name();
-                tracing::warn!(%lock, %error, "the client could not release a lock, which can stay held until it expires or its session ends");
+                tracing::warn!(lock = %lock.masked(), %error, "the client could not release a lock, which can stay held until it expires or its session ends");
             }
 
             drop(pending);
@@ -177,9 +177,11 @@ async fn release_after_rejection(cleaner: Weak<Inner>, clock: &dyn Clock, claim:
         let _turn = cleaner.retries.acquire().await;
         let lock = claim.name();
         match cleaner.store.release(&claim.holding).await {
-            Ok(_) => return tracing::info!(%lock, "the store has accepted the release that it rejected before"),
+            Ok(_) => {
+                return tracing::info!(lock = %lock.masked(), "the store has accepted the release that it rejected before");
+            }
             Err(error) if error.kind() == ErrorKind::Closed => return,
-            Err(error) => tracing::debug!(%lock, %error, "the client could not repeat a release"),
+            Err(error) => tracing::debug!(lock = %lock.masked(), %error, "the client could not repeat a release"),
         }
     }
 }

@@ -127,11 +127,13 @@ async fn repeat_releases(late_claims: Weak<LateClaims>, clock: Arc<dyn Clock>) {
             let Some(claim) = this.next_in(round) else { break };
             let lock = claim.name();
             match this.store.release(&claim.holding).await {
-                Ok(Release::Released) => tracing::info!(%lock, "the client released what a late request had taken"),
+                Ok(Release::Released) => {
+                    tracing::info!(lock = %lock.masked(), "the client released what a late request had taken")
+                }
                 Ok(Release::AlreadyExpired | Release::HeldByOther) => {}
                 Err(error) if error.kind() == ErrorKind::Closed => return,
                 Err(error) => {
-                    tracing::debug!(%lock, %error, "the client could not repeat a release");
+                    tracing::debug!(lock = %lock.masked(), %error, "the client could not repeat a release");
                     break;
                 }
             }

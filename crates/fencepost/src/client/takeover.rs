@@ -144,18 +144,18 @@ async fn look(client: &Client, lock: &LockName) -> Option<(LockState, bool)> {
 async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Option<bool> {
     let Some((owner, process)) = holder.owner.zip(holder.claimant.process()) else { return Some(false) };
     if !claim_list::has_entry(&process, &owner) {
-        tracing::debug!(%lock, holder = %holder.claimant, "nothing proves that the holder ran on this machine");
+        tracing::debug!(lock = %lock.masked(), holder = %holder.claimant, "nothing proves that the holder ran on this machine");
         return Some(false);
     }
     let holding = Holding::one(Want { name: lock.clone(), mode: holder.mode }, owner);
     match client.store.release(&holding).await {
         Ok(Release::Released) => {
-            tracing::info!(%lock, holder = %holder.claimant, "the client released a lock whose holder has ended");
+            tracing::info!(lock = %lock.masked(), holder = %holder.claimant, "the client released a lock whose holder has ended");
             Some(true)
         }
         Ok(_) => Some(false), // somebody else was faster
         Err(error) => {
-            tracing::debug!(%lock, %error, "the client could not release a lock whose holder has ended");
+            tracing::debug!(lock = %lock.masked(), %error, "the client could not release a lock whose holder has ended");
             None
         }
     }

@@ -239,7 +239,7 @@ impl Inner {
                 Err(Error::new(ErrorKind::Unavailable, Operation::Renew, message))
             });
             if let Err(error) = &answer {
-                tracing::debug!(lock = %claim.name(), %error, "a renewal failed; the client tries again");
+                tracing::debug!(lock = %claim.name().masked(), %error, "a renewal failed; the client tries again");
             }
             if let Some(ByOwner(state)) = schedule.leases.get(claim.owner()) {
                 state.note_renewal(&answer);

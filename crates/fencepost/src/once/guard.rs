@@ -104,6 +104,6 @@ impl Drop for Storing {
 /// in the background.
 pub(super) async fn release<P: Purpose>(mut lease: Lease<P>) {
     if let Err(error) = lease.release().await {
-        tracing::debug!(lock = %lease.name(), %error, "the client releases the key in the background");
+        tracing::debug!(lock = %lease.name().masked(), %error, "the client releases the key in the background");
     }
 }

@@ -131,7 +131,7 @@ pub(super) async fn keep_detached(
     if !matches!(kept, Err(NotKept::Unknown(_))) {
         let until = client.clock.now().after(RELEASE_TIMEOUT);
         if let Err(error) = release_with_retries(|| client.store.release(holding), &*client.clock, until).await {
-            tracing::debug!(%lock, %error, "the key stays locked until the lease ends");
+            tracing::debug!(lock = %lock.masked(), %error, "the key stays locked until the lease ends");
         }
     }
     Ok(kept)

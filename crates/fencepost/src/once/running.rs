@@ -136,7 +136,7 @@ impl<P: Purpose> Once<P> {
     /// Reads the result that another client has kept before this one could.
     async fn kept_by_another<T: DeserializeOwned>(self) -> Result<Kept<T>, Error> {
         let (lock, _) = self.lock_and_cell()?;
-        tracing::warn!(%lock, "{}", NotKept::AnotherWas);
+        tracing::warn!(lock = %lock.masked(), "{}", NotKept::AnotherWas);
         self.kept().await?.and_then(Result::ok).ok_or_else(|| {
             Error::new(ErrorKind::Lost(LossReason::TakenOver), Operation::Run, NotKept::AnotherWas.to_string())
                 .on_lock(&lock)
@@ -146,7 +146,7 @@ impl<P: Purpose> Once<P> {
 }
 
 fn warn_of_drop(lock: &LockName, advice: &str) {
-    tracing::warn!(%lock, "the work of `once` was dropped after it had begun, so a retry does it again; {advice}");
+    tracing::warn!(lock = %lock.masked(), "the work of `once` was dropped after it had begun, so a retry does it again; {advice}");
 }
 
 /// Logs a bad outcome whose caller is gone.
@@ -155,8 +155,10 @@ fn warn_of_unseen<T, E>(lock: &LockName, outcome: &Result<Ran<T, E>, Error>) {
         Ok(Ran::Now(_) | Ran::Repeated(_) | Ran::Refused(_)) => {}
         Ok(Ran::NotKept { why, .. }) => why.warn(),
         Ok(Ran::Failed(_)) => {
-            tracing::warn!(%lock, "the work of `once` has failed after its caller left; a retry does it again");
+            tracing::warn!(lock = %lock.masked(), "the work of `once` has failed after its caller left; a retry does it again");
         }
-        Err(error) => tracing::warn!(%lock, %error, "the work of `once` has no result, and its caller has left"),
+        Err(error) => {
+            tracing::warn!(lock = %lock.masked(), %error, "the work of `once` has no result, and its caller has left")
+        }
     }
 }

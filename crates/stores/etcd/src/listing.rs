@@ -56,7 +56,9 @@ pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page,
     for (name, claims) in locks {
         match Queue::of(claims, keys.recipe) {
             Ok(queue) => queues.push((name, queue)),
-            Err(_) => tracing::warn!(lock = %name, "a key of the lock in etcd contains a value that is not a lock"),
+            Err(_) => {
+                tracing::warn!(lock = %name.masked(), "a key of the lock in etcd contains a value that is not a lock")
+            }
         }
     }
     Ok(Page { locks: states(client, queues).await?, next })

@@ -49,7 +49,7 @@ pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page,
     }
     let (names, next) = names.finish();
     let warn = |name: &LockName| {
-        tracing::warn!(lock = %name, "the lock's key in Redis contains a value that is not a lock");
+        tracing::warn!(lock = %name.masked(), "the lock's key in Redis contains a value that is not a lock");
         Ok(())
     };
     Ok(request.page_of(read_locks(client, &names.into_keys().collect::<Vec<_>>(), warn).await?, next))

@@ -95,7 +95,7 @@ fn read(
         "renewed" => renewed,
         "persisted" => {
             tracing::warn!(
-                lock = %name,
+                lock = %name.masked(),
                 "somebody removed the expiry of the lock's key, perhaps with PERSIST; the renewal has set it again"
             );
             renewed

@@ -157,7 +157,7 @@ impl Servers {
         reasons.extend(misconfigured.iter().map(|failure| failure.message().to_owned()));
         let message = format!("no ZooKeeper server accepts the connection: {}", reasons.join("; "));
         Err(Failure::unavailable(message)
-            .advise("start servers until a majority runs, or correct the hosts and ports in the URL"))
+            .advise_on_url("start servers until a majority runs, or correct the hosts and ports in the URL"))
     }
 
     /// Makes the server of a failed connection the last one to try. If that server is frozen, a try there would use up

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{os, process::Process};
+use crate::{os, process::Process, secret::masked};
 
 /// Who holds or waits, for display. Only [`process`](Claimant::process) and [`session`](Claimant::session) decide
 /// anything.
@@ -79,6 +79,6 @@ impl Claimant {
 impl fmt::Display for Claimant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{} pid {}", self.user, self.host, self.pid)?;
-        self.own_labels().try_for_each(|(key, value)| write!(f, " {key}={value}"))
+        self.own_labels().try_for_each(|(key, value)| write!(f, " {}={}", masked(key), masked(value)))
     }
 }

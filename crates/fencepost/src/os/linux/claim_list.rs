@@ -76,7 +76,7 @@ impl Writer {
         }
         let Ok(list) = shared.list.get_or_insert_with(create_own) else { return };
         if let Err(error) = list.enter(claim) {
-            tracing::debug!(lock = %claim.name(), %error, "after a crash, this lock stays held for its TTL");
+            tracing::debug!(lock = %claim.name().masked(), %error, "after a crash, this lock stays held for its TTL");
         }
     }
 

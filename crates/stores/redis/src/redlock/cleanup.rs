@@ -69,7 +69,7 @@ async fn send_pending(node: Arc<Node>) {
             Err(failure) if failure.kind == ErrorKind::Closed => return node.pending.clear(),
             Err(failure) if failure.kind != ErrorKind::Unavailable => {
                 tracing::warn!(
-                    lock = %release.name, node = %node.address,
+                    lock = %release.name.masked(), node = %node.address,
                     "the client could not release what a failed request left on this server"
                 );
             }

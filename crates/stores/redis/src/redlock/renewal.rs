@@ -143,7 +143,7 @@ impl LeaseRound {
             "deleted" => self.deleted += 1,
             "foreign" => self.failures.push((node.index, failure::foreign())),
             "persisted" => tracing::warn!(
-                lock = %claim.name(), node = %node.address,
+                lock = %claim.name().masked(), node = %node.address,
                 "somebody removed the expiry of the lock's key, perhaps with PERSIST; the renewal has set it again"
             ),
             _ => {}

@@ -100,7 +100,7 @@ impl Renewing {
                 release_later(node, claim.name(), claim.owner(), Target::Everything, claim.ttl.get(), unclear);
             } else if let Err(failure) = answer {
                 tracing::debug!(
-                    lock = %claim.name(), node = %node.address, reason = %failure.message(),
+                    lock = %claim.name().masked(), node = %node.address, reason = %failure.message(),
                     "a server that had lost the lock did not take it again"
                 );
                 return; // the next renewal tries again

@@ -1,0 +1,134 @@
+//! Hides the passwords of URLs in text that people read.
+//!
+//! Users sometimes name a lock after a database's URL, or put one into a label. The name has to be stored as it is, so
+//! that all clients exclude each other, but no message, log line or metric needs to repeat the password.
+//!
+//! # Design
+//!
+//! **Only the secret is replaced,** so that people can still tell two names apart. Rejected: parsing the URL, because a
+//! name need not be a valid one, and the text around it is not.
+
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode_str;
+
+use super::url::is_secret;
+
+const SEPARATOR: &str = "://";
+const MASK: &str = "***";
+/// How our own advice shows where a password goes.
+const PLACEHOLDER: &str = "PASSWORD";
+
+/// Returns `text` with `***` in place of the password of each URL in it, and of options such as `?token=…`.
+///
+/// The result is borrowed if there was nothing to hide.
+pub fn masked(text: &str) -> Cow<'_, str> {
+    if !text.contains(SEPARATOR) && !text.contains('%') {
+        return Cow::Borrowed(text);
+    }
+    let shown: String = text.split_inclusive(char::is_whitespace).map(masked_word).collect();
+    if shown == text { Cow::Borrowed(text) } else { Cow::Owned(shown) }
+}
+
+fn masked_word(word: &str) -> Cow<'_, str> {
+    if word.contains(SEPARATOR) {
+        return Cow::Owned(masked_urls(word));
+    }
+    // The paths of files, nodes and requests contain a name in this encoding.
+    if word.contains("%2F%2F") || word.contains("%2f%2f") {
+        let decoded = percent_decode_str(word).decode_utf8_lossy();
+        let shown = masked_urls(&decoded);
+        if shown != decoded {
+            return Cow::Owned(shown);
+        }
+    }
+    Cow::Borrowed(word)
+}
+
+/// Masks each URL of a word. There can be several, since an option can name another store.
+fn masked_urls(word: &str) -> String {
+    let mut pieces = word.split(SEPARATOR);
+    let mut shown = pieces.next().unwrap_or_default().to_owned();
+    for url in pieces {
+        let scheme = shown.rsplit(|c: char| !c.is_ascii_alphanumeric() && c != '+').next().unwrap_or_default();
+        let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
+        shown.push_str(SEPARATOR);
+        shown.push_str(&without_password(&without_secret_options(url), is_redis));
+    }
+    shown
+}
+
+/// Masks the login of a URL without its scheme. A password may contain a raw `@` or `/`, so it ends at the last `@`.
+fn without_password(url: &str, is_redis: bool) -> String {
+    let Some((login, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    let is_path = |text: &str| text.contains(['/', '?', '[']);
+    match login.split_once(':') {
+        Some((_, PLACEHOLDER)) => url.to_owned(),
+        Some((user, password)) if !is_path(user) && !begins_with_port(password) => format!("{user}:{MASK}@{host}"),
+        // As for `redis-cli`, a single word before the `@` is the password.
+        None if is_redis && !is_path(login) => format!("{MASK}@{host}"),
+        _ => url.to_owned(),
+    }
+}
+
+/// Whether the text after a colon is a port and more of the URL, as in `host:8080/users/ann@example.com`.
+fn begins_with_port(text: &str) -> bool {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    rest.len() < text.len() && rest.starts_with(['/', '?', ','])
+}
+
+fn without_secret_options(url: &str) -> String {
+    let Some((before, query)) = url.split_once('?') else { return url.to_owned() };
+    let options = query.split('&').map(|option| match option.split_once('=') {
+        Some((name, value)) if is_secret(name) && !value.is_empty() => {
+            // Within a message, a quote or a space follows the URL.
+            let after = value.find(|c: char| c == '"' || c == '`' || c.is_whitespace()).map_or("", |end| &value[end..]);
+            format!("{name}={MASK}{after}")
+        }
+        _ => option.to_owned(),
+    });
+    format!("{before}?{}", options.collect::<Vec<_>>().join("&"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_hidden_and_the_rest_stays() {
+        for (text, shown) in [
+            ("postgres://app:tulip77@db/shop", "postgres://app:***@db/shop"),
+            ("postgres://app:1234@db:5432/shop", "postgres://app:***@db:5432/shop"),
+            ("mysql://app:tu@li/p?77@db/shop", "mysql://app:***@db/shop"),
+            ("smtp://ann@shop.example:tulip77@mail", "smtp://ann@shop.example:***@mail"),
+            ("redis://:tulip77@cache and rediss://tulip77@cache", "redis://:***@cache and rediss://***@cache"),
+            ("lock \"once/a://u:tulip77@h\": held by ann@web", "lock \"once/a://u:***@h\": held by ann@web"),
+            ("\"https://h/x?page=2&access_token=tulip77\": busy", "\"https://h/x?page=2&access_token=***\": busy"),
+            ("creating /locks/pg%3A%2F%2Fu%3Atulip77%40h.lock failed", "creating /locks/pg://u:***@h.lock failed"),
+            ("https://h?token=tulip77 is busy\n", "https://h?token=*** is busy\n"),
+            ("pg://db?password=tu@lip77&user=ann", "pg://db?password=***&user=ann"),
+            ("redis://h:1?moving_to=etcd://u:tulip77@e", "redis://h:1?moving_to=etcd://u:***@e"),
+        ] {
+            assert_eq!(masked(text), shown);
+            assert_eq!(masked(shown), shown, "text can pass through twice");
+        }
+    }
+
+    #[test]
+    fn text_without_a_secret_is_unchanged() {
+        for text in [
+            "orders:7@eu",
+            "://",
+            "/locks/https%3A%2F%2Fshop.example 100%",
+            "write etcd://USER:PASSWORD@HOST",
+            "postgres://app@db:5432/shop?password_file=/run/secret",
+            "https://shop.example:8443/users/ann@shop.example",
+            "https://shop.example/mailto:ann@shop.example",
+            "etcd://[::1]:2379/a@b",
+            "redis://cache:6379 is held by ann@web",
+            "이름://이름",
+        ] {
+            assert!(matches!(masked(text), Cow::Borrowed(same) if same == text), "{text}");
+        }
+    }
+}

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Functions that the scripts share. Each need_… function names a missing tool in one line. Source this file.
 
-export LAST_RELEASE=634b0008
+export LAST_RELEASE=0ad713e1
 
 fail() {
     echo "$1" >&2

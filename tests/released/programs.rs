@@ -61,6 +61,9 @@ mod release_0_1_4;
 #[path = "634b0008/examples.rs"]
 mod release_0_1_5;
 
+#[path = "0ad713e1/examples.rs"]
+mod release_0_1_6;
+
 /// Tests of the client.
 #[path = "crates/fencepost/tests/client"]
 mod client {

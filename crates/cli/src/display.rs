@@ -9,6 +9,9 @@ use fencepost::{
 
 pub(crate) use fencepost::clock::instant;
 
+/// The label in which `fencepost serve` names its client.
+const CLIENT: &str = "client";
+
 /// One phrase that names the holder, the time of the grant, and the time until the lease ends.
 pub(crate) fn holder(holder: &Holder) -> String {
     let mut description = claimant(&holder.claimant);
@@ -23,9 +26,20 @@ pub(crate) fn holder(holder: &Holder) -> String {
 }
 
 /// Describes a client, without characters that could control a terminal.
+///
+/// The name of a service's client comes first, because the process is then the service, which all its clients share.
 pub(crate) fn claimant(claimant: &Claimant) -> String {
+    let description = match claimant.label(CLIENT) {
+        Some(client) => {
+            let mut service = claimant.clone();
+            service.labels.retain(|(key, _)| key != CLIENT);
+            format!("{client} via {service}")
+        }
+        None => claimant.to_string(),
+    };
+
     // The library does not limit labels, so the text is cut here.
-    let mut text = harmless(&claimant.to_string());
+    let mut text = harmless(&description);
     if let Some((end, _)) = text.char_indices().nth(2000) {
         text.replace_range(end.., "…");
     }

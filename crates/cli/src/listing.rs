@@ -60,7 +60,7 @@ pub(crate) async fn patiently<T>(global: &Global, mut call: impl AsyncFnMut() ->
     let mut warned = global.quiet;
     loop {
         match call().await {
-            Err(error) if error.retry() == Retry::Later => {
+            Err(error) if error.retry() == Retry::Later || error.is_read_only() => {
                 if !std::mem::replace(&mut warned, true) {
                     exit::say(&format!("{error}; fencepost tries again until the store answers"));
                 }

@@ -323,11 +323,17 @@ impl Observer {
     /// Several changes between two calls count as one.
     ///
     /// # Errors
-    /// As for [`Cell::read`]. You can call it again.
+    /// As for [`Cell::read`], which gives up when the store has been unreachable for 10 s. The call after an error
+    /// returns the present leader at once, even if it has not changed. So a follower that must outlast an outage forgets
+    /// the leader and calls again, instead of passing the error on with `?`.
     ///
     /// # Cancel safety
     /// Safe: no change is missed.
     pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
+        self.next_change().await.inspect_err(|_| self.last_seen = None)
+    }
+
+    async fn next_change(&mut self) -> Result<Option<Leader>, Error> {
         loop {
             let found = self.cell.fetch().await?;
             if self.last_seen.as_ref() != Some(&found.value) {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::{
     arguments::{Global, Named},
     display,
-    exit::Ending,
+    exit::{self, Ending},
     listing::{patiently, person::Person, until_nobody_reads},
     runtime, stdout, take,
 };
@@ -39,18 +39,32 @@ struct Leading<'a> {
 
 /// Prints the leader and each change, until a signal arrives or the reader of stdout is gone.
 pub(crate) fn observe(global: &Global, named: &Named) -> Ending {
+    let mut store_hint = global.wrong_store_hint().filter(|_| !global.quiet && !global.json);
     runtime::run_until_signal(global, async {
         let locks = take::browse(global).await?.for_efficiency();
         let mut observer = locks.election(named.name.as_str())?.observe();
+        let mut printed = None;
         loop {
             let leader = tokio::select! {
                 leader = patiently(global, async || observer.next().await) => leader?,
                 () = until_nobody_reads() => return Ok(Ending::answered()),
             };
+            // The observer repeats the leader after an outage. Scripts take each line on stdout for a change.
+            if printed.as_ref() == Some(&leader) {
+                if !global.quiet {
+                    exit::say(&format!("the store answers again: {}", describe(named, leader.as_ref())));
+                }
+                continue;
+            }
+            if let (Some(hint), None) = (store_hint.take(), &leader) {
+                exit::say(&hint);
+            }
+
             let line = if global.json { json(named, leader.as_ref()) } else { text(named, leader.as_ref()) };
             if !stdout::write(format!("{line}\n").as_bytes())? {
                 return Ok(Ending::answered());
             }
+            printed = Some(leader);
         }
     })
 }
@@ -66,7 +80,10 @@ fn json(named: &Named, leader: Option<&Leader>) -> String {
 }
 
 fn text(named: &Named, leader: Option<&Leader>) -> String {
-    let at = display::instant(clock::wall_unix_ms(&BootClock));
+    format!("{} {}", display::instant(clock::wall_unix_ms(&BootClock)), describe(named, leader))
+}
+
+fn describe(named: &Named, leader: Option<&Leader>) -> String {
     let description = match leader {
         None => "has no leader".into(),
         Some(Leader { term, claimant, word }) => {
@@ -74,5 +91,5 @@ fn text(named: &Named, leader: Option<&Leader>) -> String {
             format!("is led by {}, term {term}{word}", display::claimant(claimant))
         }
     };
-    format!("{at} {} {description}", display::harmless(named.name.as_str()))
+    format!("{} {description}", display::harmless(named.name.as_str()))
 }

@@ -100,11 +100,15 @@ fn watch_and_observe_go_on_after_the_server_was_unreachable() {
         assert!(watching.line().contains("freed"));
     };
     held();
+    let mut both_streams = Running::of(&mut world.program("sh", &["-c", "exec $FENCEPOST observe leaders 2>&1"]));
+    both_streams.line();
     server.kill();
 
     let stderr = observing.next_error();
     assert!(stderr.contains("tries again until the store answers") && !stderr.contains("may have"), "{stderr}");
+    assert!(both_streams.line().contains("tries again"));
     server.launch();
+    assert!(both_streams.line().ends_with("the store answers again: leaders has no leader"));
     held();
     assert_eq!(world.finish(&["elect", "--once", "leaders", "--", "sleep", "1"]).code, 0);
     assert!(observing.line().contains("is led by"));
@@ -121,6 +125,26 @@ fn listing_a_missing_directory_says_so() {
     }
     assert_eq!(world.finish(&["run", "a", "--", "true"]).code, 0);
     assert!(!world.finish(&["ls"]).stderr.contains("exist"));
+}
+
+#[test]
+fn observe_says_where_it_has_looked_if_nobody_leads() {
+    let world = World::new();
+    let mut observing = world.start(&["observe", "a"]);
+    assert!(observing.line().ends_with("a has no leader"));
+    assert!(observing.next_error().contains("/locks does not exist"));
+}
+
+#[test]
+fn listings_name_the_client_of_a_service_before_the_service() {
+    let world = World::new();
+    let _holder = world.hold(&["--label", "client=app-1 pid 7", "--label", "rack=2"], "a");
+    for look in [&["ls"][..], &["who", "a"], &["break", "a"]] {
+        let finished = world.finish(look);
+        let text = finished.stdout + &finished.stderr;
+        let service = text.split_once("app-1 pid 7 via ").unwrap_or_else(|| panic!("{text}")).1;
+        assert!(service.contains('@') && service.contains("rack=2") && !text.contains("client="), "{text}");
+    }
 }
 
 #[test]

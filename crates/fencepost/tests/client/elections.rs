@@ -13,7 +13,10 @@ use fencepost::{
 };
 use fencepost_servers::RedisServer;
 
-use crate::faults::{Call, Fate, Faulty, pass, settle};
+use crate::{
+    faults::{Call, Fate, Faulty, pass, settle},
+    open_on,
+};
 
 #[tokio::test]
 async fn a_candidate_asks_again_who_else_waits() {
@@ -131,4 +134,32 @@ async fn the_leader_value_outlasts_an_outage_that_the_lease_survives() {
         pass(&clock, Duration::from_secs(seconds)).await;
     }
     assert!(locks.store().cells().unwrap().read(&LockName::new("election/boss").unwrap()).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn after_an_error_an_observer_reports_the_leader_although_it_has_not_changed() {
+    let clock = ManualClock::new();
+    let unreachable = Arc::new(AtomicBool::new(false));
+    let is_unreachable = unreachable.clone();
+    let faulty = Faulty::new("election-follower", Arc::new(clock.clone()), move |call| match call {
+        Call::Read | Call::Changed if is_unreachable.load(Relaxed) => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let _leader = open_on("election-follower", &clock).await.election("boss").unwrap().campaign("me").await.unwrap();
+    let mut observer = faulty.await.locks(Arc::new(clock.clone())).election("boss").unwrap().observe();
+    let mut next = async |is_unreachable| {
+        unreachable.store(is_unreachable, Relaxed);
+        tokio::select! {
+            biased;
+            next = observer.next() => Some(next.map_err(|error| error.kind())),
+            () = pass(&clock, Duration::from_secs(11)) => None,
+        }
+    };
+
+    let first = next(false).await;
+    assert!(matches!(first, Some(Ok(Some(_)))), "{first:?}");
+    assert_eq!(next(true).await, Some(Err(ErrorKind::Unavailable)));
+    assert_eq!(next(true).await, Some(Err(ErrorKind::Unavailable)));
+    assert_eq!(next(false).await, first);
+    assert_eq!(next(false).await, None, "then it waits for a change again");
 }

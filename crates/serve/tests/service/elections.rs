@@ -50,6 +50,20 @@ fn a_load_balancer_gets_an_answer_while_the_store_hangs() {
     assert!(asked.elapsed() < Duration::from_secs(4), "{:?}", asked.elapsed());
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_follower_that_reconnects_after_an_outage_gets_the_unchanged_answer() {
+    let store = RedisServer::start();
+    let world = World::on(&store.url());
+    let mut follower = world.listen("GET", "/v1/elections/scheduler/events");
+    let before = follower.expect("leader");
+    store.kill();
+    assert_eq!(follower.expect("failed")["type"], "/problems/unavailable");
+    assert!(follower.has_ended());
+    store.launch();
+    assert_eq!(world.listen("GET", "/v1/elections/scheduler/events").expect("leader"), before);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn the_page_of_a_candidate_says_since_when_another_program_leads() {

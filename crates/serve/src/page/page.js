@@ -23,7 +23,7 @@ const rows = new Map(); // the drawn row of each lock, by its name
 
 class Refused extends Error {
   constructor(status, message) {
-    super(message.charAt(0).toUpperCase() + message.slice(1));
+    super(masked(message).replace(/^./, (first) => first.toUpperCase()));
     this.status = status;
   }
 }
@@ -143,8 +143,8 @@ function showStatus(state, live) {
 
 // ---- Words
 
-/** Neutralizes invisible characters, and those that change the direction of the text after them. */
-const plain = (text) => text.replace(/[\p{Cc}\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, "\ufffd");
+/** Hides passwords, and neutralizes invisible characters and those that change the direction of the text after them. */
+const plain = (text) => masked(text).replace(/[\p{Cc}\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, "\ufffd");
 const labels = ({ client, ...others }) =>
   Object.entries(others).filter(([key]) => !key.startsWith("fencepost.")).map(([key, value]) => `${key}=${value}`);
 const process = ({ user, host, pid }) => `${user}@${host} pid\u00a0${pid}`;

@@ -259,6 +259,39 @@ def many(page):
         yield f"the filter takes {took} s"
     if page.value("document.body.innerText.includes('fencepost.ttl')"):
         yield "the page shows an internal label"
+    last = [hold("zebra", "stuck", "held"), hold("zebra", "patient", "waiting")]
+    page.value("window.filter.value = ''; window.filter.dispatchEvent(new Event('input'))")
+    yield from page.shows("the page shows the first 1,000 locks")
+    yield from page.shows("zebra", ".lock")
+    for answer in last:
+        answer.close()
+
+
+def passwords(page):
+    """No password of a URL is shown, and Break still sends the real name."""
+    page.open(EVERYBODY)
+    texts = {
+        "postgres://app:tulip77@db:5432/shop": "postgres://app:***@db:5432/shop",
+        "mysql://app:tu@li/p?tulip77@db/shop": "mysql://app:***@db/shop",
+        "redis://:tulip77@a rediss://tulip77@b": "redis://:***@a rediss://***@b",
+        "https://h/x?page=2&access_token=tulip77&b=1": "https://h/x?page=2&access_token=***&b=1",
+        "redis://h:1?moving_to=etcd://u:tulip77@e": "redis://h:1?moving_to=etcd://u:***@e",
+        "postgres://app@db:5432/shop?password_file=/run/secret": None,
+        "https://shop.example:8443/users/ann@shop.example": None,
+    }
+    name, *_ = texts
+    for text, shown in texts.items():
+        holding = hold(name, text, "held")
+        yield from page.shows(shown or text, "#locks")
+        yield from page.shows(texts[name], "#locks")
+        page.value("document.querySelector('.lock button').click()")
+        if page.value("document.body.outerHTML.includes('tulip77')"):
+            yield f"the page has the password of {text}"
+        page.value("document.getElementById('break').click()")
+        hear(holding, "lost")
+        holding.close()
+        yield from page.until("!document.querySelector('dialog').open", "the dialog stays open")
+        yield from page.shows("Nobody holds a lock")
 
 
 def tokens(page):

@@ -43,6 +43,13 @@ fn the_page_shows_jobs_leaders_and_breaks() {
     look("jobs,elections", [&world, &world]);
 }
 
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_hides_the_passwords_of_urls() {
+    let world = World::on("memory:page-of-passwords");
+    look("passwords", [&world, &world]);
+}
+
 /// Calls these functions of page.py, with a service for everybody and one with tokens.
 fn look(functions: &str, [world, guarded]: [&World; 2]) {
     let browser = browser().expect("the package chromium must be installed");

@@ -3,26 +3,31 @@
 //! This member runs one task for each of its shards:
 //!
 //! ```no_run
-//! use fencepost::{Correctness, Error, Fence, Locks, members::ShardEvent};
 //! use std::{collections::HashMap, time::Duration};
+//! use fencepost::{Correctness, Error, Fence, Locks, members::ShardEvent};
+//! use tokio::sync::oneshot;
 //!
-//! # async fn index(shard: u32, fence: Fence) {}
+//! async fn index(shard: u32, fence: Fence) { std::future::pending().await }
+//!
 //! async fn run_shards(locks: &Locks<Correctness>, id: &str) -> Result<(), Error> {
 //!     let ttl = Duration::from_secs(10);
 //!     let member = locks.members("indexers")?.join(id, ttl).await?;
 //!     let mut shards = member.shards(64, ttl)?;
-//!     let mut tasks = HashMap::new();
+//!     let mut running = HashMap::new();
 //!     loop {
 //!         match shards.next().await? {
 //!             ShardEvent::Gained { shard, lease } => {
-//!                 let work = async move { lease.run(index(shard, lease.fence())).await };
-//!                 tasks.insert(shard, tokio::spawn(work));
+//!                 let (stop, stopped) = oneshot::channel::<()>();
+//!                 running.insert(shard, stop);
+//!                 tokio::spawn(async move {
+//!                     tokio::select! {
+//!                         _ = lease.run(index(shard, lease.fence())) => {}
+//!                         _ = stopped => {}
+//!                     }
+//!                 });
 //!             }
-//!             ShardEvent::Leave { shard } => {
-//!                 if let Some(task) = tasks.remove(&shard) {
-//!                     task.abort(); // drops the lease, for which the next owner waits
-//!                 }
-//!             }
+//!             // Dropping the sender ends the task, which drops the lease.
+//!             ShardEvent::Leave { shard } => drop(running.remove(&shard)),
 //!         }
 //!     }
 //! }

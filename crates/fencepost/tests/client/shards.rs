@@ -1,6 +1,6 @@
 //! Shards whose leases end while they still belong to the member.
 
-use std::{fs, time::Duration};
+use std::{collections::BTreeMap, fs, time::Duration};
 
 use assert_matches::assert_matches;
 use fencepost::{
@@ -8,6 +8,7 @@ use fencepost::{
     clock::ManualClock,
     members::{Member, ShardEvent, Shards},
 };
+use fencepost_servers::RedisServer;
 use futures_util::FutureExt;
 
 use crate::{
@@ -67,6 +68,30 @@ async fn a_lost_shard_is_left_and_gained_again() {
         let next = alone.leave_and_gain(&mut shards).await;
         assert!(next.fence() > lease.fence());
         lease = next;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn all_shards_come_back_after_redis_has_lost_its_data() {
+    let server = RedisServer::start();
+    let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
+    let member = locks.members("group").unwrap().join("a", TTL).await.unwrap();
+    let mut shards = member.shards(4, TTL).unwrap();
+    let mut leases = BTreeMap::new();
+    for _ in 0..2 {
+        let mut gained = 0;
+        while gained < 4 {
+            match tokio::time::timeout(TTL * 3, shards.next()).await.expect("a shard has no owner").unwrap() {
+                ShardEvent::Gained { shard, lease } => {
+                    assert!(leases.insert(shard, lease).is_none(), "shard {shard} was not left");
+                    gained += 1;
+                }
+                ShardEvent::Leave { shard } => drop(leases.remove(&shard)),
+            }
+        }
+        assert_eq!(locks.store().inspect(None).await.unwrap().len(), 4);
+        server.cli(&["FLUSHALL"]);
     }
 }
 

@@ -16,6 +16,8 @@ metadata:
   name: fencepost
 spec:
   replicas: 2
+  strategy:
+    rollingUpdate: {maxUnavailable: 0}
   selector:
     matchLabels: {app: fencepost}
   template:
@@ -49,6 +51,10 @@ spec:
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 30}
           livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: http}, timeoutSeconds: 5}
+          # The Service routes to a terminating pod for a moment, but an idle service exits as soon as it gets TERM.
+          # This hook needs Kubernetes 1.30.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
           volumeMounts: [{name: tokens, mountPath: /etc/fencepost, readOnly: true}]

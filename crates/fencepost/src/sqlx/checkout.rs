@@ -12,6 +12,7 @@
 use sqlx::{Connection, Error, Pool, Transaction, pool::PoolConnection};
 
 use super::Database;
+use crate::store::BoxFuture;
 
 /// A connection of the user's pool. Call [`release`](Self::release) after its last statement.
 pub(super) struct Checkout<DB: Database> {
@@ -32,7 +33,7 @@ impl<DB: Database> Checkout<DB> {
     /// Begins a transaction that sees the newest version of each row that it locks.
     pub(super) async fn begin(&mut self) -> Result<Transaction<'_, DB>, Error> {
         self.is_reusable = false;
-        let begun = self.connection.begin_with(DB::BEGIN).await;
+        let begun = begin::<DB>(&mut self.connection).await;
         self.is_reusable = DB::SURVIVES_DROPS;
         begun
     }
@@ -49,4 +50,9 @@ impl<DB: Database> Drop for Checkout<DB> {
             self.connection.close_on_drop();
         }
     }
+}
+
+/// The box hides the type of the future. With `sqlx` 0.9, the compiler could not prove otherwise that `fenced` is `Send`.
+fn begin<DB: Database>(connection: &mut DB::Connection) -> BoxFuture<'_, Result<Transaction<'_, DB>, Error>> {
+    Box::pin(connection.begin_with(DB::BEGIN))
 }

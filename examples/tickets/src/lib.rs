@@ -1,8 +1,10 @@
 //! A ticket shop that runs on several hosts. Its data is in PostgreSQL, and its locks are in Redis.
 
 mod background;
+mod cache;
 mod database;
 mod failure;
+mod health;
 mod payments;
 mod sales;
 mod transfers;
@@ -53,9 +55,11 @@ pub async fn serve(settings: Settings) -> anyhow::Result<()> {
     tracing_subscriber::fmt().init();
 
     let metrics = PrometheusBuilder::new().install_recorder()?;
+    let pool = database::open(&settings.database_url, &settings.store_url).await?;
+    let store = Locks::builder(&settings.store_url).metric_groups(["shows/"]);
     let shop = Arc::new(Shop {
-        locks: Locks::builder(&settings.store_url).metric_groups(["shows/"]).open().await?.fenced()?,
-        pool: database::open(&settings.database_url).await?,
+        locks: store.open().await?.fenced()?,
+        pool,
         redis: redis::Client::open(settings.redis_url)?.get_connection_manager().await?,
         provider: payments::Provider::new(settings.provider_url)?,
     });
@@ -64,6 +68,8 @@ pub async fn serve(settings: Settings) -> anyhow::Result<()> {
         .route("/sales", post(sales::sell))
         .route("/transfers", post(transfers::transfer))
         .route("/payments", post(payments::pay))
+        .route("/sold", get(cache::sold))
+        .route("/ready", get(health::ready))
         .route("/metrics", get(async move || metrics.render()))
         .with_state(shop.clone());
 

@@ -8,7 +8,7 @@ use fencepost::{
     sqlx::{Row, fenced},
 };
 use serde::{Deserialize, Serialize};
-use sqlx::PgConnection;
+use sqlx::{PgConnection, PgPool};
 
 use crate::{Shop, TTL, WAIT, failure::Failure};
 
@@ -28,26 +28,34 @@ pub async fn sell(State(shop): State<Arc<Shop>>, Json(order): Json<Order>) -> Re
         return Err(Failure::Refused(StatusCode::BAD_REQUEST, "a buyer has at most 256 bytes, and no NUL"));
     }
     limit_rate(&shop, &order.buyer).await?;
+    find_show(&shop.pool, order.show).await?;
 
-    // The drop of the lease releases the lock, also if the client hangs up.
-    let lease = shop.locks.lock(format!("shows/{}", order.show)).ttl(TTL).wait(WAIT).await?;
-    let show = Row::new(&lease, "shows").key("id", order.show).missing_ok(); // `take_seat` answers 404
+    // Dropping the lease releases the lock, even if the client hangs up.
+    let lock = shop.locks.lock(format!("shows/{}", order.show));
+    let lease = lock.ttl(TTL).wait(WAIT).await?;
+    let show = Row::new(&lease, "shows").key("id", order.show);
     let ticket = fenced(&shop.pool, &[show], async |db| take_seat(db, &order).await).await?;
     Ok(Json(ticket))
 }
 
-async fn take_seat(db: &mut PgConnection, order: &Order) -> Result<Ticket, Failure> {
-    let read = sqlx::query_scalar("SELECT free_seats FROM shows WHERE id = $1").bind(order.show);
-    let seat: i64 = match read.fetch_optional(&mut *db).await? {
-        None => return Err(Failure::Refused(StatusCode::NOT_FOUND, "there is no such show")),
-        Some(0) => return Err(Failure::Refused(StatusCode::CONFLICT, "the show is sold out")),
-        Some(last_free) => last_free,
-    };
+async fn find_show(pool: &PgPool, show: i64) -> Result<(), Failure> {
+    let query = sqlx::query("SELECT FROM shows WHERE id = $1").bind(show);
+    let found = query.fetch_optional(pool).await?;
+    found.map(drop).ok_or(Failure::Refused(StatusCode::NOT_FOUND, "there is no such show"))
+}
 
-    let insert = sqlx::query("INSERT INTO sales (show, seat, buyer) VALUES ($1, $2, $3)");
-    insert.bind(order.show).bind(seat).bind(&order.buyer).execute(&mut *db).await?;
+async fn take_seat(db: &mut PgConnection, order: &Order) -> Result<Ticket, Failure> {
+    let read = sqlx::query_scalar("SELECT free_seats FROM shows WHERE id = $1");
+    let seat: i64 = read.bind(order.show).fetch_one(&mut *db).await?;
+    if seat == 0 {
+        return Err(Failure::Refused(StatusCode::CONFLICT, "the show is sold out"));
+    }
+
+    // The named row comes first, so that the next holder waits for it and for nothing else.
     let update = sqlx::query("UPDATE shows SET free_seats = $2 WHERE id = $1");
-    update.bind(order.show).bind(seat - 1).execute(db).await?;
+    update.bind(order.show).bind(seat - 1).execute(&mut *db).await?;
+    let insert = sqlx::query("INSERT INTO sales (show, seat, buyer) VALUES ($1, $2, $3)");
+    insert.bind(order.show).bind(seat).bind(&order.buyer).execute(db).await?;
     Ok(Ticket { seat })
 }
 

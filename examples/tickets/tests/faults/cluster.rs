@@ -113,8 +113,14 @@ impl Cluster {
         self.postgres.value("postgres", query).parse().unwrap()
     }
 
-    /// Makes the first transaction that fires this trigger wait there, until `open_gate`.
+    pub fn stop_store(&self) {
+        self.redis.kill();
+    }
+
+    /// Makes the first transaction that fires this trigger wait there, until `open_gate`. The trigger runs for each row
+    /// if it begins with `AFTER`. With `BEFORE`, it runs before the statement has locked a row.
     pub fn close_gate(&self, trigger: &str) {
+        let (kind, level) = if trigger.starts_with("AFTER") { ("CONSTRAINT", "ROW") } else { ("", "STATEMENT") };
         let gate = format!(
             "CREATE SEQUENCE arrivals;
              CREATE TABLE opened ();
@@ -124,7 +130,7 @@ impl Cluster {
                  END IF;
                  RETURN NULL;
              END $$;
-             CREATE CONSTRAINT TRIGGER gate {trigger} FOR EACH ROW EXECUTE FUNCTION gate()"
+             CREATE {kind} TRIGGER gate {trigger} FOR EACH {level} EXECUTE FUNCTION gate()"
         );
         self.postgres.sql("postgres", &gate);
     }
@@ -163,8 +169,12 @@ impl Instance {
         Request::send(self.post("payments", json!({ "account": 1, "amount": 30 })).header("idempotency-key", key))
     }
 
+    pub fn get(&self, route: &str) -> Request {
+        Request::send(self.client.get(format!("http://{}/{route}", self.address)))
+    }
+
     pub async fn wait_for_metric(&self, name: &str, label: &str) {
-        let metrics = || Request::send(self.client.get(format!("http://{}/metrics", self.address))).response();
+        let metrics = || self.get("metrics").response();
         let is_counted = |line: &str| line.starts_with(name) && line.contains(label) && !line.ends_with(" 0");
         let counted = async {
             while !metrics().await.1.lines().any(is_counted) {

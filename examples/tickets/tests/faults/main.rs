@@ -79,7 +79,7 @@ async fn a_sale_that_loses_its_lock_during_the_commit_succeeds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_freezes_after_its_read_sells_no_seat_twice() {
     let (cluster, [frozen, healthy]) = start().await;
-    cluster.close_gate("AFTER INSERT ON sales");
+    cluster.close_gate("BEFORE UPDATE OF free_seats ON shows");
     let late = frozen.sell(1, "ada");
     cluster.wait_at_gate();
     frozen.signal(Signal::STOP);
@@ -95,7 +95,9 @@ async fn a_holder_that_freezes_after_its_read_sells_no_seat_twice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_freezes_after_its_write_blocks_only_its_show() {
     let (cluster, [frozen, healthy]) = start().await;
-    cluster.close_gate("AFTER UPDATE OF free_seats ON shows");
+    // The next holder would wait for this key without a limit, if the sale had not locked the show first.
+    cluster.postgres.sql("postgres", "CREATE UNIQUE INDEX ON sales (show, seat)");
+    cluster.close_gate("AFTER INSERT ON sales");
     let late = frozen.sell(1, "ada");
     cluster.wait_at_gate();
     frozen.signal(Signal::STOP);
@@ -173,6 +175,49 @@ async fn a_wrong_request_changes_nothing() {
     assert_eq!(shop.transfer(1, 2, 100).status().await, 200);
     assert_eq!(cluster.number("SELECT balance FROM accounts WHERE id = 2"), 200);
     assert_sold(&cluster, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_starts_behind_a_stalled_writer_and_is_ready_until_the_store_stops() {
+    let cluster = Cluster::start().await;
+    let first = cluster.start_instance();
+    cluster.close_gate("AFTER INSERT ON sales");
+    let _stalled = first.sell(1, "ada");
+    cluster.wait_at_gate();
+
+    let second = cluster.start_instance();
+    wait_for_response(&second, "ready", "").await;
+    cluster.stop_store();
+    assert_eq!(timeout(Duration::from_secs(5), second.get("ready").status()).await, Ok(503));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_refill_of_the_cache_outlives_its_callers() {
+    let (cluster, instances) = start().await;
+    assert_eq!(buy(&instances[0], 1, "ada").await, 200);
+
+    // The source is slower than all callers.
+    let pool = sqlx::PgPool::connect(&cluster.postgres.url("postgres")).await.unwrap();
+    let mut blocker = pool.begin().await.unwrap();
+    sqlx::query("LOCK sales").execute(&mut *blocker).await.unwrap();
+    for caller in 0..20 {
+        assert_eq!(instances[caller % 2].get("sold").status().await, 503);
+    }
+    let refills =
+        "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT count(*) FROM sales' AND state = 'active'";
+    cluster.postgres.wait_for(&format!("SELECT ({refills}) = 1"));
+
+    blocker.rollback().await.unwrap();
+    wait_for_response(&instances[1], "sold", "1").await;
+}
+
+async fn wait_for_response(instance: &Instance, route: &str, body: &str) {
+    let answered = async {
+        while instance.get(route).response().await != (200, body.to_owned()) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), answered).await.expect(route);
 }
 
 async fn start() -> (Cluster, [Instance; 2]) {

@@ -43,7 +43,6 @@ fn after_a_slow_start_three_failures_in_a_row_stop_the_command() {
 
 #[test]
 #[ignore = "timed"]
-#[cfg(not(fencepost_portable))]
 fn a_check_that_hangs_fails_and_a_candidate_of_lower_priority_takes_over() {
     let world = World::new();
     let check = format!("{LEAVES_A_DAEMON}; test ! -e hangs || sleep 1000");
@@ -62,7 +61,6 @@ fn a_check_that_hangs_fails_and_a_candidate_of_lower_priority_takes_over() {
 
 #[test]
 #[ignore = "timed"]
-#[cfg(not(fencepost_portable))]
 fn a_running_check_ends_with_the_command_and_with_fencepost() {
     for signal in [Signal::TERM, Signal::KILL] {
         let world = World::new();

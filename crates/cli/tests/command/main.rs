@@ -45,6 +45,7 @@ mod stderr;
 mod stores;
 mod storm;
 mod terminal;
+mod three_hosts;
 mod together;
 mod workers;
 mod world;

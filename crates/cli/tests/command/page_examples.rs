@@ -109,7 +109,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("fencepost: backup ", "needs hosts that run the job; other tests of the command pause and stop one"),
     ("event: held", "is the output of a request that goes on"),
     ("upstream fencepost", "scripts/testing/test-clients runs nginx with these lines"),
-    ("option httpchk", "needs HAProxy"),
+    ("option httpchk", "three_hosts.rs runs HAProxy with these lines"),
 ];
 
 /// Bash: Debian's packages are known to Debian's Python, and another one may come before it on the path.

@@ -324,8 +324,8 @@ impl Observer {
     ///
     /// # Errors
     /// As for [`Cell::read`], which gives up when the store has been unreachable for 10 s. The call after an error
-    /// returns the present leader at once, even if it has not changed. So a follower that must outlast an outage forgets
-    /// the leader and calls again, instead of passing the error on with `?`.
+    /// returns the present leader at once, even if it has not changed. So a follower that must outlast an outage
+    /// forgets the leader and calls again, instead of passing the error on with `?`.
     ///
     /// # Cancel safety
     /// Safe: no change is missed.

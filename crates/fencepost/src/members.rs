@@ -147,8 +147,8 @@ impl<P: Purpose> Members<P> {
 
     /// Joins the group as `id`, until you drop the [`Member`]. If this process dies, another member notices within
     /// `ttl`, plus a third of its own TTL, plus 2 ms for each member. If that member cannot read the group for a while,
-    /// it counts at most half of its own TTL for that gap. After an outage of twice the longest TTL, the group is empty,
-    /// so for a moment the first member back owns all keys and asks for all shards.
+    /// it counts at most half of its own TTL for that gap. After an outage of twice the longest TTL, the group is
+    /// empty, so for a moment the first member back owns all keys and asks for all shards.
     ///
     /// If there is a member with this id, the call waits until that member sends a heartbeat, or its TTL has passed.
     ///

@@ -128,7 +128,8 @@ impl LeaderPage {
         Ok(())
     }
 
-    /// This process leads with this leader value, until the lease has only `ends_early` left. Call it once for each term.
+    /// This process leads with this leader value, until the lease has only `ends_early` left. Call it once for each
+    /// term.
     pub fn leads(&self, lease: LeaseWatcher, term: u64, word: impl Into<String>, ends_early: Duration) {
         let won_unix_ms = wall_unix_ms(&BootClock);
         *self.known.ours.lock() = Some(Ours { lease: Some(lease), term, word: word.into(), ends_early, won_unix_ms });

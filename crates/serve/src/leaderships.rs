@@ -3,8 +3,9 @@
 //! # Design
 //!
 //! **The gauges come from a table of recent campaigns and renewals.** A detached leader can renew through any service,
-//! so each service reports it until the lease that it has last confirmed runs out. Rejected: the library's gauges in the
-//! process's recorder, which end with the hand-over to the client, keep each name for ever, and show it to every token.
+//! so each service reports it until the lease that it has last confirmed runs out. Rejected: the library's gauges in
+//! the process's recorder, which end with the hand-over to the client, keep each name for ever, and show it to every
+//! token.
 
 use std::{
     collections::BTreeMap,

@@ -2,8 +2,9 @@
 //!
 //! # Design
 //!
-//! **A lost lease is a `Leave`, and then a new request.** A program that only follows the events then stops the old work
-//! before it gets the shard again. Rejected: a new kind of event, which would break each `match` on [`ShardEvent`].
+//! **A lost lease is a `Leave`, and then a new request.** A program that only follows the events then stops the old
+//! work before it gets the shard again. Rejected: a new kind of event, which would break each `match` on
+//! [`ShardEvent`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -100,7 +100,7 @@ async fn a_shard_whose_task_panics_comes_back_after_a_pause() {
     let alone = Alone::new("shards-panic").await;
     let mut shards = alone.member.shards(1, TTL).unwrap();
     let lease = alone.gain(&mut shards).await;
-    let task = tokio::spawn(async move { lease.run(async { panic!("a bug in the work") }).await.map(|()| ()) });
+    let task = tokio::spawn(async move { lease.run::<()>(async { panic!("a bug in the work") }).await });
     assert!(task.await.unwrap_err().is_panic());
     settle().await;
     assert_matches!(shards.next().now_or_never(), None);

@@ -13,6 +13,7 @@ from weakref import ref
 
 from fencepost import _native, _os
 from fencepost._callers import EXCLUSIVE, Caller, Share, current_caller
+from fencepost._masking import masked
 from fencepost._options import Options
 from fencepost._transactions import Transaction, open_transactions
 from fencepost._warnings import warn
@@ -206,7 +207,7 @@ class BaseLease:
             return
         if broken_by:
             raised = error or loss
-            raised.args = (f"{raised}; {broken_by}",)
+            raised.args = (masked(f"{raised}; {broken_by}"),)
         if error is None:
             raise loss
         logger.warning("%s", loss)
@@ -218,7 +219,7 @@ class BaseLease:
         return NoFence(f"this store issues no fence: {why}; open the locks with fenced=True to notice it early")
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {', '.join(self.names)}>"
+        return masked(f"<{type(self).__name__} {', '.join(self.names)}>")
 
 
 class BaseLock(Generic[Held]):

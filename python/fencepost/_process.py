@@ -14,6 +14,7 @@ import traceback
 from collections.abc import Callable
 
 from fencepost import _metrics, _native, _os
+from fencepost._masking import masked
 from fencepost._transactions import watch_sqlalchemy
 
 _process = os.getpid()
@@ -56,7 +57,7 @@ def _forward(wait: bool) -> None:
         for level, name, message in records:
             logger = _nearest_logger(name)
             if logger.isEnabledFor(level):
-                logger.handle(logger.makeRecord(name, level, __file__, 0, "%s", (message,), None))
+                logger.handle(logger.makeRecord(name, level, __file__, 0, "%s", (masked(message),), None))
 
 
 def _nearest_logger(name: str) -> logging.Logger:

@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary, WeakSet
 from fencepost import _native
 from fencepost._calls import run_async
 from fencepost._leases import logger
+from fencepost._masking import masked
 from fencepost._tasks import until_ended
 from fencepost.errors import Lost
 
@@ -36,7 +37,7 @@ def may_begin(client: _native.Client) -> bool:
 async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result]) -> Result:
     """Await the work in a task of its own, which goes on if the caller is cancelled."""
     outside = _is_inside.set(True)
-    task = asyncio.create_task(work, name=f"once/{key}")
+    task = asyncio.create_task(work, name=masked(f"once/{key}"))
     _is_inside.reset(outside)
     _running[task] = client
 

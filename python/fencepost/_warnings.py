@@ -8,6 +8,7 @@ import warnings
 from typing import Any
 
 from fencepost import _native
+from fencepost._masking import masked
 from fencepost._options import Span
 from fencepost.errors import LockWarning
 
@@ -24,7 +25,7 @@ def warn(message: str) -> None:
     if len(_shown) > _MAX_REMEMBERED:
         _shown.clear()
     module = frame.f_globals.get("__name__", "<unknown>")
-    warnings.warn_explicit(message, LockWarning, frame.f_code.co_filename, frame.f_lineno or 0, module, _shown)
+    warnings.warn_explicit(masked(message), LockWarning, frame.f_code.co_filename, frame.f_lineno or 0, module, _shown)
 
 
 def warn_of_blocked_loop(wait: Span | None) -> None:

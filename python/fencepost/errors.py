@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import json
 
+from fencepost._masking import masked
 from fencepost.states import Holder
 
 
@@ -36,7 +37,7 @@ class Error(Exception):
     def __init__(
         self, message: str, *, lock: str | None = None, applied: bool | None = False, retry: bool = False
     ) -> None:
-        super().__init__(message)
+        super().__init__(masked(message))
         self.lock = lock
         self.applied = applied
         self.retry = retry

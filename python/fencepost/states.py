@@ -6,10 +6,13 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any, Literal
 
+from fencepost._masking import masked, with_masked_repr
+
 Mode = Literal["exclusive", "shared", "permits"]
 """How a client holds a lock: alone, as one of several readers, or as permits of a semaphore."""
 
 
+@with_masked_repr
 @dataclass(frozen=True)
 class Client:
     """A client that holds a lock or waits for one, for people to read."""
@@ -25,7 +28,7 @@ class Client:
 
     def __str__(self) -> str:
         labels = "".join(f" {key}={value}" for key, value in self.labels.items())
-        return f"{self.user}@{self.host} pid {self.pid}{labels}"
+        return masked(f"{self.user}@{self.host} pid {self.pid}{labels}")
 
 
 @dataclass(frozen=True)
@@ -67,6 +70,7 @@ class Waiter:
         return cls(Client._of(found["claimant"]), _mode(found["mode"]), _moment(found))
 
 
+@with_masked_repr
 @dataclass(frozen=True)
 class LockState:
     """The holders and the waiters of one lock."""
@@ -91,6 +95,7 @@ def _moment(found: dict[str, Any]) -> datetime | None:
     return None if since is None else datetime.fromtimestamp(since / 1000, timezone.utc)
 
 
+@with_masked_repr
 @dataclass(frozen=True)
 class Leader:
     """The leader of an election."""

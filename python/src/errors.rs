@@ -9,6 +9,12 @@ use fencepost::{
 use pyo3::{prelude::*, sync::PyOnceLock, types::PyDict};
 use serde::Serialize;
 
+/// The text without the passwords of its URLs, for what Python formats itself.
+#[pyfunction]
+pub(crate) fn masked(text: &str) -> String {
+    fencepost_core::secret::masked(text).into_owned()
+}
+
 /// Makes an exception with the attributes that `fill` sets. If that fails, returns the exception of that failure.
 fn exception(
     py: Python<'_>,

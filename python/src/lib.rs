@@ -49,6 +49,7 @@ mod _native {
     use crate::{
         call::{Call, Mailbox, Ticket},
         client::{Client, ReadWrite, Reentrant, is_lock_name},
+        errors::masked,
         lease::Lease,
         monitoring::{end_log, next_records},
         patterns::{FencedFile, Rate, fence_key, rate_statements},

@@ -9,6 +9,7 @@ use std::{
 };
 
 use fencepost::fork::PerProcess;
+use fencepost_core::secret::masked;
 use indexmap::IndexMap;
 use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
@@ -33,7 +34,7 @@ pub(crate) fn install() {
 pub(crate) fn metrics_now() -> BTreeMap<String, f64> {
     let mut values = BTreeMap::new();
     for (key, series) in locked(SERIES.get()).iter() {
-        let labels: Vec<_> = key.labels().map(|label| format!("{}={:?}", label.key(), label.value())).collect();
+        let labels: Vec<_> = key.labels().map(|label| format!("{}={:?}", label.key(), masked(label.value()))).collect();
         let name = key.name();
         let labels = labels.join(",");
         let Totals { count, sum } = *locked(&series.totals);
@@ -60,7 +61,7 @@ type Description = (String, &'static str, BTreeMap<String, String>);
 pub(crate) fn describe_series(number: usize) -> Option<Description> {
     let all = locked(SERIES.get());
     let (key, series) = all.get_index(number)?;
-    let labels = key.labels().map(|label| (label.key().to_owned(), label.value().to_owned()));
+    let labels = key.labels().map(|label| (label.key().to_owned(), masked(label.value()).into_owned()));
     let kind = match series.kind {
         Kind::Counter => "counter",
         Kind::Gauge => "gauge",

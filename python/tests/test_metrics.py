@@ -79,3 +79,13 @@ def test_the_child_of_a_fork_calls_the_hook_with_its_own_gauges(program: Program
 def test_one_text_is_no_list_of_groups() -> None:
     with pytest.raises(TypeError):
         fencepost.open("memory:groups", metric_groups="orders/")
+
+
+def test_a_candidate_reports_whether_it_leads(redis_locks: fencepost.Locks) -> None:
+    def series(name: str) -> float:
+        return fencepost.metrics()[f'fencepost_election_{name}{{election="metered"}}']
+
+    with redis_locks.election("metered").campaign():
+        assert series("leading") == 1
+        assert series("won_timestamp_seconds") > 0
+    until(lambda: series("leading") == 0)

@@ -58,8 +58,10 @@ class Enough(Exception):
 
 
 def follow_as_the_page_does(locks: fencepost.Locks, report: Callable[[Any], None]) -> None:
-    names = {"fencepost": fencepost, "logging": logging, "time": time}
-    run(recipe("Follow the leader"), locks=locks, use_leader=report, **names)["follow"]()
+    program = recipe("Follow the leader").replace("10.0.0.5", "127.0.0.1")
+    names = run(program, fencepost=fencepost, logging=logging, time=time, use_leader=report)
+    names["locks"] = locks  # the page's store is lazy, so nothing has connected to it
+    names["follow"]()
 
 
 def follow_one_iterator(locks: fencepost.Locks, report: Callable[[Any], None]) -> None:

@@ -10,7 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost } from "fencepost";
 import { Driver } from "./driver.js";
 import { Example } from "./manual.js";
-import { eventually, hasEnded, run, Servers, who } from "./servers.js";
+import { ask, eventually, hasEnded, run, Servers, who } from "./servers.js";
 
 describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
   it("private: it is one child without the URL in its arguments, and ends with a killed parent", async (test) => {
@@ -56,6 +56,34 @@ describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
     await waiter.expect("held");
     await waiter.finish();
     assert(!existsSync(dirname(socket)));
+  });
+
+  it("private: later renewals only write, and still find that the lock was broken", async (test) => {
+    const { client, store, observer } = await setUp(test);
+    await observer.kill(); // it reads the locks for its page
+    const calls = async (command: string) => {
+      const { stdout } = await run("redis-cli", ["-p", new URL(store.url).port, "INFO", "commandstats"]);
+      return Number(new RegExp(`cmdstat_${command}:calls=(\\d+)`).exec(stdout)?.[1] ?? 0);
+    };
+    const nextRenewal = async () => {
+      const before = await calls("evalsha");
+      await eventually(async () => (await calls("evalsha")) > before);
+    };
+    const holder = await client.hold(store, "a", { ttlMs: 6000 });
+    await nextRenewal();
+    const reads = await calls("hgetall");
+    await nextRenewal();
+    assert.equal(await calls("hgetall"), reads);
+
+    await ask(await observer.launch(), "/break", "a", {});
+    await holder.expect("lost");
+    assert.match(`${(await holder.end().expectError("LeaseLost")).message}`, /another client holds it; .*broke/);
+  });
+
+  it("private: renewals end at maxHoldMs", async (test) => {
+    const { client, store } = await setUp(test);
+    const holder = await client.hold(store, "a", { ttlMs: 3000, maxHoldMs: 5000 });
+    await holder.expect("lost");
   });
 
   it("private: another one starts if somebody removes the socket", async (test) => {

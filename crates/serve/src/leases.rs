@@ -11,12 +11,14 @@
 //! Some stores end a lease with the client that took it. There, the service keeps the lease and ends it when its client
 //! does not renew, so a TTL means the same on every store.
 
+mod renewal;
+
 use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
-    Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Ttl, Wait,
-    claim::{Claim, Holder, Holding, LossReason, Release, Renewal, Want},
+    Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Wait,
+    claim::{Holder, Holding, LossReason, Release},
     clock::{Moment, wall_unix_ms},
     lock::{AnyMode, Owner},
     store::deadline,
@@ -159,20 +161,6 @@ impl App {
         Ok(self.granted(&name, &owner, fence, &slots, remaining))
     }
 
-    /// Gives the client of a lease its TTL again.
-    pub(crate) async fn renew(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
-        let asked_at = self.now();
-        let holder = self.holder_to_renew(name, owner).await?;
-        if labels::max_hold_of(&holder).is_some() {
-            self.losses.note_limit(owner, asked_at.after(self.may_be_held(&holder)));
-        }
-        let remaining = match self.kept.renew(owner, self.now()) {
-            Some(remaining) => remaining?,
-            None => self.renew_in_store(name, owner, &holder, asked_at).await?,
-        };
-        Ok(self.granted(name, owner, holder.fence, &holder.slots, remaining))
-    }
-
     pub(crate) async fn check(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
         let asked_at = self.now();
         // A check counts no loss, since others than the holder ask too, also after the release.
@@ -224,34 +212,6 @@ impl App {
         }
     }
 
-    async fn renew_in_store(
-        &self,
-        name: &LockName,
-        owner: &Owner,
-        holder: &Holder,
-        asked_at: Moment,
-    ) -> Result<Duration, Problem> {
-        let left = self.left_in_store(name, holder, asked_at)?;
-        let most = self.may_be_held(holder);
-        let expires_in = holder.expires_in.unwrap_or_default();
-        // A renewal must not shorten the lease, since the client relies on the time that it got before.
-        let ttl = labels::ttl_of(holder).max(expires_in).min(most);
-        let Some(ttl) = Ttl::new(ttl).ok().filter(|ttl| ttl.get() >= expires_in) else { return Ok(left) };
-        let claimant = Arc::new(holder.claimant.clone());
-        let holding = Holding::one(Want { name: name.clone(), mode: holder.mode }, *owner);
-        let claim = Claim { holding, ttl, claimant };
-        match self.locks.store().renew(&[Arc::new(claim)]).await.pop() {
-            // etcd renews to the TTL of the grant, which can reach beyond `max_hold`.
-            Some(Ok(Renewal::Renewed { counted_from, ttl })) => Ok(self.left(counted_from.moment(), ttl).min(most)),
-            Some(Ok(Renewal::Lost(reason))) => {
-                self.note_failed_renewal(name, owner, reason);
-                Err(Problem::lost(name.as_str(), reason))
-            }
-            Some(Err(error)) => Err(error.into()),
-            None => Err(Problem::new(problem::UNAVAILABLE, "the store gave no answer")),
-        }
-    }
-
     /// The remaining time of a lease that is only in the store, and not among the session leases.
     fn left_in_store(&self, name: &LockName, holder: &Holder, asked_at: Moment) -> Result<Duration, Problem> {
         let Some(expires_in) = holder.expires_in.filter(|_| self.locks.store().can_renew(holder)) else {
@@ -279,21 +239,6 @@ impl App {
         // The store, or the service that granted it, may have a different wall clock.
         let now = wall_unix_ms(&**self.locks.clock());
         most.saturating_sub(Duration::from_millis(holder.since_unix_ms.map_or(0, |since| now.saturating_sub(since))))
-    }
-
-    /// The store's record of a lease that its client wants to renew. If there is none, the lease counts as lost.
-    pub(crate) async fn holder_to_renew(&self, name: &LockName, owner: &Owner) -> Result<Holder, Problem> {
-        if let Some(holder) = self.locks.store().holder(name, owner).await? {
-            return Ok(holder);
-        }
-        let (problem, broken) = self.lost(name, owner, NOT_HELD).await;
-        self.note_failed_renewal(name, owner, broken.unwrap_or(LossReason::Expired));
-        Err(problem)
-    }
-
-    fn note_failed_renewal(&self, name: &LockName, owner: &Owner, reason: LossReason) {
-        self.losses.count_at_renewal(name, owner, reason);
-        self.leaderships.note_end(name, owner);
     }
 
     /// The problem `lost`. If somebody broke the lock, it says who, and comes with the reason for the metrics.

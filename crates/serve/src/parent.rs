@@ -1,11 +1,15 @@
 //! The detached leases of a private service's parent process, so that the service can release them when that has ended.
+//! The table also keeps what their renewals need to know.
 
 use std::{
     collections::HashMap,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
-use fencepost::{LockName, clock::Moment, lock::Owner};
+use fencepost::{Fence, LockName, claim::Claim, clock::Moment, lock::Owner};
 use fencepost_core::mutex::Mutex;
 
 /// What a private service does with the leases of its parent when it ends.
@@ -38,6 +42,15 @@ pub(crate) struct ParentLease {
     /// For the lease of a leader.
     pub(crate) term: Option<u64>,
     ends: Moment,
+    renewable: Option<Renewable>,
+}
+
+/// What stays the same from one renewal of a lease to the next.
+#[derive(Clone, Debug)]
+pub(crate) struct Renewable {
+    pub(crate) claim: Arc<Claim>,
+    pub(crate) fence: Option<Fence>,
+    pub(crate) slots: Box<[u32]>,
 }
 
 impl ParentLeases {
@@ -53,13 +66,26 @@ impl ParentLeases {
             leases.retain(|_, lease| lease.ends > now);
             *prune_at = 2 * leases.len() + 100;
         }
-        leases.entry(*owner).or_insert_with(|| ParentLease { name: name.clone(), term: None, ends }).ends = ends;
+        let new = || ParentLease { name: name.clone(), term: None, ends, renewable: None };
+        leases.entry(*owner).or_insert_with(new).ends = ends;
     }
 
     pub(crate) fn set_term(&self, owner: &Owner, term: u64) {
         if let Some(lease) = self.table.lock().as_mut().and_then(|table| table.leases.get_mut(owner)) {
             lease.term = Some(term);
         }
+    }
+
+    pub(crate) fn set_renewable(&self, renewable: Renewable) {
+        let owner = renewable.claim.owner();
+        if let Some(lease) = self.table.lock().as_mut().and_then(|table| table.leases.get_mut(owner)) {
+            lease.renewable = Some(renewable);
+        }
+    }
+
+    pub(crate) fn renewable(&self, name: &LockName, owner: &Owner) -> Option<Renewable> {
+        let renewable = self.table.lock().as_ref()?.leases.get(owner)?.renewable.clone()?;
+        (renewable.claim.name() == name).then_some(renewable)
     }
 
     pub(crate) fn remove(&self, owner: &Owner) {

@@ -20,6 +20,7 @@ def _parser() -> argparse.ArgumentParser:
     command = commands.add_parser("all", help="rewrite the figures of the manual")
     command.set_defaults(run=_all)
     command.add_argument("--only", nargs="+", choices=page.SECTIONS, default=page.SECTIONS)
+    command.add_argument("--rounds", type=_positive, help=f"for the sections {' and '.join(page.WITH_ROUNDS)}")
 
     command = commands.add_parser("release", help="compare with the last release", description=release.__doc__)
     command.set_defaults(run=_release)
@@ -69,7 +70,8 @@ def _all(options: argparse.Namespace) -> None:
     for section in options.only:
         began = time.monotonic()
         try:
-            parts = page.SECTIONS[section]()
+            rounds = [options.rounds] if options.rounds and section in page.WITH_ROUNDS else []
+            parts = page.SECTIONS[section](*rounds)
             print(f"== {section}, {time.monotonic() - began:.0f} s", *parts.values(), sep="\n", flush=True)
             page.write(parts)
         except Exception:

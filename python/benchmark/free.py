@@ -2,9 +2,6 @@
 
 The threads or tasks of a load share a client, and each has its own lock. After an untimed round, the libraries take
 turns on one server. Each figure is the median over the rounds of Fencepost's value divided by the other library's.
-
-The Rust worker is `rslock` in crates/testing/compare. A request has two numbers: how many tasks there are, and how many
-turns each takes. The reply is the time in seconds.
 """
 
 from __future__ import annotations
@@ -24,14 +21,14 @@ import redis
 import redis.asyncio
 
 import fencepost
+from benchmark import clients
 from benchmark.servers import Server, processor_seconds
 from benchmark.tables import table
-from benchmark.worker import Worker, program
 
 ROUNDS = 21
 TURNS = 200  # of each thread or task in a round
 PYTHON_TURNS = 1600  # at most, of all threads or tasks in a round
-RATIOS = ["throughput", "client's processor time", "server's processor time"]
+RATIOS = ["throughput", "client's CPU time", "server's CPU time"]
 
 
 class Spent(NamedTuple):
@@ -100,9 +97,9 @@ def compare(server: Server, ours: Load, theirs: Load, rounds: int) -> list[float
 def _rust(library: str, url: str, threads: int) -> Iterator[Callable[[int], Spent]]:
     def run(tasks: int) -> Spent:
         before = processor_seconds([worker.pid])
-        return Spent(float(worker.ask(tasks, TURNS)), processor_seconds([worker.pid]) - before)
+        return Spent(float(worker.ask("free", tasks, TURNS)), processor_seconds([worker.pid]) - before)
 
-    with contextlib.closing(Worker([program("rslock"), library, url, str(threads)])) as worker:
+    with clients.rust(library, url, threads) as worker:
         yield run
 
 

@@ -7,12 +7,13 @@ import json
 import os
 import re
 import subprocess
+from collections.abc import Callable
 from importlib.metadata import version
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmark import chart, fleet, free, hot, sales, strict, transactions
+from benchmark import chart, fleet, free, hot, languages, sales, strict, transactions
 from benchmark.contenders import PEERS
 from benchmark.servers import STORES, Server, start
 from benchmark.tables import table
@@ -50,6 +51,16 @@ def write(parts: Parts) -> None:
 def _version() -> str:
     build = "a debug build of " if Path(program("fencepost")).parent.name == "debug" else ""
     return f"{build}Fencepost {_run('fencepost', '--version').split()[1]}"
+
+
+def _languages(rounds: int = 9) -> Parts:
+    with start("redis") as server:
+        return languages.free(server, rounds)
+
+
+def _contended(rounds: int = ROUNDS) -> Parts:
+    with start("redis") as server:
+        return languages.contended(server, rounds)
 
 
 def _free() -> Parts:
@@ -163,7 +174,12 @@ def _fleet() -> Parts:
     return {"fleet": fleet.report({store: fleet.measure(store) for store in fleet.DEFAULT_CONNECTIONS})}
 
 
-SECTIONS = {
+# These take the number of rounds.
+WITH_ROUNDS = ["languages", "contended"]
+SECTIONS: dict[str, Callable[..., Parts]] = {
+    "languages": _languages,
+    "contended": _contended,
+    "held": languages.held,
     "free": _free,
     "hot": _hot,
     "distance": _distance,

@@ -70,7 +70,7 @@ class Server:
 
     def pids(self) -> list[int]:
         """List its processes."""
-        return _descendants(self.parent) if self.parent else []
+        return descendants(self.parent) if self.parent else []
 
     def statements(self) -> int | None:
         """Count the SQL statements that clients have sent, or Redis's commands, including those in scripts."""
@@ -154,9 +154,10 @@ def processor_seconds(pids: list[int]) -> float:
     return sum(int(text.split()[0]) for pid in pids for text in read_threads(pid, "schedstat")) / 1e9
 
 
-def _descendants(pid: int) -> list[int]:
+def descendants(pid: int) -> list[int]:
+    """List the children of a process, and theirs."""
     children = [int(child) for text in read_threads(pid, "children") for child in text.split()]
-    return children + [descendant for child in children for descendant in _descendants(child)]
+    return children + [descendant for child in children for descendant in descendants(child)]
 
 
 @contextlib.contextmanager

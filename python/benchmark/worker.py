@@ -6,7 +6,10 @@ import contextlib
 import os
 import subprocess
 import threading
+from collections.abc import Sequence
 from pathlib import Path
+
+from benchmark.servers import descendants
 
 REPLY_TIMEOUT = 300
 
@@ -17,14 +20,19 @@ def program(name: str) -> str:
 
 
 class Worker:
-    """Starts the process. It runs until `close`."""
+    """Starts the process. It runs until `close`. `helpers` are the ids of other processes that work for it."""
 
-    def __init__(self, command: list[str]) -> None:
+    def __init__(self, command: list[str], helpers: Sequence[int] = ()) -> None:
         pipe = subprocess.PIPE
         self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
         self.pid = self._process.pid
+        self._helpers = helpers
 
-    def ask(self, *numbers: int) -> str:
+    def pids(self) -> list[int]:
+        """List the process, and then those that work for it."""
+        return [self.pid, *descendants(self.pid), *self._helpers]
+
+    def ask(self, *words: str | int) -> str:
         """Send a request, and return the reply."""
         assert self._process.stdin
         assert self._process.stdout
@@ -32,7 +40,7 @@ class Worker:
         timer.start()
         try:
             with contextlib.suppress(BrokenPipeError):  # then the reply is missing too
-                print(*numbers, file=self._process.stdin, flush=True)
+                print(*words, file=self._process.stdin, flush=True)
             reply: str = self._process.stdout.readline()
         finally:
             timer.cancel()

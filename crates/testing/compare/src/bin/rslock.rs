@@ -1,4 +1,4 @@
-//! The worker for free locks on Redis. `python/benchmark/free.py` has its protocol.
+//! The worker for free locks on Redis. `python/benchmark/clients.py` has its protocol.
 
 use std::{env, sync::Arc, time::Duration};
 
@@ -59,5 +59,6 @@ impl Library {
 /// Returns the numbers of the next request, or none at the end of the input. The worker's tasks run meanwhile.
 async fn next_request() -> Result<Vec<usize>> {
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?.transpose()?;
-    Ok(line.unwrap_or_default().split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
+    // The first word is always `free`.
+    Ok(line.unwrap_or_default().split_whitespace().skip(1).map(str::parse).collect::<Result<_, _>>()?)
 }

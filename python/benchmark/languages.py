@@ -1,0 +1,162 @@
+"""What users of each language experience on Redis, beside the library that they would otherwise pick."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+from statistics import median, quantiles
+
+from benchmark import clients
+from benchmark.servers import Server, processor_seconds, start
+from benchmark.tables import cell, table
+from benchmark.worker import Worker
+
+# For each language: how to start a worker, its peer, and how many locks it takes until it runs at full speed.
+LANGUAGES: dict[str, tuple[clients.Start, str, int]] = {
+    "Rust": (clients.rust, "rslock", 400),
+    "Python": (clients.python, "redis-py", 400),
+    "Node": (clients.node, "redis-semaphore", 8_000),
+    "Java": (clients.java, "bare", 12_000),
+}
+# For each number of tasks, the turns of one task in a round.
+TURNS = {1: 300, 8: 125, 64: 25}
+
+PROCESSES = 8
+# The work under the lock and the mean pause between two turns, in milliseconds.
+LOADS = [(1, 20), (1, 5), (10, 100)]
+ROUND_MS = 1500
+
+# A third of the default TTL, in which each held lock is renewed once.
+RENEWAL_SECONDS = 10
+
+
+def free(server: Server, rounds: int) -> dict[str, str]:
+    """Return the table of free locks, and the figures that the pages of the languages quote."""
+    rows = []
+    quoted = {}
+    for language, (launch, peer, warm_up) in LANGUAGES.items():
+        with (
+            launch("fencepost", server.url) as ours,
+            launch("fencepost", f"{server.url}?fence=clock") as fenced,
+            launch(peer, server.url) as theirs,
+        ):
+            for worker in (ours, fenced, theirs):
+                worker.ask("free", 8, warm_up // 8)
+            alone = _rounds([ours, fenced, theirs], 1, rounds)
+            crowds = [_rounds([ours, theirs], tasks, rounds) for tasks in TURNS if tasks > 1]
+
+        times = [median(seconds) / TURNS[1] * 1e3 for seconds in zip(*alone)]
+        ratios = [median(seconds[-1] / seconds[0] for seconds in load) for load in (alone, *crowds)]
+        rows.append([language, "bare commands" if peer == "bare" else peer, *times, *ratios])
+        if language in ("Node", "Java"):
+            quoted[f"{language.lower()}-cost"] = f"{times[0]:.2g} ms"
+            quoted[f"{language.lower()}-peer-cost"] = f"{times[-1]:.2g} ms"
+
+    columns = ["language", "peer", "Fencepost, ms", "with fences, ms", "peer, ms", "1 task", "8 tasks", "64 tasks"]
+    return {"languages": table(columns, rows), **quoted}
+
+
+def _rounds(workers: list[Worker], tasks: int, rounds: int) -> list[list[float]]:
+    """Return the seconds of each worker in each round. The order is random, so that it does not affect the result."""
+    for worker in workers:
+        worker.ask("free", tasks, 2)  # opens the connections
+    results = []
+    for _ in range(rounds):
+        order = random.sample(workers, len(workers))
+        seconds = {worker: float(worker.ask("free", tasks, TURNS[tasks])) for worker in order}
+        results.append([seconds[worker] for worker in workers])
+    return results
+
+
+def contended(server: Server, rounds: int) -> dict[str, str]:
+    """Return the table of one lock with work under it, and our turns divided by those of the peers."""
+    contenders: dict[str, tuple[clients.Start, str, str]] = {
+        "Python: Fencepost": (clients.python, "fencepost", server.url),
+        "Python: Fencepost with fences": (clients.python, "fencepost", f"{server.url}?fence=clock"),
+        "Python: redis-py": (clients.python, "redis-py", server.url),
+        "Python: redis-py, polling every millisecond": (clients.python, "tuned", server.url),
+        "Node: Fencepost": (clients.node, "fencepost", server.url),
+        "Node: redis-semaphore": (clients.node, "redis-semaphore", server.url),
+    }
+    runs: dict[str, list[list[tuple[float, list[float]]]]] = {title: [[] for _ in LOADS] for title in contenders}
+    with contextlib.ExitStack() as stack:
+        teams = {
+            title: [stack.enter_context(launch(library, url)) for _ in range(PROCESSES)]
+            for title, (launch, library, url) in contenders.items()
+        }
+        for team in teams.values():
+            for worker in team:
+                worker.ask("free", 1, 200)
+        for _ in range(rounds):
+            for index, load in enumerate(LOADS):
+                for title in random.sample(list(teams), len(teams)):
+                    runs[title][index].append(_contend(teams[title], *load))
+
+    turns = {title: [median(rate for rate, _ in load) for load in loads] for title, loads in runs.items()}
+    rows = []
+    for title, loads in runs.items():
+        all_waits = [[wait for _, waits in load for wait in waits] for load in loads]
+        p99 = [quantiles(waits, n=100, method="inclusive")[-1] for waits in all_waits]
+        rows.append([title, *(f"{rate:.0f} ({wait:.0f} ms)" for rate, wait in zip(turns[title], p99))])
+
+    def ratios(ours: str, theirs: str) -> str:
+        each = [our / their for our, their in zip(turns[ours], turns[theirs])]
+        return f"{min(each):.1f} to {max(each):.1f}"
+
+    python, _, redis_py, tuned, node, semaphore = contenders
+    return {
+        "contended": table(["lock", *(f"work {work} ms, pause {pause} ms" for work, pause in LOADS)], rows),
+        "contended-redis-py": ratios(python, redis_py),
+        "contended-tuned": ratios(python, tuned),
+        "contended-node": ratios(node, semaphore),
+    }
+
+
+def _contend(team: list[Worker], work_ms: int, pause_ms: int) -> tuple[float, list[float]]:
+    """Return the turns a second of all processes, and all their waits."""
+    with ThreadPoolExecutor(len(team)) as threads:
+        replies = list(threads.map(lambda worker: worker.ask("contend", work_ms, pause_ms, ROUND_MS).split(), team))
+    turns = sum(int(reply[0]) for reply in replies)
+    return turns / ROUND_MS * 1e3, [float(wait) for reply in replies for wait in reply[1:]]
+
+
+def held() -> dict[str, str]:
+    """Return the table of held locks, and the figures that the pages of the languages quote."""
+    rows = []
+    quoted = {}
+    for language, library, count in [
+        ("Node", "fencepost", 1_000),
+        ("Node", "fencepost", 10_000),
+        ("Node", "redis-semaphore", 10_000),
+        ("Java", "fencepost", 1_000),
+    ]:
+        with start("redis") as server, LANGUAGES[language][0](library, server.url) as worker:
+            client, service, redis = _hold(server, worker, count)
+            megabytes = sum(map(_resident_bytes, worker.pids())) / 1e6
+        title = f"{language}: {'Fencepost' if library == 'fencepost' else library}"
+        rows.append([title, count, *(round(share, 1) for share in (client, service, redis)), round(megabytes)])
+        if library == "fencepost":
+            quoted[f"{language.lower()}-held-{count}"] = f"{cell(round(client + service))} %"
+    return {"held": table(["lock", "held", "client, %", "service, %", "Redis, %", "memory, MB"], rows), **quoted}
+
+
+def _hold(server: Server, worker: Worker, count: int) -> list[float]:
+    """Return the percent of one core that the client, its service and Redis use, from the second renewal on."""
+    worker.ask("hold", 50, count // 50)
+    time.sleep(RENEWAL_SECONDS + 1)
+    client, *service = worker.pids()
+    groups = [[client], service, server.pids()]
+    before = [processor_seconds(pids) for pids in groups]
+    time.sleep(RENEWAL_SECONDS)
+    used = [processor_seconds(pids) - earlier for pids, earlier in zip(groups, before)]
+    if float(worker.ask("hold", 0, 0)):
+        raise RuntimeError("the worker has lost locks, so the figures would be wrong")
+    return [100 * seconds / RENEWAL_SECONDS for seconds in used]
+
+
+def _resident_bytes(pid: int) -> int:
+    with open(f"/proc/{pid}/statm") as counts:
+        return int(counts.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

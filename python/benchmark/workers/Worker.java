@@ -1,0 +1,110 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import fencepost.Fencepost;
+import fencepost.Options;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.net.Socket;
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+
+/** The worker for Java. The arguments are "fencepost" and a service, or "bare" and Redis. See ../clients.py. */
+final class Worker {
+    private static final AtomicInteger LOSSES = new AtomicInteger();
+
+    private interface Library {
+        AutoCloseable lock(String name) throws Exception;
+    }
+
+    public static void main(String[] args) throws Exception {
+        Library library = args[0].equals("fencepost") ? fencepost(args[1]) : bare(URI.create(args[1]));
+        ExecutorService threads = Executors.newCachedThreadPool();
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        try {
+            for (String line = input.readLine(); line != null; line = input.readLine()) {
+                String[] words = line.split(" ");
+                boolean holds = words[0].equals("hold");
+                List<Callable<Void>> tasks = new ArrayList<>();
+                for (int task = 0; task < Integer.parseInt(words[1]); task++) {
+                    String name = "task-" + task;
+                    int turns = Integer.parseInt(words[2]);
+                    tasks.add(() -> holds ? hold(library, name, turns) : takeTurns(library, name, turns));
+                }
+
+                long began = System.nanoTime();
+                for (Future<Void> task : threads.invokeAll(tasks)) {
+                    task.get();
+                }
+                System.out.println(holds ? LOSSES.get() : (System.nanoTime() - began) / 1e9);
+            }
+        } finally {
+            threads.shutdownNow();
+        }
+    }
+
+    private static Void takeTurns(Library library, String name, int turns) throws Exception {
+        for (int turn = 0; turn < turns; turn++) {
+            library.lock(name).close();
+        }
+        return null;
+    }
+
+    private static Void hold(Library library, String prefix, int count) throws Exception {
+        for (int number = 0; number < count; number++) {
+            library.lock(prefix + "-" + number);
+        }
+        return null;
+    }
+
+    private static Library fencepost(String url) {
+        Fencepost locks = Fencepost.builder(url).build();
+        Options options = Options.waitForever().onLoss(loss -> LOSSES.incrementAndGet());
+        return name -> locks.lock(name, options);
+    }
+
+    /** The least that a lock on Redis needs, with a connection for each thread. */
+    private static Library bare(URI url) {
+        String release = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1])";
+        ThreadLocal<Redis> connections = new ThreadLocal<>();
+        return name -> {
+            if (connections.get() == null) {
+                connections.set(new Redis(url));
+            }
+            Redis redis = connections.get();
+            String owner = UUID.randomUUID().toString();
+            redis.expect("+OK", "SET", name, owner, "NX", "PX", "30000");
+            return () -> redis.expect(":1", "EVAL", release, "1", name, owner);
+        };
+    }
+
+    private static final class Redis {
+        private final Socket socket;
+        private final BufferedReader replies;
+
+        Redis(URI url) throws IOException {
+            socket = new Socket(url.getHost(), url.getPort());
+            socket.setTcpNoDelay(true);
+            replies = new BufferedReader(new InputStreamReader(socket.getInputStream(), UTF_8));
+        }
+
+        void expect(String expected, String... command) throws IOException {
+            StringBuilder request = new StringBuilder("*" + command.length + "\r\n");
+            for (String word : command) {
+                request.append('$').append(word.length()).append("\r\n").append(word).append("\r\n");
+            }
+            socket.getOutputStream().write(request.toString().getBytes(UTF_8));
+            String reply = replies.readLine();
+            if (!expected.equals(reply)) {
+                throw new IOException("Redis has replied " + reply + " to " + command[0]);
+            }
+        }
+    }
+}

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use fencepost_core::{
+    cells::Expected,
     claim::{Claimant, Holder, Holding, LossReason},
     clock::wall_unix_ms,
     error::{Error, ErrorKind, Operation},
+    name::LockName,
+    owner::Owner,
     url::parse_span,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -19,8 +22,11 @@ use crate::{
 
 /// The rest of a record is about this long, so a store that refuses such a result would refuse the bare record too.
 const SHORT_RESULT_BYTES: usize = 256;
-/// How long the client tries to record that the work is done, after it has given up on the result.
+/// How long the client tries each of the writes that follow the failure of a long result.
 const TIME_TO_RECONNECT: Duration = Duration::from_secs(2);
+/// The kind of the cell that shows whether the store accepts short writes.
+const PROBE: &str = "probe";
+const PROBE_LASTS: Duration = Duration::from_secs(10);
 
 /// The cell for the result, and the values that its record needs.
 #[derive(Debug)]
@@ -139,35 +145,61 @@ pub(super) async fn keep_detached(
 
 impl ResultCell {
     pub(super) async fn keep(&self, value: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
-        let is_long = value.as_ref().is_ok_and(|value| value.to_string().len() > SHORT_RESULT_BYTES);
-        let written = match value {
-            Ok(value) => self.write(&self.cell, Outcome::Result(value)).await,
+        let value = match value {
+            Ok(value) => value,
             Err(source) => {
                 let message = "the result cannot be written as JSON and read again";
-                Err(Error::new(ErrorKind::InvalidInput, Operation::Update, message).not_applied().caused_by(source))
+                let error = Error::new(ErrorKind::InvalidInput, Operation::Update, message);
+                return self.keep_without_result(error.not_applied().caused_by(source)).await;
             }
         };
 
-        match written {
+        match self.write(&self.cell, Outcome::Result(value.clone())).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(NotKept::AnotherWas),
-            Err(error) if error.kind() == ErrorKind::InvalidInput => {
-                match self.write(&self.cell, Outcome::NotKept).await {
-                    Ok(true) => Err(NotKept::Unfit(error)),
-                    Ok(false) => Err(NotKept::AnotherWas),
-                    Err(error) => Err(NotKept::Unknown(error)),
-                }
-            }
-            // A server or a proxy can have a lower limit than a cell. Some just hang up, which looks like an outage.
-            Err(error) if is_long => {
-                match self.write(&self.cell.patient_for(TIME_TO_RECONNECT), Outcome::NotKept).await {
-                    Ok(true) => Err(NotKept::Unfit(error)),
-                    // A record that is there now can be this client's own.
-                    Ok(false) | Err(_) => Err(NotKept::Unknown(error)),
-                }
-            }
+            Err(error) if error.kind() == ErrorKind::InvalidInput => self.keep_without_result(error).await,
+            Err(error) if value.to_string().len() > SHORT_RESULT_BYTES => self.keep_long(value, error).await,
             Err(error) => Err(NotKept::Unknown(error)),
         }
+    }
+
+    /// Records that the work is done, although no cell can hold its result.
+    async fn keep_without_result(&self, why: Error) -> Result<(), NotKept> {
+        match self.write(&self.cell, Outcome::NotKept).await {
+            Ok(true) => Err(NotKept::Unfit(why)),
+            Ok(false) => Err(NotKept::AnotherWas),
+            Err(error) => Err(NotKept::Unknown(error)),
+        }
+    }
+
+    /// Goes on after the write of a long result has failed with `error`.
+    ///
+    /// A server or a proxy can have a lower limit than a cell, and some just hang up, which looks like an outage.
+    /// Giving up the result is final, so the client does that only if the write also fails right after a short one has
+    /// succeeded.
+    async fn keep_long(&self, value: serde_json::Value, error: Error) -> Result<(), NotKept> {
+        if self.write_probe().await.is_err() {
+            return Err(NotKept::Unknown(error));
+        }
+
+        let cell = self.cell.patient_for(TIME_TO_RECONNECT);
+        match self.write(&cell, Outcome::Result(value)).await {
+            Ok(true) => Ok(()),
+            // A record that is there now can be this client's own.
+            Ok(false) => Err(NotKept::Unknown(error)),
+            Err(refusal) => match self.write(&cell, Outcome::NotKept).await {
+                Ok(true) => Err(NotKept::Unfit(refusal)),
+                Ok(false) | Err(_) => Err(NotKept::Unknown(error)),
+            },
+        }
+    }
+
+    /// Writes a short-lived cell that nobody reads, to learn whether the store accepts writes.
+    async fn write_probe(&self) -> Result<(), Error> {
+        let name = LockName::new(Owner::random()?.to_string())?;
+        let probe = Cell::new(self.cell.raw.client.clone(), PROBE, &name)?.expiring(PROBE_LASTS)?;
+        let probe = probe.while_closing().patient_for(TIME_TO_RECONNECT);
+        probe.write(&Versioned { value: None, seen: Expected::Absent }, &true).await.map(drop)
     }
 
     /// Writes the outcome. `false` if another client has written one.

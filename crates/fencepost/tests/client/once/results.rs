@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use assert_matches::assert_matches;
 use fencepost::{
     Correctness, Error, ErrorKind, Locks, blocking,
-    clock::ManualClock,
+    clock::{Clock, ManualClock},
     once::{Begun, Kept, NotKept, Ran, Refusal},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
@@ -83,6 +83,38 @@ async fn a_store_that_refuses_the_size_leaves_the_work_done() {
         });
         let locks = store.await.locks(clock.clone());
         tokio::join!(assert_only_the_worker_gets(locks, "x".repeat(1000)), pass(&clock, Duration::from_secs(40)));
+    }
+}
+
+#[tokio::test]
+async fn an_outage_of_any_length_destroys_no_result() {
+    for half_seconds in 18..=28 {
+        let clock = Arc::new(ManualClock::new());
+        let back_at = clock.now().after(Duration::from_millis(500) * half_seconds);
+        let store_clock = clock.clone();
+        let space = format!("once-outage-{half_seconds}");
+        let store = Faulty::new(&space, clock.clone(), move |call| match call {
+            Call::Change(change) if change.value.is_some() && store_clock.now() < back_at => {
+                Fate::Refused(ErrorKind::Unavailable)
+            }
+            _ => Fate::Answered,
+        });
+        let locks = store.await.locks(clock.clone());
+        let receipt = "x".repeat(1000);
+
+        // The service does this for a client that repeats `keep` after each 503.
+        let Ok(Begun::Ours(guard)) = locks.once("a").begin::<String>().await else { panic!("the key is new") };
+        let owner = *guard.lease().owner();
+        let keeping = async {
+            match locks.once("a").keep(&owner, &receipt).await {
+                Err(NotKept::Unknown(_)) => locks.once("a").keep(&owner, &receipt).await,
+                first => first,
+            }
+        };
+        let (kept, ()) = tokio::join!(keeping, pass(&clock, Duration::from_secs(25)));
+
+        assert_matches!(kept, Ok(()), "after {half_seconds} half seconds");
+        assert_matches!(locks.once("a").begin::<String>().await, Ok(Begun::Repeated(kept)) if kept.value == receipt);
     }
 }
 

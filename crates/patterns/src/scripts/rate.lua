@@ -16,15 +16,17 @@ local function store(due)
   redis.call('SET', KEYS[1], string.format('%d', due), 'PX', math.ceil((due - now) / 1000))
 end
 
--- A rate limit writes a time in microseconds, and lets the key expire at that time.
+local YEAR = 366 * 86400 * 1000000
+
+-- A rate limit writes a time in microseconds, and lets the key expire at that time. The application may set another expiry
+-- afterwards, so any time within a year of the key's life counts. A mark in the value would be exact, but 0.1.6 would refuse it.
 local function is_ours(value)
   if not value:find('^%d+$') or #value ~= #string.format('%d', now) then return false end
   local ahead = tonumber(value) - now
   if ahead > -2000 and ahead <= tonumber(ARGV[2]) then return true end -- the expiry is rounded up
   local ttl = redis.pcall('PTTL', KEYS[1])
   if type(ttl) ~= 'number' then return true end -- an ACL denies it
-  -- The margin of a minute is for a key that was copied from a server with another clock.
-  return ttl >= 0 and math.abs(ahead / 1000 - ttl) < 60000
+  return ttl >= 0 and ahead > -YEAR and ahead < ttl * 1000 + YEAR
 end
 
 local stored = redis.call('GET', KEYS[1])

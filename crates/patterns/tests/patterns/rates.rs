@@ -246,6 +246,28 @@ async fn a_foreign_value_in_redis_stays() {
     assert_matches!(limiter.ask("rate", twenty(), 1).await, Decision::Denied { .. });
 }
 
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn a_rate_accepts_its_own_value_after_the_application_has_set_an_expiry() {
+    let server = RedisServer::start();
+    let mut redis = connection(&server.url()).await;
+    let rate = Rate::new(1, Duration::from_secs(60), 1).unwrap();
+    assert_matches!(rate::redis::ask(&mut redis, "rate", rate, 1).await.unwrap(), Decision::Through { .. });
+
+    // The key outlives its time by two minutes, and then by a month.
+    for seconds in [180_u64, 30 * 86_400] {
+        server.command(&["EXPIRE", "rate", "3600"]);
+        server.command(&["DECRBY", "rate", &(seconds * 1_000_000).to_string()]);
+        assert_matches!(rate::redis::ask(&mut redis, "rate", rate, 1).await.unwrap(), Decision::Through { .. });
+        server.command(&["EXPIRE", "rate", "3600"]);
+        assert_matches!(rate::redis::ask(&mut redis, "rate", rate, 1).await.unwrap(), Decision::Denied { .. });
+    }
+
+    // 0.1.6 refuses anything but 16 digits.
+    let stored = server.command(&["GET", "rate"]);
+    assert_matches!(stored, Reply::Text(time) if time.len() == 16 && time.parse::<u64>().is_ok());
+}
+
 #[test]
 fn a_foreign_file_stays() {
     let directory = tempfile::tempdir().unwrap();

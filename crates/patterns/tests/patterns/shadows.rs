@@ -175,6 +175,34 @@ async fn a_build_of_which_a_crash_has_lost_a_part_is_not_published() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
+async fn a_build_that_is_evicted_between_concurrent_writes_is_not_published() {
+    let server = RedisServer::start();
+    let mut redis = connection(&server.url()).await;
+    let patient = redis::AsyncConnectionConfig::new().set_response_timeout(None);
+    let client = redis::Client::open(server.url()).unwrap();
+    let mut slow = client.get_multiplexed_async_connection_with_config(&patient).await.unwrap();
+    let shadow = Shadow::of(KEY).unwrap();
+
+    // Both writes begin at once, but the server runs the second only after the first one's key is gone.
+    let mut gate = slow.clone();
+    let hold_back = async { redis::cmd("BLPOP").arg("gate").arg(0).exec_async(&mut gate).await.unwrap() };
+    let write_and_evict = async {
+        write_part(&mut redis, &shadow, 0, "new").await;
+        server.command(&["DEL", shadow.key()]);
+        server.command(&["LPUSH", "gate", "open"]);
+    };
+    tokio::join!(biased; hold_back, write_part(&mut slow, &shadow, 1, "new"), write_and_evict);
+    assert!(!shadow.publish(&mut redis).await.unwrap());
+
+    // A build may empty its key and begin again.
+    write_part(&mut redis, &shadow, 0, "dropped").await;
+    shadow.write(&mut redis, |pipeline, key| _ = pipeline.del(key)).await.unwrap();
+    write_part(&mut redis, &shadow, 1, "new").await;
+    assert!(shadow.publish(&mut redis).await.unwrap());
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_shadow_warns_and_works_without_the_permissions_for_receipts() {
     let server = RedisServer::start();
     let log = Log::begin();

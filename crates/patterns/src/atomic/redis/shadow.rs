@@ -66,6 +66,9 @@ struct Build {
     has_content: bool,
     /// Whether the key has expired between two writes, so that it lacks a part.
     is_partial: bool,
+    /// How many writes have created the key, minus those that have emptied it. More than one means that the server has
+    /// removed it in between, in whichever order concurrent writes were answered.
+    creations: i64,
 }
 
 impl Shadow {
@@ -112,9 +115,12 @@ impl Shadow {
         pipeline.cmd("EXPIRE").arg(&self.key).arg(SHADOW_LASTS.as_secs());
         let replies = self.send_with_receipt(connection, &pipeline).await?;
 
+        let existed = replies.first() == Some(&Value::Int(1));
+        let exists = replies.last() == Some(&Value::Int(1));
         let mut build = self.lock_build();
-        build.is_partial |= had_content && replies.first() == Some(&Value::Int(0));
-        build.has_content = replies.last() == Some(&Value::Int(1));
+        build.is_partial |= had_content && !existed;
+        build.has_content = exists;
+        build.creations += i64::from(exists) - i64::from(existed);
         Ok(())
     }
 
@@ -128,7 +134,7 @@ impl Shadow {
     pub async fn publish<C: ConnectionLike>(&self, connection: &mut C) -> RedisResult<bool> {
         let build = self.lock_build().clone();
         let receipts = self.receipts();
-        let reply: u8 = if build.is_partial {
+        let reply: u8 = if build.is_partial || build.creations > 1 {
             redis::cmd("DEL").arg(&self.key).arg(&receipts).exec_async(connection).await?;
             0
         } else {

@@ -132,14 +132,14 @@ pub(crate) fn write_locked(
     directory_mode: Mode,
 ) -> Result<Option<OwnedFd>, Failure> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let file = loop {
+    let (file, has_mode) = loop {
         let opened = match UserDirectory::above(path).map(|directory| directory.make_file(path, mode)) {
-            None | Some(Err(Errno::EXIST)) => rustix::fs::open(path, flags, mode),
-            Some(made) => made,
+            None | Some(Err(Errno::EXIST)) => rustix::fs::open(path, flags, mode).map(|file| (file, false)),
+            Some(made) => made.map(|file| (file, true)),
         };
 
         match (opened, path.parent()) {
-            (Ok(file), _) => break file,
+            (Ok(opened), _) => break opened,
             // A dangling link is in the directory's place, so this loop would never end.
             (Err(Errno::NOENT), Some(directory)) if directory.is_symlink() => {
                 return Err(Failure::system("opening", directory)(Errno::LOOP));
@@ -153,8 +153,9 @@ pub(crate) fn write_locked(
         return Ok(None);
     }
 
-    let written = rustix::fs::fchmod(&file, mode).and_then(|()| write_all(&file, text, 0));
-    if let Err(errno) = written {
+    // Without CAP_FOWNER, root may not set the mode of a file that it has given away.
+    let with_mode = if has_mode { Ok(()) } else { rustix::fs::fchmod(&file, mode) };
+    if let Err(errno) = with_mode.and_then(|()| write_all(&file, text, 0)) {
         let _ = rustix::fs::unlink(path);
         return Err(Failure::system("writing", path)(errno));
     }

@@ -338,3 +338,27 @@ async fn files_of_other_users_fail_neither_a_break_nor_a_rise_of_the_fences() {
     Helper::start(&executable, Some(SOMEBODY), TEST, "break", &locks).await_line("done");
     assert!(fence(&store, "free").await > above.get());
 }
+
+/// Hardened containers let root give a file away, but not change the mode of another user's file.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+#[ignore = "needs root"]
+async fn root_without_the_capability_fowner_can_use_a_directory_of_another_user() {
+    use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
+    const TEST: &str = "users::root_without_the_capability_fowner_can_use_a_directory_of_another_user";
+    if let Some((_, directory)) = task() {
+        let mut has = capabilities(None).unwrap();
+        has.effective -= CapabilitySet::FOWNER;
+        set_capabilities(None, has).unwrap();
+        used(&directory).await.unwrap();
+        return report("used");
+    }
+    assert!(rustix::process::geteuid().is_root(), "only root can act as several users");
+
+    let scene = Scene::new();
+    let executable = executable_for_all(&scene);
+    let locks = installed(&scene, 0o700, Some(SOMEBODY.uid));
+    Helper::start(&executable, None, TEST, "use", &locks).await_line("used");
+    Helper::start(&executable, Some(SOMEBODY), TEST, "use", &locks).await_line("used");
+}

@@ -113,6 +113,8 @@ fn encoded(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -136,19 +138,35 @@ mod tests {
         }
     }
 
+    /// All texts of up to `length` pieces. The pieces are those that could make one key look like another.
+    fn texts(length: usize) -> Vec<String> {
+        const PIECES: [&str; 7] = ["a", "{", "}", ":", "%", "7B", "queue"];
+        let shorter = if length > 1 { texts(length - 1) } else { Vec::new() };
+        let longer = shorter.iter().flat_map(|text| PIECES.map(|piece| format!("{text}{piece}")));
+        PIECES.map(String::from).into_iter().chain(longer).collect()
+    }
+
+    #[test]
+    fn c3_names_never_collide() {
+        let mut owners = HashMap::new();
+        for namespace in texts(2) {
+            let keys = keys(&namespace);
+            for name in texts(3).iter().map(|name| LockName::new(name).unwrap()) {
+                for key in keys.all_with_fence(&name).into_iter().chain(keys.cell(&name)) {
+                    let other = owners.insert(key.clone(), (namespace.clone(), name.clone()));
+                    assert_eq!(other, None, "{name:?} in {namespace:?} also has the key {key}");
+                }
+            }
+            assert_eq!(owners.get(&keys.channel("a")), None);
+        }
+    }
+
     proptest! {
         #[test]
-        fn c3_names_never_collide(a in "\\PC{1,40}", b in "\\PC{1,40}", n in "\\PC{1,10}", m in "\\PC{1,10}") {
-            let taken = (LockName::new(a), LockName::new(b), Namespace::new(n), Namespace::new(m));
-            let (Ok(a), Ok(b), Ok(n), Ok(m)) = taken else { return Ok(()) };
-            let here = Keys::new(&n);
-            let there = Keys::new(&m);
-            prop_assert_eq!(here.name(&here.lock(&a)), Some(a.clone()));
-            let ours: Vec<_> = here.all_with_fence(&a).into_iter().chain([here.channel("c")]).collect();
-            let theirs: Vec<_> = there.all_with_fence(&b).into_iter().chain([there.channel("d")]).collect();
-            if (&a, &n) != (&b, &m) {
-                prop_assert!(ours.iter().all(|key| !theirs.contains(key)));
-            }
+        fn c3_a_key_gives_its_name_back(name in "\\PC{1,40}", namespace in "\\PC{1,10}") {
+            let (Ok(name), Ok(namespace)) = (LockName::new(name), Namespace::new(namespace)) else { return Ok(()) };
+            let keys = Keys::new(&namespace);
+            prop_assert_eq!(keys.name(&keys.lock(&name)), Some(name));
         }
     }
 }

@@ -195,10 +195,10 @@ async fn t1_a_late_renewal_does_not_undo_a_longer_ttl() {
     store.renew(&claims).await;
     let late = server.sql("SELECT argument FROM mysql.general_log WHERE argument LIKE 'UPDATE fencepost_locks%'");
     server.sql("UPDATE fencepost_locks SET ttl = ttl * 10, expires_at = expires_at + ttl");
-    let ends = || server.sql("SELECT expires_at FROM fencepost_locks ORDER BY name");
-    let before = ends();
+    let leases = || server.sql("SELECT expires_at, ttl FROM fencepost_locks ORDER BY name");
+    let before = leases();
     server.sql(&late[0]);
-    assert_eq!(ends(), before);
+    assert_eq!(leases(), before);
 }
 
 /// A second statement could fail with "not applied", and nobody would release the lock.

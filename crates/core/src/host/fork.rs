@@ -7,6 +7,10 @@
 //! The stores and leases that the parent opened remain its own. The child must neither use nor drop them, because a
 //! drop would release the parent's locks: call [`std::mem::forget`].
 //!
+//! A child that closes all its descriptors, as a daemon does, must not be built with Tokio's features `signal` or
+//! `process`. With them, each new runtime reads from a socket that the parent opened, by a number that the child may
+//! have reused.
+//!
 //! ```
 //! use fencepost_core::fork::{self, PerProcess};
 //!

@@ -10,7 +10,7 @@
 //!
 //! **One module answers whether the server may have applied a request.** A store only connects, sends and classifies
 //! its errors. `rules.rs` decides, and a scripted transport tests each pair of failures. Rejected: a loop in each
-//! store, where one new rule changed 17 files; etcd and ZooKeeper on the same path, since their sessions outlive their
+//! store, which would repeat every rule; etcd and ZooKeeper on the same path, since their sessions outlive their
 //! connections.
 
 mod current;

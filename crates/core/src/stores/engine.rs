@@ -3,7 +3,7 @@
 //! A [`Backend`] has the transport, the settings and the errors. The [`Engine`] adds claims, the queue, renewals,
 //! readers, permits, cells, listings and pruning. [The guide for contributors] shows a whole back end.
 //!
-#![doc = concat!("[The guide for contributors]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/CONTRIBUTING.md#write-a-back-end")]
+#![doc = concat!("[The guide for contributors]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/contributing/adding-a-store.md#write-a-back-end")]
 //!
 //! # Design
 //!

@@ -37,6 +37,7 @@ use fencepost_core::{
     fence::Fence,
     name::LockName,
     owner::Owner,
+    secret::masked,
 };
 use serde::{Deserialize, Serialize};
 
@@ -209,7 +210,7 @@ impl Break {
 /// One line. It quotes the name and the reason, so that neither can pass for a part of a log.
 impl fmt::Display for Break {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} broke {:?} at {}", one_line(&self.by), self.name, clock::instant(self.at_unix_ms))?;
+        write!(f, "{} broke {:?} at {}", one_line(&self.by), masked(&self.name), clock::instant(self.at_unix_ms))?;
         self.reason.iter().try_for_each(|reason| write!(f, ", with the reason {reason:?}"))
     }
 }

@@ -216,7 +216,7 @@ impl StoreLayer for Observed {
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim, patience: Patience) -> BoxFuture<'a, Result<Claimed, Error>> {
-        let span = tracing::debug_span!(target: "fencepost", "claim", lock = %claim.name());
+        let span = tracing::debug_span!(target: "fencepost", "claim", lock = %claim.name().masked());
         let observed = async move {
             let answer = self.noted(self.store.claim(claim, patience).await)?;
             match &answer {
@@ -231,7 +231,7 @@ impl StoreLayer for Observed {
     }
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
-        let span = tracing::debug_span!(target: "fencepost", "turn", lock = %claim.name());
+        let span = tracing::debug_span!(target: "fencepost", "turn", lock = %claim.name().masked());
         let observed = async move {
             let series = self.groups.of(claim.name());
             let grant = self.noted(observe_wait(series, &*self.clock, claim, self.store.turn(claim)).await)?;
@@ -261,7 +261,7 @@ impl StoreLayer for Observed {
     }
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
-        let span = tracing::debug_span!(target: "fencepost", "release", lock = %holding.name());
+        let span = tracing::debug_span!(target: "fencepost", "release", lock = %holding.name().masked());
         let observed = async move {
             // The holder has lost it by a report or by its own clock, whatever the store will answer. A silent store
             // answers nothing.

@@ -88,7 +88,7 @@ pub(crate) async fn break_lock(
     };
     if answer.broken {
         let at = clock::instant(clock::wall_unix_ms(&**app.locks.clock()));
-        tracing::warn!(target: "fencepost", lock = name.as_str(), by, at, reason, "a client broke a lock");
+        tracing::warn!(target: "fencepost", lock = &*name.masked(), by, at, reason, "a client broke a lock");
     }
     Ok(Json(answer))
 }

@@ -13,6 +13,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use fencepost_core::secret::masked;
 use http::{HeaderValue, Method, header, uri::Authority};
 
 use crate::{
@@ -36,7 +37,7 @@ pub(crate) async fn guard(State(app): State<Arc<App>>, mut request: Request, nex
         }
         Err(problem) => problem.into_response(),
     };
-    tracing::debug!(target: "fencepost", %method, path, status = response.status().as_u16(), "answered");
+    tracing::debug!(target: "fencepost", %method, path = &*masked(&path), status = response.status().as_u16(), "answered");
     response
 }
 

@@ -20,7 +20,7 @@ use fencepost::{
 };
 use fencepost_core::mutex::Mutex;
 
-use crate::auth::Access;
+use crate::{auth::Access, name_labels::NameLabels};
 
 /// Clients choose the names, and each name is a series in Prometheus.
 const MAX_ELECTIONS: usize = 1000;
@@ -145,11 +145,11 @@ pub(crate) fn to_text(elections: &[Gauges<'_>]) -> String {
 
 fn family(elections: &[Gauges<'_>], gauge: &str, help: &str, value_of: fn(&Gauges<'_>) -> Option<f64>) -> String {
     let gauge = format!("fencepost_election_{gauge}");
+    let labels = NameLabels::new(elections.iter().map(|election| election.name.as_str()));
     let mut samples = String::new();
     for election in elections {
         let Some(value) = value_of(election) else { continue };
-        // A name has no line breaks.
-        let name = election.name.as_str().replace('\\', r"\\").replace('"', r#"\""#);
+        let name = labels.of(election.name.as_str());
         samples += &format!("{gauge}{{election=\"{name}\"}} {value}\n");
     }
     // The recorder can have the same family, if the program around the service leads too.

@@ -45,6 +45,7 @@ mod leader;
 mod leaderships;
 mod leases;
 mod listing;
+mod name_labels;
 mod names;
 mod once;
 mod os;

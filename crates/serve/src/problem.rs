@@ -8,6 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use fencepost::{Error, ErrorKind, claim::Contention};
+use fencepost_core::secret::masked;
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use utoipa::{
@@ -97,7 +98,8 @@ pub(crate) async fn explain(Path(kind): Path<String>) -> Result<String, Problem>
 impl Problem {
     pub(crate) fn new(Kind(kind, title, status): Kind, detail: impl Into<String>) -> Self {
         let kind = format!("/problems/{kind}");
-        Self { kind, title, status: status.as_u16(), detail: detail.into(), field: None, holder: None, ahead: None }
+        let detail = masked(&detail.into()).into_owned();
+        Self { kind, title, status: status.as_u16(), detail, field: None, holder: None, ahead: None }
     }
 
     /// A field or parameter that is wrong.

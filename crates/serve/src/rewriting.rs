@@ -11,6 +11,7 @@
 use std::sync::Once;
 
 use fencepost::claim::LockState;
+use fencepost_core::secret::masked;
 use http::{HeaderValue, Request, Version};
 use percent_encoding::percent_decode_str;
 
@@ -61,6 +62,7 @@ impl Warnings {
             let twin = normalize(name);
             if locks.binary_search_by(|lock| lock.name.as_str().cmp(&twin)).is_ok() {
                 self.of_twins.call_once(|| {
+                    let (name, twin) = (masked(name), masked(&twin));
                     tracing::warn!(target: "fencepost", "the locks {name:?} and {twin:?} are both held: {WARNING}");
                 });
             }

@@ -30,6 +30,7 @@ mod once;
 mod outages;
 mod overlap;
 mod page_examples;
+mod passwords;
 mod paused;
 mod periods;
 #[cfg(fencepost_portable)]

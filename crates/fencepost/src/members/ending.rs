@@ -23,7 +23,7 @@ pub(super) enum Ending {
 
 /// Calls `report` when the lease ends. Drop the future once the shard is taken care of, or it may warn that it is not.
 pub(super) async fn watch(client: &Client, lease: &LeaseState, report: impl FnOnce(Ending)) {
-    let lock = lease.claim.name();
+    let lock = lease.claim.name().masked();
     match (lease.lost().await, lease.dropped()) {
         (LossReason::Closed, None) => report(Ending::Deliberate),
         (LossReason::Closed, Some(Dropped::Normally)) => {

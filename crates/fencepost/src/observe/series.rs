@@ -8,7 +8,7 @@
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
-use fencepost_core::name::LockName;
+use fencepost_core::{name::LockName, secret::masked};
 
 /// The group of the names that begin with none of the prefixes.
 const OTHER: &str = "other";
@@ -60,7 +60,7 @@ impl Series {
 
     /// The metrics with one more label.
     pub(super) fn with(&self, key: &'static str, value: &str) -> Self {
-        let value = Arc::<str>::from(value);
+        let value = Arc::<str>::from(masked(value));
         Self {
             labels_0_24: self.labels_0_24.iter().cloned().chain([metrics::Label::new(key, value.clone())]).collect(),
             labels_0_25: self.labels_0_25.iter().cloned().chain([metrics_0_25::Label::new(key, value)]).collect(),

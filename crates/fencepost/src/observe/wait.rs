@@ -37,7 +37,7 @@ async fn count_waiter(
     let grant = match clock::within(clock, SLOW_AFTER, &mut turn).await {
         Some(grant) => grant,
         None => {
-            tracing::info!(target: "fencepost", lock = %claim.name(), "the client has waited {SLOW_AFTER:?} for a lock");
+            tracing::info!(target: "fencepost", lock = %claim.name().masked(), "the client has waited {SLOW_AFTER:?} for a lock");
             let _slow = series.count_in("fencepost_slow_waiters");
             turn.await
         }

@@ -133,7 +133,7 @@ impl<'a, DB: Database> Row<'a, DB> {
 
     pub(super) fn warn_of_row_lock(&self) {
         tracing::warn!(
-            lock = self.lock,
+            lock = &*fencepost_core::secret::masked(&self.lock),
             table = self.table,
             "another transaction has locked a named row, probably that of a paused holder; `fenced` waits for its end; \
              set {}, so that the server ends such transactions",

@@ -14,7 +14,7 @@ use fencepost::{
 };
 use futures_util::future::try_join;
 
-use crate::{app::App, auth::Access};
+use crate::{app::App, auth::Access, name_labels::NameLabels};
 
 /// Half of Prometheus's default timeout, so that it gets the other metrics while the store is unreachable.
 pub(crate) const READ_WITHIN: Duration = Duration::from_secs(5);
@@ -56,13 +56,18 @@ pub(crate) fn to_text(found: Option<(Vec<Job>, Vec<String>)>, clock: &dyn Clock)
     let mut text = header("fencepost_jobs_readable", "Whether the service could read the jobs");
     text += &format!("fencepost_jobs_readable {}\n", u8::from(found.is_some()));
     let (jobs, forgotten) = found.unwrap_or_default();
+    let labels = NameLabels::new(jobs.iter().map(|job| &job.name).chain(&forgotten).map(String::as_str));
     let now = clock::wall_unix_ms(clock);
     let jobs: Vec<_> = jobs.iter().map(|job| (job, job.health(now))).collect();
     for (gauge, description, value_of) in GAUGES {
-        let values = jobs.iter().filter_map(|(job, health)| Some((&job.name, value_of(job, health)?)));
+        let values = jobs.iter().filter_map(|(job, health)| Some((labels.of(&job.name), value_of(job, health)?)));
         text += &family(gauge, description, values);
     }
-    text + &family("forgotten", "1 for a job that somebody has retired", forgotten.iter().map(|name| (name, 1.0)))
+    text + &family(
+        "forgotten",
+        "1 for a job that somebody has retired",
+        forgotten.iter().map(|name| (labels.of(name), 1.0)),
+    )
 }
 
 /// The jobs, and the names of the retired ones.
@@ -78,11 +83,10 @@ fn has(health: &Health<'_>, problem: &str) -> Option<f64> {
     Some(health.problems.iter().any(|its| its.as_str() == problem).into())
 }
 
-fn family<'a>(gauge: &str, description: &str, values: impl Iterator<Item = (&'a String, f64)>) -> String {
+fn family<'a>(gauge: &str, description: &str, values: impl Iterator<Item = (&'a str, f64)>) -> String {
     let gauge = format!("fencepost_job_{gauge}");
     let mut text = header(&gauge, description);
     for (name, value) in values {
-        let name = name.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
         text += &format!("{gauge}{{name=\"{name}\"}} {value}\n");
     }
     text

@@ -52,7 +52,7 @@ pub(crate) async fn keep(client: &Client) {
                     began.after(REFRESH_EVERY)
                 }
                 Err(failure) => {
-                    tracing::debug!(lock = %name, reason = failure.message(), "the client could not extend its places");
+                    tracing::debug!(lock = %name.masked(), reason = failure.message(), "the client could not extend its places");
                     if failure.kind != ErrorKind::Unavailable {
                         client.waiters.wake(Some(&name)); // their claims report the error
                     }

@@ -1,0 +1,58 @@
+//! A password in a lock's name or label is stored, but never shown to people.
+
+use crate::{serve::Service, world::World};
+
+const PASSWORD: &str = "tulip77";
+const NAME: &str = "postgres://app:tulip77@db/shop";
+const LABEL: &str = "source=https://api.example/export?token=tulip77";
+
+#[test]
+fn messages_listings_and_logs_mask_a_password() {
+    let world = World::new();
+    let first = world.finish(&["run", "--record", NAME, "--", "false"]).with_code(1);
+    assert!(first.stderr.contains("contains a password, and is stored"), "{}", first.stderr);
+    let _holder = world.hold(&["--label", LABEL], NAME);
+
+    for arguments in [
+        &["ls"][..],
+        &["who", NAME],
+        &["jobs"],
+        &["jobs", "--check"],
+        &["run", "--wait", "0s", NAME, "--", "true"],
+        &["run", "--wait", "0s", "--json", NAME, "--", "true"],
+        &["run", "--wait", "0s", "-vv", NAME, "--", "true"],
+        &["once", "-v", NAME, "--", "true"],
+        &["break", NAME],
+        &["breaks"],
+    ] {
+        let finished = world.finish(arguments);
+        let shown = finished.stdout + &finished.stderr;
+        assert!(shown.contains("postgres://app:***@db/shop") && !shown.contains(PASSWORD), "{arguments:?}: {shown}");
+    }
+}
+
+#[test]
+fn a_password_in_a_label_causes_a_warning_and_json_keeps_the_name() {
+    let world = World::new();
+    let labelled = world.finish(&["run", "--label", LABEL, "a", "--", "true"]).with_code(0);
+    assert!(labelled.stderr.contains("token=***\" contains a password"), "{}", labelled.stderr);
+
+    let _holder = world.hold(&[], NAME);
+    assert_eq!(world.who(NAME)["name"], NAME);
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn the_metrics_and_problems_of_the_service_mask_a_password() {
+    let world = World::new();
+    world.finish(&["run", "--record", NAME, "--", "true"]).with_code(0);
+    let _holder = world.hold(&[], NAME);
+    let service = Service::start(world, &[]);
+
+    let name = NAME.replace('/', "%2F");
+    for (method, path) in [("GET", "metrics".to_owned()), ("POST", format!("v1/locks/{name}/take"))] {
+        let request = format!("curl -s --noproxy '*' -X {method} http://{}/{path}", service.address);
+        let shown = service.world.shell(&request).stdout;
+        assert!(shown.contains("postgres://app:***@db/shop") && !shown.contains(PASSWORD), "{path}: {shown}");
+    }
+}

@@ -78,7 +78,7 @@ impl Job {
         }
 
         // Only a first failure is excused while it is repeated. Otherwise each attempt would interrupt the alarm, and a
-        // monitor that waits for some minutes would never fire. Many attempts can push the tick before out of the record.
+        // monitor that waits for some minutes would never fire. Many attempts can push the earlier tick out.
         let before = self.last_over(|run| run.tick_unix_ms != last.tick_unix_ms);
         before.map_or(self.runs.len() >= MAX_RUNS, counts).then_some(last)
     }
@@ -229,6 +229,16 @@ mod tests {
         let mut runs = vec![run("failed", FRIDAY, json!({"tick_unix_ms": FRIDAY})); MAX_RUNS];
         runs[0] = run("running", FRIDAY + 1, json!({"tick_unix_ms": FRIDAY}));
         assert_eq!(problems(&on_weekdays(&runs), FRIDAY + 2), ["failed"]);
+    }
+
+    #[test]
+    fn a_failure_after_a_success_is_no_trial_although_0_1_6_has_marked_it_as_one() {
+        let by_hand = |outcome, started| run(outcome, started, json!({"is_untimed": true}));
+        let mut success = by_hand("succeeded", FRIDAY - DAY_MS);
+        success["id"] = json!(2);
+        let stored = json!({"tried_unix_ms": FRIDAY, "last_success": success});
+        let job = job(stored, &[by_hand("failed", FRIDAY), success]);
+        assert_eq!(problems(&job, FRIDAY + HOUR_MS), ["failed"]);
     }
 
     #[test]

@@ -59,7 +59,7 @@ async fn play(seed: u64) -> Result<(), String> {
     let attempts = random.choice([1, 3]).unwrap();
     let mut fleet = Fleet::open(seed, timers, attempts, random.choice(SCHEDULES).unwrap()).await;
 
-    // Each history leaves out some kinds of event, since otherwise frequent successes and pauses would hide most faults.
+    // Each history leaves out some kinds of event, since frequent successes and pauses would hide most faults.
     let mut events = vec![Event::Wait; 6];
     events.extend(some_of(&mut random, [Event::StopHost, Event::StopAllHosts, Event::ChangeSchedule, Event::Preview]));
     events.extend(some_of(&mut random, [Event::StartHost, Event::RunByHand, Event::Pause, Event::Resume]));

@@ -9,7 +9,8 @@ use fencepost::{
     jobs::{MAX_RUNS, Outcome, Problem},
     scheduler::{SkipReason, TickBegun},
 };
-use serde_json::Value;
+use fencepost_core::cells::{Change, Expected};
+use serde_json::{Value, json};
 
 use super::{
     HOUR, SECOND, begin, ended, hourly, job, open, start, store_successes,
@@ -67,6 +68,28 @@ async fn a_pause_lets_a_run_end_raises_no_alarm_and_is_followed_by_the_next_tick
         assert_eq!(problems(&locks).await, NONE);
         clock.advance(HOUR);
         assert_eq!(host.runs().await, [(180, 1)]);
+    }
+}
+
+#[tokio::test]
+async fn a_pause_that_0_1_6_has_copied_gets_its_origin_until_an_operator_sets_another() {
+    let (locks, _clock) = open("pause-inherited").await;
+    let jobs = locks.jobs();
+    drop(Host::start(&hourly(&locks), Work::Succeeds).await);
+    let copied = jobs.pause("report", HOUR + SECOND / 2, None).await.unwrap();
+    let stored = json!({
+        "name": "old", "schedule": "0 * * * *", "time_zone": "UTC", "runs": [],
+        "replaced": {"by": "report", "at_unix_ms": 3_600_000, "paused_until_unix_ms": copied.until_unix_ms},
+    });
+    let change = Change::write(LockName::new("job/old").unwrap(), Expected::Absent, stored.to_string().as_bytes());
+    locks.store().cells().unwrap().change(&change.unwrap()).await.unwrap();
+
+    for expected in [Some("old"), None] {
+        let inherited = jobs.inherited_pause(&jobs.get("old").await.unwrap()).await.unwrap();
+        assert_eq!(inherited.is_some(), expected.is_some());
+        let job = jobs.get("report").await.unwrap();
+        assert_eq!(job.health(3_600_000).pause.unwrap().inherited_from.as_deref(), expected);
+        jobs.pause("report", 2 * HOUR, None).await.unwrap();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Says whether a job has lost work, from what has really happened. It uses no code of Fencepost, and counts in seconds.
+//! Says whether a job has lost work, from what has really happened. It uses no code of Fencepost. Times are seconds.
 
 use std::collections::BTreeSet;
 

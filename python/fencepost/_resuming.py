@@ -5,17 +5,14 @@ A plain generator ends with its first exception. A loop that went on with it aft
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Callable, Generator
 from typing import Any, TypeVar
-
-from fencepost.errors import Error
 
 Value = TypeVar("Value")
 
 
 class Resuming(Generator[Value, None, None]):
-    """Yields the values of `begin()`, and begins again after each error."""
+    """Yields the values of `begin()`, and begins again after each exception, even a timeout of gevent or Ctrl-C."""
 
     def __init__(self, begin: Callable[[], Generator[Value, None, None]]) -> None:
         self._begin = begin
@@ -24,7 +21,9 @@ class Resuming(Generator[Value, None, None]):
     def send(self, value: None) -> Value:
         try:
             return self._values.send(value)
-        except Error:
+        except StopIteration:
+            raise
+        except BaseException:
             self._values = self._begin()
             raise
 
@@ -33,7 +32,7 @@ class Resuming(Generator[Value, None, None]):
 
 
 class AsyncResuming(AsyncGenerator[Value, None]):
-    """The same for asyncio. It also begins again after a cancellation, such as that of a timeout."""
+    """The same for asyncio, where a timeout is a cancellation."""
 
     def __init__(self, begin: Callable[[], AsyncGenerator[Value, None]]) -> None:
         self._begin = begin
@@ -42,7 +41,9 @@ class AsyncResuming(AsyncGenerator[Value, None]):
     async def asend(self, value: None) -> Value:
         try:
             return await self._values.asend(value)
-        except (Error, asyncio.CancelledError):
+        except StopAsyncIteration:
+            raise
+        except BaseException:
             self._values = self._begin()
             raise
 

@@ -176,8 +176,8 @@ class Election(BaseElection[Lock]):
     def leaders(self) -> Iterator[Leader | None]:
         """Yield the leader now, and then each change. None means that nobody leads.
 
-        It raises `Unavailable` if the store stays unreachable for 10 s. You can ask again after an error: the next
-        value is then the present leader, even if that has not changed.
+        It raises `Unavailable` if the store stays unreachable for 10 s. You can ask again after any exception: the
+        next value is then the present leader, even if that has not changed.
         """
         return Resuming(self._leaders)
 

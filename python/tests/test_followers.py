@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from conftest import recipe, run
+from conftest import python, recipe, run
 
 import fencepost
 
@@ -134,3 +134,16 @@ def test_a_follower_can_ask_again_after_a_timeout_and_can_be_closed() -> None:
     with contextlib.closing(leaders):
         assert next(leaders) is None
     assert list(leaders) == []
+
+
+def test_a_blocking_follower_can_ask_again_after_a_timeout_of_gevent() -> None:
+    ended = python("""
+        from gevent import monkey; monkey.patch_all()
+        import fencepost, gevent
+        leaders = fencepost.open("memory:followers").election("a").leaders()
+        print(next(leaders))
+        with gevent.Timeout(0.01, False):
+            next(leaders)
+        print(next(leaders, "ended"))
+    """)
+    assert ended.stdout == "None\nNone\n", ended.stderr

@@ -38,8 +38,17 @@ def test_warnings_and_log_records_are_masked(caplog: pytest.LogCaptureFixture) -
         locks.lock(NAME).acquire()
 
     async def cancel_the_work() -> None:
-        with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(locks.aio.once(NAME, lambda: asyncio.sleep(30)), 0.5)
+        has_begun = asyncio.Event()
+
+        async def work() -> None:
+            has_begun.set()
+            await asyncio.Event().wait()
+
+        call = asyncio.ensure_future(locks.aio.once(NAME, work))
+        await asyncio.wait_for(has_begun.wait(), 60)
+        call.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await call
 
     asyncio.run(cancel_the_work())
     assert_masked(warned[0].message, *(text for text in caplog.messages if "cancelled halfway" in text), caplog.text)

@@ -8,6 +8,7 @@ A refresh makes no such call. If its options do not name its object, this announ
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -16,27 +17,32 @@ from sqlalchemy.orm import InstanceState, ORMExecuteState, Session
 
 from fencepost._sqlalchemy_objects import log_once
 
+# Only its text shows whether a statement locks.
+LOCKING = re.compile(r"\bFOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)\b|\bLOCK\s+IN\s+SHARE\s+MODE\b", re.IGNORECASE)
+# An execution option: the function to call between a statement and its rows, with the statement's context and text.
+BEFORE_ROWS = "fencepost_before_rows"
+
 _has_seen_lookups = False
 
 
 @contextlib.contextmanager
-def announcing(session: Session, announce: Callable[[Any], None], refreshed: Iterable[Any] = ()) -> Iterator[None]:
-    """Call `announce` once for each earlier object that the block's rows fill, and perhaps for others."""
+def announcing(session: Session, announce: Callable[[Any], None], refreshed: Iterable[Any] = ()) -> Iterator[bool]:
+    """Call `announce` once for each earlier object that the block's rows fill. Yield False if it announces others."""
     global _has_seen_lookups
     objects: Any = session.identity_map
     if _has_seen_lookups:
-        with _watching_lookups(objects, announce) as asked:
+        with watching_lookups(objects, announce) as asked:
             for each in refreshed:
                 asked.add(sa.inspect(each).identity_key)
                 announce(each)
-            yield
+            yield len(asked) <= 1  # a refresh has one object
         return
 
     for each in objects.values():
         announce(each)
     sizes = {key: len(vars(each)) for key, each in objects.items()}
-    with _watching_lookups(objects, lambda _: None) as asked:
-        yield
+    with watching_lookups(objects, lambda _: None) as asked:
+        yield False
 
     filled = {key for key, each in objects.items() if len(vars(each)) > sizes.get(key, 0)}
     if filled and filled <= asked:
@@ -57,7 +63,7 @@ def refreshed_by(execution: ORMExecuteState) -> list[Any]:
 
 
 @contextlib.contextmanager
-def _watching_lookups(objects: Any, on_found: Callable[[Any], None]) -> Iterator[set[Any]]:
+def watching_lookups(objects: Any, on_found: Callable[[Any], None]) -> Iterator[set[Any]]:
     """Collect the keys that the block looks up in this identity map. An inner block keeps its lookups to itself."""
     asked: set[Any] = set()
 
@@ -78,3 +84,10 @@ def _watching_lookups(objects: Any, on_found: Callable[[Any], None]) -> Iterator
             overrides["get"] = outer
         else:
             del overrides["get"]
+
+
+@sa.event.listens_for(sa.Engine, "after_cursor_execute")
+def _before_rows(_connection: object, _cursor: object, sql: str, _values: object, context: Any, *_: bool) -> None:
+    # By now the session has flushed, and the server has granted the row locks.
+    if context and (call := context.execution_options.get(BEFORE_ROWS)):
+        call(context, sql)

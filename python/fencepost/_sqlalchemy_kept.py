@@ -23,9 +23,11 @@ Fingerprints = Mapping[InstanceState[Any], Mapping[str, Any]]
 """For each object, the fingerprints that its values had when the lock loaded them."""
 
 
-def warn_of_stale_values(session: Session, kept: Attributes, originals: Fingerprints, *, locking: bool) -> None:
-    """Read these columns again, and warn of each value that would overwrite or hide a change of its row."""
-    for state, name, present in _present_values(session, kept, locking=locking):
+def stale_values(
+    session: Session, kept: Attributes, originals: Fingerprints, *, locking: bool, **route: Any
+) -> Iterator[tuple[InstanceState[Any], str]]:
+    """Read these columns again, and yield those that would overwrite or hide a change. `route` goes to `execute`."""
+    for state, name, present in _present_values(session, kept, locking=locking, **route):
         value = state.dict[name]
         if isinstance(value, SQL_EXPRESSIONS) or are_equal(value, present):
             continue  # the database computes an expression from the present row
@@ -33,7 +35,7 @@ def warn_of_stale_values(session: Session, kept: Attributes, originals: Fingerpr
         # The program's own change does no harm as long as the row has the value from which it started.
         is_unchanged = any(are_equal(before, present) for before in state.attrs[name].history.deleted)
         if not (is_unchanged or originals.get(state, {}).get(name) == fingerprint(present)):
-            warn_of_kept_value(state, name)
+            yield state, name
 
 
 def warn_of_kept_value(state: InstanceState[Any], name: str) -> None:
@@ -46,7 +48,7 @@ def warn_of_kept_value(state: InstanceState[Any], name: str) -> None:
 
 
 def _present_values(
-    session: Session, wanted: Attributes, *, locking: bool
+    session: Session, wanted: Attributes, *, locking: bool, **route: Any
 ) -> Iterator[tuple[InstanceState[Any], str, Any]]:
     """Read these columns from the database, without touching their objects."""
     groups: dict[tuple[Mapper[Any], tuple[str, ...]], dict[Any, InstanceState[Any]]] = defaultdict(dict)
@@ -60,7 +62,7 @@ def _present_values(
         query = sa.select(*key, *(getattr(mapper.class_, name) for name in columns))
         query = query.with_for_update(read=True) if locking else query
         for batch in batches(list(states)):
-            for row in session.execute(query.where(matching(key, batch))).all():
+            for row in session.execute(query.where(matching(key, batch)), **route).all():
                 if found := states.get(tuple(row[: len(key)])):
                     yield from ((found, name, value) for name, value in zip(columns, row[len(key) :]))
 

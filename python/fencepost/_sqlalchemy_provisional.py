@@ -10,7 +10,6 @@ its snapshot; repeating the query, which can have effects or lock other rows.
 from __future__ import annotations
 
 import contextlib
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -21,15 +20,10 @@ from sqlalchemy.ext.mutable import Mutable
 from sqlalchemy.orm import InstanceState, ORMExecuteState, Session, class_mapper
 from sqlalchemy.orm.attributes import set_committed_value
 
-from fencepost._sqlalchemy_arrivals import announcing, refreshed_by
+from fencepost._sqlalchemy_arrivals import BEFORE_ROWS, LOCKING, announcing, refreshed_by
 from fencepost._sqlalchemy_contents import are_equal, fingerprint, is_mutable
-from fencepost._sqlalchemy_kept import warn_of_kept_value, warn_of_stale_values
+from fencepost._sqlalchemy_kept import stale_values, warn_of_kept_value
 from fencepost._sqlalchemy_objects import Attributes, columns_of, load, load_expired, loaded_attributes, noload_links
-
-# Only its text shows whether a statement locks.
-_LOCKING = re.compile(r"\bFOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)\b|\bLOCK\s+IN\s+SHARE\s+MODE\b", re.IGNORECASE)
-# An execution option: the function to call between a statement and its rows.
-_BEFORE_ROWS = "fencepost_before_rows"
 
 _sessions: WeakKeyDictionary[Session, _Provisional] = WeakKeyDictionary()
 
@@ -87,7 +81,7 @@ class _Provisional:
         if execution.execution_options.get("stream_results") or execution.execution_options.get("yield_per"):
             statement: Any = execution.statement
             sql = str(statement.compile(session.get_bind(**execution.bind_arguments)))
-            if not (_LOCKING.search(sql) and _can_return_earlier_objects(session, sql)):
+            if not (LOCKING.search(sql) and _can_return_earlier_objects(session, sql)):
                 return None
             options.update(stream_results=False, yield_per=None)
 
@@ -96,11 +90,12 @@ class _Provisional:
         compared: dict[str, Attributes] = {}
         kept: dict[int, set[str]] = {}
         visible: dict[int, set[str]] = {}
+        is_exact: dict[str, bool] = {}
         earlier_loads = self._link_loads.copy()
         undo, reading = contextlib.ExitStack(), contextlib.ExitStack()
 
-        def before_rows(dialect: str, sql: str) -> None:
-            is_locking = bool(_LOCKING.search(sql))
+        def before_rows(context: Any, sql: str) -> None:
+            dialect, is_locking = context.dialect.name, bool(LOCKING.search(sql))
 
             def hide(instance: Any) -> None:
                 names = self._replaceable(sa.inspect(instance), locking=is_locking)
@@ -112,11 +107,11 @@ class _Provisional:
                     self._hide([(instance, names)], undo)
                 visible[id(instance)] = set(vars(instance))
 
-            reading.enter_context(announcing(session, hide, refreshed_by(execution)))
+            is_exact[dialect] = reading.enter_context(announcing(session, hide, refreshed_by(execution)))
 
         with undo:
             with reading:
-                result = execution.invoke_statement(execution_options={**options, _BEFORE_ROWS: before_rows})
+                result = execution.invoke_statement(execution_options={**options, BEFORE_ROWS: before_rows})
             _drop_placeholders(hidden, self._link_loads - earlier_loads)
 
             # The query may have left out a part of its objects, such as the columns of a subclass.
@@ -125,11 +120,14 @@ class _Provisional:
                 with session.no_autoflush:
                     load(session, returned, locking=dialect != "postgresql")  # MySQL would read its snapshot
                 _drop_placeholders(hidden, self._link_loads - earlier_loads)
-                compared[dialect] = _not_renewed(attributes, kept, dialect)
+                # MySQL reads a present row only by locking it, so leave out what the query may not have returned.
+                can_read_all = is_exact[dialect] or dialect == "postgresql"
+                compared[dialect] = _not_renewed(attributes, kept, only_filled=not can_read_all)
 
         for dialect, attributes in compared.items():
             with self._loading():
-                warn_of_stale_values(session, attributes, self._values, locking=dialect != "postgresql")
+                for state, name in stale_values(session, attributes, self._values, locking=dialect != "postgresql"):
+                    warn_of_kept_value(state, name)
         return result
 
     def _get(self, *args: Any, **options: Any) -> Any:
@@ -203,13 +201,12 @@ def _returned(hidden: Attributes, visible: dict[int, set[str]]) -> Attributes:
     ]
 
 
-def _not_renewed(hidden: Attributes, kept: dict[int, set[str]], dialect: str) -> Attributes:
+def _not_renewed(hidden: Attributes, kept: dict[int, set[str]], *, only_filled: bool) -> Attributes:
     """Return the columns that a locking query has not filled, whether they were hidden from it or not."""
     found = []
     for instance, names in hidden:
         unfilled = (names & columns_of(sa.inspect(instance).mapper)) - vars(instance).keys()
-        # The query may not have returned such an object, and MySQL could read its row only by locking it.
-        if dialect == "postgresql" or not unfilled:
+        if not (unfilled and only_filled):
             found.append((instance, kept[id(instance)] | unfilled))
     return found
 
@@ -264,10 +261,3 @@ def _fingerprints(state: InstanceState[Any], names: Iterable[str]) -> dict[str, 
 
 def _members(collection: Any) -> Any:
     return list(map(id, collection)) if isinstance(collection, list) else collection  # a model's `==` could load
-
-
-@sa.event.listens_for(sa.Engine, "after_cursor_execute")
-def _before_rows(connection: sa.Connection, _cursor: object, sql: str, _values: object, context: Any, *_: bool) -> None:
-    # By now the session has flushed, and the server has granted the row locks.
-    if context and (call := context.execution_options.get(_BEFORE_ROWS)):
-        call(connection.dialect.name, sql)

@@ -14,6 +14,7 @@ from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
 from fencepost._leases import logger
 from fencepost._options import Span
+from fencepost._sqlalchemy_blocking import check_locking_queries
 from fencepost._sqlalchemy_filters import warn_of_filters
 from fencepost._sqlalchemy_objects import loaded_attributes
 from fencepost._sqlalchemy_provisional import reload
@@ -92,6 +93,8 @@ def transaction_lock(
         session.expire_all()  # they were read before the lock, and `get` would return them without a query
         if connection.dialect.is_async:
             reload(session, loaded)
+        else:
+            check_locking_queries(session)
 
 
 async def transaction_lock_async(
@@ -279,6 +282,8 @@ def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = Fa
             block.begin(databases)
             if reloading and isinstance(session, Session):
                 reload(session, loaded)
+            elif isinstance(session, Session) and not any(each.connection.dialect.is_async for each in databases):
+                check_locking_queries(session)
             with _checking_commits(block, databases):
                 yield
             if transaction and transaction.is_active:

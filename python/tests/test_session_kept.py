@@ -136,6 +136,18 @@ async def test_a_pending_change_warns_only_if_its_row_has_changed(client: Client
         assert item.sold == 10
 
 
+@with_one_lock
+@in_loop
+async def test_a_pending_change_in_a_mutable_dict_survives_with_a_warning(client: Client) -> None:
+    client.session.autoflush = False
+    async with client.locked():
+        item = await client.one(FIRST)
+        item.tracked["a"] = 1  # SQLAlchemy forgets the earlier value, so the change could conceal another writer's
+        with warns_of("Item.tracked"):
+            await client.one(FIRST.with_for_update())
+    assert await client.session.scalar(FIRST.with_only_columns(Item.tracked)) == {"a": 1}
+
+
 @also_on_mysql
 @in_loop
 async def test_an_object_with_a_version_counter_is_kept_with_a_warning(client: Client) -> None:
@@ -147,7 +159,7 @@ async def test_an_object_with_a_version_counter_is_kept_with_a_warning(client: C
         assert shelf.name == ""
 
 
-@with_one_lock
+@also_on_mysql
 @in_loop
 async def test_a_locking_query_that_loads_no_column_warns(client: Client) -> None:
     async with locked_account(client):

@@ -1,0 +1,74 @@
+"""Warns if a locking query under a lock keeps a stale value in a blocking session.
+
+Such a session loads its own values, so SQLAlchemy's rule holds: a query overwrites none of them. This module only
+compares. It depends on how SQLAlchemy reads rows, but no result does.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+from weakref import WeakKeyDictionary, ref
+
+import sqlalchemy as sa
+from sqlalchemy.orm import ORMExecuteState, Session
+
+from fencepost._sqlalchemy_arrivals import BEFORE_ROWS, LOCKING, watching_lookups
+from fencepost._sqlalchemy_kept import stale_values
+from fencepost._sqlalchemy_objects import Attributes, columns_of
+from fencepost._warnings import warn
+
+_locked: WeakKeyDictionary[Session, ref[Any]] = WeakKeyDictionary()
+"""The transaction in which each session last had a lock."""
+
+
+def check_locking_queries(session: Session) -> None:
+    """Check the session's queries until its transaction ends."""
+    if session not in _locked:
+        sa.event.listen(session, "do_orm_execute", _execute)
+    _locked[session] = ref(session.get_transaction())
+
+
+def _execute(execution: ORMExecuteState) -> sa.Result[Any] | None:
+    session = execution.session
+    if execution.is_relationship_load:  # with any listener, SQLAlchemy 2.0 passes on a stream's options, and fails
+        execution.update_execution_options(stream_results=False, yield_per=None)
+    is_locked = session.in_transaction() and session.get_transaction() is _locked[session]()
+    is_write = execution.is_insert or execution.is_update or execution.is_delete
+    if is_write or not (is_locked and execution.is_orm_statement and session.identity_map):
+        return None
+
+    kept: Attributes = []
+    # SQLAlchemy tests this option after `before_rows`, so the list stays empty unless the rows have to be read at once.
+    prebuffer: list[Any] = []
+
+    def note(instance: Any) -> None:
+        kept.append((instance, vars(instance).keys() & columns_of(sa.inspect(instance).mapper)))
+
+    def before_rows(context: Any, sql: str) -> None:
+        options = context.execution_options
+        is_stream = options.get("stream_results") or options.get("yield_per")
+        is_checked = LOCKING.search(sql) and not (is_stream or options.get("populate_existing"))
+        if is_checked or execution.is_relationship_load:  # an eager loader's rows must not count as the outer query's
+            prebuffer.append(context)
+            reading.enter_context(watching_lookups(session.identity_map, note if is_checked else lambda _: None))
+
+    added = {"prebuffer_rows": execution.execution_options.get("prebuffer_rows") or prebuffer, BEFORE_ROWS: before_rows}
+    with contextlib.ExitStack() as reading:
+        result = execution.invoke_statement(execution_options=added)
+
+    if kept:
+        _compare(execution, kept, prebuffer[0].dialect.name)
+    return result
+
+
+def _compare(execution: ORMExecuteState, kept: Attributes, dialect: str) -> None:
+    options = {name: value for name, value in execution.execution_options.items() if name == "schema_translate_map"}
+    route = {"execution_options": options, "bind_arguments": dict(execution.bind_arguments)}
+    with execution.session.no_autoflush:
+        for state, name in stale_values(execution.session, kept, {}, locking=dialect != "postgresql", **route):
+            warn(
+                f"{state.mapper.attrs[name]} differs from its locked row, because a query keeps the values that the "
+                "session has already loaded, so an update could be lost; lock the row with its first query, or flush "
+                "your changes and add `execution_options(populate_existing=True)` to the locking query"
+            )

@@ -14,6 +14,8 @@ const RUNNERS_AFTER_A_WORD: &str =
     "bundle cargo chroot composer deno flock go npm pipenv pnpm poetry set source ssh su uv yarn .";
 /// Programs with a subcommand and a container before it.
 const RUNNERS_AFTER_TWO_WORDS: &str = "docker docker-compose kubectl podman";
+/// Runners whose options usually take a value, such as the user in `sudo -u www`, which is not yet the operand.
+const WITH_VALUED_OPTIONS: &str = "docker docker-compose ionice java kubectl make podman runuser ssh sudo timeout";
 
 /// A hash of the subject. It is short, since a URL can contain a password and every client can read the store.
 pub(super) fn digest(command: &str) -> String {
@@ -26,16 +28,18 @@ fn subject(command: &str) -> Vec<&str> {
         command.split(|c: char| c.is_whitespace() || ";&|(){}'\"`".contains(c)).filter(|word| !word.is_empty());
     let mut subject = Vec::new();
     let mut wanted: usize = 1;
+    let mut previous = "";
     while let Some(word) = words.next() {
         let file = word.rsplit('/').next().unwrap_or(word);
+        let is_value = takes_value(&subject, std::mem::replace(&mut previous, word));
         // Values that somebody tunes: options, variables, redirections, and numbers such as `10m`.
-        let is_number = word.trim_end_matches(['s', 'm', 'h', 'd']).parse::<f64>().is_ok();
+        let is_number = word.strip_suffix(['s', 'm', 'h', 'd']).unwrap_or(word).parse::<f64>().is_ok();
         if word.starts_with('-') || word.contains(['=', '<', '>']) || is_number {
             continue;
         }
 
         match file {
-            // After an option's value, such as the user in `sudo -u www php`, another runner can follow.
+            // After an unknown option's value, another runner can follow.
             _ if wanted == 0 && operands(file) == 0 => break,
             "cd" => _ = words.next(),
             "curl" | "wget" => {
@@ -45,7 +49,7 @@ fn subject(command: &str) -> Vec<&str> {
             }
             _ => {
                 subject.push(file);
-                wanted = wanted.saturating_sub(1).max(operands(file));
+                wanted = wanted.saturating_sub(usize::from(!is_value)).max(operands(file));
                 if subject.len() == 1 && wanted == 0 {
                     break;
                 }
@@ -53,6 +57,13 @@ fn subject(command: &str) -> Vec<&str> {
         }
     }
     subject
+}
+
+/// Whether `word` is an option of the last runner in `subject`, and the next word is its value.
+fn takes_value(subject: &[&str], word: &str) -> bool {
+    let is_option = word.starts_with('-') && !word.contains('=') && !["--", "-jar"].contains(&word);
+    let runner = subject.iter().rfind(|word| operands(word) > 0);
+    is_option && runner.is_some_and(|runner| WITH_VALUED_OPTIONS.split(' ').any(|known| known == *runner))
 }
 
 /// How many of the operands of `program` belong to the subject.
@@ -75,6 +86,11 @@ mod tests {
             ("nice -n 10 timeout 10m python3.12 -m shop.mails --days 30", "nice timeout python3.12 shop.mails"),
             ("flock -n /run/shop.lock ./sync all", "flock shop.lock sync"),
             ("sudo -u www php artisan mails", "sudo www php artisan"),
+            ("sudo -u www /opt/invoices.sh all", "sudo www invoices.sh"),
+            ("timeout -s KILL 10m ./sync all", "timeout KILL sync"),
+            ("java -cp shop.jar shop.Mails all", "java shop.jar shop.Mails"),
+            ("java -jar mails.jar all", "java mails.jar"),
+            ("sh 01.sh", "sh 01.sh"),
             ("docker compose exec app php cron.php daily", "docker compose exec app php cron.php"),
             ("bash -c 'cd /srv; ./report.sh pdf'", "bash report.sh"),
             (

@@ -18,6 +18,9 @@ const MIN_PAUSE_MS: u64 = 1000;
 const MAX_PAUSE_MS: u64 = 60_000;
 /// How much later than after two pauses a request may arrive.
 const SLACK_MS: u64 = 3000;
+/// How long a client must keep asking before its schedule counts. Two requests never last that long, so a person who
+/// repeats a preview changes nothing.
+const MIN_SERIES_MS: u64 = 2 * MIN_PAUSE_MS + SLACK_MS + 1;
 /// A rollout has two schedules, and previews must not make the record grow.
 const MAX_ASKED: usize = 4;
 
@@ -96,7 +99,7 @@ impl Job {
 
 impl Asked {
     fn is_repeated(&self) -> bool {
-        self.series_ms() >= MIN_PAUSE_MS
+        self.series_ms() >= MIN_SERIES_MS
     }
 
     /// A request far in the future comes from a wrong clock, and must not count until then.

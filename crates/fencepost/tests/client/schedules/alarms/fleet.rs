@@ -200,7 +200,9 @@ impl Fleet {
         self.note(&format!("a preview of {schedule:?}"));
         self.job(schedule).outlook().await.unwrap();
         self.ledger.preview(schedule);
-        // A second request within moments is how a timer confirms its schedule.
+        // People look twice. Only a longer series of requests is a timer's.
+        self.pass(2).await;
+        self.job(schedule).outlook().await.unwrap();
         self.pass(6).await;
     }
 

@@ -152,6 +152,6 @@ fn family(elections: &[Gauges<'_>], gauge: &str, help: &str, value_of: fn(&Gauge
         let name = labels.of(election.name.as_str());
         samples += &format!("{gauge}{{election=\"{name}\"}} {value}\n");
     }
-    // The recorder can have the same family, if the program around the service leads too.
+    // The recorder can have the same family, if the program around the service leads with another client.
     if samples.is_empty() { samples } else { format!("# HELP {gauge} {help}\n# TYPE {gauge} gauge\n{samples}") }
 }

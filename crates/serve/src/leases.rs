@@ -20,6 +20,7 @@ use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, Fence, Lease, LockName, Wait,
     claim::{Holder, Holding, LossReason, Release},
     clock::{Moment, wall_unix_ms},
+    error::Applied,
     lock::{AnyMode, Owner},
     store::deadline,
 };
@@ -181,10 +182,15 @@ impl App {
         let _stream = Presence::until(|| self.streams.released(name, owner));
         let is_first = self.losses.note_release(owner);
         let released = match self.kept.remove(name, owner) {
-            Some(mut lease) => lease.release().await?,
+            Some(mut lease) => lease.release().await,
             // The owner token decides, whatever the mode.
-            None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await?,
+            None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await,
         };
+        let released = released.inspect_err(|error| {
+            if is_first && error.applied() == Applied::No {
+                self.losses.note_failed_release(owner);
+            }
+        })?;
         self.of_parent.remove(owner);
         let (why, reason) = match released {
             Release::Released => return Ok(()),

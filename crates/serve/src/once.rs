@@ -196,10 +196,12 @@ pub(crate) async fn keep(
     };
 
     if let Err(NotKept::Unknown(error)) = &kept
-        && let ErrorKind::Lost(reason) = error.kind()
         && is_first
     {
-        app.losses.count(&lock(&key)?, &owner, reason);
+        match error.kind() {
+            ErrorKind::Lost(reason) => app.losses.count(&lock(&key)?, &owner, reason),
+            _ => app.losses.note_failed_release(&owner),
+        }
     }
     if !matches!(kept, Err(NotKept::Unknown(_))) {
         // The release in `keep` can have failed. A dropped lease is released in the background.

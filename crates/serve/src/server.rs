@@ -70,6 +70,9 @@ pub struct Service {
 impl Service {
     /// Listens. Clients may connect from now on; [`run`](Service::run) answers them.
     ///
+    /// The service takes locks for other processes, so it turns off takeover and the gauges of elections in `locks` and
+    /// all its clones. If your program takes locks or leads too, open a separate `Locks` for the service.
+    ///
     /// # Errors
     /// [`InvalidInput`](io::ErrorKind::InvalidInput) if the configuration would let other hosts in without a token or
     /// TLS, or a file in it has no valid content; the others if a file cannot be read, or the address is in use.

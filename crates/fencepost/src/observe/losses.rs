@@ -65,6 +65,13 @@ impl DetachedLosses {
         self.0.as_ref().is_some_and(|losses| losses.released.lock().insert(owner, ()))
     }
 
+    /// Notes that the first release has changed nothing, so a repeat that finds nothing means a loss.
+    pub fn note_failed_release(&self, owner: &Owner) {
+        if let Some(losses) = &self.0 {
+            losses.released.lock().remove(owner);
+        }
+    }
+
     /// Counts a lease that a renewal has found gone, unless its release has overtaken the renewal.
     pub fn count_at_renewal(&self, name: &LockName, owner: &Owner, reason: LossReason) {
         if self.0.as_ref().is_some_and(|losses| losses.released.lock().get(owner).is_none()) {
@@ -103,6 +110,11 @@ impl<V> Recent<V> {
             self.newer.clear();
         }
         self.newer.insert(*owner, value).is_none() && !self.older.contains_key(owner)
+    }
+
+    fn remove(&mut self, owner: &Owner) {
+        self.newer.remove(owner);
+        self.older.remove(owner);
     }
 
     fn get(&self, owner: &Owner) -> Option<&V> {

@@ -100,6 +100,24 @@ fn each_loss_of_a_detached_lease_counts_once_on_redis() {
     losses_count_once(&RedisServer::start().url(), "in-redis/");
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_loss_counts_although_the_first_release_met_an_outage() {
+    let server = RedisServer::start_with(&["--appendonly", "no", "--save", ""]);
+    let world = World::with_group(&server.url(), "in-outage/");
+    let post = |operation: &str, body: &str| world.post(&format!("/v1/locks/in-outage/a/{operation}"), body);
+    let owner = json!({ "owner": post("take", "").json()["owner"] }).to_string();
+
+    server.kill();
+    // The first request can go out on the dead connection, and its outcome is then unknown.
+    assert_eq!(post("check", &owner).status, 503);
+    assert_eq!(post("release", &owner).status, 503);
+    server.launch();
+    eventually(|| post("release", &owner).status == 410);
+
+    assert_eq!(values(&world.get("/metrics").body, &["fencepost_lost_total{", "in-outage/"]), [1.0]);
+}
+
 /// All tests share the process's recorder, so each caller has its own group of names.
 fn losses_count_once(store: &str, group: &str) {
     let world = World::with_group(store, group);

@@ -36,4 +36,11 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 11m
         exp_samples: [{ labels: '{alertname="FencepostStoreUnavailable", instance="long"}', value: 1 }]
-      - { expr: ALERTS, eval_time: 18m }
+      - { expr: ALERTS, eval_time: 21m }
+
+  - name: a client that calls only every three minutes alerts too
+    interval: 1m
+    input_series:
+      - { series: 'fencepost_errors_total{instance="rare", store="Redis", kind="Unavailable"}', values: "0 1x2 2x2 3x2 4x2 5x2" }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 13m, exp_samples: [{ labels: "{}", value: 1 }] }

@@ -8,8 +8,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lost a lock on {{ $labels.store }}: {{ $labels.reason }}"
       - alert: FencepostStoreUnavailable
-        # The window must be well below `for`, or the errors of a short outage would alert after it is over.
-        expr: sum by (instance, store) (rate(fencepost_errors_total{kind="Unavailable"}[2m])) > 0
+        # A single window must be well below `for`, or the errors of a short outage would alert after it is over.
+        # The second part finds clients that call less often, by their errors in two longer windows in a row.
+        expr: >
+          sum by (instance, store) (rate(fencepost_errors_total{kind="Unavailable"}[2m])) > 0
+          or (
+            sum by (instance, store) (rate(fencepost_errors_total{kind="Unavailable"}[5m])) > 0
+            and sum by (instance, store) (rate(fencepost_errors_total{kind="Unavailable"}[5m] offset 5m)) > 0
+          )
         for: 5m
         annotations:
           summary: "{{ $labels.store }} does not answer {{ $labels.instance }}"

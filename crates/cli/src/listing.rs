@@ -28,8 +28,11 @@ pub(crate) fn free(message: String, hint: Option<String>) -> Ending {
     Ending::done().saying(message).adding_any(hint)
 }
 
-/// A hint for a user who takes `*` for a wildcard.
+/// A hint for a user who takes `*` for a wildcard, or has copied a name whose password was masked.
 pub(crate) fn wildcard_hint(name: &str) -> Option<String> {
+    if name.contains("://") && name.contains("***") {
+        return Some("`***` stands for a hidden password; `fencepost ls --json` shows the exact names".to_owned());
+    }
     let (prefix, _) = name.split_once('*')?;
     Some(format!("`*` is not a wildcard; try `fencepost ls --prefix {prefix:?}`"))
 }

@@ -17,7 +17,7 @@ use crate::{
     },
     display,
     exit::{self, Ending},
-    listing::running_once,
+    listing::{running_once, wildcard_hint},
     runtime, take,
 };
 
@@ -67,7 +67,7 @@ pub(crate) fn break_by_force(global: &Global, args: &Break) -> Ending {
             }
             Forced::NotHeld => {
                 let ending = Ending::coded("not_held", 0).saying(format!("nobody holds {name}; {unchanged}"));
-                ending.adding_any(running_once(&locks, name).await.or(store_hint))
+                ending.adding_any(running_once(&locks, name).await.or(wildcard_hint(name.as_str())).or(store_hint))
             }
             Forced::OtherFence(fence) => {
                 let held = fence.map_or_else(|| "without a fence".into(), |fence| format!("with fence {fence}"));

@@ -14,6 +14,7 @@ use fencepost::{
 use self::changes::Change;
 use crate::{
     arguments::Global,
+    display,
     exit::Ending,
     listing::{LOOK_EVERY, free, look, patiently, until_nobody_reads, view::Lock},
     runtime, stdout, take,
@@ -36,7 +37,7 @@ pub(crate) fn watch(global: &Global, name: &LockName) -> Ending {
             };
 
             for change in watch::changes(slice::from_ref(&seen), slice::from_ref(&now)).into_iter().map(Change::of) {
-                let line = if global.json { stdout::to_json(&change) } else { change.to_string() };
+                let line = if global.json { stdout::to_json(&change) } else { display::harmless(&change.to_string()) };
                 if !stdout::write(format!("{line}\n").as_bytes())? {
                     return Ok(Ending::answered());
                 }

@@ -12,6 +12,13 @@ fn messages_listings_and_logs_mask_a_password() {
     let first = world.finish(&["run", "--record", NAME, "--", "false"]).with_code(1);
     assert!(first.stderr.contains("contains a password, and is stored"), "{}", first.stderr);
     let _holder = world.hold(&["--label", LABEL], NAME);
+    let change = world.start(&["watch", NAME]).line();
+    assert!(change.contains("app:***@db") && !change.contains(PASSWORD), "{change}");
+
+    for subcommand in ["who", "break"] {
+        let copied = world.finish(&[subcommand, "postgres://app:***@db/shop"]);
+        assert!(copied.stderr.contains("`fencepost ls --json` shows the exact names"), "{}", copied.stderr);
+    }
 
     for arguments in [
         &["ls"][..],

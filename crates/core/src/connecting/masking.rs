@@ -12,8 +12,6 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-use super::url::is_secret;
-
 const SEPARATOR: &str = "://";
 const MASK: &str = "***";
 /// How our own advice shows where a password goes.
@@ -64,7 +62,9 @@ fn without_password(url: &str, is_redis: bool) -> String {
     let is_path = |text: &str| text.contains(['/', '?', '[']);
     match login.split_once(':') {
         Some((_, PLACEHOLDER)) => url.to_owned(),
-        Some((user, password)) if !is_path(user) && !begins_with_port(password) => format!("{user}:{MASK}@{host}"),
+        Some((user, password)) if user.is_empty() || !(is_path(user) || begins_with_port(password)) => {
+            format!("{user}:{MASK}@{host}")
+        }
         // As for `redis-cli`, a single word before the `@` is the password.
         None if is_redis && !is_path(login) => format!("{MASK}@{host}"),
         _ => url.to_owned(),
@@ -90,6 +90,14 @@ fn without_secret_options(url: &str) -> String {
     format!("{before}?{}", options.collect::<Vec<_>>().join("&"))
 }
 
+/// A name can be any URL, so `author` and `passenger` must not count, and neither does `password_file`.
+fn is_secret(option: &str) -> bool {
+    const ENDINGS: [&str; 8] =
+        ["auth", "credential", "credentials", "pass", "passphrase", "passwd", "password", "token"];
+    let option = option.to_ascii_lowercase();
+    ENDINGS.iter().any(|ending| option.ends_with(ending)) || (option.contains("secret") && !option.ends_with("file"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,6 +114,7 @@ mod tests {
             ("\"https://h/x?page=2&access_token=tulip77\": busy", "\"https://h/x?page=2&access_token=***\": busy"),
             ("creating /locks/pg%3A%2F%2Fu%3Atulip77%40h.lock failed", "creating /locks/pg://u:***@h.lock failed"),
             ("https://h?token=tulip77 is busy\n", "https://h?token=*** is busy\n"),
+            ("redis://:12/tulip77@cache", "redis://:***@cache"),
             ("pg://db?password=tu@lip77&user=ann", "pg://db?password=***&user=ann"),
             ("redis://h:1?moving_to=etcd://u:tulip77@e", "redis://h:1?moving_to=etcd://u:***@e"),
         ] {
@@ -119,6 +128,7 @@ mod tests {
         for text in [
             "orders:7@eu",
             "://",
+            "https://shop.example/books?author=ann&passenger=7",
             "/locks/https%3A%2F%2Fshop.example 100%",
             "write etcd://USER:PASSWORD@HOST",
             "postgres://app@db:5432/shop?password_file=/run/secret",

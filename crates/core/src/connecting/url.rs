@@ -393,6 +393,8 @@ impl fmt::Display for StoreUrl {
                 let socket = self.option("socket").filter(|_| spellings::is_redis(&self.scheme));
                 write!(f, "{}{}", socket.unwrap_or_default(), self.path)
             }
+            // Without its host, `user:password` stands in the place of one.
+            _ if self.hosts.iter().any(|host| is_half_a_login(host)) => write!(f, "//…{}", self.path),
             _ => write!(f, "//{}{}", self.hosts.join(","), self.path),
         }
     }
@@ -415,7 +417,7 @@ fn misplaced_option(before_options: &str) -> Option<&str> {
 }
 
 /// Whether the value of an option is a secret, and not the name of a file with one.
-pub(super) fn is_secret(option: &str) -> bool {
+fn is_secret(option: &str) -> bool {
     let option = option.to_ascii_lowercase();
     SECRET.iter().any(|part| option.contains(part)) && !option.ends_with("file")
 }

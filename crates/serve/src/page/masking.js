@@ -14,13 +14,13 @@ function masked(text) {
 /** A password may contain a raw `@` or `/`, so it ends at the last `@`. */
 function withoutPassword(url, isRedis) {
   // In `host:8080/users/ann@example.com`, the colon begins a port.
-  const shown = url.replace(/^([^:/?[]*):(?!\d+[/?,]).*@/, "$1:***@");
+  const shown = url.replace(/^(?:([^:/?[]+):(?!\d+[/?,])|:).*@/, "$1:***@");
   // As for `redis-cli`, a single word before the `@` is the password.
   return isRedis ? shown.replace(/^[^:/?[]*@/, "***@") : shown;
 }
 
 function withoutSecretOptions(url) {
-  const isSecret = (name) => /pass|secret|token|auth|credential/i.test(name) && !/file$/i.test(name);
+  const isSecret = (name) => /(auth|credentials?|pass(phrase|wd|word)?|token)$|secret(?!.*file$)/i.test(name);
   const maskOption = (option, name) => (isSecret(name) ? `${name}=***` : option);
   return url.replace(/\?.*/, (query) => query.replace(/([?&][^?&=]*)=[^&"`]+/g, maskOption));
 }

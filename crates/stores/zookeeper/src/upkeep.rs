@@ -108,7 +108,7 @@ async fn remove(client: Arc<Client>, owner: Owner, claim: OwnClaim) {
     if let Err(failure) = Leaving::of(&owner, &claim).leave_queue(&client.keys).await
         && !claim.session.is_over()
     {
-        tracing::debug!(lock = %claim.lock, ?failure, "the client could not delete a node yet");
+        tracing::debug!(lock = %fencepost_core::secret::masked(&claim.lock), ?failure, "the client could not delete a node yet");
         client.claims.put_back(owner, claim);
     }
     client.claims.settle(&owner);

@@ -150,3 +150,9 @@ fn time_spans_are_read_with_their_units() {
         assert_eq!(parse_span(bad), None, "{bad}");
     }
 }
+
+#[test]
+fn a_login_without_a_host_is_not_shown() {
+    assert_eq!(StoreUrl::parse("postgres://app:tulip77/shop").unwrap().to_string(), "postgres://…/shop");
+    assert_eq!(StoreUrl::parse("etcd://[::1]:2379,b").unwrap().to_string(), "etcd://[::1]:2379,b");
+}

@@ -1,3 +1,4 @@
+import { setTimeout as setNodeTimeout } from "node:timers";
 import { Stopwatch } from "./stopwatch.js";
 
 /** How often the alarms are compared with the clocks. */
@@ -38,7 +39,8 @@ export class Alarm {
   }
 
   static #scheduleCheck(): void {
-    Alarm.#nextCheck ??= setTimeout(Alarm.#check, CHECK_MS).unref();
+    // Under jsdom, the global `setTimeout` returns a number, which has no `unref`.
+    Alarm.#nextCheck ??= setNodeTimeout(Alarm.#check, CHECK_MS).unref();
   }
 
   static #check(): void {

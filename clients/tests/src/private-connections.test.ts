@@ -77,6 +77,15 @@ describe("connections to a private service", { concurrency: true, timeout: 90_00
     assert.equal(await locks.once("a", () => "again"), result);
   });
 
+  it("connections: a lock works with a test's fake timers, which keep no process alive and are numbers", async () => {
+    const program = `require("fencepost").Fencepost.open("memory:timers").then(async (locks) => {
+        globalThis.setTimeout = () => 1;
+        console.log(await locks.withLock("a", () => "done"));
+      });`;
+    const { stdout } = await run(process.execPath, ["--eval", program], { timeout: 60_000 });
+    assert.equal(stdout, "done\n");
+  });
+
   it("connections: a holder that reads no clock learns of a loss after the machine has slept", async () => {
     const program = `require("fencepost").Fencepost.open("memory:sleep").then(async (locks) => {
         const { signal } = await locks.lock("a", { ttlMs: 600_000 });

@@ -5,7 +5,7 @@ import type { Jsonified } from "./json.js";
 import type { ScheduleOptions } from "./options.js";
 import { storeResult } from "./result.js";
 import { backoffMs, pause, Stopwatch } from "./stopwatch.js";
-import type { Endpoint } from "./transport.js";
+import { type Endpoint, hasUnknownOutcome } from "./transport.js";
 import { Watchdog } from "./watchdog.js";
 
 /** A held lock. The client renews it until it is released or lost. */
@@ -203,17 +203,18 @@ export class RenewedLease implements Lease {
     const isStop = isRun && (outcome === "stopped" || outcome === "returned_after_stop");
     const fields = isRun ? { ...this.#identity, outcome } : this.#identity;
     const began = new Stopwatch();
-    let attempts = 0;
-    const attempt = () => {
-      attempts++;
-      return this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs: RELEASE_TIMEOUT_MS });
-    };
+    let mayHaveReleased = false;
+    const attempt = () =>
+      this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs: RELEASE_TIMEOUT_MS }).catch((error) => {
+        mayHaveReleased ||= hasUnknownOutcome(error);
+        throw error;
+      });
     for (let pauses = 0; ; pauses++) {
       try {
         await this.#endpoint.failOver(attempt);
         return;
       } catch (error) {
-        if (error instanceof LeaseLostError && attempts > 1) return; // an earlier attempt can have released the lock
+        if (error instanceof LeaseLostError && mayHaveReleased) return;
         // A service before 0.1.5 knows no outcomes for a stop.
         if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed", loss);
         // A run without a recorded end counts as failed, and a lock that outlives a restart of the service would use up

@@ -60,6 +60,22 @@ export const DEPLOYMENTS: Cases = {
     await (await client.hold({ ...cutting, others: [service.url] }, "a")).finish();
   },
 
+  async "a release whose first attempt is refused still reports a loss"({ client, servers, service }) {
+    // Without an idle connection, the release has to connect.
+    const gone = await servers.defaultNginx(service, "keepalive_timeout 0;");
+    const problem = JSON.stringify({ type: "/problems/stopping" });
+    const stopping = await relay(servers.test, service, (request, reply, socket) => {
+      const refusal = `HTTP/1.1 503 Service Unavailable\r\ncontent-length: ${problem.length}\r\n\r\n${problem}`;
+      socket.write(request.includes("/release?") ? refusal : reply);
+    });
+    for (const [name, first] of Object.entries({ gone, stopping })) {
+      const holder = await client.hold({ ...first, others: [service.url] }, name, { ttlMs: 600_000 });
+      await ask(service, "/break", name, {});
+      if (first === gone) await gone.kill();
+      await holder.end().expectError("LeaseLost");
+    }
+  },
+
   async "lead campaigns again after an error and a loss, and resigns at the stop"({ client, service }) {
     const candidate = client.start("lead", service, "a", { ttlMs });
     await candidate.expect("held");

@@ -8,7 +8,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
 
@@ -198,15 +197,21 @@ public class Lease implements AutoCloseable {
     /** Adds the lease's identity to {@code fields}, and sends them. It waits out the errors that are worth it. */
     void sendRelease(JsonObject fields, Predicate<UnavailableException> isWorthWaiting) {
         identity.entrySet().forEach(field -> fields.add(field.getKey(), field.getValue()));
-        AtomicInteger attempts = new AtomicInteger();
+        AtomicBoolean mayHaveReleased = new AtomicBoolean();
         Endpoint.Attempt attempt = () -> {
-            attempts.incrementAndGet();
-            return endpoint.post(releaseOperation, fields, RELEASE_TIMEOUT_MS);
+            try {
+                return endpoint.post(releaseOperation, fields, RELEASE_TIMEOUT_MS);
+            } catch (UnavailableException | InterruptedException error) {
+                if (Transport.hasUnknownOutcome(error)) {
+                    mayHaveReleased.set(true);
+                }
+                throw error;
+            }
         };
         try {
             endpoint.sendDespiteInterrupts(RELEASE_TIMEOUT_MS, isWorthWaiting, attempt);
         } catch (LeaseLostException error) {
-            if (attempts.get() == 1) { // otherwise an earlier attempt can have released the lock
+            if (!mayHaveReleased.get()) {
                 throw error;
             }
         }

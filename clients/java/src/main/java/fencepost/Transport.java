@@ -84,6 +84,15 @@ final class Transport {
         }
     }
 
+    /** Whether a request that has failed may have taken effect all the same. One that was refused has not. */
+    static boolean hasUnknownOutcome(Exception error) {
+        if (error instanceof FencepostException problem) {
+            boolean isInDoubt = problem.code().equals("unreachable") || problem.code().equals("unavailable");
+            return isInDoubt && !(problem.getCause() instanceof ConnectException);
+        }
+        return true;
+    }
+
     private static byte[] encode(JsonObject fields) {
         byte[] body = fields.toString().getBytes(UTF_8);
         if (body.length > MAX_BODY_BYTES) {

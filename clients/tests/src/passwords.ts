@@ -16,9 +16,20 @@ const NAMES = {
   "rediss://tulip77@cache": "rediss://***@cache",
   "redis://ann@shop:tulip77@cache": "redis://ann@shop:***@cache",
   "https://h/x?page=2&Access_Token=tu@lip77&user=ann": "https://h/x?page=2&Access_Token=***&user=ann",
-  "a?pass=1&secret=2&auth=3&credentials=4&b": "a?pass=***&secret=***&auth=***&credentials=***&b",
+  "a://h?pass=1&secret_key=2&auth=3&credentials=4&b": "a://h?pass=***&secret_key=***&auth=***&credentials=***&b",
+  "redis://:12/tulip77@cache": "redis://:***@cache",
+  "redis://h:1?moving_to=etcd://$u:tulip77@e": "redis://h:1?moving_to=etcd://$u:***@e",
+  "/locks/pg%3A%2F%2Fu%3Atulip77%40h%C3%BC%": "/locks/pg://u:***@hü%",
 };
-const HARMLESS = ["https://h:8443/users/ann@h", "etcd://[::1]:2379/a@b", "pg://app@db:5432?password_file=/run/a"];
+const HARMLESS = [
+  "https://h:8443/users/ann@h",
+  "etcd://[::1]:2379/a@b",
+  "pg://app@db:5432?password_file=/run/a&secret_file=/run/b",
+  "search?token=7",
+  "https://h/books?author=ann&passenger=7",
+  "etcd://USER:PASSWORD@HOST",
+  "/locks/https%3A%2F%2Fshop.example",
+];
 
 export const PASSWORDS: Cases = {
   async "errors mask the password in a name, and nothing else"({ client, servers, redis }) {

@@ -82,8 +82,10 @@ describe("a private service", { concurrency: 5, timeout: 90_000 }, () => {
 
   it("private: renewals end at maxHoldMs", async (test) => {
     const { client, store } = await setUp(test);
-    const holder = await client.hold(store, "a", { ttlMs: 3000, maxHoldMs: 5000 });
-    await holder.expect("lost");
+    const holder = client.start("withLock", store, "a", { ttlMs: 4000, maxHoldMs: 8000 });
+    const held = await holder.expect("held");
+    const lost = await holder.expect("lost");
+    assert(lost.at - held.at > 4000, `no renewal has succeeded: it was lost after ${lost.at - held.at} ms`);
   });
 
   it("private: another one starts if somebody removes the socket", async (test) => {

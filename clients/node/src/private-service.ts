@@ -104,6 +104,7 @@ export class PrivateService {
     });
     child.unref();
     for (const pipe of [child.stdin, child.stdout, child.stderr]) (pipe as Socket).unref();
+    // A copy of this package before 0.1.7 can share this service, and needs `path` and `agent` for `node:http`.
     return { socketPath, path: "", agent: new Agent(AGENT_OPTIONS) };
   }
 

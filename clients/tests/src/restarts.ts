@@ -121,8 +121,12 @@ async function queueUp({ client }: World, target: Target, service: Server) {
       holder.send({ do: "throw" }); // so that `once` has no result
       await holder.expectError("Work");
       await waiter.expect("held");
-      if (form === "schedule") waiter.send({ do: "cancel" });
-      waiter.end();
+      if (form === "schedule") {
+        waiter.send({ do: "cancel" });
+        await waiter.expect("lost");
+      }
+      // A job that outlived its servers would warn, and other cases read the same warnings.
+      await waiter.end().expect("returned");
     }
     assert.doesNotMatch(client.warnings, /schedule has failed/);
   };

@@ -1,7 +1,7 @@
 // Real servers on the loopback interface. Each ends with the case that started it.
 
 import assert from "node:assert/strict";
-import { type ChildProcess, execFile, execFileSync, type SpawnOptionsWithoutStdio, spawn } from "node:child_process";
+import { type ChildProcess, execFile, type SpawnOptionsWithoutStdio, spawn } from "node:child_process";
 import { once } from "node:events";
 import { chownSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
@@ -134,10 +134,10 @@ export class Servers {
 
   /** nginx with the block of the manual, before one or more services. */
   async nginx(...services: Server[]): Promise<Server> {
-    const port = await freePort();
     const request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout key.pem -out cert.pem";
     const subject = "-subj /CN=tests -addext subjectAltName=IP:127.0.0.1";
-    execFileSync("openssl", `${request} ${subject}`.split(" "), { cwd: this.folder, stdio: "pipe" });
+    await run("openssl", `${request} ${subject}`.split(" "), { cwd: this.folder });
+    const port = await freePort();
     const block = readFileSync("manual.nginx", "utf8");
     const [listed, settings] = /(?:\s*server 127\.0\.0\.1:717\d([^;]*);.*)+/.exec(block) ?? [];
     assert(listed && block.includes("listen 443"), block);

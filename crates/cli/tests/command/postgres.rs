@@ -213,7 +213,8 @@ fn fence_table_names_a_busy_table_as_the_cause() {
     server.sql("postgres", "CREATE TABLE orders (id integer PRIMARY KEY)");
     World::on(server.url("postgres")).finish(&["fence-table", "--strict", "orders"]).with_code(0);
     server.sql("postgres", "BEGIN; TABLE orders; PREPARE TRANSACTION 'reader'");
-    for options in [&[][..], &["--strict"], &["--strict", "--remove"]] {
+    world.finish(&["fence-table", "--strict", "orders"]).with_code(0); // it is up to date, and needs no lock
+    for options in [&[][..], &["--strict", "--lock", "orders/{id}"], &["--strict", "--remove"]] {
         let message = world.finish(&[&["fence-table", "orders"][..], options].concat()).with_code(69).stderr;
         assert!(message.contains("another transaction uses the table"), "{options:?}: {message}");
     }

@@ -166,7 +166,7 @@ impl Fleet {
         };
         let task = match self.timers {
             Timers::Own => tokio::spawn(process.with_own_timer()),
-            Timers::OfTheService => tokio::spawn(process.as_client_of_the_service()),
+            Timers::OfTheService => tokio::spawn(process.run_as_client_of_the_service()),
         };
         self.hosts.push_back(Host { schedule, leaves_at: u64::MAX, requests, task });
         self.settle().await;
@@ -332,7 +332,7 @@ impl Process {
     }
 
     /// Follows the manual's rules for the fields of `next`.
-    async fn as_client_of_the_service(self) {
+    async fn run_as_client_of_the_service(self) {
         let clock = &**self.locks.clock();
         let started = seconds(clock);
         let mut handled = 0;

@@ -15,19 +15,26 @@ impl Job {
     pub(super) fn missed_tick(&self, now_unix_ms: u64) -> Option<u64> {
         match self.pause.as_ref().filter(|pause| now_unix_ms < pause.until_unix_ms) {
             Some(pause) => pause.missed_unix_ms,
-            None => self.due(now_unix_ms).filter(|(_, overdue)| now_unix_ms > *overdue).map(|(due, _)| due),
+            None => {
+                let overdue = self.due(now_unix_ms).filter(|(_, overdue)| now_unix_ms > *overdue);
+                // A failed run may still be retried, and an earlier missed tick must count again during that attempt.
+                overdue.or_else(|| self.missed_before_latest_run(now_unix_ms)).map(|(due, _)| due)
+            }
         }
     }
 
     /// When the next run is due, and from when on it is overdue.
     pub(super) fn due(&self, now_unix_ms: u64) -> Option<(u64, u64)> {
-        let due = self.missed_before_current_run(now_unix_ms).or_else(|| self.due_after_last_run(now_unix_ms));
+        // A run that has started may still fail, so its start ends no alarm.
+        let is_running = self.runs.first().is_some_and(|run| run.outcome == Outcome::Running);
+        let missed = if is_running { self.missed_before_latest_run(now_unix_ms) } else { None };
+        let due = missed.or_else(|| self.due_after_last_run(now_unix_ms));
         due.filter(|(due, _)| !self.leaves_to_successor(*due))
     }
 
-    /// A tick that had no run before the one that is running now. That run may still fail, so its start ends no alarm.
-    fn missed_before_current_run(&self, now_unix_ms: u64) -> Option<(u64, u64)> {
-        let tick = self.runs.first().filter(|run| run.outcome == Outcome::Running)?.tick_unix_ms?;
+    /// A tick that had no run before the latest one, unless that one has succeeded.
+    fn missed_before_latest_run(&self, now_unix_ms: u64) -> Option<(u64, u64)> {
+        let tick = self.runs.first().filter(|run| run.outcome != Outcome::Succeeded)?.tick_unix_ms?;
         let is_current = |run: &&Run| run.outcome == Outcome::Running || run.tick_unix_ms == Some(tick);
         let (current, earlier) = self.runs.split_at(self.runs.iter().take_while(is_current).count());
         // In a full record, the run before these may have been dropped.

@@ -14,6 +14,8 @@ use self::{
 
 const FIRST_SEED: u64 = 30;
 const HISTORIES: u64 = 16;
+/// Changes the schedule between two attempts of a job that has missed an earlier tick, which few histories do.
+const RARE_SEED: u64 = 1066;
 const STEPS: usize = 50;
 const SCHEDULES: [Every; 4] = [Every::minutes(5), Every::minutes(10), Every::minutes(30), Every::minutes(60)];
 /// A preview can ask about any schedule.
@@ -37,7 +39,7 @@ async fn the_alarm_holds_from_lost_work_until_the_next_success_and_is_off_otherw
     let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let first = number("FENCEPOST_SEED", FIRST_SEED);
     let mut failures = Vec::new();
-    for seed in first..first + HISTORIES * number("FENCEPOST_GAMES", 1) {
+    for seed in (first..first + HISTORIES * number("FENCEPOST_GAMES", 1)).chain([RARE_SEED]) {
         if let Err(history) = play(seed).await {
             println!("seed {seed}:\n{history}\n");
             failures.push(seed);

@@ -83,6 +83,12 @@ struct Others {
     waiters: Vec<StoredWaiter>,
 }
 
+impl Others {
+    fn is_empty(&self) -> bool {
+        self.limit.is_none() && self.holders.is_empty() && self.waiters.is_empty()
+    }
+}
+
 /// Bytes as a literal.
 pub(crate) fn bytes(value: impl AsRef<[u8]>) -> String {
     format!("x'{}'", hex(value))
@@ -211,8 +217,10 @@ pub(crate) fn read_liveness_locks(liveness_locks: &[LivenessLock]) -> String {
     format!("SELECT {}", list(liveness_locks.iter().map(|liveness| format!("IS_FREE_LOCK({liveness}) <=> 1"))))
 }
 
-/// Stores the next state of a lock, on condition that the row still has the version that was read; without one, as a
-/// new row. With `front_end`, the record has the front of the queue, and the row keeps its waiters from that byte on.
+/// Stores the next state of a lock. `versions` has the version that was read and the next one, and the statement
+/// changes the row only if it still has the former. Without `versions`, it inserts a new row.
+///
+/// With `front_end`, the record has only the front of the queue, and the row [keeps the rest](replace_front).
 pub(crate) fn write(
     namespace: &Namespace,
     name: &LockName,
@@ -220,32 +228,28 @@ pub(crate) fn write(
     record: &Record,
     front_end: Option<usize>,
 ) -> String {
-    let alone = match &record.holders[..] {
-        [hold] if hold.mode == Mode::Exclusive => Some(hold),
+    // An exclusive holder has columns of its own, which are null for any other kind of holder.
+    let exclusive = match &record.holders[..] {
+        [holder] if holder.mode == Mode::Exclusive => Some(holder),
         _ => None,
     };
+    let number = |part: fn(&StoredHolder) -> u64| or_null(exclusive.map(|holder| part(holder).to_string()));
+    let owner = or_null(exclusive.map(|holder| bytes(holder.owner.as_bytes())));
+    let ttl = number(|holder| holder.ttl);
+    let since = number(|holder| holder.since);
+    let expires = number(|holder| holder.expires);
+    let claimant = or_null(exclusive.map(|holder| json(&holder.claimant)));
+
     let others = Others {
         v: Format,
         limit: record.limit,
-        holders: if alone.is_some() { Vec::new() } else { record.holders.clone() },
+        holders: if exclusive.is_some() { Vec::new() } else { record.holders.clone() },
         waiters: record.waiters.clone(),
     };
-
-    let is_empty = others.limit.is_none() && others.holders.is_empty() && others.waiters.is_empty();
     let others = match front_end {
-        Some(end) => {
-            let closed = hex_json(&others);
-            format!("CONCAT(x'{}', SUBSTRING(others, {}))", &closed[..closed.len() - hex("]}").len()], end + 1)
-        }
-        None => or_null((!is_empty).then(|| json(&others))),
+        Some(front_end) => replace_front(&others, front_end),
+        None => or_null((!others.is_empty()).then(|| json(&others))),
     };
-
-    let number = |part: fn(&StoredHolder) -> u64| or_null(alone.map(|hold| part(hold).to_string()));
-    let owner = or_null(alone.map(|hold| bytes(hold.owner.as_bytes())));
-    let ttl = number(|hold| hold.ttl);
-    let since = number(|hold| hold.since);
-    let expires = number(|hold| hold.expires);
-    let claimant = or_null(alone.map(|hold| json(&hold.claimant)));
     let fence = record.fence;
 
     let Some([found, next]) = versions else {
@@ -267,6 +271,25 @@ pub(crate) fn write(
         at(namespace, name),
         found.number,
     )
+}
+
+/// An expression for the column `others` in which `front` replaces the first `front_end` bytes, so that a client need
+/// not read or send all of a long queue. `front` must have a waiter, because its JSON has to end with the queue.
+///
+/// For example, a client has read the waiters A and B, and removes A:
+///
+/// ```text
+/// the column               {…,"waiters":[A,B,C,D]}    `front_end` is the offset just after B
+/// `front`                  {…,"waiters":[B]}
+/// `front`, left open       {…,"waiters":[B
+/// the rest of the column                  ,C,D]}
+/// the result               {…,"waiters":[B,C,D]}
+/// ```
+fn replace_front(front: &Others, front_end: usize) -> String {
+    let closed = hex_json(front);
+    let left_open = &closed[..closed.len() - hex("]}").len()];
+    let rest_start = front_end + 1; // SQL counts from 1
+    format!("CONCAT(x'{left_open}', SUBSTRING(others, {rest_start}))")
 }
 
 /// JSON as a literal.

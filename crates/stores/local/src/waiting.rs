@@ -15,7 +15,7 @@ use crate::{
     holding::hold_after_wait,
     keys::LockPaths,
     lockfile::{LockFile, grant::TakeOutcome},
-    queue::{self, Queued},
+    queue::{self, Ahead, Queued},
     retry::retry,
     shared::{self, Arrival, refuse_semaphore},
     watch::FileWatch,
@@ -60,34 +60,43 @@ pub(crate) async fn turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, E
 /// Waits for the grant. `None` if the claim is no longer in the queue.
 async fn wait(client: &Arc<Client>, claim: &Claim, paths: &LockPaths) -> Result<Option<Grant>, Failure> {
     let mut watched = None;
-    // The waiters from this number up to ours have left. Without this, each regular check would list the queue.
-    let mut gap = None;
-    let mut pauses = [].iter();
+    // The short pauses that are left since the last event. Once they are used up, only the backstop remains.
+    let mut short_pauses = [].iter();
 
-    while let Some(number) = client.claims.ticket_number(claim.owner()) {
-        let number = gap.take().unwrap_or(number);
-        let ahead = if has_had_the_lock(paths, watched.take())? { None } else { queue::before(paths, number)? };
-        match ahead {
-            None => {
-                if let Some(grant) = wait_at_head(client, claim, paths).await? {
-                    return Ok(Some(grant));
-                }
+    while let Some(own_number) = client.claims.ticket_number(claim.owner()) {
+        watched = waiter_ahead(paths, own_number, watched)?;
+        let Some(ahead) = &watched else {
+            if let Some(grant) = wait_at_head(client, claim, paths).await? {
+                return Ok(Some(grant));
             }
-            Some(ahead) => {
-                let watch = FileWatch::new(&ahead.ticket);
-                (watched, gap) = (ahead.waiter, Some(ahead.number + 1));
-                if queue::lives(&ahead.ticket)? {
-                    let pause = *pauses.next().unwrap_or(&BACKSTOP_BEHIND);
-                    tokio::select! {
-                        () = watch.event() => pauses = SOON[1..].iter(),
-                        () = clock::sleep(&BootClock, pause) => {}
-                    }
-                }
+            continue;
+        };
+
+        // First watch, then look again, since a waiter that left in between makes no event (W1).
+        let watch = FileWatch::new(&ahead.ticket);
+        if queue::lives(&ahead.ticket)? {
+            let pause = *short_pauses.next().unwrap_or(&BACKSTOP_BEHIND);
+            tokio::select! {
+                () = watch.event() => short_pauses = SOON[1..].iter(), // the next round is the try without a pause
+                () = clock::sleep(&BootClock, pause) => {}
             }
         }
     }
 
     Ok(client.claims.granted(claim.owner()))
+}
+
+/// The nearest live waiter before the ticket `own_number`; `None` if that ticket is at the head of the queue.
+///
+/// `watched` is the result of the previous call, and saves listing the queue at each regular check. For example, if
+/// ticket 9 watches ticket 5, then 6 to 8 have left, so the search starts at 5. And if 5 has got the lock, 9 is at the
+/// head without any search.
+fn waiter_ahead(paths: &LockPaths, own_number: u64, watched: Option<Ahead>) -> Result<Option<Ahead>, Failure> {
+    match watched {
+        None => queue::before(paths, own_number),
+        Some(watched) if has_had_the_lock(paths, watched.waiter)? => Ok(None),
+        Some(watched) => queue::before(paths, watched.number + 1),
+    }
 }
 
 /// Whether `waiter` got the last grant of the lock. Then nobody who came before it still waits. A record from before

@@ -48,6 +48,12 @@ pub(crate) struct Profile {
 #[derive(Default)]
 struct Ini(BTreeMap<String, BTreeMap<String, String>>);
 
+/// A key above the line that is being parsed.
+struct KeyAbove {
+    name: String,
+    indentation: usize,
+}
+
 /// A profile's sections in the credentials file and in the config file.
 struct Sections<'a> {
     name: &'a str,
@@ -165,14 +171,21 @@ impl Sections<'_> {
 }
 
 impl Ini {
+    /// Parses a file in which an indented line can belong to a key above it, in one of two ways:
+    ///
+    /// ```text
+    /// [section]
+    /// s3 =                           a key without a value is an outer key,
+    ///   endpoint_url = http://host   so this one is stored as `s3.endpoint_url`
+    /// credential_process = login     a key with a value can be continued,
+    ///   --role=x                     so its value becomes `login --role=x`
+    /// ```
     fn parse(text: &str, file: &str) -> Result<Self, Error> {
         let mut ini = Self::default();
         let mut section = None;
-        // The last key without a value, and its indentation.
-        let mut outer: Option<(String, usize)> = None;
+        let mut outer: Option<KeyAbove> = None;
+        let mut continuable: Option<KeyAbove> = None;
 
-        // The same for the key of the last line, if that has a value.
-        let mut open: Option<(String, usize)> = None;
         for (number, line) in (1..).zip(lines(text)) {
             let indentation = line.len() - line.trim_start().len();
             let line = line.trim();
@@ -180,11 +193,11 @@ impl Ini {
                 continue;
             }
 
-            outer.take_if(|(_, depth)| indentation <= *depth);
-            let above = open.take().filter(|(_, depth)| indentation > *depth);
-            if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-                let name = name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" ");
+            outer.take_if(|key| key.ends_at(indentation));
+            continuable.take_if(|key| key.ends_at(indentation));
+            if let Some(name) = section_name(line) {
                 section = Some(ini.0.entry(name).or_default());
+                continuable = None;
                 continue;
             }
 
@@ -192,22 +205,22 @@ impl Ini {
                 || invalid(format!("line {number} of the AWS {file} file is no `key = value` below a `[section]`"));
             let values = section.as_mut().ok_or_else(wrong)?;
             let pair = line.split_once(['=', ':']).map(|(key, value)| (key.trim(), value.trim()));
-            if let Some((key, _)) = above.as_ref().filter(|_| !pair.is_some_and(|(key, _)| is_key(key))) {
-                // A line break would shift the parts of the keys.
-                values.entry(key.clone()).and_modify(|value: &mut String| value.extend([" ", line]));
-                open = above;
+            let has_own_key = pair.is_some_and(|(key, _)| is_key(key));
+            if !has_own_key && let Some(continued) = &continuable {
+                // Joins with a space, because `Sections::keys` uses line breaks to separate the parts of a login.
+                values.entry(continued.name.clone()).and_modify(|value: &mut String| value.extend([" ", line]));
                 continue;
             }
 
             let (key, value) = pair.ok_or_else(wrong)?;
             let key = key.to_ascii_lowercase();
-            // A long outer key would be copied for each line below it.
-            let key = outer.as_ref().map(|(outer, _)| format!("{outer:.MAX_OUTER_CHARS$}.{key}")).unwrap_or(key);
+            let name = outer.as_ref().map(|outer| outer.nested_name(&key)).unwrap_or(key);
             if value.is_empty() {
-                outer = outer.or(Some((key, indentation)));
+                outer = outer.or(Some(KeyAbove { name, indentation }));
+                continuable = None;
             } else {
-                values.insert(key.clone(), value.to_owned());
-                open = Some((key, indentation));
+                values.insert(name.clone(), value.to_owned());
+                continuable = Some(KeyAbove { name, indentation });
             }
         }
 
@@ -217,6 +230,25 @@ impl Ini {
     fn get(&self, section: &str, key: &str) -> Option<&str> {
         self.0.get(section)?.get(key).map(String::as_str)
     }
+}
+
+impl KeyAbove {
+    /// Whether a line with this indentation no longer belongs to the key.
+    fn ends_at(&self, indentation: usize) -> bool {
+        indentation <= self.indentation
+    }
+
+    /// Returns `outer.inner`. It shortens a long outer key, which would otherwise be copied for each line below it.
+    fn nested_name(&self, inner: &str) -> String {
+        let outer = &self.name;
+        format!("{outer:.MAX_OUTER_CHARS$}.{inner}")
+    }
+}
+
+/// The name in a section's header, without quotes or extra spaces: `[profile  "a"]` gives `profile a`.
+fn section_name(line: &str) -> Option<String> {
+    let (name, _) = line.strip_prefix('[')?.split_once(']')?;
+    Some(name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 /// A line can end with LF, CRLF or CR.

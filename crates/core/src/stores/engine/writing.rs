@@ -1,4 +1,13 @@
 //! Writes locks through the back end, so that [`records`] can run its operations on a client.
+//!
+//! To change a lock, [`records`] reads it, computes the next record, and then calls three methods of this file:
+//!
+//! 1. `adjust` fits the next record to the server, for example by giving a waiter that polls more time for its offer.
+//! 2. `give_way` waits if the write would overtake a holder that keeps losing the race to renew its lease.
+//!    [`Overtaking`] decides which writes have to pause for such a holder.
+//! 3. `replace` writes the record unless the lock has changed since the read.
+//!
+//! After a conflict it starts again, and the client's tasks then take turns at that lock ([`Lines`]).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -64,23 +73,27 @@ impl<B: Backend> Records for Client<B> {
     }
 
     fn adjust(&self, seen: &Snapshot<B>, next: &mut Record) {
-        if seen.version.is_none() {
+        let is_new_lock = seen.version.is_none();
+        if is_new_lock {
             return;
         }
-        if Overtaking::new(self, seen, next).pause() == Some(Pause::Skip) {
+        if self.pause_for_overdue_holder(seen, next) == Some(Pause::Skip) {
+            // An unchanged record is not written, so the holder's renewal meets no conflict.
             next.clone_from(&seen.record);
             return;
         }
-        if !self.limits.write_interval.is_zero() && *next != seen.record {
-            self.compensate_offers(seen, next);
+
+        let is_rate_limited = !self.limits.write_interval.is_zero();
+        if is_rate_limited && *next != seen.record {
+            self.extend_open_offers(seen, next);
         }
         if !seen.record.waiters.is_empty() {
-            self.extend_offers(seen, next);
+            self.extend_new_offers(seen, next);
         }
     }
 
     async fn give_way(&self, name: &LockName, seen: &Snapshot<B>, next: &Record) -> bool {
-        Overtaking::new(self, seen, next).pause() == Some(Pause::Wait)
+        self.pause_for_overdue_holder(seen, next) == Some(Pause::Wait)
             && Box::pin(starvation::wait_if_requested(self, name, seen, next)).await
     }
 
@@ -118,8 +131,11 @@ impl<B: Backend> Client<B> {
         };
 
         let revision = next_revision(before.revision, seen.now);
+        // Only a client that knows the server's time roughly has a `Lead`, which keeps its fences rising. It stores its
+        // `clock_skew`, so that a client with another setting can warn.
         let clock_skew_ms = self.lead.as_ref().map(Lead::clock_skew_ms);
         let mut metadata = Metadata { revision, notifiers, clock_skew_ms, ..before };
+        // The counts of recent writes tell the next writer whether it has to pause.
         Overtaking::new(self, seen, &next).count(&mut metadata);
 
         let stored = LockValue::new(next, metadata);
@@ -135,8 +151,14 @@ impl<B: Backend> Client<B> {
         Ok((Write { key: Key::lock(name), expected, value, notify }, stored))
     }
 
-    /// Adds the time for which this write blocks the key to the open offers (W3).
-    fn compensate_offers(&self, seen: &Snapshot<B>, next: &mut Record) {
+    /// How the write of `next` has to pause so that it starves no holder (R1). `None` if it may go at once.
+    fn pause_for_overdue_holder(&self, seen: &Snapshot<B>, next: &Record) -> Option<Pause> {
+        Overtaking::new(self, seen, next).pause()
+    }
+
+    /// Extends the earlier offers by the time for which this write blocks the key, since no waiter can confirm its
+    /// offer in that time (W3).
+    fn extend_open_offers(&self, seen: &Snapshot<B>, next: &mut Record) {
         let blocked = self.limits.write_interval.as_millis() as u64;
         let is_open = |holder: &&mut StoredHolder| holder.is_offer() && seen.record.holds(&holder.owner);
         for holder in next.holders.iter_mut().filter(is_open) {
@@ -145,7 +167,7 @@ impl<B: Backend> Client<B> {
     }
 
     /// Gives the waiters that were just served the time to poll, and to confirm one after the other.
-    fn extend_offers(&self, seen: &Snapshot<B>, next: &mut Record) {
+    fn extend_new_offers(&self, seen: &Snapshot<B>, next: &mut Record) {
         let for_polling = (2 * self.limits.poll_interval).saturating_sub(CONFIRM_WITHIN);
         let held: BTreeSet<_> = seen.record.holders.iter().map(|holder| holder.owner).collect();
         let served: Vec<_> = next.holders.iter_mut().filter(|holder| !held.contains(&holder.owner)).collect();

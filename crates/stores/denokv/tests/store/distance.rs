@@ -30,7 +30,7 @@ async fn r1_the_permits_of_one_client_are_not_in_each_others_way() {
         granted(&store, claim).await;
     }
     release(&store, &claims[7]).await;
-    // One after the other, they would take 10 s.
+    // At 100 ms each, 100 renewals in a row would take 10 s, which is twice as long as `SOON`.
     network.set(Condition::SlowReplies(ms(100)));
     let answers = within(SOON, "all are answered", store.renew(&claims)).await;
     assert_eq!((0..100).filter(|place| !is_renewed(&answers[*place])).collect::<Vec<_>>(), [7]);
@@ -43,6 +43,8 @@ async fn r1_a_lock_that_others_change_all_the_time_costs_no_other_lease() {
     let ((far, network), near) = (far_client(&server).await, open(&server.url()).await.unwrap());
     let ttl = Duration::from_secs(6);
     let held = [take(&far, "contended", ttl).await, take(&far, "quiet", ttl).await];
+    // In 300 ms the near client changes the lock many times, so each write of the far one ends in a conflict. The quiet
+    // lock needs only a read and a write, which fit well into the 2 s (a third of the TTL) that the watchdog waits.
     network.set(Condition::SlowReplies(ms(300)));
     let come_and_go = async {
         loop {
@@ -66,12 +68,13 @@ async fn w1_a_waiter_whose_turn_comes_before_it_has_read_its_answer_wakes() {
     // The client's watch is open already, so it does not look at all locks when the waiter comes.
     take(&other, "y", TTL).await;
     let _turn = queue(&store, &claim("y", TTL)).await;
-    tokio::time::sleep(ms(500)).await;
+    tokio::time::sleep(ms(500)).await; // the watch opens in the background, so it needs a moment
 
     let holder = take(&store, "x", TTL).await;
     let waiter = claim("x", TTL);
     let mut claiming = pin!(store.claim(&waiter, Patience::Queue));
-    // So the other client sees the waiter before a poll can read the answer.
+    // The loop polls the claim only until its write has reached the server. The reply takes 400 ms and the other client
+    // looks every 50 ms, so it sees the waiter before a poll can read that reply.
     network.set(Condition::SlowReplies(ms(400)));
     while other.inspect(Some(waiter.name())).await.unwrap()[0].waiters.is_empty() {
         assert!(claiming.as_mut().now_or_never().is_none());
@@ -89,10 +92,12 @@ async fn t2_a_client_that_reads_its_answer_late_still_sees_the_holder() {
     let server = DenoKvServer::start();
     let ((far, network), near) = (far_client(&server).await, open(&server.url()).await.unwrap());
     let held = [take(&near, "x", ms(1500)).await];
+    // The delay keeps the reply from arriving within the first poll, so it stays unread until the end of the test.
     network.set(Condition::SlowReplies(ms(100)));
     let mut listing = pin!(far.inspect(Some(held[0].name())));
     assert!(listing.as_mut().now_or_never().is_none());
-    // Longer than the TTL and the three seconds by which a client can misjudge the server's time.
+    // The holder renews for 5 s (25 times 200 ms). That exceeds the TTL of 1.5 s plus the 3 s by which a client can
+    // misjudge the server's time, so the lease in the unread reply would seem over if judged by the present time.
     for _ in 0..25 {
         assert!(is_renewed(&near.renew(&held).await[0]));
         tokio::time::sleep(ms(200)).await;
@@ -107,7 +112,8 @@ async fn r1_a_wait_for_a_cell_that_nobody_polls_holds_up_no_request() {
     let clock = Arc::new(ManualClock::new());
     let store =
         DenoKvStore::open_with_clock(&config(&server.url()), &Namespace::default(), clock.clone()).await.unwrap();
-    clock.advance(Duration::from_secs(3600)); // the client must ask again where the database is
+    // A client uses a route for ten minutes at most, so after an hour it must ask again where the database is.
+    clock.advance(Duration::from_secs(3600));
     let cells = store.cells().unwrap();
     let key = name("x");
     let mut waiting = pin!(cells.changed(&key, None));

@@ -100,6 +100,23 @@ async fn w3_others_cannot_use_up_the_writes_that_a_confirmation_needs() {
     assert_eq!(readers, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn w1_a_release_waits_only_one_pause_for_the_offer_of_a_dead_waiter() {
+    fastrand::seed(1);
+    // With such slow polls, an offer lasts for 12 seconds.
+    let server = Server::new(|limits| (limits.write_interval, limits.poll_interval) = (SECOND, 5 * SECOND));
+    let store = server.client(NEAR);
+    let [first, second, dead] = [(); 3].map(|()| claim_as("x", TTL, Mode::Permits { count: 1, of: 2 }));
+    granted(&store, &first).await;
+    granted(&store, &second).await;
+    queued(&server.client(NEAR), &dead).await;
+    release(&store, &first).await;
+
+    let began = Instant::now();
+    assert_eq!(release(&store, &second).await, Release::Released);
+    assert_eq!(began.elapsed(), 2 * SECOND + NEAR.delay, "the release takes one pause and one write");
+}
+
 fn stored(server: &Server) -> Value {
     serde_json::from_slice(&server.copy(&Key::lock(&name("x"))).unwrap()).unwrap()
 }

@@ -24,6 +24,8 @@ mod progress;
 mod scenario;
 mod server;
 mod spent;
+#[cfg(test)]
+mod tests;
 mod time;
 mod world;
 
@@ -33,7 +35,7 @@ use fencepost_core::owner::with_predictable_owners;
 use fencepost_workload::{Broken, Violation};
 
 pub use self::world::Outcome;
-use self::world::World;
+use self::{scenario::Scenario, world::World};
 
 /// Runs the scenario of a seed.
 pub fn run(seed: u64) -> Outcome {
@@ -52,7 +54,7 @@ fn simulate(seed: u64, history: Option<String>) -> Outcome {
     let mut outcome = with_predictable_owners(rng.u64(..), || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime without I/O needs nothing of the system").block_on(async {
-            let world = World::new(rng, history);
+            let world = World::new(Scenario::draw(&mut rng), rng, history);
             actors::play(&world).await;
             world.outcome()
         })

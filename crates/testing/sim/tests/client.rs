@@ -4,16 +4,13 @@
 use fencepost_sim::client::{run, trace};
 
 const SEEDS: u64 = 200;
-/// Seeds that found bugs: a reader in the last step of a move, a release beside a dead waiter's offer, and a waiter
-/// behind two dead clients. The last one gave a false alarm, after a release of the wrong lock.
-const REGRESSIONS: [u64; 4] = [2036, 14248, 74315, 20_261_251];
 
 #[test]
 fn the_client_keeps_its_promises_under_faults() {
     let mut grants = 0;
     let mut faults = 0;
     let first = std::env::var("FENCEPOST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
-    for seed in (first..first + SEEDS).chain(REGRESSIONS) {
+    for seed in first..first + SEEDS {
         let outcome = run(seed);
         assert!(
             outcome.violations.is_empty(),

@@ -108,10 +108,7 @@ impl Client {
     async fn start(world: &Arc<World>, name: String, url: &str) -> Self {
         let process = Process::start(world, name.clone());
         let clock = ProcessClock::drifting(&process);
-        let builder = Locks::builder(url).scheme(SCHEME).clock(clock.clone()).layer(SpentOwners::new);
-        let opened = OPENER.scope(process.clone(), builder.open()).await;
-        // Takeover would look at the real processes of this machine.
-        let locks = opened.expect("opening sends no request").for_efficiency().without_takeover();
+        let locks = open(&process, clock.clone(), url).await.for_efficiency();
         task::spawn(close_on_fault(process.clone(), locks.clone()));
 
         let observer = process.clone();
@@ -183,6 +180,14 @@ impl Client {
             self.task.sleep(self.task.mix.ttl() * 2).await;
         }
     }
+}
+
+/// Connects a process to the simulated stores that `url` names.
+pub(super) async fn open(process: &Arc<Process>, clock: Arc<ProcessClock>, url: &str) -> Locks {
+    let builder = Locks::builder(url).scheme(SCHEME).clock(clock).layer(SpentOwners::new);
+    let opened = OPENER.scope(process.clone(), builder.open()).await;
+    // Takeover would look at the real processes of this machine.
+    opened.expect("opening sends no request").without_takeover()
 }
 
 async fn close_on_fault(process: Arc<Process>, locks: Locks<Efficiency>) {

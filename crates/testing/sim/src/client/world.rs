@@ -56,8 +56,7 @@ impl Log {
 
 impl World {
     #[expect(clippy::disallowed_methods, reason = "Tokio's paused clock is the true time of a run")]
-    pub(super) fn new(mut rng: Rng, history: Option<String>) -> Arc<Self> {
-        let scenario = Scenario::draw(&mut rng);
+    pub(super) fn new(scenario: Scenario, rng: Rng, history: Option<String>) -> Arc<Self> {
         Arc::new(Self {
             servers: scenario.stores.iter().map(|traits| Mutex::new(Server::new(*traits))).collect(),
             history: history.map(|history| Mutex::new(format!("{history}{scenario:?}\n"))),

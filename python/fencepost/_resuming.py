@@ -1,20 +1,29 @@
 """Generators that can be asked again after an error.
 
 A plain generator ends with its first exception. A loop that went on with it after an outage would end in silence.
+An error that is certain to repeat still ends these, because a loop that catches it would spin.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Generator
 from typing import Any, TypeVar
+from weakref import WeakSet
+
+from fencepost import _native
+from fencepost.errors import Error, Invalid, Unsupported
 
 Value = TypeVar("Value")
 
+closed_clients: WeakSet[_native.Client] = WeakSet()
+"""The error of a closed client has no class of its own, so `close` notes the client here."""
+
 
 class Resuming(Generator[Value, None, None]):
-    """Yields the values of `begin()`, and begins again after each exception, even a timeout of gevent or Ctrl-C."""
+    """Yields the values of `begin()`, and begins again after an exception, even a timeout of gevent or Ctrl-C."""
 
-    def __init__(self, begin: Callable[[], Generator[Value, None, None]]) -> None:
+    def __init__(self, client: _native.Client, begin: Callable[[], Generator[Value, None, None]]) -> None:
+        self._client = client
         self._begin = begin
         self._values = begin()
 
@@ -23,8 +32,9 @@ class Resuming(Generator[Value, None, None]):
             return self._values.send(value)
         except StopIteration:
             raise
-        except BaseException:
-            self._values = self._begin()
+        except BaseException as error:
+            if not _is_final(error, self._client):
+                self._values = self._begin()
             raise
 
     def throw(self, *error: Any) -> Value:
@@ -34,7 +44,8 @@ class Resuming(Generator[Value, None, None]):
 class AsyncResuming(AsyncGenerator[Value, None]):
     """The same for asyncio, where a timeout is a cancellation."""
 
-    def __init__(self, begin: Callable[[], AsyncGenerator[Value, None]]) -> None:
+    def __init__(self, client: _native.Client, begin: Callable[[], AsyncGenerator[Value, None]]) -> None:
+        self._client = client
         self._begin = begin
         self._values = begin()
 
@@ -43,9 +54,15 @@ class AsyncResuming(AsyncGenerator[Value, None]):
             return await self._values.asend(value)
         except StopAsyncIteration:
             raise
-        except BaseException:
-            self._values = self._begin()
+        except BaseException as error:
+            if not _is_final(error, self._client):
+                self._values = self._begin()
             raise
 
     async def athrow(self, *error: Any) -> Value:
         return await self._values.athrow(*error)
+
+
+def _is_final(error: BaseException, client: _native.Client) -> bool:
+    """`error.retry` would not do: an operator can fix a permission or a read-only store while the follower runs."""
+    return isinstance(error, (Invalid, Unsupported)) or (isinstance(error, Error) and client in closed_clients)

@@ -204,9 +204,10 @@ class Election(BaseElection[Lock]):
         """Yield the leader now, and then each change. None means that nobody leads.
 
         It raises `Unavailable` if the store stays unreachable for 10 s. You can ask again after an error or a timeout:
-        the next value is then the present leader, even if that has not changed.
+        the next value is then the present leader, even if that has not changed. Only `Invalid`, `Unsupported` and the
+        error of a closed client end the iterator.
         """
-        return AsyncResuming(self._leaders)
+        return AsyncResuming(self._client, self._leaders)
 
     async def _leaders(self) -> AsyncGenerator[Leader | None, None]:
         watched = _native.leaders(self._client, self._name)

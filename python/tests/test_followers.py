@@ -147,3 +147,25 @@ def test_a_blocking_follower_can_ask_again_after_a_timeout_of_gevent() -> None:
         print(next(leaders, "ended"))
     """)
     assert ended.stdout == "None\nNone\n", ended.stderr
+
+
+@pytest.mark.parametrize("cause", ["close", "aio.close", "an invalid name"])
+def test_a_follower_ends_after_an_error_that_would_repeat_for_ever(cause: str) -> None:
+    with fencepost.open("memory:followers") as locks:
+        name = "" if cause == "an invalid name" else "a"
+        leaders, in_a_task = locks.election(name).leaders(), locks.aio.election(name).leaders()
+        if cause == "close":
+            locks.close()
+        elif cause == "aio.close":
+            asyncio.run(locks.aio.close())
+
+        with pytest.raises(fencepost.Error):
+            next(leaders)
+        assert list(leaders) == []
+
+        async def main() -> None:
+            with pytest.raises(fencepost.Error):
+                await in_a_task.__anext__()
+            assert [leader async for leader in in_a_task] == []
+
+        asyncio.run(main())

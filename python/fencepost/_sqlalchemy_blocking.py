@@ -38,14 +38,15 @@ def _execute(execution: ORMExecuteState) -> sa.Result[Any] | None:
     if is_write or not (is_locked and execution.is_orm_statement and session.identity_map):
         return None
 
-    kept: Attributes = []
+    kept: dict[Any, Attributes] = {}  # by execution context, since a sharded query has several
     # SQLAlchemy tests this option after `before_rows`, so the list stays empty unless the rows have to be read at once.
     prebuffer: list[Any] = []
 
-    def note(instance: Any) -> None:
-        kept.append((instance, vars(instance).keys() & columns_of(sa.inspect(instance).mapper)))
-
     def before_rows(context: Any, sql: str) -> None:
+        def note(instance: Any) -> None:
+            loaded = vars(instance).keys() & columns_of(sa.inspect(instance).mapper)
+            kept.setdefault(context, []).append((instance, loaded))
+
         options = context.execution_options
         is_stream = options.get("stream_results") or options.get("yield_per")
         is_checked = LOCKING.search(sql) and not (is_stream or options.get("populate_existing"))
@@ -57,18 +58,11 @@ def _execute(execution: ORMExecuteState) -> sa.Result[Any] | None:
     with contextlib.ExitStack() as reading:
         result = execution.invoke_statement(execution_options=added)
 
-    if kept:
-        _compare(execution, kept, prebuffer[0].dialect.name)
-    return result
-
-
-def _compare(execution: ORMExecuteState, kept: Attributes, dialect: str) -> None:
-    options = {name: value for name, value in execution.execution_options.items() if name == "schema_translate_map"}
-    route = {"execution_options": options, "bind_arguments": dict(execution.bind_arguments)}
-    with execution.session.no_autoflush:
-        for state, name in stale_values(execution.session, kept, {}, locking=dialect != "postgresql", **route):
+    for context, attributes in kept.items():
+        for state, name in stale_values(execution, context, attributes, {}):
             warn(
                 f"{state.mapper.attrs[name]} differs from its locked row, because a query keeps the values that the "
                 "session has already loaded, so an update could be lost; lock the row with its first query, or flush "
                 "your changes and add `execution_options(populate_existing=True)` to the locking query"
             )
+    return result

@@ -12,6 +12,7 @@ import marshal
 import types
 from collections import deque
 from collections.abc import Mapping
+from numbers import Number
 from typing import Any
 
 import sqlalchemy as sa
@@ -41,6 +42,23 @@ def are_equal(old: Any, new: Any) -> bool:
         return bool(_contents(old, set()) == _contents(new, set()))
     except (AttributeError, TypeError, ValueError):  # such as for an array of NumPy, which compares each element
         return False
+
+
+def is_same_data(old: Any, new: Any) -> bool:
+    """Like `are_equal`, but NaN equals NaN, and arrays are compared by their elements.
+
+    Equal fingerprints would not prove that, because the `repr` of a NumPy array rounds its elements and omits some.
+    """
+    return are_equal(old, new) or _have_same_elements(_contents(old, set()), _contents(new, set()))
+
+
+def _have_same_elements(old: Any, new: Any) -> bool:
+    old, new = (each.tolist() if hasattr(type(each), "tolist") else each for each in (old, new))
+    if isinstance(old, dict) and isinstance(new, dict):
+        return old.keys() == new.keys() and all(_have_same_elements(old[key], new[key]) for key in old)
+    if isinstance(old, (list, tuple)) and type(old) is type(new):
+        return len(old) == len(new) and all(map(_have_same_elements, old, new))
+    return are_equal(old, new) or all(isinstance(each, Number) and each != each for each in (old, new))
 
 
 def _contents(value: Any, seen: set[int]) -> Any:

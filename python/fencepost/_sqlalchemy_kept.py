@@ -11,9 +11,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import sqlalchemy as sa
-from sqlalchemy.orm import InstanceState, Mapper, Session
+from sqlalchemy.orm import InstanceState, Mapper, ORMExecuteState
 
-from fencepost._sqlalchemy_contents import SQL_EXPRESSIONS, are_equal, fingerprint
+from fencepost._sqlalchemy_arrivals import BEFORE_ROWS
+from fencepost._sqlalchemy_contents import SQL_EXPRESSIONS, fingerprint, is_same_data
 from fencepost._sqlalchemy_objects import Attributes, key_of
 from fencepost._sqlalchemy_rows import matching
 from fencepost._tables import batches
@@ -24,16 +25,19 @@ Fingerprints = Mapping[InstanceState[Any], Mapping[str, Any]]
 
 
 def stale_values(
-    session: Session, kept: Attributes, originals: Fingerprints, *, locking: bool, **route: Any
+    execution: ORMExecuteState, context: Any, kept: Attributes, originals: Fingerprints
 ) -> Iterator[tuple[InstanceState[Any], str]]:
-    """Read these columns again, and yield those that would overwrite or hide a change. `route` goes to `execute`."""
-    for state, name, present in _present_values(session, kept, locking=locking, **route):
+    """Read these columns again, and yield those that would overwrite or hide a change.
+
+    `execution` is the locking query, and `context` is the execution context in which it has run.
+    """
+    for state, name, present in _present_values(execution, context, kept):
         value = state.dict[name]
-        if isinstance(value, SQL_EXPRESSIONS) or are_equal(value, present):
+        if isinstance(value, SQL_EXPRESSIONS) or is_same_data(value, present):
             continue  # the database computes an expression from the present row
 
         # The program's own change does no harm as long as the row has the value from which it started.
-        is_unchanged = any(are_equal(before, present) for before in state.attrs[name].history.deleted)
+        is_unchanged = any(is_same_data(before, present) for before in state.attrs[name].history.deleted)
         if not (is_unchanged or originals.get(state, {}).get(name) == fingerprint(present)):
             yield state, name
 
@@ -48,9 +52,12 @@ def warn_of_kept_value(state: InstanceState[Any], name: str) -> None:
 
 
 def _present_values(
-    session: Session, wanted: Attributes, *, locking: bool, **route: Any
+    execution: ORMExecuteState, context: Any, wanted: Attributes
 ) -> Iterator[tuple[InstanceState[Any], str, Any]]:
-    """Read these columns from the database, without touching their objects."""
+    """Read these columns from the database, without touching their objects.
+
+    The query bypasses the session, whose `do_orm_execute` listeners could refuse, filter or cache it.
+    """
     groups: dict[tuple[Mapper[Any], tuple[str, ...]], dict[Any, InstanceState[Any]]] = defaultdict(dict)
     for instance, names in wanted:
         state = sa.inspect(instance)
@@ -60,11 +67,22 @@ def _present_values(
     for (mapper, columns), states in groups.items():
         key = key_of(mapper)
         query = sa.select(*key, *(getattr(mapper.class_, name) for name in columns))
-        query = query.with_for_update(read=True) if locking else query
+        locking = query.with_for_update(read=True)
+        connection = _connection(execution, context, mapper, locking)
+        options = {**context.execution_options, BEFORE_ROWS: None} if connection is context.root_connection else {}
+
+        query = query if context.dialect.name == "postgresql" else locking  # MySQL would read its snapshot
         for batch in batches(list(states)):
-            for row in session.execute(query.where(matching(key, batch)), **route).all():
+            for row in connection.execute(query.where(matching(key, batch)), execution_options=options).all():
                 if found := states.get(tuple(row[: len(key)])):
                     yield from ((found, name, value) for name, value in zip(columns, row[len(key) :]))
+
+
+def _connection(execution: ORMExecuteState, context: Any, mapper: Mapper[Any], locking: Any) -> Any:
+    """Return the locking query's connection. A class that the query does not select may be in another database."""
+    if any(mapper.common_parent(each) for each in execution.all_mappers):
+        return context.root_connection
+    return execution.session.connection({**execution.bind_arguments, "mapper": mapper, "clause": locking})
 
 
 def _is_stored(mapper: Mapper[Any], name: str) -> bool:

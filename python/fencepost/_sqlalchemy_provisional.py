@@ -86,28 +86,28 @@ class _Provisional:
             options.update(stream_results=False, yield_per=None)
 
         hidden: Attributes = []
-        locked: dict[str, Attributes] = {}
-        compared: dict[str, Attributes] = {}
+        locked: dict[Any, Attributes] = {}  # by the execution context of each statement
+        compared: dict[Any, Attributes] = {}
         kept: dict[int, set[str]] = {}
         visible: dict[int, set[str]] = {}
-        is_exact: dict[str, bool] = {}
+        is_exact: dict[Any, bool] = {}
         earlier_loads = self._link_loads.copy()
         undo, reading = contextlib.ExitStack(), contextlib.ExitStack()
 
         def before_rows(context: Any, sql: str) -> None:
-            dialect, is_locking = context.dialect.name, bool(LOCKING.search(sql))
+            is_locking = bool(LOCKING.search(sql))
 
             def hide(instance: Any) -> None:
                 names = self._replaceable(sa.inspect(instance), locking=is_locking)
                 if is_locking:
-                    locked.setdefault(dialect, []).append((instance, names - _empty_noload_links(instance)))
+                    locked.setdefault(context, []).append((instance, names - _empty_noload_links(instance)))
                     kept[id(instance)] = self._promised(sa.inspect(instance)) - names
                 if names:
                     hidden.append((instance, names))
                     self._hide([(instance, names)], undo)
                 visible[id(instance)] = set(vars(instance))
 
-            is_exact[dialect] = reading.enter_context(announcing(session, hide, refreshed_by(execution)))
+            is_exact[context] = reading.enter_context(announcing(session, hide, refreshed_by(execution)))
 
         with undo:
             with reading:
@@ -115,18 +115,19 @@ class _Provisional:
             _drop_placeholders(hidden, self._link_loads - earlier_loads)
 
             # The query may have left out a part of its objects, such as the columns of a subclass.
-            for dialect, attributes in locked.items():
+            for context, attributes in locked.items():
+                dialect = context.dialect.name
                 returned = _returned(attributes, visible)
                 with session.no_autoflush:
                     load(session, returned, locking=dialect != "postgresql")  # MySQL would read its snapshot
                 _drop_placeholders(hidden, self._link_loads - earlier_loads)
                 # MySQL reads a present row only by locking it, so leave out what the query may not have returned.
-                can_read_all = is_exact[dialect] or dialect == "postgresql"
-                compared[dialect] = _not_renewed(attributes, kept, only_filled=not can_read_all)
+                can_read_all = is_exact[context] or dialect == "postgresql"
+                compared[context] = _not_renewed(attributes, kept, only_filled=not can_read_all)
 
-        for dialect, attributes in compared.items():
+        for context, attributes in compared.items():
             with self._loading():
-                for state, name in stale_values(session, attributes, self._values, locking=dialect != "postgresql"):
+                for state, name in stale_values(execution, context, attributes, self._values):
                     warn_of_kept_value(state, name)
         return result
 

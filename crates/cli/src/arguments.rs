@@ -2,6 +2,7 @@
 
 mod global;
 mod running;
+pub(crate) mod secrets;
 pub(crate) mod values;
 
 use clap::Args;
@@ -10,7 +11,7 @@ use fencepost::LockName;
 use self::values::name;
 pub(crate) use self::{
     global::Global,
-    running::{CommandFlags, LeaseFlags, SignalFlags, Wanted, check_retry_pause},
+    running::{CommandFlags, LeaseFlags, OnLost, SignalFlags, Wanted, check_retry_pause},
 };
 
 #[derive(Debug, Args)]

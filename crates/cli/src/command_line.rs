@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches};
 
-pub(crate) use self::errors::{NotRun, asks_for_json, without_secrets};
+pub(crate) use self::errors::{NotRun, asks_for_json};
 use crate::{arguments::values, commands::Arguments};
 
 /// Reads the command line of this process.

@@ -36,9 +36,9 @@ mod who;
 use clap::{CommandFactory, Parser};
 
 use crate::{
+    acquiring::detached::GrantArguments,
     arguments::{Global, Named},
-    exit::{self, Ending},
-    grant::GrantArguments,
+    output::exit::{self, Ending},
 };
 
 /// The heading of the subcommands in the man page. The help replaces it with one heading for each task.

@@ -3,7 +3,7 @@
 use fencepost::url::StoreUrl;
 use fencepost_postgres::{SCHEME, SESSION_SCHEME};
 
-use crate::{arguments::Global, exit::Ending};
+use crate::{arguments::Global, output::exit::Ending};
 
 /// The URL of the database that `--store` names. `--print` works without a database.
 pub(crate) fn url(global: &Global, print: bool) -> Result<StoreUrl, Ending> {

@@ -15,9 +15,11 @@ use fencepost::{
 
 use crate::{
     arguments::Global,
-    display,
-    exit::{self, Ending},
-    stdout,
+    output::{
+        display,
+        exit::{self, Ending},
+        stdout,
+    },
 };
 
 /// How often `watch` reads the lock. Two reads a second burden no store, and are quick enough for people.

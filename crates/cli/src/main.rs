@@ -1,46 +1,44 @@
-//! The command `fencepost`: runs jobs under a lock, takes locks for scripts, shows and breaks them.
+//! The `fencepost` CLI: runs jobs under a lock, takes locks for scripts, shows and breaks them.
+//!
+//! Each module uses only those after it in this list, which a test enforces:
+//!
+//! 1. `command_line` reads the arguments, and `commands` has a module for each subcommand.
+//! 2. `running` runs the user's command under a lease, `listing` reads locks without holding them, and `database` finds
+//!    the PostgreSQL database to change.
+//! 3. `acquiring` opens the store and acquires the locks, and `runtime` runs such asynchronous work.
+//! 4. `arguments` has the flags that several subcommands share.
+//! 5. `output` has the exit codes, results, messages and the log.
+//! 6. `os` has the processes, signals and terminal.
 
+mod acquiring;
 mod arguments;
-mod background;
 mod command_line;
 mod commands;
 #[cfg(feature = "postgres")]
 mod database;
-mod display;
-mod exit;
-mod grant;
-mod guardian;
-mod held;
 mod listing;
-mod log_line;
-mod logging;
-mod long_wait;
 mod os;
+mod output;
 #[cfg(all(test, has_lab, feature = "serve"))]
 mod pages;
-mod program;
-#[cfg(feature = "bench")]
-mod progress;
-mod readable;
-mod recorded;
-mod relay;
+mod running;
 mod runtime;
-mod signals;
-mod stderr;
-mod stdout;
-mod store_used;
-mod supervisor;
-mod systemd;
-mod take;
-mod terminal;
-mod wire;
 
 use std::{
     io::{IsTerminal, Write},
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use crate::{command_line::NotRun, commands::Arguments, exit::Ending, stderr::Stderr};
+use crate::{
+    command_line::NotRun,
+    commands::Arguments,
+    os::signals,
+    output::{
+        exit::{self, Ending},
+        stderr::Stderr,
+        stdout,
+    },
+};
 
 fn main() {
     let (ending, json, quiet) = match command_line::read() {

@@ -1,4 +1,5 @@
-//! All that differs between Linux and other POSIX systems. `linux` describes the items, and `portable` has the same.
+//! The operating system's processes, signals and terminal. Everything that differs between Linux and other POSIX systems
+//! is in `linux`, which describes the items, and in `portable`, which has the same ones.
 //!
 //! # Design
 //!
@@ -9,6 +10,9 @@
 //! any dependent crate could weaken a user's program.
 
 pub(crate) mod fork;
+pub(crate) mod signals;
+pub(crate) mod terminal;
+pub(crate) mod watched_fd;
 
 use rustix::{
     io::Errno,
@@ -24,6 +28,15 @@ pub(crate) use linux::*;
 mod portable;
 #[cfg(not(all(target_os = "linux", not(fencepost_portable))))]
 pub(crate) use portable::*;
+
+/// A signal that has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caught {
+    pub(crate) number: i32,
+    /// Whether the terminal sent the signal, for a key or a change of its size. It sends those to every process of the
+    /// foreground job.
+    pub(crate) by_key: bool,
+}
 
 /// The result of a check for changes of children.
 pub(crate) enum Change {

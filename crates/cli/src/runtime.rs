@@ -2,7 +2,7 @@
 
 use std::pin::{Pin, pin};
 
-use crate::{arguments::Global, exit::Ending, signals};
+use crate::{arguments::Global, os::signals, output::exit::Ending};
 
 /// Starts the log, and runs a subcommand's work.
 pub(crate) fn run(global: &Global, work: impl Future<Output = Result<Ending, Ending>>) -> Ending {

@@ -13,12 +13,12 @@ use fencepost::{
     memory, registry,
     url::StoreUrl,
 };
-use fencepost_core::invisible;
+use fencepost_core::{invisible, secret::masked};
 
 use super::values::namespace;
-use crate::{
+use crate::output::{
     exit::{self, Ending},
-    log_line, logging,
+    log_line, logging, stdout,
     store_used::StoreUsed,
 };
 
@@ -87,6 +87,12 @@ impl Global {
     /// Starts the log. Call it in the process that does the work.
     pub(crate) fn start_logging(&self) {
         logging::start(self.verbose, self.warns());
+    }
+
+    /// Prints a result as text, or as JSON with `--json`.
+    #[must_use = "the answer may not have been written"]
+    pub(crate) fn show<T: serde::Serialize>(&self, answer: &T, in_words: impl FnOnce(&T) -> String) -> Ending {
+        if self.json { stdout::print_json(answer) } else { stdout::print(&masked(&in_words(answer))) }
     }
 
     /// Whether to print warnings. With `--json`, programs read stderr too, so only a JSON log has them.

@@ -6,7 +6,7 @@ use clap::Args;
 use fencepost::{LockName, Ttl, claim::Mode, semaphore::MAX_PERMITS};
 
 use super::values::{label, name, positive_span, span, ttl};
-use crate::{exit, guardian::plan::OnLost};
+use crate::output::exit;
 
 /// The most locks of one `run`. Their names must fit into one environment variable (128 KiB).
 /// Their descriptors must fit into one message to the guardian (253).
@@ -68,6 +68,17 @@ impl Wanted {
         (given && self.names.len() > 1)
             .then(|| format!("{flag} works with one lock only, but the command line names {}", self.names.len()))
     }
+}
+
+/// What `fencepost` does to the command when the lease is lost, or about to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum OnLost {
+    /// Send TERM one --grace before the lease ends, and KILL before it ends.
+    Term,
+    /// Send KILL before the lease ends, without TERM.
+    Kill,
+    /// Let the command run on without the lock.
+    Ignore,
 }
 
 // How to run the command, under any kind of lock.

@@ -1,12 +1,9 @@
 //! Turns the errors of clap into one line that says what is wrong.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use fencepost::lock::Owner;
 
 use super::help;
-
-/// How many characters of a wrong argument a message repeats.
-const MAX_QUOTED: usize = 80;
+use crate::arguments::secrets::{has_owner_token, without_secrets};
 
 /// Whether the command line has `--json`. This also works for a command line that clap rejects.
 pub(crate) fn asks_for_json() -> bool {
@@ -95,28 +92,6 @@ fn takes_command(text: &str) -> bool {
 fn is_negative_number(error: &clap::Error) -> bool {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     argument.strip_prefix('-').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
-}
-
-/// The text of an error, without an argument that can contain a password or an owner token, which is enough to release
-/// a lock.
-pub(crate) fn without_secrets(error: &clap::Error) -> String {
-    let part = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let mut text = error.to_string();
-    if part(ContextKind::InvalidArg).starts_with("--owner") {
-        text = text.replace(&format!(" '{}'", part(ContextKind::InvalidValue)), "");
-    }
-    let wrong = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue].map(part);
-    wrong.iter().fold(text, |text, argument| match argument {
-        url if url.contains("://") => text.replace(url, "URL"),
-        owner if has_owner_token(owner) => text.replace(owner, "OWNER"),
-        long if long.chars().count() > MAX_QUOTED => text.replace(long, &format!("{long:.MAX_QUOTED$}…")),
-        _ => text,
-    })
-}
-
-/// Whether the argument contains an owner token. It can contain several, as `FENCEPOST_OWNER` does for several locks.
-fn has_owner_token(argument: &str) -> bool {
-    argument.split(|c: char| !c.is_ascii_hexdigit()).any(|word| word.parse::<Owner>().is_ok())
 }
 
 /// The subcommand whose usage an error shows.

@@ -22,17 +22,25 @@ use rustix::{
 
 use self::start::Role;
 use crate::{
+    acquiring::{
+        any_lease::{AnyLease, GrantInfo},
+        connection,
+        long_wait::LongWait,
+        request,
+        wait_timeout::WaitTimeout,
+    },
     arguments::{Global, LeaseFlags, Wanted},
-    exit::{self, Ending},
-    held::AnyLease,
-    long_wait::LongWait,
-    os::{Process, fork, program_of},
-    readable::Readable,
+    os::{
+        Process, fork, program_of,
+        signals::{self, Signals},
+        watched_fd::WatchedFd,
+    },
+    output::{
+        exit::{self, Ending},
+        stdout,
+    },
+    running::wire::{Channel, RenewerReport},
     runtime,
-    signals::{self, Signals},
-    stdout,
-    take::{self, WaitingTime},
-    wire::{Channel, GrantInfo, RenewerReport},
 };
 
 #[derive(Debug, clap::Args)]
@@ -57,12 +65,12 @@ pub(crate) struct Acquire {
 
 /// Takes a lock and leaves it held.
 pub(crate) fn acquire(global: &Global, args: Acquire) -> Ending {
-    let waiting_time = WaitingTime::begin(args.lease_flags.wait);
+    let wait_timeout = WaitTimeout::begin(args.lease_flags.wait);
     if args.no_keep {
-        return runtime::run(global, take_without_renewer(global, &args, waiting_time));
+        return runtime::run(global, take_without_renewer(global, &args, wait_timeout));
     }
 
-    let renewer = Renewer { global, args: &args, waiting_time };
+    let renewer = Renewer { global, args: &args, wait_timeout };
     if let Some((channel, caller_id)) = start::restarted() {
         if let (Ok(channel), Ok(caller)) = (channel, caller_id.map(open_caller).transpose()) {
             let _ = catch_unwind(AssertUnwindSafe(|| renewer.run(channel, caller)));
@@ -122,10 +130,10 @@ fn warn_of_wrapper() {
     }
 }
 
-async fn take_without_renewer(global: &Global, args: &Acquire, waiting_time: WaitingTime) -> Result<Ending, Ending> {
+async fn take_without_renewer(global: &Global, args: &Acquire, wait_timeout: WaitTimeout) -> Result<Ending, Ending> {
     let signals = signals::hold().and_then(Signals::of).map_err(|error| Ending::internal(error.to_string()))?;
     let locks = tokio::select! {
-        opened = take::open(global, args.fenced, waiting_time) => opened?,
+        opened = connection::open(global, args.fenced, wait_timeout) => opened?,
         signal = signals.next_end() => return Err(Ending::interrupted(signal)),
     };
     if locks.capabilities().freed_on_death == FreedOnDeath::AtOnce {
@@ -135,7 +143,7 @@ async fn take_without_renewer(global: &Global, args: &Acquire, waiting_time: Wai
     }
 
     let ready_to_print = async {
-        let held = attempt(global, args, &locks, waiting_time).await?;
+        let held = attempt(global, args, &locks, wait_timeout).await?;
         until_stdout_has_room().await;
         Ok::<_, Ending>(held)
     };
@@ -144,7 +152,7 @@ async fn take_without_renewer(global: &Global, args: &Acquire, waiting_time: Wai
         biased;
         signal = signals.next_end() => {
             // Nobody knows the owner token, so a lock or a place in the queue would stay for its TTL.
-            waiting_time.part(locks.close()).await;
+            wait_timeout.part(locks.close()).await;
             return Err(Ending::interrupted(signal));
         }
         held = ready_to_print => held?,
@@ -177,17 +185,17 @@ async fn attempt(
     global: &Global,
     args: &Acquire,
     locks: &Locks<Efficiency>,
-    waiting_time: WaitingTime,
+    wait_timeout: WaitTimeout,
 ) -> Result<Box<dyn AnyLease>, Ending> {
     let wanted = &args.wanted;
-    let acquiring = take::acquire(global, locks, wanted, &args.lease_flags, waiting_time);
+    let acquiring = request::acquire(global, locks, wanted, &args.lease_flags, wait_timeout);
     let ending = match LongWait::new(global, locks, &wanted.names).beside(acquiring).await {
         Ok(Attempt::Acquired(held)) => return Ok(held),
         Ok(Attempt::Busy(busy)) => Ending::busy(&wanted.names, wanted.mode(), &busy, exit::BUSY),
         Err(error) => error.into(),
     };
     // Remove the attempt's records from the store before this process ends.
-    waiting_time.part(locks.close()).await;
+    wait_timeout.part(locks.close()).await;
     Err(ending)
 }
 
@@ -306,7 +314,7 @@ fn stdout_leads_nowhere() -> bool {
 struct Renewer<'a> {
     global: &'a Global,
     args: &'a Acquire,
-    waiting_time: WaitingTime,
+    wait_timeout: WaitTimeout,
 }
 
 impl Renewer<'_> {
@@ -322,7 +330,7 @@ impl Renewer<'_> {
         let signals = signals::hold().and_then(Signals::of).map_err(|error| Ending::internal(error.to_string()))?;
         let channel = channel.watched().map_err(|error| Ending::internal(error.to_string()))?;
         let opened = tokio::select! {
-            opened = take::open(self.global, self.args.fenced, self.waiting_time) => opened,
+            opened = connection::open(self.global, self.args.fenced, self.wait_timeout) => opened,
             () = gone(&channel) => return Err(Ending::internal("the calling process has ended")),
         };
         match opened {
@@ -335,18 +343,18 @@ impl Renewer<'_> {
     async fn take(
         &self,
         locks: &Locks<Efficiency>,
-        channel: Channel<Readable>,
+        channel: Channel<WatchedFd>,
         caller: Option<Process>,
         signals: &Signals,
     ) {
-        let Self { global, args, waiting_time } = self;
+        let Self { global, args, wait_timeout } = self;
         let mut caller_end = pin!(ended(caller));
         let attempt = tokio::select! {
             () = &mut caller_end => {
-                waiting_time.part(locks.close()).await;
+                wait_timeout.part(locks.close()).await;
                 Some(Err(Ending::internal("the process that the lock is for has ended, so fencepost did not take it")))
             }
-            attempt = attempt(global, args, locks, *waiting_time) => Some(attempt),
+            attempt = attempt(global, args, locks, *wait_timeout) => Some(attempt),
             () = gone(&channel) => None,
             _ = signals.next_end() => None,
         };
@@ -369,7 +377,7 @@ impl Renewer<'_> {
         locks.close().await;
     }
 
-    fn refuse(&self, channel: &Channel<Readable>, ending: Ending) {
+    fn refuse(&self, channel: &Channel<WatchedFd>, ending: Ending) {
         let _ = channel.send(&RenewerReport::Failed(ending), &[]);
     }
 
@@ -404,6 +412,6 @@ async fn ended(process: Option<Process>) {
 }
 
 /// Completes when the parent process is gone. The parent sends no message before the grant.
-async fn gone(channel: &Channel<Readable>) {
+async fn gone(channel: &Channel<WatchedFd>) {
     channel.next::<Taken>().await;
 }

@@ -16,7 +16,7 @@ use fencepost::{
 use serde::Serialize;
 
 pub(super) use self::flags::Advise;
-use crate::{arguments::Global, exit::Ending, stdout};
+use crate::{arguments::Global, output::exit::Ending};
 
 /// Runs `fencepost advise`.
 pub(crate) fn advise(global: &Global, args: &Advise) -> Ending {
@@ -27,7 +27,7 @@ fn recommend(global: &Global, args: &Advise) -> Result<Ending, Ending> {
     let store = global.configured_store()?.map(capabilities).transpose()?;
     let (way, answer) = walk(args)?;
     let advice = Advice { way, answer, store: store.as_ref().map(|store| Judged::of(store, answer.needs)) };
-    Ok(stdout::show(global, &advice, Advice::for_people))
+    Ok(global.show(&advice, Advice::for_people))
 }
 
 /// The user's choice for each question, and the recommendation that follows from the choices.

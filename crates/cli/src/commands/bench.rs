@@ -10,8 +10,8 @@ use crate::{
         Global,
         values::{positive_span, total},
     },
-    exit::Ending,
-    progress, runtime, stdout,
+    output::{exit::Ending, progress},
+    runtime,
 };
 
 #[derive(Debug, Args)]
@@ -70,12 +70,12 @@ pub(crate) fn measure(global: &Global, args: Bench) -> Ending {
         // A signal drops the run, and the run then removes its directory.
         let report = tokio::select! {
             biased;
-            signal = crate::signals::interrupted() => Err(Ending::interrupted(signal)),
+            signal = crate::os::signals::interrupted() => Err(Ending::interrupted(signal)),
             report = run => report.map_err(Ending::from),
         };
         bar.finish_and_clear();
         let report = report?;
-        Ok(stdout::show(global, &report, ToString::to_string))
+        Ok(global.show(&report, ToString::to_string))
     })
 }
 

@@ -11,14 +11,17 @@ use fencepost::{
 };
 
 use crate::{
+    acquiring::connection,
     arguments::{
         Global,
         values::{fence, name},
     },
-    display,
-    exit::{self, Ending},
     listing::{running_once, wildcard_hint},
-    runtime, take,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    runtime,
 };
 
 /// How long a break waits to learn whether a job has attempts left.
@@ -46,7 +49,7 @@ pub(crate) fn break_by_force(global: &Global, args: &Break) -> Ending {
     let store_hint = global.wrong_store_hint();
     runtime::run(global, async {
         let note = Note::new(args.reason.as_deref())?;
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let name = &args.name;
         // Before the break, since a waiting host can begin the next attempt right after it.
         let is_final = args.no_retry && use_up_attempts(&locks, args).await?;

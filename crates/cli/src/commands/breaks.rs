@@ -5,11 +5,11 @@ use fencepost::{LockName, breaks};
 use serde::Serialize;
 
 use crate::{
+    acquiring::connection,
     arguments::{Global, values},
-    display,
-    exit::Ending,
     listing::view::aligned,
-    runtime, stdout, take,
+    output::{display, exit::Ending},
+    runtime,
 };
 
 #[derive(Debug, Args)]
@@ -35,13 +35,13 @@ struct Break {
 pub(crate) fn list(global: &Global, args: &Breaks) -> Ending {
     let store_hint = global.wrong_store_hint();
     runtime::run(global, async {
-        let all = take::browse(global).await?.breaks().list().await?;
+        let all = connection::browse(global).await?.breaks().list().await?;
         let wanted = all.into_iter().filter(|entry| args.name.as_ref().is_none_or(|name| name.as_str() == entry.name));
         let wanted: Vec<_> = wanted.map(Break::from).collect();
         if wanted.is_empty() && !global.json {
             return Ok(Ending::done().saying("no break is recorded").adding_any(store_hint));
         }
-        Ok(stdout::show(global, &wanted, |wanted| table(wanted)))
+        Ok(global.show(&wanted, |wanted| table(wanted)))
     })
 }
 

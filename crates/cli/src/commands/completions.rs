@@ -3,7 +3,7 @@
 use clap::Command;
 use clap_complete::Shell;
 
-use crate::{exit::Ending, stdout};
+use crate::output::{exit::Ending, stdout};
 
 /// Prints the script for the command line that `program` defines.
 pub(crate) fn completions(mut program: Command, shell: Shell) -> Ending {

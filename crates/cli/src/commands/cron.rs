@@ -38,13 +38,14 @@ use self::{
     source::Source,
 };
 use crate::{
+    acquiring::wait_timeout::WaitTimeout,
     arguments::{Global, values::span},
-    exit::{self, Ending},
-    log_line,
-    os::{self, fork},
-    signals::Signals,
-    supervisor::Launcher,
-    take::WaitingTime,
+    os::{self, fork, signals::Signals},
+    output::{
+        exit::{self, Ending},
+        log_line,
+    },
+    running::supervisor::Launcher,
 };
 
 /// How long the first connection may take. A service should outlast an outage, and the client warns meanwhile.
@@ -213,7 +214,7 @@ impl Cron {
         report: &Report<'_>,
         crontabs: watch::Receiver<Rc<Crontab>>,
     ) -> Result<Infallible, Ending> {
-        let locks = host.launcher.open(self.fenced, WaitingTime::begin(Some(CONNECT_WITHIN))).await?;
+        let locks = host.launcher.open(self.fenced, WaitTimeout::begin(Some(CONNECT_WITHIN))).await?;
         if locks.store().cells().is_none() {
             return Err(Ending::coded("unsupported", exit::UNSUPPORTED).saying(format!(
                 "{} cannot record ticks, so no job can run; docs/reference/primitives.md lists the stores that can",

@@ -15,13 +15,14 @@ use serde::Serialize;
 
 use self::trial::{Trial, forbids_all_locks};
 use crate::{
+    acquiring::wait_timeout::WaitTimeout,
     arguments::{Global, values::name},
-    display,
-    exit::{self, Ending},
     listing::view::aligned,
-    stdout,
-    store_used::StoreUsed,
-    take::WaitingTime,
+    output::{
+        display,
+        exit::{self, Ending},
+        store_used::StoreUsed,
+    },
 };
 
 #[derive(Debug, Args)]
@@ -76,14 +77,14 @@ pub(crate) fn doctor(global: &Global, args: &Doctor) -> Ending {
     // Runs in a process like that of `run`, so that a login fails here if it fails there.
     trial.locked_command(global).supervise(async |supervisor| {
         let locks = supervisor
-            .open(WaitingTime::begin(Some(Duration::ZERO)))
+            .open(WaitTimeout::begin(Some(Duration::ZERO)))
             .await
             .map_err(|ending| ending.adding_any(global.store_used().map(|used| format!("the store is {used}"))))?;
         let diagnosis = supervisor.unless_interrupted(Diagnosis::of(global, &locks, &trial)).await;
         locks.close().await;
 
         let diagnosis = diagnosis??;
-        let printed = stdout::show(global, &diagnosis, Diagnosis::for_people);
+        let printed = global.show(&diagnosis, Diagnosis::for_people);
         let passes = match args.need {
             Some(need) => need.is_met_by(diagnosis.class),
             None => diagnosis.class.is_some() || diagnosis.may_allow_some_names(),

@@ -26,14 +26,21 @@ use futures_util::future::OptionFuture;
 pub(super) use self::flags::Elect;
 use self::{flags::Priority, health::HealthCheck, report::Report};
 use crate::{
+    acquiring::{
+        any_lease::AnyLease,
+        long_wait::LongWait,
+        request::{self, with_flags},
+        wait_timeout::WaitTimeout,
+    },
     arguments::Global,
-    display,
-    exit::{self, Ending},
-    guardian::{LockedCommand, Role},
-    held::AnyLease,
-    long_wait::LongWait,
-    supervisor::{End, Outcome, Probe, ProbeFailure, Supervisor},
-    take::{self, WaitingTime, with_flags},
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    running::{
+        guardian::{LockedCommand, Role},
+        supervisor::{End, Outcome, Probe, ProbeFailure, Supervisor},
+    },
 };
 
 /// The candidate pauses after a leadership that is shorter than this.
@@ -45,13 +52,13 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// Runs `fencepost elect`.
 pub(crate) fn elect(global: &Global, elect: &Elect) -> Ending {
-    let waiting_time = WaitingTime::begin(elect.lease_flags.wait);
+    let wait_timeout = WaitTimeout::begin(elect.lease_flags.wait);
     let names = std::slice::from_ref(&elect.name);
     let locked = LockedCommand::new(global, names, &elect.lease_flags, &elect.command_flags);
     let locked = LockedCommand { role: Role::Leader, signals_main_only: elect.signal_flags.signal_main_only, ..locked };
     locked.supervise_with_probe(elect.health_check.as_deref(), async |supervisor, probe| {
         let report = Report::open(global, elect).await?;
-        Candidate { elect, supervisor, probe, report }.stand(waiting_time).await
+        Candidate { elect, supervisor, probe, report }.stand(wait_timeout).await
     })
 }
 
@@ -80,8 +87,8 @@ enum How {
 }
 
 impl Candidate<'_> {
-    async fn stand(mut self, mut waiting_time: WaitingTime) -> Result<Ending, Ending> {
-        let locks = self.supervisor.open(waiting_time).await?;
+    async fn stand(mut self, mut wait_timeout: WaitTimeout) -> Result<Ending, Ending> {
+        let locks = self.supervisor.open(wait_timeout).await?;
         self.supervisor.locked.global.warn_of_local_directory("has its own leader");
         self.report.begin(&locks)?;
 
@@ -90,11 +97,11 @@ impl Candidate<'_> {
         loop {
             let campaign = election.campaign(self.elect.word.as_str());
             let campaign = match self.elect.priority {
-                Some(Priority::Never) => return Ok(self.stand_by(waiting_time).await),
+                Some(Priority::Never) => return Ok(self.stand_by(wait_timeout).await),
                 Some(Priority::Of(priority)) => campaign.priority(priority),
                 None => campaign,
             };
-            let Over { message, how } = self.campaign(&locks, campaign, waiting_time).await?;
+            let Over { message, how } = self.campaign(&locks, campaign, wait_timeout).await?;
             let span = match how {
                 How::Long => Duration::ZERO,
                 How::Short => FIRST_PAUSE,
@@ -121,10 +128,10 @@ impl Candidate<'_> {
 
             if let Err(interrupted) = self.supervisor.unless_interrupted(pausing).await {
                 // A failed claim may have left a record in the store.
-                waiting_time.part(locks.close()).await;
+                wait_timeout.part(locks.close()).await;
                 return Err(interrupted.adding_any(unsaid));
             }
-            waiting_time = WaitingTime::begin(self.elect.lease_flags.wait);
+            wait_timeout = WaitTimeout::begin(self.elect.lease_flags.wait);
         }
     }
 
@@ -136,15 +143,15 @@ impl Candidate<'_> {
         &self,
         locks: &Locks<Efficiency>,
         campaign: Campaign<Efficiency>,
-        waiting_time: WaitingTime,
+        wait_timeout: WaitTimeout,
     ) -> Result<Over, Ending> {
         self.report.waits();
         let LockedCommand { global, names, mode, lease_flags, command_flags, .. } = &self.supervisor.locked;
-        let acquiring = with_flags!(campaign, lease_flags, waiting_time).attempt();
-        let acquiring = take::warned(global, locks, names, *mode, waiting_time, acquiring);
+        let acquiring = with_flags!(campaign, lease_flags, wait_timeout).attempt();
+        let acquiring = request::warned(global, locks, names, *mode, wait_timeout, acquiring);
         let acquiring = LongWait::new(global, locks, names).beside(acquiring);
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
-        let waited_ms = Some(exit::millis(waiting_time.spent()));
+        let waited_ms = Some(exit::millis(wait_timeout.spent()));
 
         let ending = match attempt {
             Ok(Ok(Attempt::Acquired(leadership))) => {
@@ -159,7 +166,7 @@ impl Candidate<'_> {
         };
 
         // Leave the queue before this process ends.
-        waiting_time.part(locks.close()).await;
+        wait_timeout.part(locks.close()).await;
         Err(Ending { waited_ms, ..ending })
     }
 
@@ -223,11 +230,11 @@ impl Candidate<'_> {
     }
 
     /// For `--priority never`: waits for a signal or for the end of the wait timeout.
-    async fn stand_by(&self, waiting_time: WaitingTime) -> Ending {
+    async fn stand_by(&self, wait_timeout: WaitTimeout) -> Ending {
         let name = &self.elect.name;
         self.report.say(&format!("this process never leads {name}: its priority is `never`"));
         let end = async {
-            match waiting_time.left() {
+            match wait_timeout.left() {
                 fencepost::Wait::Forever => std::future::pending().await,
                 fencepost::Wait::AtMost(left) => clock::sleep(&BootClock, left).await,
                 fencepost::Wait::Once => {}

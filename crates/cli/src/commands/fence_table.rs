@@ -4,7 +4,12 @@ use clap::Args;
 use fencepost::url::StoreUrl;
 use fencepost_postgres::fenced::{FencedTable, fence_table_url};
 
-use crate::{arguments::Global, database, exit::Ending, runtime, stdout};
+use crate::{
+    arguments::Global,
+    database,
+    output::{exit::Ending, stdout},
+    runtime,
+};
 
 #[derive(Debug, Args)]
 pub(crate) struct FenceTable {

@@ -2,12 +2,12 @@
 
 use fencepost::{LockName, clock::wall_unix_ms};
 
-use crate::{arguments::Global, exit::Ending, runtime, take};
+use crate::{acquiring::connection, arguments::Global, output::exit::Ending, runtime};
 
 /// Deletes the records of a job.
 pub(crate) fn forget(global: &Global, name: &LockName) -> Ending {
     runtime::run(global, async {
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let jobs = locks.jobs();
         // A damaged record must not prevent its own removal.
         let job = jobs.get(name.as_str()).await.unwrap_or_default();

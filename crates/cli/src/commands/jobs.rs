@@ -11,14 +11,17 @@ use fencepost::{
 use serde::Serialize;
 
 use crate::{
+    acquiring::connection,
     arguments::{Global, values},
-    display,
-    exit::{self, Ending},
     listing::{
         runs::{Pause, Run, inherited_pause_hint},
         view::aligned,
     },
-    runtime, stdout, take,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    runtime,
 };
 
 const NO_JOBS: &str = "no job has a recorded run; `cron` records it, and `run` with --schedule, --once-per or --record";
@@ -75,7 +78,7 @@ struct Job<'a> {
 pub(crate) fn jobs(global: &Global, args: &Jobs) -> Ending {
     let store_hint = global.wrong_store_hint();
     runtime::run(global, async {
-        let records = take::browse(global).await?.jobs();
+        let records = connection::browse(global).await?.jobs();
         let records = match &args.name {
             Some(name) if args.check => with_successors(&records, name.as_str()).await?,
             Some(name) => vec![records.get(name.as_str()).await?],
@@ -88,7 +91,7 @@ pub(crate) fn jobs(global: &Global, args: &Jobs) -> Ending {
             [] if !global.json => Ending::done().saying(NO_JOBS).adding_any(store_hint),
             _ if args.check => check(global, args, all),
             [job] if args.name.is_some() => show_one(global, job, args.max_age, store_hint),
-            _ => stdout::show(global, &all, |all| overview(all)),
+            _ => global.show(&all, |all| overview(all)),
         })
     })
 }
@@ -133,7 +136,7 @@ fn check(global: &Global, args: &Jobs, mut all: Vec<Job<'_>>) -> Ending {
         let line = |complaint| display::harmless(&format!("{}: {complaint}", job.name)) + "\n";
         job.complaints.iter().cloned().chain(job.edit_hint()).map(line).chain(job.stderr.clone()).collect()
     };
-    let printed = stdout::show(global, &all, |all| all.iter().map(lines).collect());
+    let printed = global.show(&all, |all| all.iter().map(lines).collect());
     if all.is_empty() || printed.exit_code != 0 {
         return printed;
     }
@@ -145,7 +148,7 @@ fn show_one(global: &Global, job: &Job<'_>, max_age: Option<Duration>, store_hin
     let printed = if job.is_unknown() && !global.json {
         Ending::done().saying(format!("{name} has no recorded run")).adding_any(store_hint)
     } else {
-        stdout::show(global, job, Job::table)
+        global.show(job, Job::table)
     };
     match max_age {
         Some(max_age) if printed.exit_code == 0 && job.pause.is_none() && !job.succeeded_within(max_age) => {

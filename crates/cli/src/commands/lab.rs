@@ -13,7 +13,7 @@ mod twice;
 
 use clap::Subcommand;
 
-use crate::{arguments::Global, exit::Ending};
+use crate::{arguments::Global, output::exit::Ending};
 
 /// The exit codes of `lab run`, `lab storm` and `lab check`, for the help.
 const CODES: &str = "\

@@ -8,14 +8,15 @@ use fencepost::{
 };
 
 use crate::{
+    acquiring::connection,
     arguments::Global,
-    exit::Ending,
     listing::{
         allowed, free,
         view::{self, Lock},
         wildcard_hint,
     },
-    runtime, stdout, take,
+    output::{exit::Ending, stdout},
+    runtime,
 };
 
 #[derive(Debug, Args)]
@@ -40,7 +41,7 @@ pub(crate) fn list(global: &Global, args: &Ls) -> Ending {
     let request = PageRequest::new(limit.saturating_add(1)).prefix(prefix).after(args.after.clone());
 
     runtime::run(global, async {
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let found = print_pages(global, &locks, request, limit).await?;
         Ok(match found {
             _ if global.json => stdout::print(if found == 0 { "[]\n" } else { "]\n" }),

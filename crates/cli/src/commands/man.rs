@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::Command;
 use clap_mangen::Man;
 
-use crate::{exit::Ending, stdout};
+use crate::output::{exit::Ending, stdout};
 
 /// Prints the page of `program`, or of one subcommand, as roff.
 pub(crate) fn man(program: Command, subcommand: Option<&str>) -> Ending {

@@ -4,7 +4,12 @@ use clap::Args;
 use fencepost::url::dialect::Meaning;
 use fencepost_postgres::{Migrated, PostgresConfig};
 
-use crate::{arguments::Global, database, exit::Ending, runtime, stdout};
+use crate::{
+    arguments::Global,
+    database,
+    output::{exit::Ending, stdout},
+    runtime,
+};
 
 #[derive(Debug, Args)]
 pub(crate) struct Migrate {

@@ -7,11 +7,15 @@ use fencepost::{
 use serde::Serialize;
 
 use crate::{
+    acquiring::connection,
     arguments::{Global, Named},
-    display,
-    exit::{self, Ending},
     listing::{patiently, person::Person, until_nobody_reads},
-    runtime, stdout, take,
+    output::{
+        display,
+        exit::{self, Ending},
+        stdout,
+    },
+    runtime,
 };
 
 /// One event of `observe`, as the JSON output shows it.
@@ -41,7 +45,7 @@ struct Leading<'a> {
 pub(crate) fn observe(global: &Global, named: &Named) -> Ending {
     let mut store_hint = global.wrong_store_hint().filter(|_| !global.quiet && !global.json);
     runtime::run_until_signal(global, async {
-        let locks = take::browse(global).await?.for_efficiency();
+        let locks = connection::browse(global).await?.for_efficiency();
         let mut observer = locks.election(named.name.as_str())?.observe();
         let mut printed = None;
         loop {

@@ -26,18 +26,20 @@ use tokio::time::timeout;
 
 use self::output::{Output, print_all};
 use crate::{
+    acquiring::{any_lease::AnyLease, connection, long_wait::LongWait, request::with_flags, wait_timeout::WaitTimeout},
     arguments::{
         CommandFlags, Global, LeaseFlags,
         values::{key, retention},
     },
-    display,
-    exit::{self, Ending},
-    guardian::LockedCommand,
-    held::AnyLease,
-    long_wait::LongWait,
-    readable::Readable,
-    supervisor::{End, Outcome, Supervisor},
-    take::{self, WaitingTime, with_flags},
+    os::watched_fd::WatchedFd,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    running::{
+        guardian::LockedCommand,
+        supervisor::{End, Outcome, Supervisor},
+    },
 };
 
 #[derive(Debug, Args)]
@@ -99,7 +101,7 @@ enum Stdout {
 
 /// Runs `fencepost once`.
 pub(crate) fn once(global: &Global, args: &Once) -> Ending {
-    let waiting_time = WaitingTime::begin(args.lease_flags.wait);
+    let wait_timeout = WaitTimeout::begin(args.lease_flags.wait);
     // The command finds this name in `FENCEPOST_LOCK`.
     let lock = [args.key.of_kind("once")];
     let (reader, writer) = match io::pipe() {
@@ -111,8 +113,8 @@ pub(crate) fn once(global: &Global, args: &Once) -> Ending {
     locked.supervise(async |supervisor| {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;
-        let reader = Readable::new(reader).map_err(no_pipe)?;
-        Invocation { args, supervisor, waiting_time, reader }.execute().await
+        let reader = WatchedFd::new(reader).map_err(no_pipe)?;
+        Invocation { args, supervisor, wait_timeout, reader }.execute().await
     })
 }
 
@@ -120,22 +122,22 @@ pub(crate) fn once(global: &Global, args: &Once) -> Ending {
 struct Invocation<'a> {
     args: &'a Once,
     supervisor: &'a Supervisor<'a>,
-    waiting_time: WaitingTime,
-    reader: Readable,
+    wait_timeout: WaitTimeout,
+    reader: WatchedFd,
 }
 
 impl Invocation<'_> {
     async fn execute(&self) -> Result<Ending, Ending> {
-        let locks = self.supervisor.open(self.waiting_time).await?;
+        let locks = self.supervisor.open(self.wait_timeout).await?;
         let once = locks.once(self.args.key.as_str()).keep_for(self.args.keep.get()).fingerprint(self.args.payload());
         let once = if self.args.again { once.again() } else { once };
-        let once = with_flags!(once, &self.args.lease_flags, self.waiting_time);
+        let once = with_flags!(once, &self.args.lease_flags, self.wait_timeout);
         let LockedCommand { global, names, .. } = &self.supervisor.locked;
-        let beginning = LongWait::new(global, &locks, names).beside(self.waiting_time.bound(once.begin::<Printed>()));
+        let beginning = LongWait::new(global, &locks, names).beside(self.wait_timeout.bound(once.begin::<Printed>()));
         let begun = self.supervisor.unless_interrupted(beginning).await;
-        let waited = self.waiting_time.spent();
+        let waited = self.wait_timeout.spent();
         if matches!(begun, Ok(Ok(Begun::Refused(_)) | Err(_)) | Err(_)) {
-            self.waiting_time.part(locks.close()).await;
+            self.wait_timeout.part(locks.close()).await;
         }
 
         let ending = match begun {
@@ -145,7 +147,7 @@ impl Invocation<'_> {
             Ok(Err(error)) => error.into(),
             Err(interrupted) => interrupted,
         };
-        let _ = self.supervisor.unless_interrupted(take::finish(&locks)).await; // the command's own ending counts
+        let _ = self.supervisor.unless_interrupted(connection::finish(&locks)).await; // the command's own ending counts
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 

@@ -10,10 +10,10 @@ use fencepost::{
 };
 
 use crate::{
+    acquiring::connection,
     arguments::{Global, values},
-    display,
-    exit::Ending,
-    runtime, take,
+    output::{display, exit::Ending},
+    runtime,
 };
 
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(crate) struct PauseJob {
 /// Pauses a job.
 pub(crate) fn pause(global: &Global, PauseJob { name, span, reason }: &PauseJob) -> Ending {
     runtime::run(global, async {
-        let jobs = take::browse(global).await?.jobs();
+        let jobs = connection::browse(global).await?.jobs();
         let pause = jobs.pause(name.as_str(), *span, reason.as_deref()).await?;
         let until = display::instant(pause.until_unix_ms);
         let message =
@@ -45,7 +45,7 @@ pub(crate) fn pause(global: &Global, PauseJob { name, span, reason }: &PauseJob)
 pub(crate) fn resume(global: &Global, name: &LockName) -> Ending {
     let store_hint = global.wrong_store_hint();
     runtime::run(global, async {
-        let jobs = take::browse(global).await?.jobs();
+        let jobs = connection::browse(global).await?.jobs();
         if jobs.resume(name.as_str()).await? {
             let skipped = skipped_ticks(&jobs, name, None).await;
             return Ok(Ending::done().saying(format!("{name} goes on with its next tick")).adding_any(skipped));

@@ -10,9 +10,10 @@ use fencepost::{
 use serde::Serialize;
 
 use crate::{
+    acquiring::connection,
     arguments::{Global, values::span},
-    exit::{self, Ending},
-    runtime, stdout, take,
+    output::exit::{self, Ending},
+    runtime,
 };
 
 #[derive(Debug, Args)]
@@ -40,11 +41,11 @@ pub(crate) fn prune(global: &Global, args: &Prune) -> Ending {
 
     // In a directory, each step locks a file that other clients need. Ctrl-Z must not stop the process there.
     runtime::run_in_whole_steps(global, async {
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let mut work = pin!(locks.store().prune(&pruning));
         loop {
             match clock::within(&BootClock, progress_every, &mut work).await {
-                Some(Ok(())) => return Ok(stdout::show(global, &report(), |report| report.in_words() + "\n")),
+                Some(Ok(())) => return Ok(global.show(&report(), |report| report.in_words() + "\n")),
                 Some(Err(error)) => {
                     let so_far = (pruning.progress().examined > 0).then(|| report().in_words());
                     return Err(Ending::from(error).adding_any(so_far));

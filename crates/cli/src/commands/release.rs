@@ -10,17 +10,21 @@ use fencepost::{
 };
 
 use crate::{
+    acquiring::{
+        connection,
+        detached::{GrantArguments, holding, lost},
+        wait_timeout,
+    },
     arguments::Global,
-    exit::Ending,
-    grant::{GrantArguments, holding, lost},
-    runtime, take,
+    output::exit::Ending,
+    runtime,
 };
 
 /// Releases a grant. If the store is unreachable, it tries again, as a `Lease` of the library does.
 pub(crate) fn release(global: &Global, grant: &GrantArguments) -> Ending {
     runtime::run(global, async {
         let until = BootClock.now().after(RELEASE_TIMEOUT);
-        let locks = take::browse_until(global, until).await?;
+        let locks = connection::browse_until(global, until).await?;
         let holding = holding(grant);
         let unclear = Cell::new(false);
         let release = async || {
@@ -28,7 +32,7 @@ pub(crate) fn release(global: &Global, grant: &GrantArguments) -> Ending {
             answer.inspect_err(|error| unclear.set(unclear.get() || error.applied() != Applied::No))
         };
 
-        let ending = match take::insist(until, release).await {
+        let ending = match wait_timeout::insist(until, release).await {
             Ok(Release::Released) => Ending::done(),
             Ok(_) if unclear.get() => Ending::done().saying(
                 "the store did not answer the first try, which released the lock unless the lease had already ended",

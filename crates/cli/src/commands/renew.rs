@@ -10,11 +10,14 @@ use fencepost::{
 };
 
 use crate::{
+    acquiring::{
+        connection,
+        detached::{GrantArguments, held, holding, lost, not_held},
+    },
     arguments::{Global, values::ttl},
-    display,
-    exit::Ending,
-    grant::{GrantArguments, held, holding, lost, not_held},
-    guardian, runtime, take,
+    output::{display, exit::Ending},
+    running::guardian,
+    runtime,
 };
 
 #[derive(Debug, Args)]
@@ -29,7 +32,7 @@ pub(crate) struct Renew {
 /// Extends a grant by its TTL from now.
 pub(crate) fn renew(global: &Global, args: &Renew) -> Ending {
     runtime::run(global, async {
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let wanted = args.ttl.unwrap_or(Ttl::DEFAULT);
         match locks.store().holder(&args.grant.name, &args.grant.owner).await? {
             Some(holder) => {

@@ -23,20 +23,27 @@ use fencepost::{
 
 use self::schedule::OnSchedule;
 use crate::{
+    acquiring::{
+        any_lease::{AnyLease, GrantInfo},
+        connection,
+        long_wait::LongWait,
+        request::{self, with_flags},
+        wait_timeout::WaitTimeout,
+    },
     arguments::{
         CommandFlags, Global, LeaseFlags, SignalFlags, Wanted,
         values::{period, span},
     },
-    display,
-    exit::{self, Ending},
-    guardian::LockedCommand,
-    held::AnyLease,
-    long_wait::LongWait,
-    recorded,
-    relay::Relay,
-    supervisor::{End, Outcome, Supervisor},
-    take::{self, WaitingTime, with_flags},
-    wire::GrantInfo,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    running::{
+        guardian::LockedCommand,
+        history,
+        relay::Relay,
+        supervisor::{End, Outcome, Supervisor},
+    },
 };
 
 /// How long `--once-per` waits before it inspects a busy lock again, and how long it waits for the reply.
@@ -105,7 +112,7 @@ impl Run {
 
 /// Runs `fencepost run`.
 pub(crate) fn run(global: &Global, run: &Run) -> Ending {
-    let waiting_time = WaitingTime::begin(run.lease_flags.wait);
+    let wait_timeout = WaitTimeout::begin(run.lease_flags.wait);
     let locked = LockedCommand::new(global, &run.wanted.names, &run.lease_flags, &run.command_flags);
     let signals_main_only = run.signal_flags.signal_main_only;
     let locked = LockedCommand { mode: run.wanted.mode(), min_hold: run.min_hold, signals_main_only, ..locked };
@@ -116,7 +123,7 @@ pub(crate) fn run(global: &Global, run: &Run) -> Ending {
     };
     locked.supervise_with(stderr.map(Into::into), async |supervisor| {
         let mut relay = errors.map(|errors| Relay::start(None, errors, None)).transpose().map_err(cannot_keep)?;
-        let ending = Invocation { run, supervisor, waiting_time }.execute(relay.as_mut()).await;
+        let ending = Invocation { run, supervisor, wait_timeout }.execute(relay.as_mut()).await;
         if let Some(relay) = &mut relay {
             let _ = supervisor.unless_interrupted(relay.flush()).await; // the command's own ending counts
         }
@@ -128,7 +135,7 @@ pub(crate) fn run(global: &Global, run: &Run) -> Ending {
 struct Invocation<'a> {
     run: &'a Run,
     supervisor: &'a Supervisor<'a>,
-    waiting_time: WaitingTime,
+    wait_timeout: WaitTimeout,
 }
 
 /// The locks are held.
@@ -154,7 +161,7 @@ impl Invocation<'_> {
     async fn execute(&self, stderr: Option<&mut Relay>) -> Result<Ending, Ending> {
         self.run.on_schedule.warn(self.supervisor.locked.global);
         let connect_within = self.run.on_schedule.time_to_connect().filter(|_| self.run.lease_flags.wait.is_none());
-        let connecting = connect_within.map_or(self.waiting_time, |limit| WaitingTime::begin(Some(limit)));
+        let connecting = connect_within.map_or(self.wait_timeout, |limit| WaitTimeout::begin(Some(limit)));
         let locks = &self.supervisor.open(connecting).await?;
         let acquiring = async {
             match self.run.on_schedule.job(locks, self.run.wanted.names[0].as_str())? {
@@ -164,16 +171,16 @@ impl Invocation<'_> {
         };
 
         let acquired = self.supervisor.unless_interrupted(acquiring).await.and_then(|acquired| acquired);
-        let waited = self.waiting_time.spent();
+        let waited = self.wait_timeout.spent();
         let ending = match acquired {
             Ok(acquired) => self.hold(acquired, stderr).await,
             Err(ending) => {
                 // Before this process ends, leave the queues, and release the locks that it already got of several.
-                self.waiting_time.part(locks.close()).await;
+                self.wait_timeout.part(locks.close()).await;
                 ending
             }
         };
-        let _ = self.supervisor.unless_interrupted(take::finish(locks)).await; // the command's own ending counts
+        let _ = self.supervisor.unless_interrupted(connection::finish(locks)).await; // the command's own ending counts
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 
@@ -184,10 +191,10 @@ impl Invocation<'_> {
         if let Some(period) = self.run.once_per.map(Ttl::get) {
             // Note which period this call belongs to, before it waits for the lock.
             let work = locks.once_per(names[0].as_str(), period)?;
-            timing = Timing::Period(Box::new(self.waiting_time.insist(async || work.tick().await).await?));
+            timing = Timing::Period(Box::new(self.wait_timeout.insist(async || work.tick().await).await?));
             period_began = Some(clock::wall_unix_ms(&BootClock).saturating_sub(exit::millis(period)));
         }
-        let acquiring = take::acquire(global, locks, &self.run.wanted, lease_flags, self.waiting_time);
+        let acquiring = request::acquire(global, locks, &self.run.wanted, lease_flags, self.wait_timeout);
         match LongWait::new(global, locks, names).usual_since(period_began).beside(acquiring).await? {
             Attempt::Acquired(held) => Ok(Acquired { held, at: BootClock.now(), timing }),
             Attempt::Busy(busy) => Err(self.busy(&busy, self.holder_runs_this_period(locks, &busy).await)),
@@ -200,18 +207,18 @@ impl Invocation<'_> {
         job: Scheduled<Efficiency>,
     ) -> Result<Acquired, Ending> {
         let LockedCommand { global, names, mode, lease_flags, command_flags, .. } = &self.supervisor.locked;
-        let job = if lease_flags.wait.is_some() { job.wait(self.waiting_time.left()) } else { job };
+        let job = if lease_flags.wait.is_some() { job.wait(self.wait_timeout.left()) } else { job };
         let call = job.call().await?;
         let tick_began = call.tick_unix_ms().saturating_sub(exit::millis(CLOCK_SKEW));
 
         let acquire = |wait| {
-            let waiting_time = WaitingTime::begin(match wait {
+            let wait_timeout = WaitTimeout::begin(match wait {
                 Wait::Once => Some(Duration::ZERO),
                 Wait::AtMost(limit) => Some(limit),
                 Wait::Forever => None,
             });
-            let acquiring = with_flags!(locks.lock(names[0].as_str()), lease_flags, waiting_time).attempt();
-            let acquiring = take::warned(global, locks, names, *mode, waiting_time, acquiring);
+            let acquiring = with_flags!(locks.lock(names[0].as_str()), lease_flags, wait_timeout).attempt();
+            let acquiring = request::warned(global, locks, names, *mode, wait_timeout, acquiring);
             LongWait::new(global, locks, names).usual_since(Some(tick_began)).beside(acquiring)
         };
 
@@ -247,7 +254,7 @@ impl Invocation<'_> {
                 }
                 Err(ending) => {
                     let released = self.supervisor.released(held.release(), fences, at, ending.clone(), None);
-                    return self.waiting_time.part(released).await.unwrap_or(ending);
+                    return self.wait_timeout.part(released).await.unwrap_or(ending);
                 }
             },
         };
@@ -263,7 +270,7 @@ impl Invocation<'_> {
         let note = recording.as_ref().map(Recording::note);
         let outcome = self.supervisor.run(held, None).await;
         if let Some(recording) = recording {
-            recorded::finish(recording, &outcome, stderr).await;
+            history::finish(recording, &outcome, stderr).await;
         }
         (outcome, note)
     }
@@ -274,8 +281,8 @@ impl Invocation<'_> {
         let note = recording.note();
         let grant = GrantInfo { tick: Some((turn.tick_unix_ms(), turn.attempt())), ..held.grant_info() };
         let outcome = self.supervisor.run_with(held, grant).await;
-        let recording = recorded::explained(recording, &outcome, stderr).await;
-        (recorded::finish_tick(turn, recording, outcome).await, Some(note))
+        let recording = history::explained(recording, &outcome, stderr).await;
+        (history::finish_tick(turn, recording, outcome).await, Some(note))
     }
 
     /// `--once-per`: claims the turn under the lock, so that no host finds the command due while another one runs it.

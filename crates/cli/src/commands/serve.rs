@@ -9,11 +9,16 @@ use fencepost::Namespace;
 use fencepost_serve::{Config, Listen, Service, Tls};
 
 use crate::{
+    acquiring::connection,
     arguments::{Global, values::span},
-    exit::{self, Ending},
-    logging, os,
-    signals::{self, Signals},
-    take,
+    os::{
+        self,
+        signals::{self, Signals},
+    },
+    output::{
+        exit::{self, Ending},
+        logging,
+    },
 };
 
 #[derive(Debug, Args)]
@@ -75,7 +80,7 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
 
         let signals = Signals::of(held).map_err(|error| Ending::internal(error.to_string()))?;
         let locks = tokio::select! {
-            locks = take::open_for_others(global, &args.metric_groups) => locks?,
+            locks = connection::open_for_others(global, &args.metric_groups) => locks?,
             signal = signals.next_end() => return Err(Ending::interrupted(signal)),
         };
         let say = |line: String| {

@@ -13,18 +13,18 @@ use fencepost::{
 
 use self::changes::Change;
 use crate::{
+    acquiring::connection,
     arguments::Global,
-    display,
-    exit::Ending,
     listing::{LOOK_EVERY, free, look, patiently, until_nobody_reads, view::Lock},
-    runtime, stdout, take,
+    output::{display, exit::Ending, stdout},
+    runtime,
 };
 
 /// Prints each change of one lock's holders and waiters, until a signal arrives or the reader of stdout is gone.
 pub(crate) fn watch(global: &Global, name: &LockName) -> Ending {
     let store_hint = global.wrong_store_hint();
     runtime::run_until_signal(global, async {
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let mut seen = LockState { name: name.clone(), holders: Vec::new(), waiters: Vec::new() };
         // Without this message, people would see no output for a free lock. With `--json`, `watch` prints only events.
         let mut idle = (!global.json).then(|| free(format!("{name} is free; waiting for changes"), store_hint));

@@ -3,22 +3,23 @@
 use fencepost::LockName;
 
 use crate::{
+    acquiring::connection,
     arguments::Global,
-    exit::Ending,
     listing::{
         allowed, free, look, running_once,
         runs::Run,
         view::{self, Lock},
         wildcard_hint,
     },
-    runtime, stdout, take,
+    output::{exit::Ending, stdout},
+    runtime,
 };
 
 /// Prints one lock's holders and waiters, and the members of the group of that name.
 pub(crate) fn who(global: &Global, name: &LockName) -> Ending {
     let store_hint = global.wrong_store_hint();
     runtime::run(global, async {
-        let locks = take::browse(global).await?;
+        let locks = connection::browse(global).await?;
         let state = look(&locks, name).await?;
         let members = locks.capabilities().cells.then_some(locks.members_of(name.as_str()));
         let members = match members {

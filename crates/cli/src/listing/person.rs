@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use fencepost::claim::Claimant;
 use serde::Serialize;
 
-use crate::display;
+use crate::output::display;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Person<'a> {

@@ -9,7 +9,7 @@ use fencepost::{
 use serde::Serialize;
 
 use super::person::Person;
-use crate::display;
+use crate::output::display;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Run<'a> {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
 use super::{person::Person, runs::Run};
-use crate::{display, exit, store_used::StoreUsed};
+use crate::output::{display, exit, store_used::StoreUsed};
 
 /// The lock and the group that have the same name.
 #[derive(Debug, Default, Serialize)]

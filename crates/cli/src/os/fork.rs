@@ -128,7 +128,7 @@ pub(crate) fn set_of(signals: impl IntoIterator<Item = i32>) -> SigSet {
 
 /// A signal to send, by its number.
 pub(crate) fn signal_of(number: i32) -> Option<rustix::process::Signal> {
-    let real_time = super::signals::beyond_posix().any(|signal| signal == number);
+    let real_time = super::raw_signals::beyond_posix().any(|signal| signal == number);
     // SAFETY: these are the signals that the C library leaves to programs.
     let real_time = real_time.then(|| unsafe { rustix::process::Signal::from_raw_unchecked(number) });
     rustix::process::Signal::from_named_raw(number).or(real_time)

@@ -3,7 +3,7 @@
 pub(crate) mod channel;
 #[cfg(feature = "serve")]
 pub(crate) mod parent;
-pub(crate) mod signals;
+pub(crate) mod raw_signals;
 pub(crate) mod tree;
 pub(crate) mod writers;
 
@@ -23,7 +23,7 @@ use rustix::{
     time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec},
 };
 
-use crate::readable::Readable;
+use crate::os::watched_fd::WatchedFd;
 
 /// Whether a forked process can use all of the system without an `exec`.
 pub(crate) const FORK_IS_ENOUGH: bool = true;
@@ -56,11 +56,11 @@ pub(super) fn check_single_thread() -> io::Result<()> {
 /// Call it on the main thread, with SIGCHLD blocked. The kernel gives orphans to that thread, and the children of other
 /// threads keep their exit codes (`__WNOTHREAD` in wait(2)). A credential plugin is such a child.
 pub(crate) async fn keep_reaping() -> Infallible {
-    if let Ok(ends) = crate::signals::of_children().and_then(Readable::new) {
+    if let Ok(ends) = raw_signals::watch(&nix::sys::signal::Signal::SIGCHLD.into()).and_then(WatchedFd::new) {
         let own_children = WaitOptions::NOHANG | WaitOptions::from_bits_retain(nix::libc::__WNOTHREAD.cast_unsigned());
         loop {
             while let Ok(Some(_)) = rustix::process::wait(own_children) {}
-            if ends.read(signals::take).await.is_err() {
+            if ends.read(raw_signals::take).await.is_err() {
                 break;
             }
         }
@@ -97,7 +97,7 @@ impl Process {
 
     /// Completes when the process has ended. It never completes if the runtime cannot watch the process.
     pub(crate) async fn end(self) {
-        match Readable::new(self.0) {
+        match WatchedFd::new(self.0) {
             Ok(process) => drop(process.read(|_| Ok(())).await),
             Err(_) => std::future::pending().await,
         }

@@ -3,7 +3,7 @@
 pub(crate) mod channel;
 #[cfg(feature = "serve")]
 pub(crate) mod parent;
-pub(crate) mod signals;
+pub(crate) mod raw_signals;
 pub(crate) mod tree;
 pub(crate) mod writers;
 

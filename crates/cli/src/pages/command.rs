@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory};
 
-use crate::{commands::Arguments, exit};
+use crate::{commands::Arguments, output::exit};
 
 /// Subcommands whose flags are on other pages.
 const ELSEWHERE: [&str; 2] = ["advise", "lab"];

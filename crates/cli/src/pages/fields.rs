@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 const SOURCE: &str = concat!(
-    include_str!("../exit.rs"),
-    include_str!("../log_line.rs"),
-    include_str!("../store_used.rs"),
+    include_str!("../output/exit.rs"),
+    include_str!("../output/log_line.rs"),
+    include_str!("../output/store_used.rs"),
     include_str!("../listing/view.rs"),
     include_str!("../listing/person.rs"),
     include_str!("../commands/watch/changes.rs"),

@@ -1,4 +1,4 @@
-//! Checks that the files of the facade, the stores, the engine, the service, the command and the testing crates use
+//! Checks that the files of the facade, the stores, the engine, the service, the CLI and the testing crates use
 //! each other in one direction only.
 
 use std::{collections::BTreeMap, fs, path::Path};
@@ -48,11 +48,11 @@ fn no_two_files_of_the_service_need_each_other() {
 }
 
 #[test]
-fn no_two_modules_of_the_command_need_each_other() {
+fn no_two_files_of_the_cli_need_each_other() {
     let mut imports = imports_of_crate(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli"));
     assert!(imports["arguments"].iter().any(|file| file == "arguments::values"));
     // The parts of these modules use what the module's own file defines.
-    for whole in ["guardian", "supervisor"] {
+    for whole in ["running::guardian", "running::supervisor"] {
         let parts = imports.iter_mut().filter(|(file, _)| file.starts_with(whole));
         parts.for_each(|(_, used)| used.retain(|file| file != whole));
     }
@@ -61,6 +61,22 @@ fn no_two_modules_of_the_command_need_each_other() {
         let foreign = used.iter().find(|used| subcommand(used).is_some() && subcommand(used) != subcommand(file));
         assert_eq!(foreign, None, "{file} uses a subcommand; move the shared code out of `commands`");
         assert!(subcommand(file).is_none() || used.iter().all(|used| used != "commands"), "{file} uses `commands`");
+    }
+}
+
+/// The layers are those that `main.rs` lists. This also finds a circle through a file that its parent only declares.
+#[test]
+fn a_layer_of_the_cli_uses_only_those_below_it() {
+    const LAYERS: &str =
+        "main pages command_line commands running listing database acquiring runtime arguments output os";
+    let depth = |file: &str| {
+        let module = file.split("::").next().unwrap();
+        LAYERS.split(' ').position(|layer| layer == module).unwrap_or_else(|| panic!("{module} has no layer"))
+    };
+
+    for (file, used) in imports_of_crate(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli")) {
+        let above = used.iter().find(|used| depth(used) < depth(&file));
+        assert_eq!(above, None, "{file} uses a layer above its own; move the shared code down");
     }
 }
 

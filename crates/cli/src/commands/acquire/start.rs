@@ -17,7 +17,7 @@ use crate::{
         self,
         fork::{self, Side},
     },
-    wire::Channel,
+    running::wire::Channel,
 };
 
 /// The restarted program gets this as its own name, followed by the id of the process that the lock is for.

@@ -11,10 +11,11 @@ use super::{
 };
 use crate::{
     arguments::Global,
-    display,
-    exit::{self, Ending},
     listing::view::aligned,
-    stdout,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
 };
 
 const SHOWN_TICKS: usize = 3;
@@ -42,7 +43,7 @@ pub(super) fn show(global: &Global, file: &Path, crontab: &Crontab) -> Ending {
             warn_of_useless_attempts(file, entry);
         }
     }
-    stdout::show(global, &jobs, |jobs| {
+    global.show(&jobs, |jobs| {
         let header = ["JOB", "LINE", "SCHEDULE", "ZONE", "NEXT TICKS"].map(str::to_owned);
         aligned(&Vec::from_iter([header].into_iter().chain(jobs.iter().map(CrontabJob::row))))
     })

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     arguments::check_retry_pause,
-    supervisor::{Launch, MAX_LAUNCH_BYTES},
+    running::supervisor::{Launch, MAX_LAUNCH_BYTES},
 };
 
 /// The jobs of a crontab, sorted by name.

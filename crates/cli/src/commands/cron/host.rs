@@ -7,7 +7,7 @@ use tokio::sync::{SetOnce, watch};
 use tracing::Level;
 
 use super::crontab::Crontab;
-use crate::{arguments::Global, exit, supervisor::Launcher};
+use crate::{arguments::Global, output::exit, running::supervisor::Launcher};
 
 pub(super) struct Host<'a> {
     pub(super) global: &'a Global,

@@ -27,14 +27,17 @@ use tracing::Level;
 
 use super::{crontab::Entry, host::Host, timing};
 use crate::{
-    background::Programs,
-    display,
-    exit::{self, Ending},
-    held::AnyLease,
-    recorded,
-    relay::Relay,
-    supervisor::{End, Outcome, Supervisor},
-    wire::GrantInfo,
+    acquiring::any_lease::{AnyLease, GrantInfo},
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    running::{
+        background::Programs,
+        history,
+        relay::Relay,
+        supervisor::{End, Outcome, Supervisor},
+    },
 };
 
 /// How the note of a run begins while its background processes have the lock.
@@ -169,7 +172,7 @@ impl Run<'_> {
         let code = tokio::select! {
             biased;
             outcome = &mut running => {
-                let recording = recorded::explained(recording, &outcome, keeps_stderr.then_some(relay)).await;
+                let recording = history::explained(recording, &outcome, keeps_stderr.then_some(relay)).await;
                 return self.summary(self.record(trigger, recording, outcome).await);
             }
             code = self.background_work(supervisor, &trigger) => code,
@@ -283,9 +286,9 @@ impl Run<'_> {
         let exit_code = Some(outcome.ending.exit_code);
         match trigger {
             Trigger::Tick(turn) if outcome.cut_short => turn.finish_stopped(exit_code, recording).await,
-            Trigger::Tick(turn) => return recorded::finish_tick(*turn, recording, outcome).await,
+            Trigger::Tick(turn) => return history::finish_tick(*turn, recording, outcome).await,
             Trigger::Manual { job, tick_unix_ms, is_loaded } => {
-                let result = recorded::for_history(&outcome);
+                let result = history::for_history(&outcome);
                 if result == jobs::Outcome::Succeeded {
                     let tick = display::instant(tick_unix_ms);
                     let place = if is_loaded { "" } else { " in this store, where no host has loaded the job" };
@@ -314,7 +317,7 @@ impl Run<'_> {
 
     fn summary(&self, mut outcome: Outcome) -> (Level, Ending) {
         let took = self.took();
-        let (level, summary) = match (recorded::for_history(&outcome), outcome.ending.exit_code) {
+        let (level, summary) = match (history::for_history(&outcome), outcome.ending.exit_code) {
             (jobs::Outcome::Succeeded, _) => (Level::INFO, format!("succeeded after {took}")),
             (_, code) => (Level::ERROR, format!("failed after {took} with exit code {code}")),
         };

@@ -17,12 +17,14 @@ use super::{
     line::{Line, Trigger, UNFINISHED},
 };
 use crate::{
+    acquiring::wait_timeout::WaitTimeout,
     arguments::Global,
-    display,
-    exit::{self, Ending},
-    signals::Signals,
-    supervisor::Launcher,
-    take::WaitingTime,
+    os::signals::Signals,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    running::supervisor::Launcher,
 };
 
 /// Enough for hosts that only look at a tick. A longer wait would repeat a run that has just succeeded.
@@ -73,7 +75,7 @@ async fn acquire(
 ) -> Result<(Lease<Efficiency, AnyMode>, Trigger), Ending> {
     // Before any wait, so that a tick that comes meanwhile keeps its own run.
     let tick_unix_ms = entry.schedule.latest_tick(wall_unix_ms(&BootClock)).unwrap_or_default();
-    let locks = host.launcher.open(fenced, WaitingTime::begin(None)).await?;
+    let locks = host.launcher.open(fenced, WaitTimeout::begin(None)).await?;
     let _ = host.locks.set(locks.clone()); // nothing else sets it
     let job = Box::new(job::scheduled(&locks, entry)?);
 

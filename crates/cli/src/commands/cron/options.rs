@@ -5,9 +5,9 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use fencepost::{LockName, Ttl, claim::Mode, scheduler::MAX_ATTEMPTS};
 
-use crate::{
-    arguments::values::{name, positive_span, span, ttl},
-    command_line::without_secrets,
+use crate::arguments::{
+    secrets::without_secrets,
+    values::{name, positive_span, span, ttl},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Args)]

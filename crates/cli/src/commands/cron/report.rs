@@ -15,7 +15,11 @@ use super::{
     edits::{self, Version},
     retired::{self, Departure},
 };
-use crate::{arguments::Global, display, exit, listing::runs::inherited_pause_hint, systemd};
+use crate::{
+    arguments::Global,
+    listing::runs::inherited_pause_hint,
+    output::{display, exit, systemd},
+};
 
 /// The pause before a host that is not ready tries the store again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

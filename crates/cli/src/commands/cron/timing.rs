@@ -16,7 +16,7 @@ use fencepost::{
 };
 
 use super::options::Options;
-use crate::exit::millis;
+use crate::output::exit::millis;
 
 /// Enough for an outage of three minutes, and for a client that needs a while to find the store again.
 const LONG_TTL: Duration = Duration::from_secs(5 * 60);

@@ -14,10 +14,9 @@ use fencepost::{
 };
 
 use crate::{
+    acquiring::{any_lease::AnyLease, request, wait_timeout::WaitTimeout},
     arguments::{CommandFlags, Global, LeaseFlags, Wanted},
-    guardian::LockedCommand,
-    held::AnyLease,
-    take::{self, WaitingTime},
+    running::guardian::LockedCommand,
 };
 
 const CHECK: &str = "trial";
@@ -112,7 +111,8 @@ impl Trial {
     async fn take(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<Box<dyn AnyLease>, Stop> {
         // The first try has no limit but the store's own, so that a slow store does not fail.
         for wait in [Duration::ZERO, WAIT] {
-            let attempt = take::acquire(global, locks, &self.wanted, &self.lease_flags, WaitingTime::begin(Some(wait)));
+            let attempt =
+                request::acquire(global, locks, &self.wanted, &self.lease_flags, WaitTimeout::begin(Some(wait)));
             match attempt.await {
                 Ok(Attempt::Acquired(held)) => return Ok(held),
                 Ok(Attempt::Busy(_)) => {}

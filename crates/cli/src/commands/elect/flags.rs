@@ -3,10 +3,7 @@
 use clap::Args;
 use fencepost::LockName;
 
-use crate::{
-    arguments::{CommandFlags, LeaseFlags, SignalFlags, values::name},
-    guardian::plan::OnLost,
-};
+use crate::arguments::{CommandFlags, LeaseFlags, OnLost, SignalFlags, values::name};
 
 #[derive(Debug, Args)]
 pub(crate) struct Elect {

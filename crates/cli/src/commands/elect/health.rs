@@ -19,10 +19,9 @@ use fencepost::{
 };
 
 use crate::{
-    display, exit,
-    held::AnyLease,
-    supervisor::{Probe, ProbeFailure, Supervisor},
-    wire::GrantInfo,
+    acquiring::any_lease::{AnyLease, GrantInfo},
+    output::{display, exit},
+    running::supervisor::{Probe, ProbeFailure, Supervisor},
 };
 
 /// One slow reply or a reload must not cost the lead.

@@ -13,8 +13,10 @@ use fencepost::{Efficiency, Locks, election::Leadership};
 use super::flags::Elect;
 use crate::{
     arguments::Global,
-    exit::{self, Ending},
-    systemd::{self, notify_status},
+    output::{
+        exit::{self, Ending},
+        systemd::{self, notify_status},
+    },
 };
 
 pub(super) struct Report<'a> {

@@ -9,9 +9,7 @@ use fencepost_lab::{Judgement, Verdict};
 use super::source::Source;
 use crate::{
     arguments::{Global, values::span},
-    display,
-    exit::Ending,
-    stdout,
+    output::{display, exit::Ending},
 };
 
 #[derive(Debug, Args)]
@@ -61,7 +59,7 @@ pub(super) fn check(global: &Global, args: &Check) -> Result<Ending, Ending> {
             1 => String::new(),
             _ => format!("{}:\n", display::harmless(&file.to_string_lossy())),
         };
-        printed = stdout::show(global, &judgement, |judgement| heading + &described(judgement));
+        printed = global.show(&judgement, |judgement| heading + &described(judgement));
     }
 
     Ok(match worst {

@@ -8,7 +8,7 @@ use fencepost_lab::{
 
 use crate::{
     arguments::Global,
-    exit::{Ending, say},
+    output::exit::{Ending, say},
 };
 
 /// The scenarios with these names, each once. Without names, all scenarios.

@@ -4,7 +4,7 @@ use fencepost_lab::{Expected, Scenario, Verdict, matrix::Subject, scenarios};
 use serde::Serialize;
 
 use super::choice;
-use crate::{arguments::Global, exit::Ending, stdout};
+use crate::{arguments::Global, output::exit::Ending};
 
 /// A scenario as the JSON output shows it.
 #[derive(Serialize)]
@@ -32,9 +32,12 @@ pub(super) fn list(global: &Global) -> Result<Ending, Ending> {
     let all = scenarios::ALL.iter().map(|scenario| listed(*scenario, &subjects));
     let all: Vec<Listed> = all.filter(|scenario| !scenario.stores.is_empty()).collect();
     let names_stores = global.stated_store().is_some_and(|store| !store.contains(':'));
-    Ok(stdout::show(global, &all, |all| {
-        if names_stores { all.iter().map(in_words).collect() } else { overview(all, &subjects) }
-    }))
+    Ok(global.show(
+        &all,
+        |all| {
+            if names_stores { all.iter().map(in_words).collect() } else { overview(all, &subjects) }
+        },
+    ))
 }
 
 /// One line for each scenario, and the words that `--store` takes.

@@ -9,7 +9,10 @@ use super::{
     choice,
     processes::{agent_command, until_interrupted},
 };
-use crate::{arguments::Global, exit::Ending, progress, stdout};
+use crate::{
+    arguments::Global,
+    output::{exit::Ending, progress},
+};
 
 #[derive(Debug, Args)]
 pub(crate) struct Measure {
@@ -71,7 +74,7 @@ pub(super) fn measure(global: &Global, args: &Measure) -> Result<Ending, Ending>
         measured.save(out).map_err(Ending::internal)?;
     }
 
-    stdout::show(global, &measured, |measured| measured.table()).or_fail()?;
+    global.show(&measured, |measured| measured.table()).or_fail()?;
     if overlaps > 0 {
         let message =
             format!("two holders ran at the same time after {overlaps} of the crashes; the last column says where");

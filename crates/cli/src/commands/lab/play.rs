@@ -15,8 +15,10 @@ use super::{
 };
 use crate::{
     arguments::Global,
-    exit::{Ending, say},
-    progress, stdout,
+    output::{
+        exit::{Ending, say},
+        progress, stdout,
+    },
 };
 
 #[derive(Debug, Args)]

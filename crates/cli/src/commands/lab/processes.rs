@@ -3,7 +3,7 @@
 use fencepost_lab::AgentCommand;
 use tokio::runtime::Runtime;
 
-use crate::{arguments::Global, exit::Ending, signals::interrupted};
+use crate::{arguments::Global, os::signals::interrupted, output::exit::Ending};
 
 /// The command that starts this program as a client process.
 pub(super) fn agent_command() -> Result<AgentCommand, Ending> {

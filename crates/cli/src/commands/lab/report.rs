@@ -10,7 +10,7 @@ use fencepost_history::Options;
 use fencepost_lab::{Judgement, report as pages};
 
 use super::source::Source;
-use crate::{
+use crate::output::{
     exit::{Ending, say},
     stdout,
 };

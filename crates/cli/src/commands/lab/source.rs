@@ -10,7 +10,7 @@ use clap::Args;
 use fencepost_history::{History, Reading};
 use rustix::process::{Resource, getrlimit};
 
-use crate::exit::{Ending, say};
+use crate::output::exit::{Ending, say};
 
 const MIB: u64 = 1 << 20;
 const DEFAULT_MIB: u64 = 1024;

@@ -17,9 +17,10 @@ use serde::Serialize;
 use super::processes::{agent_command, until_interrupted};
 use crate::{
     arguments::{Global, values::total},
-    display,
-    exit::{Ending, say},
-    stdout,
+    output::{
+        display,
+        exit::{Ending, say},
+    },
 };
 
 /// How many violations and faults the text lists.
@@ -150,7 +151,7 @@ impl Storm {
             directory: kept.as_ref().ok().cloned().flatten(),
         };
 
-        stdout::show(global, &summary, described).or_fail()?;
+        global.show(&summary, described).or_fail()?;
         kept?;
         if let Some(violation) = outcome.violations().first().filter(|_| self.shorten > 0 && !global.quiet) {
             self.shorten(global, plan, faults, violation).await;

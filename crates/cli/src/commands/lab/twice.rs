@@ -10,10 +10,11 @@ use fencepost_lab::{
 
 use crate::{
     arguments::Global,
-    display,
-    exit::{self, Ending},
-    signals::interrupted,
-    stdout,
+    os::signals::interrupted,
+    output::{
+        display,
+        exit::{self, Ending},
+    },
 };
 
 #[derive(Debug, Args)]
@@ -62,7 +63,7 @@ pub(super) fn twice(global: &Global, args: Twice) -> Result<Ending, Ending> {
     let Some(outcome) = outcome? else {
         return Err(signal.map_or_else(Ending::done, Ending::interrupted));
     };
-    stdout::show(global, &outcome, compared).or_fail()?;
+    global.show(&outcome, compared).or_fail()?;
     if !outcome.once.well() {
         return Err(Ending::internal("the command failed when it ran alone: there is nothing to compare with"));
     }

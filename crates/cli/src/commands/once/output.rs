@@ -11,13 +11,16 @@ use tokio::{
     task::{JoinError, JoinHandle},
 };
 
-use crate::{exit::Ending, readable::Readable, stdout};
+use crate::{
+    os::watched_fd::WatchedFd,
+    output::{exit::Ending, stdout},
+};
 
 /// The most bytes of one read while the command runs.
 const CHUNK: usize = 64 * 1024;
 
 pub(super) struct Output<'a> {
-    pipe: &'a Readable,
+    pipe: &'a WatchedFd,
     /// At most one byte more than the store can keep. That byte shows that the output is too long.
     kept: Vec<u8>,
     unprinted: mpsc::Sender<Vec<u8>>,
@@ -25,7 +28,7 @@ pub(super) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(pipe: &'a Readable) -> Self {
+    pub(super) fn new(pipe: &'a WatchedFd) -> Self {
         let (unprinted, chunks) = mpsc::channel(1);
         Self { pipe, kept: Vec::new(), unprinted, printing: tokio::spawn(print_each(chunks)) }
     }

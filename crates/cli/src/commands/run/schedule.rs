@@ -11,8 +11,10 @@ use fencepost::{
 
 use crate::{
     arguments::{Global, LeaseFlags, Wanted, check_retry_pause, values::span},
-    display,
-    exit::{self, Ending},
+    output::{
+        display,
+        exit::{self, Ending},
+    },
 };
 
 pub(super) const WAIT_TOO_SHORT: &str =

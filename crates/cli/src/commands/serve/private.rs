@@ -30,7 +30,12 @@ use fencepost::{
 use fencepost_serve::{AtEnd, Config, Listen, Service};
 
 use super::refused;
-use crate::{arguments::Global, exit::Ending, os::parent::Parent, stdout, take};
+use crate::{
+    acquiring::connection,
+    arguments::Global,
+    os::parent::Parent,
+    output::{exit::Ending, stdout},
+};
 
 /// How long an unreachable store delays the start. The parent waits for it.
 const OPEN_WITHIN: Duration = Duration::from_secs(3);
@@ -55,7 +60,7 @@ pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending,
     let mut parent_ends =
         pin!(async { tokio::task::spawn_blocking(read_until_end).await.unwrap_or(Instruction::Keep) });
     let locks = tokio::select! {
-        locks = take::browse_until(global, BootClock.now().after(OPEN_WITHIN)) => locks?,
+        locks = connection::browse_until(global, BootClock.now().after(OPEN_WITHIN)) => locks?,
         _ = &mut parent_ends => return Ok(Ending::done()),
     };
 

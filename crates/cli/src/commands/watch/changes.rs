@@ -9,7 +9,7 @@ use fencepost::{
 };
 use serde::Serialize;
 
-use crate::{display, listing::view::Party};
+use crate::{listing::view::Party, output::display};
 
 /// One change.
 #[derive(Debug, Serialize)]

@@ -1,0 +1,12 @@
+//! Opens the store and acquires the locks.
+//!
+//! A subcommand starts its [`wait_timeout`], opens a [`connection`] and sends a [`request`], while [`long_wait`] tells
+//! the user who holds the lock. The result is an [`any_lease`], or for a script a [`detached`] lease that later calls
+//! name by its owner token.
+
+pub(crate) mod any_lease;
+pub(crate) mod connection;
+pub(crate) mod detached;
+pub(crate) mod long_wait;
+pub(crate) mod request;
+pub(crate) mod wait_timeout;

@@ -1,0 +1,33 @@
+//! Notifies systemd of this service's state, as sd_notify(3) describes it.
+//!
+//! # Design
+//!
+//! **No message waits for systemd.** This process also renews the lease. Rejected: the crate `sd-notify`, which waits
+//! while the socket is full, and knows no abstract sockets.
+
+use std::{
+    io,
+    os::unix::{
+        ffi::OsStrExt,
+        net::{SocketAddr, UnixDatagram},
+    },
+};
+
+use crate::{os, output::display};
+
+/// Sends `message` if systemd has set `NOTIFY_SOCKET`.
+pub(crate) fn notify(message: &str) -> io::Result<()> {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match socket.as_bytes() {
+        [b'@', name @ ..] => os::abstract_socket(name)?,
+        _ => SocketAddr::from_pathname(&socket)?,
+    };
+    let ours = UnixDatagram::unbound()?;
+    ours.set_nonblocking(true)?;
+    ours.send_to_addr(message.as_bytes(), &address).map(drop)
+}
+
+/// Sets the line that `systemctl status` shows. It ignores a failure, since the next status replaces this one.
+pub(crate) fn notify_status(line: &str) {
+    let _ = notify(&format!("STATUS={}", display::harmless(line)));
+}

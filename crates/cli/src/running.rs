@@ -1,0 +1,13 @@
+//! Runs the user's command under a lease, and makes sure that it ends before the lease does.
+//!
+//! The [`supervisor`] renews the lease, and sends each new deadline over the [`wire`] to the [`guardian`], a forked
+//! process that starts and stops the command. ARCHITECTURE.md draws these processes. The [`relay`] passes the command's
+//! output on, and [`history`] records how it has ended.
+
+pub(crate) mod background;
+pub(crate) mod guardian;
+pub(crate) mod history;
+pub(crate) mod relay;
+mod start_failure;
+pub(crate) mod supervisor;
+pub(crate) mod wire;

@@ -66,6 +66,8 @@ def _positive(text: str) -> int:
 
 
 def _all(options: argparse.Namespace) -> None:
+    page.state_version(options.only)
+
     failed = []
     for section in options.only:
         began = time.monotonic()

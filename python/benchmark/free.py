@@ -9,6 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import os
+import re
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,6 +27,7 @@ import fencepost
 from benchmark import clients
 from benchmark.servers import Server, processor_seconds
 from benchmark.tables import table
+from benchmark.worker import program
 
 ROUNDS = 21
 TURNS = 200  # of each thread or task in a round
@@ -51,6 +55,19 @@ def beside_rslock(server: Server, rounds: int = ROUNDS) -> str:
                 ratios = compare(server, partial(ours, tasks), partial(theirs, tasks), rounds)
                 rows.append([mode, threads, tasks, *ratios])
     return table(["mode", "threads", "tasks", *RATIOS], rows)
+
+
+def instructions(server: Server) -> str:
+    """Return a table of the instructions that a Rust client on one thread runs for a lock."""
+    few, many = 128, 3328  # the difference leaves out the start of the program
+    libraries = [("rslock", server.url), ("fencepost", server.url), ("fencepost", f"{server.url}?fence=clock")]
+
+    def per_lock(library: str, url: str, tasks: int) -> float:
+        fewer, more = (_count_instructions(library, url, tasks, locks // tasks) for locks in (few, many))
+        return (more - fewer) / (many - few)
+
+    rows = [[tasks, *(per_lock(*library, tasks) for library in libraries)] for tasks in (1, 8, 64)]
+    return table(["tasks", "rslock", "no fences", "`fence=clock`"], rows)
 
 
 def beside_redis_py(server: Server, rounds: int = ROUNDS) -> str:
@@ -101,6 +118,14 @@ def _rust(library: str, url: str, threads: int) -> Iterator[Callable[[int], Spen
 
     with clients.rust(library, url, threads) as worker:
         yield run
+
+
+def _count_instructions(library: str, url: str, tasks: int, turns: int) -> int:
+    callgrind = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={os.devnull}"]
+    command = [*callgrind, program("rslock"), library, url, "1"]
+    run = subprocess.run(command, input=f"free {tasks} {turns}\n", capture_output=True, text=True, check=True)
+    (count,) = re.findall(r"Collected : (\d+)", run.stderr)
+    return int(count)
 
 
 def _threads(lock: Callable[[str], AbstractContextManager[object]], count: int) -> Spent:

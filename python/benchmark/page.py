@@ -7,7 +7,8 @@ import json
 import os
 import re
 import subprocess
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterable
 from importlib.metadata import version
 from pathlib import Path
 from statistics import median
@@ -19,6 +20,7 @@ from benchmark.servers import STORES, Server, start
 from benchmark.tables import table
 from benchmark.worker import program
 
+PERFORMANCE = Path("docs/concepts/performance.md")
 HEADLINE = ["redis", "postgres", "mariadb", "zookeeper"]  # the stores of the README and of the chart
 ROUNDS = 3
 
@@ -36,16 +38,24 @@ Parts = dict[str, str]  # by the name in their marks
 
 
 def write(parts: Parts) -> None:
-    """Replace the text between `<!-- measured: NAME -->` and `<!-- end -->`. A block ends with the measured version."""
+    """Replace the text between `<!-- measured: NAME -->` and `<!-- end -->`."""
     for name, part in parts.items():
         marks = re.compile(f"(<!-- measured: {name} -->).*?(<!-- end -->)", re.DOTALL)
         pages = [*Path().glob("README*.md"), *Path("docs").rglob("*.md"), *Path("python/benchmark").rglob("*.md")]
         pages = [page for page in pages if marks.search(page.read_text())]
         if not pages:
             raise LookupError(f"no page has the mark <!-- measured: {name} -->")
-        caption = f"Measured with {_version()}.\n\n" if part.endswith("\n\n") else ""
         for page in pages:
-            page.write_text(marks.sub(rf"\g<1>{part}{caption}\g<2>", page.read_text()))
+            page.write_text(marks.sub(rf"\g<1>{part}\g<2>", page.read_text()))
+
+
+def state_version(sections: Iterable[str]) -> None:
+    """Write the version that the manual states once for all its figures, so only a run of all sections changes it."""
+    measured = _version()
+    if set(sections) == set(SECTIONS):
+        write({"version": measured})
+    elif f"<!-- measured: version -->{measured}<!-- end -->" not in PERFORMANCE.read_text():
+        sys.exit(f"the manual's figures are not those of {measured}, so nothing is measured; leave out --only")
 
 
 def _version() -> str:
@@ -72,7 +82,7 @@ def _free() -> Parts:
         rows[name] = [store.title, *times, alone["against"][0]["ratio"]]
     return {
         "free": table(["store", "p50, ms", "p99, ms", "p50 ÷ baseline"], rows.values()),
-        "headline": ", ".join(f"{rows[name][0]} {rows[name][1]:.2g} ms" for name in HEADLINE) + f" ({_version()})",
+        "headline": ", ".join(f"{rows[name][0]} {rows[name][1]:.2g} ms" for name in HEADLINE),
         "cores": str(os.cpu_count()),
     }
 
@@ -107,7 +117,7 @@ def _chart() -> Parts:
                     panel = panels.setdefault(f"{load}, {f'{distance} ms' if distance else 'loopback'}", {})
                     panel.setdefault(contender, []).append(figures["turns/s"])
     Path("docs/pictures/hot-locks.svg").write_text(chart.draw(rows))
-    return {"chart": "\n\n"}  # only the version
+    return {}
 
 
 def _distance() -> Parts:
@@ -126,6 +136,11 @@ def _distance() -> Parts:
 def _rslock() -> Parts:
     with start("redis") as server:
         return {"rslock": free.beside_rslock(server)}
+
+
+def _instructions() -> Parts:
+    with start("redis") as server:
+        return {"instructions": free.instructions(server)}
 
 
 def _redis_py() -> Parts:
@@ -167,7 +182,16 @@ def _crash() -> Parts:
     report = json.loads(_run("fencepost", "--json", "lab", "measure", "crash", "--store=redis", f"--trials={ROUNDS}"))
     medians = {killed: time for _, killed, time, *_ in report["rows"]}
     run, library = medians["run: fencepost"], medians["library: before a waiter"]
-    return {"crash-run": run, "crash-library": library, "crash-version": _version()}
+    return {"crash-run": run, "crash-library": library}
+
+
+def _failover() -> Parts:
+    report = json.loads(_run("fencepost", "--json", "lab", "measure", "failover", "--trials=10"))
+    rows: dict[str, list[int]] = {}
+    for load, _guard, losing, *_ in report["rows"]:
+        rows.setdefault(load, []).append(int(losing.removesuffix(" of 10")))
+    columns = ["load", "default", "`WAIT 1`", "`min-replicas-to-write 1`"]
+    return {"failover": table(columns, ([load, *counts] for load, counts in rows.items()))}
 
 
 def _fleet() -> Parts:
@@ -184,12 +208,14 @@ SECTIONS: dict[str, Callable[..., Parts]] = {
     "hot": _hot,
     "distance": _distance,
     "rslock": _rslock,
+    "instructions": _instructions,
     "redis-py": _redis_py,
     "transfers": _transfers,
     "transactions": _transactions,
     "sales": _sales,
     "strict": _strict,
     "crash": _crash,
+    "failover": _failover,
     "fleet": _fleet,
     "chart": _chart,
 }

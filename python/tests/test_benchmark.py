@@ -35,14 +35,19 @@ def test_two_libraries_warm_up_and_then_take_turns_at_going_first(monkeypatch: p
     assert order == ["ours", "theirs", "theirs", "ours", "ours", "theirs"]
 
 
-def test_a_written_table_names_the_measured_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_run_of_all_sections_changes_the_stated_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PROGRAMS", str(tmp_path))
     Path("fencepost").write_text("#!/bin/sh\necho fencepost 7.8.9\n")
     Path("fencepost").chmod(0o700)
-    manual = Path("docs", "folder", "page.md")
-    manual.parent.mkdir(parents=True)
-    text = "<!-- measured: table -->{}<!-- end --> <!-- measured: figure -->{}<!-- end -->"
-    manual.write_text(text.format("old", "old"))
-    page.write({"table": "\n\n| 1 |\n\n", "figure": "2"})
-    assert manual.read_text() == text.format("\n\n| 1 |\n\nMeasured with Fencepost 7.8.9.\n\n", "2")
+    page.PERFORMANCE.parent.mkdir(parents=True)
+    text = "<!-- measured: version -->{}<!-- end --> <!-- measured: figure -->{}<!-- end -->"
+    page.PERFORMANCE.write_text(text.format("Fencepost 7.8.8", "old"))
+
+    with pytest.raises(SystemExit, match="leave out --only"):
+        page.state_version(["hot"])
+
+    page.state_version(page.SECTIONS)
+    page.state_version(["hot"])
+    page.write({"figure": "2"})
+    assert page.PERFORMANCE.read_text() == text.format("Fencepost 7.8.9", "2")

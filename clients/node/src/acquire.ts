@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 import type { Activities } from "./activities.js";
 import { BusyError, hasCode, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { toSpan } from "./options.js";
-import { backoffMs, pause, RETRY_MS } from "./stopwatch.js";
+import { backOff, pause, RETRY_MS } from "./stopwatch.js";
 import { type Endpoint, type Reply, TIMEOUT_MS } from "./transport.js";
 
 /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
@@ -52,20 +52,22 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
   const { endpoint, operation } = acquisition;
   const { transport } = endpoint;
   const deadline = performance.now() + waitMs;
+  let pausedMs = 0;
+  const remainingMs = () => Math.max(0, Math.min(deadline - performance.now(), waitMs - pausedMs));
   // A standby may start while the service is down. Other callers learn at once that their URL is wrong.
   const outlastsOutages = () => waitMs === Infinity && (transport.hasConnected || operation === "campaign");
   let wasQueued = false;
   const outlastsRestart = (error: unknown) =>
     hasCode(error, "stopping", "unreachable") && (transport.hasReplied || wasQueued);
   let failures = 0;
-  for (let leftMs = waitMs; ; leftMs = Math.max(0, deadline - performance.now())) {
+  for (let leftMs = waitMs; ; leftMs = remainingMs()) {
     const roundMs = Math.min(leftMs, MAX_WAIT_MS);
     const began = performance.now();
     try {
       return await acquisition.accept(await request(acquisition, roundMs, signal));
     } catch (error) {
       const hasWaited = performance.now() - began >= WAITED_MS;
-      const mayWait = performance.now() < deadline;
+      const mayWait = remainingMs() > 0;
       if (error instanceof BusyError && roundMs === MAX_WAIT_MS && hasWaited && mayWait) continue;
       // A grant that came too late would come too late again.
       if (!(error instanceof UnavailableError) || isLateGrant(error)) throw error;
@@ -77,7 +79,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
       if (!(outlastsOutages() || (mayWait && outlastsRestart(error)))) throw error;
       // A call with a wait timeout reports a lasting outage by its error.
       if (pauses === 0 && waitMs === Infinity) warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
-      await pause(Math.min(backoffMs(pauses), Math.max(0, deadline - performance.now())), signal);
+      pausedMs += await backOff(pauses, remainingMs(), signal);
     }
   }
 }

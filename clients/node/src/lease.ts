@@ -4,7 +4,7 @@ import type { Grant } from "./grant.js";
 import type { Jsonified } from "./json.js";
 import type { ScheduleOptions } from "./options.js";
 import { storeResult } from "./result.js";
-import { backoffMs, pause, Stopwatch } from "./stopwatch.js";
+import { backOff, Stopwatch } from "./stopwatch.js";
 import { type Endpoint, hasUnknownOutcome } from "./transport.js";
 import { Watchdog } from "./watchdog.js";
 
@@ -203,25 +203,31 @@ export class RenewedLease implements Lease {
     const isStop = isRun && (outcome === "stopped" || outcome === "returned_after_stop");
     const fields = isRun ? { ...this.#identity, outcome } : this.#identity;
     const began = new Stopwatch();
+    let pausedMs = 0;
+    let attempts = 0;
     let mayHaveReleased = false;
-    const attempt = () =>
-      this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs: RELEASE_TIMEOUT_MS }).catch((error) => {
+    const attempt = () => {
+      attempts++;
+      return this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs: RELEASE_TIMEOUT_MS }).catch((error) => {
         mayHaveReleased ||= hasUnknownOutcome(error);
         throw error;
       });
+    };
     for (let pauses = 0; ; pauses++) {
       try {
         await this.#endpoint.failOver(attempt);
         return;
       } catch (error) {
-        if (error instanceof LeaseLostError && mayHaveReleased) return;
+        // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
+        const mayHaveRunOut = attempts > 1 && this.#watchdog.remainingMs === 0;
+        if (error instanceof LeaseLostError && (mayHaveReleased || mayHaveRunOut)) return;
         // A service before 0.1.5 knows no outcomes for a stop.
         if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed", loss);
         // A run without a recorded end counts as failed, and a lock that outlives a restart of the service would use up
         // the time of its waiters.
         const isWorthWaiting = isRun ? error instanceof UnavailableError : !loss && hasCode(error, "unreachable");
-        if (!(isWorthWaiting && began.elapsedMs < RELEASE_TIMEOUT_MS)) throw error;
-        await pause(backoffMs(pauses));
+        if (!(isWorthWaiting && Math.max(began.elapsedMs, pausedMs) < RELEASE_TIMEOUT_MS)) throw error;
+        pausedMs += await backOff(pauses);
       }
     }
   }

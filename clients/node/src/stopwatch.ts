@@ -13,12 +13,18 @@ export class Stopwatch {
   }
 }
 
+/** A test that fakes the timers later does not replace this one. */
+const realSleep = sleep;
+
 /**
- * The pause after `pauses` earlier ones, up to twice `RETRY_MS`. The first are short, because a load balancer may send
- * the next attempt to a service that is well.
+ * Sleeps after `pauses` earlier pauses, for up to twice `RETRY_MS`. The first are short, because a load balancer may
+ * send the next attempt to a service that is well. Returns the length of the pause, which the caller counts towards its
+ * time limit, since that limit would never come in a test that has stopped the clocks.
  */
-export function backoffMs(pauses: number): number {
-  return Math.min(10 * 2 ** pauses, RETRY_MS) * (1 + Math.random());
+export async function backOff(pauses: number, limitMs = Infinity, signal?: AbortSignal): Promise<number> {
+  const pauseMs = Math.ceil(Math.min(Math.min(10 * 2 ** pauses, RETRY_MS) * (1 + Math.random()), limitMs));
+  await realSleep(pauseMs, undefined, { signal }).catch(() => {});
+  return pauseMs;
 }
 
 /** Sleeps, but returns as soon as `signal` aborts. */

@@ -18,6 +18,12 @@ const MOCKS = {
     require("msw/node").setupServer(handler).listen({ onUnhandledRequest: "error" });`,
 };
 
+/** The calls that wait for a restart of their service, and how each ends if none comes. */
+const CALLS_IN_OUTAGE = {
+  "a release": ["lease.release()", "returned"],
+  "a wait": ['locks.lock("b", { waitMs: 500 })', "unreachable"],
+};
+
 /** A request that loses its socket's path goes to port 80, so these cases get a network of their own. */
 const OWN_NETWORK = ["--net", "--map-root-user"];
 
@@ -83,6 +89,26 @@ describe("applications in Node", { concurrency: true, timeout: 180_000 }, () => 
     await assert.rejects(locks.lead("a", { value: "x".repeat(1e6) }, String), { code: "too-large" });
     await assert.rejects(locks.once("a", { payload: 1n as never }, String), { code: "invalid" });
   });
+
+  for (const [call, [code, expected]] of Object.entries(CALLS_IN_OUTAGE)) {
+    it(`application: ${call} gives up on a dead service while a test has stopped time`, async (test) => {
+      const service = await new Servers(test).service("memory:stopped");
+      const program = `const locks = new (require("fencepost").Fencepost)("${service.url}", { token: "${service.token}" });
+        const [wall, monotonic] = [Date.now(), performance.now()];
+        Date.now = () => wall;
+        performance.now = () => monotonic;
+        globalThis.setTimeout = require("timers/promises").setTimeout = () => new Promise(() => {});
+        locks.lock("a").then((lease) => {
+          process.stdin.on("end", () => ${code}.then(() => "returned", (error) => error.code).then(console.log)).resume();
+          console.log("held");
+        });`;
+      const running = run(process.execPath, ["--eval", program], { timeout: 60_000 });
+      await Promise.race([running, once(running.child.stdout as EventEmitter, "data")]);
+      await service.kill();
+      running.child.stdin?.end();
+      assert.equal((await running).stdout, `held\n${expected}\n`);
+    });
+  }
 
   // nock 15 does this under `disableNetConnect`, but needs a newer Node than the tests have.
   it("application: a lock fails at once, with the cure, if a mock refuses all sockets", async () => {

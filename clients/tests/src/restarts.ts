@@ -71,6 +71,13 @@ export const RESTARTS: Cases = {
     assert.deepEqual((await who(service, "a")).holders, []);
   },
 
+  async "a lease that runs out while its release waits for a restart is no loss"({ client, service }) {
+    const ttlMs = 3000;
+    const holder = await client.hold(service, "a", { ttlMs });
+    await service.kill();
+    await Promise.all([holder.finish(), sleep(ttlMs).then(() => service.launch())]);
+  },
+
   async "a wait through a restart ends with its timeout, and no wait tries once"({ client, servers, service }) {
     let requests = 0;
     const proxy = await relay(servers.test, service, (_request, _reply, socket) => {

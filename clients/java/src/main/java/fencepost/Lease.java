@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
 
@@ -197,8 +198,10 @@ public class Lease implements AutoCloseable {
     /** Adds the lease's identity to {@code fields}, and sends them. It waits out the errors that are worth it. */
     void sendRelease(JsonObject fields, Predicate<UnavailableException> isWorthWaiting) {
         identity.entrySet().forEach(field -> fields.add(field.getKey(), field.getValue()));
+        AtomicInteger attempts = new AtomicInteger();
         AtomicBoolean mayHaveReleased = new AtomicBoolean();
         Endpoint.Attempt attempt = () -> {
+            attempts.incrementAndGet();
             try {
                 return endpoint.post(releaseOperation, fields, RELEASE_TIMEOUT_MS);
             } catch (UnavailableException | InterruptedException error) {
@@ -211,7 +214,9 @@ public class Lease implements AutoCloseable {
         try {
             endpoint.sendDespiteInterrupts(RELEASE_TIMEOUT_MS, isWorthWaiting, attempt);
         } catch (LeaseLostException error) {
-            if (!mayHaveReleased.get()) {
+            // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
+            boolean mayHaveRunOut = attempts.get() > 1 && watchdog.remainingMs() == 0;
+            if (!mayHaveReleased.get() && !mayHaveRunOut) {
                 throw error;
             }
         }

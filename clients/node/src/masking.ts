@@ -3,13 +3,14 @@
 
 /** An option of a query, with its name as the group. Within a message, a quote can follow the URL. */
 const OPTION = /([?&][^?&=]*)=[^&"`]+/g;
-/** A name can be any URL, so `author` and `passenger` must not count, and neither does `password_file`. */
-const SECRET_NAME = /(auth|credentials?|pass(phrase|wd|word)?|token)$|secret(?!.*file$)/i;
+/** A name can be any URL, so `author` and `passenger` must not count, and neither do the harmless endings. */
+const SECRET_NAME = /(auth|credentials?|pass(phrase|wd|word)?|token)$|secret/i;
+const HARMLESS_NAME = /(bypass|file|name|page_?token)$/i;
 /**
- * A password can contain a raw `@` or `/`, so it ends at the last `@`. Digits between a host and a path are a port, and
- * `PASSWORD` is how our own advice shows where a password goes.
+ * A password can contain a raw `@` or `/`, so it ends at the last `@`. Digits between a host and a path are a port,
+ * `PASSWORD` is how our own advice shows where a password goes, and `@sha256:` begins the digest of a container image.
  */
-const LOGIN = /^(?:([^:/?[]+):(?!\d+[/?,])|:)(?!PASSWORD@[^@]*$).*@/;
+const LOGIN = /^(?:([^:/?[]+):(?!\d+[/?,])|:)(?!PASSWORD@[^@]*$).*@(?!sha256:)/;
 const REDIS_SCHEME = /(^|[^a-zA-Z0-9+])(redis|valkey)[a-zA-Z0-9+]*$/;
 /** As for `redis-cli`, a single word before the `@` is the password. */
 const REDIS_LOGIN = /^[^:/?[]*@(?=[^@]*$)/;
@@ -29,7 +30,8 @@ function maskedWord(word: string): string {
 
 /** `url` is the part after `://`. */
 function maskedUrl(url: string, isRedis: boolean): string {
-  const maskOption = (option: string, name: string) => (SECRET_NAME.test(name) ? `${name}=***` : option);
+  const maskOption = (option: string, name: string) =>
+    SECRET_NAME.test(name) && !HARMLESS_NAME.test(name) ? `${name}=***` : option;
   const shown = url.replace(/\?.*/, (query) => query.replace(OPTION, maskOption)).replace(LOGIN, "$1:***@");
   return isRedis ? shown.replace(REDIS_LOGIN, "***@") : shown;
 }

@@ -27,6 +27,8 @@ const HARMLESS = [
   "pg://app@db:5432?password_file=/run/a&secret_file=/run/b",
   "search?token=7",
   "https://h/books?author=ann&passenger=7",
+  "https://h/books?pageToken=7&secret_name=db&bypass=1",
+  "docker://alpine:3.19@sha256:ab",
   "etcd://USER:PASSWORD@HOST",
   "/locks/https%3A%2F%2Fshop.example",
 ];

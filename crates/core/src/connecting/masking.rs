@@ -58,7 +58,11 @@ fn masked_urls(word: &str) -> String {
 
 /// Masks the login of a URL without its scheme. A password may contain a raw `@` or `/`, so it ends at the last `@`.
 fn without_password(url: &str, is_redis: bool) -> String {
-    let Some((login, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    // The `@` of `alpine:3.19@sha256:…` begins the digest of a container image.
+    let Some(end) = url.rmatch_indices('@').map(|(at, _)| at).find(|at| !url[*at..].starts_with("@sha256:")) else {
+        return url.to_owned();
+    };
+    let (login, host) = (&url[..end], &url[end + 1..]);
     let is_path = |text: &str| text.contains(['/', '?', '[']);
     match login.split_once(':') {
         Some((_, PLACEHOLDER)) => url.to_owned(),
@@ -90,12 +94,15 @@ fn without_secret_options(url: &str) -> String {
     format!("{before}?{}", options.collect::<Vec<_>>().join("&"))
 }
 
-/// A name can be any URL, so `author` and `passenger` must not count, and neither does `password_file`.
+/// A name can be any URL, so `author` and `passenger` must not count, and neither do the `HARMLESS_ENDINGS`.
 fn is_secret(option: &str) -> bool {
     const ENDINGS: [&str; 8] =
         ["auth", "credential", "credentials", "pass", "passphrase", "passwd", "password", "token"];
+    const HARMLESS_ENDINGS: [&str; 5] = ["bypass", "file", "name", "page_token", "pagetoken"];
+
     let option = option.to_ascii_lowercase();
-    ENDINGS.iter().any(|ending| option.ends_with(ending)) || (option.contains("secret") && !option.ends_with("file"))
+    let has_one_of = |endings: &[&str]| endings.iter().any(|ending| option.ends_with(ending));
+    (has_one_of(&ENDINGS) || option.contains("secret")) && !has_one_of(&HARMLESS_ENDINGS)
 }
 
 #[cfg(test)]
@@ -114,6 +121,7 @@ mod tests {
             ("\"https://h/x?page=2&access_token=tulip77\": busy", "\"https://h/x?page=2&access_token=***\": busy"),
             ("creating /locks/pg%3A%2F%2Fu%3Atulip77%40h.lock failed", "creating /locks/pg://u:***@h.lock failed"),
             ("https://h?token=tulip77 is busy\n", "https://h?token=*** is busy\n"),
+            ("oci://u:tulip77@h/shop:1@sha256:ab", "oci://u:***@h/shop:1@sha256:ab"),
             ("redis://:12/tulip77@cache", "redis://:***@cache"),
             ("pg://db?password=tu@lip77&user=ann", "pg://db?password=***&user=ann"),
             ("redis://h:1?moving_to=etcd://u:tulip77@e", "redis://h:1?moving_to=etcd://u:***@e"),
@@ -129,6 +137,8 @@ mod tests {
             "orders:7@eu",
             "://",
             "https://shop.example/books?author=ann&passenger=7",
+            "https://shop.example/books?pageToken=7&next_page_token=8&secret_name=db&bypass=1",
+            "docker://alpine:3.19@sha256:ab",
             "/locks/https%3A%2F%2Fshop.example 100%",
             "write etcd://USER:PASSWORD@HOST",
             "postgres://app@db:5432/shop?password_file=/run/secret",

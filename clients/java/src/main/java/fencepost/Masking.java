@@ -20,14 +20,17 @@ final class Masking {
     private static final Pattern QUERY = Pattern.compile("\\?.*");
     /** An option of a query, with its name as the group. Within a message, a quote can follow the URL. */
     private static final Pattern OPTION = Pattern.compile("([?&][^?&=]*)=[^&\"`]+");
-    /** A name can be any URL, so {@code author} must not count, and neither does {@code password_file}. */
+    /** A name can be any URL, so {@code author} must not count, and neither do the harmless endings. */
     private static final Pattern SECRET_NAME =
-            Pattern.compile("(auth|credentials?|pass(phrase|wd|word)?|token)$|secret(?!.*file$)", CASE_INSENSITIVE);
+            Pattern.compile("(auth|credentials?|pass(phrase|wd|word)?|token)$|secret", CASE_INSENSITIVE);
+    private static final Pattern HARMLESS_NAME = Pattern.compile("(bypass|file|name|page_?token)$", CASE_INSENSITIVE);
     /**
      * A password can contain any character, so it ends at the last at sign. Digits between a host and a path are a
-     * port, and {@code PASSWORD} is how our own advice shows where a password goes.
+     * port, {@code PASSWORD} is how our own advice shows where a password goes, and {@code sha256:} begins the digest
+     * of a container image.
      */
-    private static final Pattern LOGIN = Pattern.compile("^(?:([^:/?\\[]+):(?!\\d+[/?,])|:)(?!PASSWORD@[^@]*$).*@");
+    private static final Pattern LOGIN =
+            Pattern.compile("^(?:([^:/?\\[]+):(?!\\d+[/?,])|:)(?!PASSWORD@[^@]*$).*@(?!sha256:)");
     private static final Pattern REDIS_SCHEME = Pattern.compile("(^|[^a-zA-Z0-9+])(redis|valkey)[a-zA-Z0-9+]*$");
     /** As for {@code redis-cli}, a single word before the at sign is the password. */
     private static final Pattern REDIS_LOGIN = Pattern.compile("^[^:/?\\[]*@(?=[^@]*$)");
@@ -59,7 +62,9 @@ final class Masking {
     }
 
     private static String maskedOption(MatchResult option) {
-        return SECRET_NAME.matcher(option.group(1)).find() ? option.group(1) + "=***" : option.group();
+        String name = option.group(1);
+        boolean isSecret = SECRET_NAME.matcher(name).find() && !HARMLESS_NAME.matcher(name).find();
+        return isSecret ? name + "=***" : option.group();
     }
 
     /** Unlike {@code URLDecoder}, it accepts any text. */

@@ -91,7 +91,8 @@ fn describe(named: &Named, leader: Option<&Leader>) -> String {
     let description = match leader {
         None => "has no leader".into(),
         Some(Leader { term, claimant, word }) => {
-            let word = if word.is_empty() { String::new() } else { format!(": {}", display::harmless(word)) };
+            // The value isn't masked, since followers read it from this line in order to connect to the leader.
+            let word = if word.is_empty() { String::new() } else { format!(": {}", display::printable(word)) };
             format!("is led by {}, term {term}{word}", display::claimant(claimant))
         }
     };

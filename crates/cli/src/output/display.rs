@@ -67,15 +67,20 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
+/// Makes a text from a store [`printable`], and masks the password of a URL in it.
+pub(crate) fn harmless(text: &str) -> String {
+    printable(&masked(text))
+}
+
 /// Makes a text from a store safe for a terminal, since any client can have written it. It replaces control characters,
 /// line breaks, invisible characters, and characters that change the direction of the text ("Trojan Source",
-/// CVE-2021-42574). It also masks the password of a URL.
-pub(crate) fn harmless(text: &str) -> String {
+/// CVE-2021-42574).
+pub(crate) fn printable(text: &str) -> String {
     let obeyed = |c: char| {
         c.is_control()
             || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
     };
-    masked(text).chars().map(|c| if obeyed(c) { '\u{fffd}' } else { c }).collect()
+    text.chars().map(|c| if obeyed(c) { '\u{fffd}' } else { c }).collect()
 }
 
 #[cfg(test)]

@@ -49,6 +49,15 @@ fn a_password_in_a_label_causes_a_warning_and_json_keeps_the_name() {
 }
 
 #[test]
+fn observe_prints_the_exact_leader_value() {
+    let world = World::new();
+    let mut leader = world.start(&["elect", "db", "--word", NAME, "--", "sh", "-c", "echo leads; exec sleep 600"]);
+    leader.line();
+    let line = world.start(&["observe", "db"]).line();
+    assert!(line.ends_with(NAME), "{line}");
+}
+
+#[test]
 #[ignore = "needs curl"]
 fn the_metrics_and_problems_of_the_service_mask_a_password() {
     let world = World::new();

@@ -31,10 +31,11 @@ fn subject(command: &str) -> Vec<&str> {
     let mut previous = "";
     while let Some(word) = words.next() {
         let file = word.rsplit('/').next().unwrap_or(word);
-        let is_value = takes_value(&subject, std::mem::replace(&mut previous, word));
+        let option = std::mem::replace(&mut previous, word);
+        let is_value = takes_value(&subject, option);
         // Values that somebody tunes: options, variables, redirections, and numbers such as `10m`.
         let is_number = word.strip_suffix(['s', 'm', 'h', 'd']).unwrap_or(word).parse::<f64>().is_ok();
-        if word.starts_with('-') || word.contains(['=', '<', '>']) || is_number {
+        if word.starts_with('-') || word.contains(['=', '<', '>']) || is_number || takes_setting(&subject, option) {
             continue;
         }
 
@@ -48,7 +49,7 @@ fn subject(command: &str) -> Vec<&str> {
                 break;
             }
             _ => {
-                subject.push(file);
+                subject.push(without_version(&subject, file));
                 wanted = wanted.saturating_sub(usize::from(!is_value)).max(operands(file));
                 if subject.len() == 1 && wanted == 0 {
                     break;
@@ -57,6 +58,30 @@ fn subject(command: &str) -> Vec<&str> {
         }
     }
     subject
+}
+
+/// Leaves out the version of a jar or a container image, which changes with each deployment.
+fn without_version<'a>(subject: &[&str], file: &'a str) -> &'a str {
+    let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
+    if subject.contains(&"docker") || subject.contains(&"podman") {
+        // A word such as `db:migrate` is a task, and no image with its tag.
+        if let Some((image, _)) = file.split_once([':', '@']).filter(|(_, tag)| has_digit(tag)) {
+            return image;
+        }
+    }
+
+    let Some(jar) = file.strip_suffix(".jar") else { return file };
+    let mut versions = jar.match_indices('-').filter(|(at, _)| jar[at + 1..].starts_with(|c: char| c.is_ascii_digit()));
+    versions.next().map_or(jar, |(at, _)| &jar[..at])
+}
+
+/// Whether the word after `option` is an interpreter's setting, as in `python -W ignore` or `bash -euo pipefail`.
+fn takes_setting(subject: &[&str], option: &str) -> bool {
+    match subject.last() {
+        Some(&("sh" | "bash")) => option.starts_with('-') && option.ends_with('o'),
+        Some(program) => program.starts_with("python") && ["-W", "-X"].contains(&option),
+        None => false,
+    }
 }
 
 /// Whether `word` is an option of the last runner in `subject`, and the next word is its value.
@@ -88,8 +113,13 @@ mod tests {
             ("sudo -u www php artisan mails", "sudo www php artisan"),
             ("sudo -u www /opt/invoices.sh all", "sudo www invoices.sh"),
             ("timeout -s KILL 10m ./sync all", "timeout KILL sync"),
-            ("java -cp shop.jar shop.Mails all", "java shop.jar shop.Mails"),
-            ("java -jar mails.jar all", "java mails.jar"),
+            ("java -cp shop.jar shop.Mails all", "java shop shop.Mails"),
+            ("java -jar mails.jar all", "java mails"),
+            ("java -jar shop-mails-1.2-SNAPSHOT.jar", "java shop-mails"),
+            ("docker run --rm=true registry.example:5000/shop:1.2 db:migrate", "docker run shop db:migrate"),
+            ("podman run shop@sha256:ab12 report", "podman run shop report"),
+            ("python3 -W ignore mails.py all", "python3 mails.py"),
+            ("bash -euo pipefail report.sh", "bash report.sh"),
             ("sh 01.sh", "sh 01.sh"),
             ("docker compose exec app php cron.php daily", "docker compose exec app php cron.php"),
             ("bash -c 'cd /srv; ./report.sh pdf'", "bash report.sh"),

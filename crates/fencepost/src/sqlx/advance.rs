@@ -89,7 +89,8 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
             return Ok(());
         }
         if !matches!(&error, Error::Database(sqlx::Error::Database(reply)) if DB::is_end_of_wait(&**reply)) {
-            return Err(self.current.explain(error));
+            self.current.warn_if_not_strict(&error);
+            return Err(error);
         }
 
         let now = BootClock.now();

@@ -115,20 +115,19 @@ impl<'a, DB: Database> Row<'a, DB> {
         }
     }
 
-    /// Names `fence-table` if the advance has failed because the fence column or MySQL's procedure does not exist.
-    pub(super) fn explain(&self, error: Error) -> Error {
-        let Error::Database(sqlx::Error::Database(reply)) = &error else { return error };
+    /// Names `fence-table` if the advance has failed because the fence column or MySQL's procedure does not exist. The
+    /// advice goes to the log, since callers match on the database's own error.
+    pub(super) fn warn_if_not_strict(&self, error: &Error) {
+        let Error::Database(sqlx::Error::Database(reply)) = error else { return };
         // A misspelt column of the key has the same code.
         let mut words = reply.message().split(|c: char| !c.is_alphanumeric() && c != '_');
-        if !(DB::is_undefined(&**reply) && words.any(|word| word == self.column || word == "fencepost_set_fence")) {
-            return error;
+        if DB::is_undefined(&**reply) && words.any(|word| word == self.column || word == "fencepost_set_fence") {
+            tracing::warn!(
+                "{table} is not a strict table, so the work has not run; run `fencepost fence-table --strict {table}`, \
+                 or name the table's fence column with `column`",
+                table = self.table
+            );
         }
-        Error::Invalid(format!(
-            "{table} is not a strict table ({}); the work has not run; run `fencepost fence-table --strict {table}`, \
-             or name the table's fence column with `column`",
-            reply.message(),
-            table = self.table
-        ))
     }
 
     pub(super) fn warn_of_row_lock(&self) {

@@ -109,12 +109,21 @@ macro_rules! keeps_all_promises {
             (vec![Row::new(&lease, "accounts")], "no key"),
             (vec![account(&lease, 7)], "does not exist"),
             (vec![Row::new(&lease, "plain").key("id", 1)], "late write"),
-            (vec![Row::new(&lease, "orders").key("id", 1)], "fence-table --strict orders"),
         ] {
             assert!(run(&rows, REFUND).await.unwrap_err().to_string().contains(message), "{message}");
         }
         assert_matches!(run(&[account(&lease, 5)], "SELECT nothing").await, Err(Error::Database(_)));
         assert_matches!(run(&[Row::new(&lease, "accounts").key("di", 5)], REFUND).await, Err(Error::Database(_)));
+
+        // A table without a fence column keeps the database's error, and the log has the advice.
+        let log = tempfile::NamedTempFile::new().unwrap();
+        // With a second subscriber, `tracing` doesn't remember that another test's thread has none.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let logging =
+            tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+        assert_matches!(run(&[Row::new(&lease, "orders").key("id", 1)], REFUND).await, Err(Error::Database(_)));
+        drop(logging);
+        assert!(std::fs::read_to_string(log.path()).unwrap().contains("fence-table --strict orders"));
         assert_eq!(number("SELECT COUNT(*) FROM refunds").await, 0);
 
         // The holder itself may create and delete its rows.

@@ -63,7 +63,7 @@ fn subject(command: &str) -> Vec<&str> {
 /// Leaves out the version of a jar or a container image, which changes with each deployment.
 fn without_version<'a>(subject: &[&str], file: &'a str) -> &'a str {
     let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
-    if subject.contains(&"docker") || subject.contains(&"podman") {
+    if matches!(last_runner(subject), Some("docker" | "podman")) {
         // A word such as `db:migrate` is a task, and no image with its tag.
         if let Some((image, _)) = file.split_once([':', '@']).filter(|(_, tag)| has_digit(tag)) {
             return image;
@@ -87,8 +87,11 @@ fn takes_setting(subject: &[&str], option: &str) -> bool {
 /// Whether `word` is an option of the last runner in `subject`, and the next word is its value.
 fn takes_value(subject: &[&str], word: &str) -> bool {
     let is_option = word.starts_with('-') && !word.contains('=') && !["--", "-jar"].contains(&word);
-    let runner = subject.iter().rfind(|word| operands(word) > 0);
-    is_option && runner.is_some_and(|runner| WITH_VALUED_OPTIONS.split(' ').any(|known| known == *runner))
+    is_option && last_runner(subject).is_some_and(|runner| WITH_VALUED_OPTIONS.split(' ').any(|known| known == runner))
+}
+
+fn last_runner<'a>(subject: &[&'a str]) -> Option<&'a str> {
+    subject.iter().copied().rfind(|word| operands(word) > 0)
 }
 
 /// How many of the operands of `program` belong to the subject.
@@ -117,6 +120,7 @@ mod tests {
             ("java -jar mails.jar all", "java mails"),
             ("java -jar shop-mails-1.2-SNAPSHOT.jar", "java shop-mails"),
             ("docker run --rm=true registry.example:5000/shop:1.2 db:migrate", "docker run shop db:migrate"),
+            ("docker exec app npm run sync:s3", "docker exec app npm run sync:s3"),
             ("podman run shop@sha256:ab12 report", "podman run shop report"),
             ("python3 -W ignore mails.py all", "python3 mails.py"),
             ("bash -euo pipefail report.sh", "bash report.sh"),

@@ -1,5 +1,5 @@
-//! The operating system's processes, signals and terminal. Everything that differs between Linux and other POSIX systems
-//! is in `linux`, which describes the items, and in `portable`, which has the same ones.
+//! The operating system's processes, signals and terminal. Everything that differs between Linux and other POSIX
+//! systems is in `linux`, which describes the items, and in `portable`, which has the same ones.
 //!
 //! # Design
 //!

@@ -2,7 +2,7 @@
 //!
 //! The [`supervisor`] renews the lease, and sends each new deadline over the [`wire`] to the [`guardian`], a forked
 //! process that starts and stops the command. ARCHITECTURE.md draws these processes. The [`relay`] passes the command's
-//! output on, and [`history`] records how it has ended.
+//! output on, and [`history`] records how it has ended, which `supervisor/ending.rs` turns into the exit code.
 
 pub(crate) mod background;
 pub(crate) mod guardian;

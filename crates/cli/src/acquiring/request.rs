@@ -46,7 +46,7 @@ pub(crate) async fn acquire(
             }
         })
     };
-    warned(global, locks, names, mode, wait_timeout, acquiring).await
+    await_with_warnings(global, locks, names, mode, wait_timeout, acquiring).await
 }
 
 fn boxed<L: AnyLease + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn AnyLease>> {
@@ -57,7 +57,7 @@ fn boxed<L: AnyLease + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn AnyLease
 }
 
 /// The result of `acquiring` within the wait timeout. Warns a command that waits for itself.
-pub(crate) async fn warned<L>(
+pub(crate) async fn await_with_warnings<L>(
     global: &Global,
     locks: &Locks<Efficiency>,
     names: &[LockName],

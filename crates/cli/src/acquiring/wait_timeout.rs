@@ -12,7 +12,7 @@ use fencepost_core::backoff::Backoff;
 /// How long after the wait timeout this process still awaits the library's result, which names the holder.
 const ANSWER_WITHIN: Duration = Duration::from_millis(100);
 /// How long after the wait timeout this process may take to remove its records from the store.
-const PART_WITHIN: Duration = Duration::from_millis(300);
+const CLEANUP_WITHIN: Duration = Duration::from_millis(300);
 
 /// The wait timeout, from its beginning.
 #[derive(Clone, Copy, Debug)]
@@ -77,15 +77,15 @@ impl WaitTimeout {
         }
     }
 
-    /// Awaits `giving_back`. With a wait timeout, it gives up shortly after that time; the remaining records then end
+    /// Awaits `cleanup`. With a wait timeout, it gives up shortly after that time; the remaining records then end
     /// with their TTL.
-    pub(crate) async fn part<T>(&self, giving_back: impl Future<Output = T>) -> Option<T> {
-        let Some(limit) = self.limit else { return Some(giving_back.await) };
+    pub(crate) async fn bound_cleanup<T>(&self, cleanup: impl Future<Output = T>) -> Option<T> {
+        let Some(limit) = self.limit else { return Some(cleanup.await) };
         let end = self.began.after(limit).max(BootClock.now());
         tokio::select! {
             biased;
-            done = giving_back => Some(done),
-            () = BootClock.sleep_until(end.after(PART_WITHIN)) => None,
+            done = cleanup => Some(done),
+            () = BootClock.sleep_until(end.after(CLEANUP_WITHIN)) => None,
         }
     }
 

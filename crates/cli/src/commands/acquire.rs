@@ -152,7 +152,7 @@ async fn take_without_renewer(global: &Global, args: &Acquire, wait_timeout: Wai
         biased;
         signal = signals.next_end() => {
             // Nobody knows the owner token, so a lock or a place in the queue would stay for its TTL.
-            wait_timeout.part(locks.close()).await;
+            wait_timeout.bound_cleanup(locks.close()).await;
             return Err(Ending::interrupted(signal));
         }
         held = ready_to_print => held?,
@@ -195,7 +195,7 @@ async fn attempt(
         Err(error) => error.into(),
     };
     // Remove the attempt's records from the store before this process ends.
-    wait_timeout.part(locks.close()).await;
+    wait_timeout.bound_cleanup(locks.close()).await;
     Err(ending)
 }
 
@@ -351,7 +351,7 @@ impl Renewer<'_> {
         let mut caller_end = pin!(ended(caller));
         let attempt = tokio::select! {
             () = &mut caller_end => {
-                wait_timeout.part(locks.close()).await;
+                wait_timeout.bound_cleanup(locks.close()).await;
                 Some(Err(Ending::internal("the process that the lock is for has ended, so fencepost did not take it")))
             }
             attempt = attempt(global, args, locks, *wait_timeout) => Some(attempt),

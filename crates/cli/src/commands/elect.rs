@@ -128,7 +128,7 @@ impl Candidate<'_> {
 
             if let Err(interrupted) = self.supervisor.unless_interrupted(pausing).await {
                 // A failed claim may have left a record in the store.
-                wait_timeout.part(locks.close()).await;
+                wait_timeout.bound_cleanup(locks.close()).await;
                 return Err(interrupted.adding_any(unsaid));
             }
             wait_timeout = WaitTimeout::begin(self.elect.lease_flags.wait);
@@ -148,7 +148,7 @@ impl Candidate<'_> {
         self.report.waits();
         let LockedCommand { global, names, mode, lease_flags, command_flags, .. } = &self.supervisor.locked;
         let acquiring = with_flags!(campaign, lease_flags, wait_timeout).attempt();
-        let acquiring = request::warned(global, locks, names, *mode, wait_timeout, acquiring);
+        let acquiring = request::await_with_warnings(global, locks, names, *mode, wait_timeout, acquiring);
         let acquiring = LongWait::new(global, locks, names).beside(acquiring);
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
         let waited_ms = Some(exit::millis(wait_timeout.spent()));
@@ -166,7 +166,7 @@ impl Candidate<'_> {
         };
 
         // Leave the queue before this process ends.
-        wait_timeout.part(locks.close()).await;
+        wait_timeout.bound_cleanup(locks.close()).await;
         Err(Ending { waited_ms, ..ending })
     }
 

@@ -137,7 +137,7 @@ impl Invocation<'_> {
         let begun = self.supervisor.unless_interrupted(beginning).await;
         let waited = self.wait_timeout.spent();
         if matches!(begun, Ok(Ok(Begun::Refused(_)) | Err(_)) | Err(_)) {
-            self.wait_timeout.part(locks.close()).await;
+            self.wait_timeout.bound_cleanup(locks.close()).await;
         }
 
         let ending = match begun {

@@ -176,7 +176,7 @@ impl Invocation<'_> {
             Ok(acquired) => self.hold(acquired, stderr).await,
             Err(ending) => {
                 // Before this process ends, leave the queues, and release the locks that it already got of several.
-                self.wait_timeout.part(locks.close()).await;
+                self.wait_timeout.bound_cleanup(locks.close()).await;
                 ending
             }
         };
@@ -218,7 +218,7 @@ impl Invocation<'_> {
                 Wait::Forever => None,
             });
             let acquiring = with_flags!(locks.lock(names[0].as_str()), lease_flags, wait_timeout).attempt();
-            let acquiring = request::warned(global, locks, names, *mode, wait_timeout, acquiring);
+            let acquiring = request::await_with_warnings(global, locks, names, *mode, wait_timeout, acquiring);
             LongWait::new(global, locks, names).usual_since(Some(tick_began)).beside(acquiring)
         };
 
@@ -254,7 +254,7 @@ impl Invocation<'_> {
                 }
                 Err(ending) => {
                     let released = self.supervisor.released(held.release(), fences, at, ending.clone(), None);
-                    return self.wait_timeout.part(released).await.unwrap_or(ending);
+                    return self.wait_timeout.bound_cleanup(released).await.unwrap_or(ending);
                 }
             },
         };

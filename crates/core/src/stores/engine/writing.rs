@@ -77,7 +77,7 @@ impl<B: Backend> Records for Client<B> {
         if is_new_lock {
             return;
         }
-        if self.pause_for_overdue_holder(seen, next) == Some(Pause::Skip) {
+        if self.required_pause(seen, next) == Some(Pause::Skip) {
             // An unchanged record is not written, so the holder's renewal meets no conflict.
             next.clone_from(&seen.record);
             return;
@@ -93,7 +93,7 @@ impl<B: Backend> Records for Client<B> {
     }
 
     async fn give_way(&self, name: &LockName, seen: &Snapshot<B>, next: &Record) -> bool {
-        self.pause_for_overdue_holder(seen, next) == Some(Pause::Wait)
+        self.required_pause(seen, next) == Some(Pause::Wait)
             && Box::pin(starvation::wait_if_requested(self, name, seen, next)).await
     }
 
@@ -152,7 +152,7 @@ impl<B: Backend> Client<B> {
     }
 
     /// How the write of `next` has to pause so that it starves no holder (R1). `None` if it may go at once.
-    fn pause_for_overdue_holder(&self, seen: &Snapshot<B>, next: &Record) -> Option<Pause> {
+    fn required_pause(&self, seen: &Snapshot<B>, next: &Record) -> Option<Pause> {
         Overtaking::new(self, seen, next).pause()
     }
 

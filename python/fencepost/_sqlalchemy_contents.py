@@ -33,7 +33,7 @@ def is_mutable(value: Any) -> bool:
 
 def fingerprint(value: Any) -> str:
     """Return a text that changes with the value's contents, at any depth."""
-    return repr(_contents(value, set()))
+    return repr(_contents(_as_list_if_array(value), set()))
 
 
 def are_equal(old: Any, new: Any) -> bool:
@@ -45,20 +45,22 @@ def are_equal(old: Any, new: Any) -> bool:
 
 
 def is_same_data(old: Any, new: Any) -> bool:
-    """Like `are_equal`, but NaN equals NaN, and arrays are compared by their elements.
-
-    Equal fingerprints would not prove that, because the `repr` of a NumPy array rounds its elements and omits some.
-    """
+    """Like `are_equal`, but NaN equals NaN, and arrays are compared by their elements."""
     return are_equal(old, new) or _have_same_elements(_contents(old, set()), _contents(new, set()))
 
 
 def _have_same_elements(old: Any, new: Any) -> bool:
-    old, new = (each.tolist() if hasattr(type(each), "tolist") else each for each in (old, new))
+    old, new = _as_list_if_array(old), _as_list_if_array(new)
     if isinstance(old, dict) and isinstance(new, dict):
         return old.keys() == new.keys() and all(_have_same_elements(old[key], new[key]) for key in old)
     if isinstance(old, (list, tuple)) and type(old) is type(new):
         return len(old) == len(new) and all(map(_have_same_elements, old, new))
     return are_equal(old, new) or all(isinstance(each, Number) and each != each for each in (old, new))
+
+
+def _as_list_if_array(value: Any) -> Any:
+    """A NumPy array has no plain `==`, and its `repr` rounds the elements and omits some."""
+    return value.tolist() if hasattr(type(value), "tolist") else value
 
 
 def _contents(value: Any, seen: set[int]) -> Any:

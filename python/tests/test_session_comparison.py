@@ -12,7 +12,7 @@ from shelves import client as client
 from sqlalchemy import orm
 
 import fencepost
-from fencepost.sqlalchemy import transaction_lock
+from fencepost.sqlalchemy import transaction_lock, transaction_lock_async
 
 pytestmark = pytest.mark.parametrize("client", ["transaction_lock"], indirect=True)
 
@@ -118,3 +118,19 @@ def test_an_array_or_nan_warns_only_if_it_has_changed(client: Client) -> None:
         with pytest.warns(fencepost.LockWarning) as warned:
             session.scalars(query).one()
         assert [str(each.message).split()[0] for each in warned] == ["Sample.mean", "Sample.vector"]
+
+
+@in_loop
+async def test_a_change_in_place_survives_although_the_repr_of_its_array_hides_it(client: Client) -> None:
+    session = client.session
+    await session.run_sync(lambda each: Other.metadata.create_all(each.connection()))  # until the rollback
+    await session.execute(sa.insert(Sample).values(id=1, vector=[1.0, 2.0], mean=0))
+    await transaction_lock_async(session, "a")
+    query = sa.select(Sample).with_for_update()
+    sample = await client.one(query)
+
+    sample.vector.tolist()[0] = 5.0
+    await session.execute(sa.text("UPDATE samples SET vector[2] = 3"))
+    with pytest.warns(fencepost.LockWarning, match="Sample.vector differs"):
+        await client.one(query)
+    assert sample.vector.tolist() == [5.0, 2.0]

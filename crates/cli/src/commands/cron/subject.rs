@@ -19,11 +19,11 @@ const WITH_VALUED_OPTIONS: &str = "docker docker-compose ionice java kubectl mak
 
 /// A hash of the subject. It is short, since a URL can contain a password and every client can read the store.
 pub(super) fn digest(command: &str) -> String {
-    hex::encode(&Sha256::digest(subject(command).join(" "))[..2])
+    hex::encode(&Sha256::digest(subject(command))[..2])
 }
 
 /// The first program, and the operands that say what it runs or fetches.
-fn subject(command: &str) -> Vec<&str> {
+fn subject(command: &str) -> String {
     let mut words =
         command.split(|c: char| c.is_whitespace() || ";&|(){}'\"`".contains(c)).filter(|word| !word.is_empty());
     let mut subject = Vec::new();
@@ -49,7 +49,7 @@ fn subject(command: &str) -> Vec<&str> {
                 break;
             }
             _ => {
-                subject.push(without_version(&subject, file));
+                subject.push(without_tag(&subject, file));
                 wanted = wanted.saturating_sub(usize::from(!is_value)).max(operands(file));
                 if subject.len() == 1 && wanted == 0 {
                     break;
@@ -57,22 +57,27 @@ fn subject(command: &str) -> Vec<&str> {
             }
         }
     }
-    subject
+    Vec::from_iter(subject.into_iter().map(without_version_of_jar)).join(" ")
 }
 
-/// Leaves out the version of a jar or a container image, which changes with each deployment.
-fn without_version<'a>(subject: &[&str], file: &'a str) -> &'a str {
-    let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
-    if matches!(last_runner(subject), Some("docker" | "podman")) {
-        // A word such as `db:migrate` is a task, and no image with its tag.
-        if let Some((image, _)) = file.split_once([':', '@']).filter(|(_, tag)| has_digit(tag)) {
-            return image;
-        }
+/// Leaves out the tag of a container image, which changes with each deployment.
+fn without_tag<'a>(subject: &[&str], file: &'a str) -> &'a str {
+    match (last_runner(subject), file.split_once([':', '@'])) {
+        (Some("docker" | "podman"), Some((image, tag))) if is_version(tag) => image,
+        _ => file,
     }
+}
 
-    let Some(jar) = file.strip_suffix(".jar") else { return file };
-    let mut versions = jar.match_indices('-').filter(|(at, _)| jar[at + 1..].starts_with(|c: char| c.is_ascii_digit()));
-    versions.next().map_or(jar, |(at, _)| &jar[..at])
+fn without_version_of_jar(file: &str) -> String {
+    let Some(jar) = file.strip_suffix(".jar") else { return file.to_owned() };
+    let parts = jar.split('-').enumerate().filter(|&(place, part)| place == 0 || !is_version(part));
+    Vec::from_iter(parts.map(|(_, part)| part)).join("-")
+}
+
+/// Whether `text` is like `1.2`, `v2` or a commit's hash, and unlike the tasks in `db:migrate` or `sync:s3`.
+fn is_version(text: &str) -> bool {
+    let is_digit = |c: char| c.is_ascii_digit();
+    text == "SNAPSHOT" || text.trim_start_matches('v').starts_with(is_digit) || text.matches(is_digit).count() > 1
 }
 
 /// Whether the word after `option` is an interpreter's setting, as in `python -W ignore` or `bash -euo pipefail`.
@@ -121,6 +126,9 @@ mod tests {
             ("java -jar shop-mails-1.2-SNAPSHOT.jar", "java shop-mails"),
             ("docker run --rm=true registry.example:5000/shop:1.2 db:migrate", "docker run shop db:migrate"),
             ("docker exec app npm run sync:s3", "docker exec app npm run sync:s3"),
+            ("docker run shop:v2 sync:s3", "docker run shop sync:s3"),
+            ("docker run shop:main-3fa9c1d sync:b2", "docker run shop sync:b2"),
+            ("java -jar shop-1.2-mails.jar", "java shop-mails"),
             ("podman run shop@sha256:ab12 report", "podman run shop report"),
             ("python3 -W ignore mails.py all", "python3 mails.py"),
             ("bash -euo pipefail report.sh", "bash report.sh"),
@@ -135,7 +143,7 @@ mod tests {
             ("(cd /srv && ./report.sh pdf)", "report.sh"),
             ("[ -x /opt/report ] && /opt/report pdf", "[ report"),
         ] {
-            assert_eq!(subject(command).join(" "), expected, "{command}");
+            assert_eq!(subject(command), expected, "{command}");
         }
     }
 }

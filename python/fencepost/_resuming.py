@@ -8,22 +8,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Generator
 from typing import Any, TypeVar
-from weakref import WeakSet
 
-from fencepost import _native
 from fencepost.errors import Error, Invalid, Unsupported
 
 Value = TypeVar("Value")
-
-closed_clients: WeakSet[_native.Client] = WeakSet()
-"""The error of a closed client has no class of its own, so `close` notes the client here."""
 
 
 class Resuming(Generator[Value, None, None]):
     """Yields the values of `begin()`, and begins again after an exception, even a timeout of gevent or Ctrl-C."""
 
-    def __init__(self, client: _native.Client, begin: Callable[[], Generator[Value, None, None]]) -> None:
-        self._client = client
+    def __init__(self, begin: Callable[[], Generator[Value, None, None]]) -> None:
         self._begin = begin
         self._values = begin()
 
@@ -33,7 +27,7 @@ class Resuming(Generator[Value, None, None]):
         except StopIteration:
             raise
         except BaseException as error:
-            if not _is_final(error, self._client):
+            if not _is_final(error):
                 self._values = self._begin()
             raise
 
@@ -44,8 +38,7 @@ class Resuming(Generator[Value, None, None]):
 class AsyncResuming(AsyncGenerator[Value, None]):
     """The same for asyncio, where a timeout is a cancellation."""
 
-    def __init__(self, client: _native.Client, begin: Callable[[], AsyncGenerator[Value, None]]) -> None:
-        self._client = client
+    def __init__(self, begin: Callable[[], AsyncGenerator[Value, None]]) -> None:
         self._begin = begin
         self._values = begin()
 
@@ -55,7 +48,7 @@ class AsyncResuming(AsyncGenerator[Value, None]):
         except StopAsyncIteration:
             raise
         except BaseException as error:
-            if not _is_final(error, self._client):
+            if not _is_final(error):
                 self._values = self._begin()
             raise
 
@@ -63,6 +56,6 @@ class AsyncResuming(AsyncGenerator[Value, None]):
         return await self._values.athrow(*error)
 
 
-def _is_final(error: BaseException, client: _native.Client) -> bool:
+def _is_final(error: BaseException) -> bool:
     """`error.retry` would not do: an operator can fix a permission or a read-only store while the follower runs."""
-    return isinstance(error, (Invalid, Unsupported)) or (isinstance(error, Error) and client in closed_clients)
+    return isinstance(error, (Invalid, Unsupported)) or (isinstance(error, Error) and error._is_of_closed_client)

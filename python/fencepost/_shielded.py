@@ -14,7 +14,6 @@ from fencepost import _native
 from fencepost._calls import run_async
 from fencepost._leases import logger
 from fencepost._masking import masked
-from fencepost._resuming import closed_clients
 from fencepost._tasks import until_ended
 from fencepost.errors import Lost
 
@@ -92,7 +91,6 @@ async def _close_now(client: _native.Client) -> None:
             await asyncio.wait(tasks, timeout=_TIME_TO_CANCEL)
     finally:
         warn_of_unfinished(client)
-        closed_clients.add(client)
         await asyncio.shield(run_async(client.close()))  # AnyIO repeats a cancellation at each `await`
 
 

@@ -32,7 +32,7 @@ def is_mutable(value: Any) -> bool:
 
 
 def fingerprint(value: Any) -> str:
-    """Return a text that changes with the value's contents, at any depth."""
+    """Return a text that changes with the value's contents at any depth. Only a nested array counts by its `repr`."""
     return repr(_contents(_as_list_if_array(value), set()))
 
 

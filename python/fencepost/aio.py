@@ -207,7 +207,7 @@ class Election(BaseElection[Lock]):
         the next value is then the present leader, even if that has not changed. Only `Invalid`, `Unsupported` and the
         error of a closed client end the iterator.
         """
-        return AsyncResuming(self._client, self._leaders)
+        return AsyncResuming(self._leaders)
 
     async def _leaders(self) -> AsyncGenerator[Leader | None, None]:
         watched = _native.leaders(self._client, self._name)

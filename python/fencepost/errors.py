@@ -33,6 +33,7 @@ class Error(Exception):
     """Whether the operation took effect in the store; None if that is unknown."""
     retry: bool
     """Whether the same call may succeed later."""
+    _is_of_closed_client = False
 
     def __init__(
         self, message: str, *, lock: str | None = None, applied: bool | None = False, retry: bool = False

@@ -21,7 +21,7 @@ from fencepost._leases import BaseLease, BaseLock, logging_errors
 from fencepost._once import Once
 from fencepost._options import Span, options
 from fencepost._requests import BaseElection
-from fencepost._resuming import Resuming, closed_clients
+from fencepost._resuming import Resuming
 from fencepost._values import Codec, OnceOptions, Plain, encode_for_cell
 from fencepost._warnings import warn_of_blocked_loop
 from fencepost.errors import Busy, Error
@@ -180,7 +180,7 @@ class Election(BaseElection[Lock]):
         next value is then the present leader, even if that has not changed. Only `Invalid`, `Unsupported` and the
         error of a closed client end the iterator.
         """
-        return Resuming(self._client, self._leaders)
+        return Resuming(self._leaders)
 
     def _leaders(self) -> Generator[Leader | None, None, None]:
         watched = _native.leaders(self._client, self._name)
@@ -389,5 +389,4 @@ class Locks(Jobs[Lock]):
         It cannot wait for the work of `aio.once(…, shield=True)`: await `locks.aio.close()` for that.
         """
         _shielded.warn_of_unfinished(self._client)
-        closed_clients.add(self._client)
         run(self._client.close())

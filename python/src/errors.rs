@@ -46,11 +46,15 @@ pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
         Applied::Yes => Some(true),
         Applied::Unknown => None,
     };
-    exception(py, class, error.to_string(), |attributes| {
+    let raised = exception(py, class, error.to_string(), |attributes| {
         attributes.set_item("lock", error.lock().map(|lock| lock.as_str()))?;
         attributes.set_item("applied", applied)?;
         attributes.set_item("retry", error.retry() == Retry::Later)
-    })
+    });
+    if error.kind() == ErrorKind::Closed {
+        let _ = raised.value(py).setattr("_is_of_closed_client", true); // this kind has no class of its own
+    }
+    raised
 }
 
 pub(crate) fn invalid(py: Python<'_>, message: String) -> PyErr {

@@ -12,6 +12,7 @@ import socketserver
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -19,6 +20,7 @@ import pytest
 from conftest import python, recipe, run
 
 import fencepost
+from fencepost.testing import MemoryStore
 
 
 class Link(socketserver.ThreadingTCPServer):
@@ -169,3 +171,17 @@ def test_a_follower_ends_after_an_error_that_would_repeat_for_ever(cause: str) -
             assert [leader async for leader in in_a_task] == []
 
         asyncio.run(main())
+
+
+def test_a_follower_goes_on_although_a_test_has_closed_its_client(tmp_path: Path) -> None:
+    obstacle = tmp_path / "obstacle"
+    obstacle.touch()
+    with fencepost.open(f"file:{obstacle}/locks", lazy=True) as locks:
+        with MemoryStore():
+            locks.close()
+
+        leaders = locks.election("a").leaders()
+        with pytest.raises(fencepost.Error, match="Not a directory"):
+            next(leaders)
+        obstacle.unlink()
+        assert next(leaders, "ended") is None

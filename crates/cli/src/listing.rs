@@ -1,4 +1,4 @@
-//! Reads locks without holding them, for `ls`, `who`, `watch`, `observe` and `break`.
+//! Reads locks without holding them, and describes them and their runs for the subcommands that list them.
 
 pub(crate) mod person;
 pub(crate) mod runs;

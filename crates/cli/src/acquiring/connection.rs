@@ -67,7 +67,7 @@ pub(crate) async fn browse_until(global: &Global, until: Moment) -> Result<Locks
 /// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later, and does not warn of
 /// `memory:`.
 #[cfg(feature = "serve")]
-pub(crate) async fn open_for_others(global: &Global, metric_groups: &[String]) -> Result<Locks, Ending> {
+pub(crate) async fn open_for_service(global: &Global, metric_groups: &[String]) -> Result<Locks, Ending> {
     let url = global.store()?;
     Ok(builder(global, &url, global.namespace()?).metric_groups(metric_groups).wait(Wait::Forever).open().await?)
 }
@@ -90,7 +90,7 @@ fn builder<'a>(global: &Global, url: &'a str, namespace: Namespace) -> LocksBuil
 ///
 /// Stores that end a session at their close stay open, since that would cost each command a round trip. So do those
 /// without cells, which have no old records.
-pub(crate) async fn finish(locks: &Locks<Efficiency>) {
+pub(crate) async fn close_for_cleanup(locks: &Locks<Efficiency>) {
     let store = locks.store();
     if store.cells().is_some() && store.capabilities().freed_on_death != FreedOnDeath::AfterSession {
         store.close().await;

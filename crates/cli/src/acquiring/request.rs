@@ -56,7 +56,8 @@ fn boxed<L: AnyLease + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn AnyLease
     }
 }
 
-/// The result of `acquiring` within the wait timeout. Warns a command that waits for itself.
+/// The result of `acquiring` within the wait timeout. Warns of a name that is a store's URL, and of a
+/// command that waits for itself.
 pub(crate) async fn await_with_warnings<L>(
     global: &Global,
     locks: &Locks<Efficiency>,

@@ -19,6 +19,7 @@ use rustix::{
     fs::OFlags,
     process::Pid,
 };
+use serde::{Deserialize, Serialize};
 
 use self::start::Role;
 use crate::{
@@ -39,7 +40,7 @@ use crate::{
         exit::{self, Ending},
         stdout,
     },
-    running::wire::{Channel, RenewerReport},
+    running::wire::Channel,
     runtime,
 };
 
@@ -308,6 +309,15 @@ fn in_json(args: &Acquire, grant: &GrantInfo, fences: &[u64]) -> String {
 fn stdout_leads_nowhere() -> bool {
     let null = rustix::fs::stat("/dev/null").map(|null| null.st_rdev);
     rustix::fs::fstat(rustix::stdio::stdout()).is_ok_and(|stdout| Ok(stdout.st_rdev) == null)
+}
+
+/// A message from the renewer to the process that started it.
+#[derive(Debug, Serialize, Deserialize)]
+enum RenewerReport {
+    /// The renewer holds the lock and renews its lease.
+    Granted(GrantInfo),
+    /// The renewer failed. `fencepost acquire` reports this ending.
+    Failed(Ending),
 }
 
 /// The background process that renews the lease.

@@ -7,7 +7,6 @@ use serde::Serialize;
 use crate::{
     acquiring::connection,
     arguments::{Global, values},
-    listing::view::aligned,
     output::{display, exit::Ending},
     runtime,
 };
@@ -51,7 +50,7 @@ fn table(all: &[Break]) -> String {
         let cells: [&str; 4] = [&display::instant(*at_unix_ms), name, by, reason.as_deref().unwrap_or("-")];
         rows.push(cells.map(display::harmless));
     }
-    aligned(&rows)
+    display::aligned(&rows)
 }
 
 impl From<breaks::Break> for Break {

@@ -17,7 +17,6 @@ use self::trial::{Trial, forbids_all_locks};
 use crate::{
     acquiring::wait_timeout::WaitTimeout,
     arguments::{Global, values::name},
-    listing::view::aligned,
     output::{
         display,
         exit::{self, Ending},
@@ -171,7 +170,7 @@ impl Diagnosis {
         }
 
         text.push('\n');
-        text.push_str(&aligned(&rows));
+        text.push_str(&display::aligned(&rows));
         let mut worst: Vec<_> = self.findings.iter().filter(|finding| finding.effect.is_some()).collect();
         worst.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
 

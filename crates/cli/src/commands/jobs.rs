@@ -13,10 +13,7 @@ use serde::Serialize;
 use crate::{
     acquiring::connection,
     arguments::{Global, values},
-    listing::{
-        runs::{Pause, Run, inherited_pause_hint},
-        view::aligned,
-    },
+    listing::runs::{Pause, Run, inherited_pause_hint},
     output::{
         display,
         exit::{self, Ending},
@@ -176,7 +173,7 @@ fn overview(all: &[Job<'_>]) -> String {
     }
 
     let hints = all.iter().filter_map(|job| Some(format!("\n{}: {}\n", job.name, job.edit_hint()?)));
-    aligned(&rows) + &String::from_iter(hints)
+    display::aligned(&rows) + &String::from_iter(hints)
 }
 
 impl<'a> Job<'a> {
@@ -277,7 +274,7 @@ impl<'a> Job<'a> {
         rows.extend(self.runs.iter().map(row));
         rows.extend(self.last_success.as_ref().map(row).filter(|row| !rows.contains(row)));
         let stderr = |run: &Run<'_>| Some(format!("\nstderr of the run at {}:\n{}", row(run)[0], run.stderr()?));
-        let runs = if self.runs.is_empty() { "no recorded run\n".into() } else { aligned(&rows) };
+        let runs = if self.runs.is_empty() { "no recorded run\n".into() } else { display::aligned(&rows) };
         let pause = self.pause.as_ref().map(|pause| format!("{pause}\n"));
         let hint = self.edit_hint().map(|hint| hint + "\n");
         runs + &String::from_iter(self.runs.iter().filter_map(stderr).chain(self.next_run()).chain(pause).chain(hint))

@@ -147,7 +147,7 @@ impl Invocation<'_> {
             Ok(Err(error)) => error.into(),
             Err(interrupted) => interrupted,
         };
-        let _ = self.supervisor.unless_interrupted(connection::finish(&locks)).await; // the command's own ending counts
+        let _ = self.supervisor.unless_interrupted(connection::close_for_cleanup(&locks)).await; // the command's own ending counts
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 

@@ -180,7 +180,7 @@ impl Invocation<'_> {
                 ending
             }
         };
-        let _ = self.supervisor.unless_interrupted(connection::finish(locks)).await; // the command's own ending counts
+        let _ = self.supervisor.unless_interrupted(connection::close_for_cleanup(locks)).await; // the command's own ending counts
         Ok(Ending { waited_ms: Some(exit::millis(waited)), ..ending })
     }
 

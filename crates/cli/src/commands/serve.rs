@@ -80,7 +80,7 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
 
         let signals = Signals::of(held).map_err(|error| Ending::internal(error.to_string()))?;
         let locks = tokio::select! {
-            locks = connection::open_for_others(global, &args.metric_groups) => locks?,
+            locks = connection::open_for_service(global, &args.metric_groups) => locks?,
             signal = signals.next_end() => return Err(Ending::interrupted(signal)),
         };
         let say = |line: String| {

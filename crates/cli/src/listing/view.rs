@@ -7,7 +7,6 @@ use fencepost::{
     members::{Group, GroupMember},
 };
 use serde::Serialize;
-use unicode_width::UnicodeWidthStr;
 
 use super::{person::Person, runs::Run};
 use crate::output::{display, exit, store_used::StoreUsed};
@@ -197,27 +196,5 @@ pub(crate) fn table(all: &[Lock<'_>]) -> String {
         }
     }
 
-    aligned(&rows)
-}
-
-pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
-    let widths: Vec<_> = (0..N).map(width).collect();
-    let mut text = String::new();
-    for row in rows {
-        // `format!` panics at a width above 65,535.
-        let cells = row.iter().zip(&widths).map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_korean_letter_takes_two_columns_and_an_accent_none() {
-        let rows = [["백업", "1"], ["e\u{301}", "2"], ["abc", "3"]].map(|row| row.map(str::to_owned));
-        assert_eq!(super::aligned(&rows), "백업  1\ne\u{301}     2\nabc   3\n");
-    }
+    display::aligned(&rows)
 }

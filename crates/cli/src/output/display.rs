@@ -1,4 +1,4 @@
-//! Formats holders, spans and instants for people.
+//! Formats holders, spans, instants and tables for people.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use fencepost::{
     clock::{self, BootClock},
 };
 use fencepost_core::secret::masked;
+use unicode_width::UnicodeWidthStr;
 
 pub(crate) use fencepost::clock::instant;
 
@@ -83,6 +84,20 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if obeyed(c) { '\u{fffd}' } else { c }).collect()
 }
 
+/// Lays out the rows as a table, by the width that each cell has on a terminal.
+pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+    let width = |column: usize| rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
+    let widths: Vec<_> = (0..N).map(width).collect();
+    let mut text = String::new();
+    for row in rows {
+        // `format!` panics at a width above 65,535.
+        let cells = row.iter().zip(&widths).map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
+        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,6 +107,12 @@ mod tests {
         for (seconds, text) in [(0.25, "250 ms"), (9.5, "9.5 s"), (61.0, "1 min 1 s"), (90_000.0, "1 d 1 h")] {
             assert_eq!(span(Duration::from_secs_f64(seconds)), text);
         }
+    }
+
+    #[test]
+    fn a_korean_letter_takes_two_columns_and_an_accent_none() {
+        let rows = [["백업", "1"], ["e\u{301}", "2"], ["abc", "3"]].map(|row| row.map(str::to_owned));
+        assert_eq!(aligned(&rows), "백업  1\ne\u{301}     2\nabc   3\n");
     }
 
     #[test]

@@ -96,15 +96,6 @@ pub(crate) struct Ended {
     pub(crate) unkillable: Option<Vec<i32>>,
 }
 
-/// A message from the renewer to the process that started it.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum RenewerReport {
-    /// The renewer holds the lock and renews its lease.
-    Granted(GrantInfo),
-    /// The renewer failed. `fencepost acquire` reports this ending.
-    Failed(crate::output::exit::Ending),
-}
-
 /// One end of the channel. It never blocks.
 #[derive(Debug)]
 pub(crate) struct Channel<D = OwnedFd>(D);

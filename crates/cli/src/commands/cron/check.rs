@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     arguments::Global,
-    listing::view::aligned,
     output::{
         display,
         exit::{self, Ending},
@@ -45,7 +44,7 @@ pub(super) fn show(global: &Global, file: &Path, crontab: &Crontab) -> Ending {
     }
     global.show(&jobs, |jobs| {
         let header = ["JOB", "LINE", "SCHEDULE", "ZONE", "NEXT TICKS"].map(str::to_owned);
-        aligned(&Vec::from_iter([header].into_iter().chain(jobs.iter().map(CrontabJob::row))))
+        display::aligned(&Vec::from_iter([header].into_iter().chain(jobs.iter().map(CrontabJob::row))))
     })
 }
 

@@ -13,9 +13,14 @@ const RUNNERS: &str = "ash bash bun chronic command dash env exec ionice java ks
 const RUNNERS_AFTER_A_WORD: &str =
     "bundle cargo chroot composer deno flock go npm pipenv pnpm poetry set source ssh su uv yarn .";
 /// Programs with a subcommand and a container before it.
-const RUNNERS_AFTER_TWO_WORDS: &str = "docker docker-compose kubectl podman";
+const RUNNERS_AFTER_TWO_WORDS: &str = "compose docker docker-compose kubectl podman";
 /// Runners whose options usually take a value, such as the user in `sudo -u www`, which is not yet the operand.
-const WITH_VALUED_OPTIONS: &str = "docker docker-compose ionice java kubectl make podman runuser ssh sudo timeout";
+const WITH_VALUED_OPTIONS: &str =
+    "compose docker docker-compose ionice java kubectl make podman runuser ssh sudo timeout";
+/// Options of `docker run` and `docker exec` that take no value, and those whose value only sets up the container.
+const CONTAINER_FLAGS: &str = "--detach --init --no-deps --privileged --read-only --rm -T -d -i -it -t -ti";
+const CONTAINER_SETTINGS: &str = "--cpus --env --env-file --log-driver --memory --mount --name --net --network --pull \
+    --user --volume --workdir -e -m -p -u -v -w";
 
 /// A hash of the subject. It is short, since a URL can contain a password and every client can read the store.
 pub(super) fn digest(command: &str) -> String {
@@ -63,7 +68,7 @@ fn subject(command: &str) -> String {
 /// Leaves out the tag of a container image, which changes with each deployment.
 fn without_tag<'a>(subject: &[&str], file: &'a str) -> &'a str {
     match (last_runner(subject), file.split_once([':', '@'])) {
-        (Some("docker" | "podman"), Some((image, tag))) if is_version(tag) => image,
+        (Some("docker" | "podman"), Some((image, tag))) if awaits_container(subject) || is_version(tag) => image,
         _ => file,
     }
 }
@@ -80,9 +85,16 @@ fn is_version(text: &str) -> bool {
     text == "SNAPSHOT" || text.trim_start_matches('v').starts_with(is_digit) || text.matches(is_digit).count() > 1
 }
 
-/// Whether the word after `option` is an interpreter's setting, as in `python -W ignore` or `bash -euo pipefail`.
+/// Whether `subject` has come as far as `docker run` or `docker exec`, so that an image or a container is next.
+fn awaits_container(subject: &[&str]) -> bool {
+    let [before @ .., "run" | "exec"] = subject else { return false };
+    last_runner(before).is_some_and(|runner| lists(RUNNERS_AFTER_TWO_WORDS, runner))
+}
+
+/// Whether the word after `option` is a setting, as in `python -W ignore` or `bash -euo pipefail`.
 fn takes_setting(subject: &[&str], option: &str) -> bool {
     match subject.last() {
+        _ if awaits_container(subject) => lists(CONTAINER_SETTINGS, option),
         Some(&("sh" | "bash")) => option.starts_with('-') && option.ends_with('o'),
         Some(program) => program.starts_with("python") && ["-W", "-X"].contains(&option),
         None => false,
@@ -92,7 +104,10 @@ fn takes_setting(subject: &[&str], option: &str) -> bool {
 /// Whether `word` is an option of the last runner in `subject`, and the next word is its value.
 fn takes_value(subject: &[&str], word: &str) -> bool {
     let is_option = word.starts_with('-') && !word.contains('=') && !["--", "-jar"].contains(&word);
-    is_option && last_runner(subject).is_some_and(|runner| WITH_VALUED_OPTIONS.split(' ').any(|known| known == runner))
+    if awaits_container(subject) {
+        return is_option && !lists(CONTAINER_FLAGS, word);
+    }
+    is_option && last_runner(subject).is_some_and(|runner| lists(WITH_VALUED_OPTIONS, runner))
 }
 
 fn last_runner<'a>(subject: &[&'a str]) -> Option<&'a str> {
@@ -102,8 +117,12 @@ fn last_runner<'a>(subject: &[&'a str]) -> Option<&'a str> {
 /// How many of the operands of `program` belong to the subject.
 fn operands(program: &str) -> usize {
     let unversioned = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let is_listed = |list: &&str| list.split(' ').any(|known| known == program || known == unversioned);
+    let is_listed = |list: &&str| lists(list, program) || lists(list, unversioned);
     [RUNNERS, RUNNERS_AFTER_A_WORD, RUNNERS_AFTER_TWO_WORDS].iter().rposition(is_listed).map_or(0, |place| place + 1)
+}
+
+fn lists(list: &str, word: &str) -> bool {
+    list.split(' ').any(|known| known == word)
 }
 
 #[cfg(test)]
@@ -129,6 +148,11 @@ mod tests {
             ("docker run shop:v2 sync:s3", "docker run shop sync:s3"),
             ("docker run shop:main-3fa9c1d sync:b2", "docker run shop sync:b2"),
             ("java -jar shop-1.2-mails.jar", "java shop-mails"),
+            ("docker run --rm shop:latest cleanup old", "docker run shop cleanup"),
+            ("docker run -v /a:/b --memory 1g -e TOKEN --rm shop:blue cleanup", "docker run shop cleanup"),
+            ("docker run --shm-size 1g shop:1.2 cleanup", "docker run 1g shop cleanup"),
+            ("docker compose -p shop exec -T -u www app report pdf", "docker compose shop exec app report"),
+            ("kubectl exec -n shop web -- report pdf", "kubectl exec shop web report"),
             ("podman run shop@sha256:ab12 report", "podman run shop report"),
             ("python3 -W ignore mails.py all", "python3 mails.py"),
             ("bash -euo pipefail report.sh", "bash report.sh"),

@@ -219,7 +219,8 @@ export class RenewedLease implements Lease {
         return;
       } catch (error) {
         // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
-        const mayHaveRunOut = attempts > 1 && this.#watchdog.remainingMs === 0;
+        // The end of a run counts even then, so it is rejected only for a real loss.
+        const mayHaveRunOut = !isRun && attempts > 1 && this.#watchdog.remainingMs === 0;
         if (error instanceof LeaseLostError && (mayHaveReleased || mayHaveRunOut)) return;
         // A service before 0.1.5 knows no outcomes for a stop.
         if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed", loss);

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases } from "./case.js";
-import { relay } from "./relay.js";
+import { relay, STOPPING } from "./relay.js";
 import { ask, eventually, who } from "./servers.js";
 
 const ttlMs = 6000;
@@ -63,10 +63,8 @@ export const DEPLOYMENTS: Cases = {
   async "a release whose first attempt is refused still reports a loss"({ client, servers, service }) {
     // Without an idle connection, the release has to connect.
     const gone = await servers.defaultNginx(service, "keepalive_timeout 0;");
-    const problem = JSON.stringify({ type: "/problems/stopping" });
     const stopping = await relay(servers.test, service, (request, reply, socket) => {
-      const refusal = `HTTP/1.1 503 Service Unavailable\r\ncontent-length: ${problem.length}\r\n\r\n${problem}`;
-      socket.write(request.includes("/release?") ? refusal : reply);
+      socket.write(request.includes("/release?") ? STOPPING : reply);
     });
     for (const [name, first] of Object.entries({ gone, stopping })) {
       const holder = await client.hold({ ...first, others: [service.url] }, name, { ttlMs: 600_000 });

@@ -7,6 +7,10 @@ import { type Server, TOKEN } from "./servers.js";
 /** What a relay does with a reply. `request` is the first line of its request. */
 export type Fault = (request: string, reply: Buffer, client: Socket) => void;
 
+const PROBLEM = JSON.stringify({ type: "/problems/stopping" });
+/** The reply of a service that is stopping, and has not carried out the request. */
+export const STOPPING = `HTTP/1.1 503 Service Unavailable\r\ncontent-length: ${PROBLEM.length}\r\n\r\n${PROBLEM}`;
+
 /** Passes requests on at once, through `edit`, and lets `fault` deliver, delay or damage each reply. */
 export async function relay(
   test: TestContext,

@@ -7,7 +7,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases, World } from "./case.js";
 import type { Call } from "./driver.js";
 import type { Target } from "./protocol.js";
-import { relay } from "./relay.js";
+import { relay, STOPPING } from "./relay.js";
+import { oneNearTick } from "./schedules.js";
 import { eventually, type Server, who } from "./servers.js";
 
 /** Far longer than a case, so a call that waits by mistake fails the case. */
@@ -76,6 +77,26 @@ export const RESTARTS: Cases = {
     const holder = await client.hold(service, "a", { ttlMs });
     await service.kill();
     await Promise.all([holder.finish(), sleep(ttlMs).then(() => service.launch())]);
+  },
+
+  async "a run whose end is rejected after a restart is reported, also past its TTL"({ client, servers, service }) {
+    const ttlMs = 3000;
+    let isDown = true;
+    // While the client gets refusals, the service records another end for its run, as after a takeover.
+    const proxy = await relay(
+      servers.test,
+      service,
+      (request, reply, socket) => socket.write(isDown && request.includes("/finish?") ? STOPPING : reply),
+      (request) => (isDown ? request.replace('"succeeded"', '"failed"   ') : request),
+    );
+    const job = client.start("schedule", proxy, "rejected-end", { cron: oneNearTick(), ttlMs });
+    await job.expect("held");
+    job.end();
+    await sleep(ttlMs);
+    isDown = false;
+    await eventually(() => /rejected-end.*this end does not count/s.test(client.warnings));
+    job.send({ do: "cancel" });
+    await job.expect("returned");
   },
 
   async "a wait through a restart ends with its timeout, and no wait tries once"({ client, servers, service }) {

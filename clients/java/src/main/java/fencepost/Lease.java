@@ -215,7 +215,8 @@ public class Lease implements AutoCloseable {
             endpoint.sendDespiteInterrupts(RELEASE_TIMEOUT_MS, isWorthWaiting, attempt);
         } catch (LeaseLostException error) {
             // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
-            boolean mayHaveRunOut = attempts.get() > 1 && watchdog.remainingMs() == 0;
+            // The end of a run counts even then, so it is rejected only for a real loss.
+            boolean mayHaveRunOut = !(this instanceof Run) && attempts.get() > 1 && watchdog.remainingMs() == 0;
             if (!mayHaveReleased.get() && !mayHaveRunOut) {
                 throw error;
             }

@@ -21,6 +21,7 @@ mod labels;
 mod late_claims;
 mod ledger;
 mod links;
+mod log;
 mod members;
 mod moving;
 mod observed;

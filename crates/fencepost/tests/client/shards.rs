@@ -1,6 +1,6 @@
 //! Shards whose leases end while they still belong to the member.
 
-use std::{collections::BTreeMap, fs, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use assert_matches::assert_matches;
 use fencepost::{
@@ -13,6 +13,7 @@ use futures_util::FutureExt;
 
 use crate::{
     faults::{pass, settle},
+    log::Log,
     open_on,
 };
 
@@ -109,11 +110,8 @@ async fn a_shard_whose_task_panics_comes_back_after_a_pause() {
 
 #[tokio::test]
 async fn a_shard_that_was_given_up_stays_free_and_only_an_unanswered_drop_warns() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    // With a second subscriber, `tracing` asks each thread's own instead of remembering that another thread has none.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
-    let warnings = || fs::read_to_string(&log).unwrap().matches("group/shard/0 has no owner").count();
+    let log = Log::begin();
+    let warnings = || log.text().matches("group/shard/0 has no owner").count();
     let alone = Alone::new("shards-given-up").await;
     let mut shards = alone.member.shards(1, TTL).unwrap();
 

@@ -2,10 +2,7 @@
 
 use std::{
     future::{pending, poll_fn},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     task::Poll,
     time::Duration,
 };
@@ -23,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{open, tables::take};
+use crate::{log::Log, open, tables::take};
 
 const TABLES: &str = "CREATE TABLE items (id INT PRIMARY KEY, sold BIGINT); INSERT INTO items VALUES (1, 0), (2, 0); \
     CREATE TABLE sales (item INT, FOREIGN KEY (item) REFERENCES items (id))";
@@ -90,15 +87,8 @@ macro_rules! blocks_only_its_own_rows {
         }
 
         // A patient successor warns, shares its connection, and sells when the frozen transaction has ended.
-        let log = tempfile::NamedTempFile::new().unwrap();
-        let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap())).finish();
-        // With a single subscriber, `tracing` would disable an event that another test's thread reaches first.
-        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-        let _logging = tracing::subscriber::set_default(subscriber);
-        let warnings = || {
-            let text = std::fs::read_to_string(&log).unwrap();
-            text.lines().filter(|line| line.contains($advice) && line.contains("items/1")).count()
-        };
+        let log = Log::begin();
+        let warnings = || log.text().lines().filter(|line| line.contains($advice) && line.contains("items/1")).count();
         let meanwhile = async {
             while warnings() == 0 {
                 sleep(Duration::from_millis(20)).await;

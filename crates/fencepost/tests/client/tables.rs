@@ -13,7 +13,7 @@ use fencepost::{
 use fencepost_servers::{MysqlServer, PostgresServer};
 use sqlx::{Executor, PgPool, Pool, postgres::PgConnectOptions, query_scalar};
 
-use super::{held, open, open_on};
+use super::{held, log::Log, open, open_on};
 
 include!("recipe.rs");
 
@@ -116,14 +116,9 @@ macro_rules! keeps_all_promises {
         assert_matches!(run(&[Row::new(&lease, "accounts").key("di", 5)], REFUND).await, Err(Error::Database(_)));
 
         // A table without a fence column keeps the database's error, and the log has the advice.
-        let log = tempfile::NamedTempFile::new().unwrap();
-        // With a second subscriber, `tracing` doesn't remember that another test's thread has none.
-        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-        let logging =
-            tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+        let log = Log::begin();
         assert_matches!(run(&[Row::new(&lease, "orders").key("id", 1)], REFUND).await, Err(Error::Database(_)));
-        drop(logging);
-        assert!(std::fs::read_to_string(log.path()).unwrap().contains("fence-table --strict orders"));
+        assert!(log.text().contains("fence-table --strict orders"));
         assert_eq!(number("SELECT COUNT(*) FROM refunds").await, 0);
 
         // The holder itself may create and delete its rows.

@@ -1,12 +1,15 @@
 //! Each way in which the work of a scheduled job can end. The clock starts at 01:00 on a day in 1970.
 
-use std::{fmt, fs, future::pending, time::Duration};
+use std::{fmt, future::pending, time::Duration};
 
 use fencepost::{Correctness, ErrorKind, LockName, Locks, clock::sleep, scheduler::SkipReason};
 use tokio::sync::oneshot;
 
 use super::{HOUR, SECOND, ended, hourly, open, start};
-use crate::faults::{pass, settle};
+use crate::{
+    faults::{pass, settle},
+    log::Log,
+};
 
 /// The newest first.
 async fn outcomes(locks: &Locks<Correctness>) -> Vec<&'static str> {
@@ -24,11 +27,7 @@ impl fmt::Display for Chained {
 
 #[tokio::test]
 async fn a_job_goes_on_after_a_panic_and_logs_the_causes_of_an_error() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    // With a single subscriber, tracing lets another test's thread turn a shared log statement off.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _logging =
-        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+    let log = Log::begin();
     let (locks, clock) = open("ending-panic").await;
     let job = hourly(&locks).attempts(3).retry_pause(Duration::ZERO);
     tokio::spawn(async move {
@@ -48,7 +47,7 @@ async fn a_job_goes_on_after_a_panic_and_logs_the_causes_of_an_error() {
 
     assert_eq!(outcomes(&locks).await, ["succeeded", "failed", "failed"].repeat(2));
     assert_eq!(locks.jobs().get("report").await.unwrap().runs[2].reason.as_deref(), Some("the work panicked"));
-    let log = fs::read_to_string(log).unwrap();
+    let log = log.text();
     assert!(log.contains("panicked: no paper") && log.contains("connection refused"), "{log}");
 }
 

@@ -126,6 +126,8 @@ async fn a_client_with_another_recipe_is_warned() {
     let cluster = EtcdCluster::start(1);
     let fenceposts = cluster.url();
     let etcds = format!("{}?recipe=etcd", cluster.url());
+    // With a single subscriber, `tracing` would disable an event that another test's thread reaches first.
+    let _other = tracing::Dispatch::new(tracing_subscriber::registry());
     for (first, second) in [(&fenceposts, &etcds), (&etcds, &fenceposts)] {
         let log = tempfile::NamedTempFile::new().unwrap();
         let subscriber =

@@ -18,6 +18,9 @@ struct Log(NamedTempFile);
 
 impl Log {
     fn begin() -> (Self, tracing::subscriber::DefaultGuard) {
+        // Otherwise a thread without a subscriber, which reaches a warning first, can disable it for all threads.
+        let _ = tracing::subscriber::set_global_default(tracing_subscriber::registry());
+
         let file = NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap()).finish();
         (Self(file), tracing::subscriber::set_default(subscriber))

@@ -81,19 +81,25 @@ export const RESTARTS: Cases = {
 
   async "a run whose end is rejected after a restart is reported, also past its TTL"({ client, servers, service }) {
     const ttlMs = 3000;
-    let isDown = true;
-    // While the client gets refusals, the service records another end for its run, as after a takeover.
+    let firstEndAt = 0;
+    let refusals = 0;
+    // The service records another end for the run, as after a takeover, and the client gets refusals for a TTL.
     const proxy = await relay(
       servers.test,
       service,
-      (request, reply, socket) => socket.write(isDown && request.includes("/finish?") ? STOPPING : reply),
-      (request) => (isDown ? request.replace('"succeeded"', '"failed"   ') : request),
+      (request, reply, socket) => {
+        const isRefused = request.includes("/finish?") && (refusals++ === 0 || Date.now() < firstEndAt + ttlMs);
+        socket.write(isRefused ? STOPPING : reply);
+      },
+      (request) => {
+        if (firstEndAt || !request.includes('"succeeded"')) return request;
+        firstEndAt = Date.now();
+        return request.replace('"succeeded"', '"failed"   ');
+      },
     );
     const job = client.start("schedule", proxy, "rejected-end", { cron: oneNearTick(), ttlMs });
     await job.expect("held");
     job.end();
-    await sleep(ttlMs);
-    isDown = false;
     await eventually(() => /rejected-end.*this end does not count/s.test(client.warnings));
     job.send({ do: "cancel" });
     await job.expect("returned");

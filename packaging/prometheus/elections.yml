@@ -26,12 +26,14 @@ groups:
         annotations:
           summary: "{{ $labels.election }} has no leader, or has one only for moments"
           description: The logs of the candidates say why their program ends, or why they cannot reach the store.
-      # Leaders have failed their checks for more than half of the last 10 minutes. The rule has three parts:
+      # Leaders have failed their checks for much of the last 10 minutes. The rule has four parts:
       # 1. The counter sees that however the scrapes fall.
       # 2. The gauge adds the time without a leader, checks that still hang, and processes that restart and lose their
       #    count. A sample of its subqueries stands for 15 s, and a leader without a check counts as healthy. Unless a
       #    leader was unhealthy for over a minute, the case is left to FencepostNoLeader.
-      # 3. Once either of the two alerts fires, lower limits apply, so that they do not come and go.
+      # 3. A heartbeat check passes for most of a short term although the program hangs, so two terms that a check has
+      #    ended count too. Unlike `increase`, `changes` never extrapolates one of them to two.
+      # 4. Once either of the two alerts fires, lower limits apply, so that they do not come and go.
       - alert: FencepostLeaderUnhealthy
         expr: >
           sum by (job, namespace, election) (increase(fencepost_election_unhealthy_seconds_total[10m])) > 330
@@ -42,6 +44,12 @@ groups:
             and 15 * count_over_time(
               group by (job, namespace, election) (fencepost_election_leading > fencepost_election_healthy)[10m:15s]
             ) > 60
+          )
+          or (
+            sum by (job, namespace, election) (
+              changes(fencepost_election_unhealthy_terms_total[10m]) - resets(fencepost_election_unhealthy_terms_total[10m])
+            ) > 1
+            and sum by (job, namespace, election) (increase(fencepost_election_unhealthy_terms_total[6m])) > 0
           )
           or (
             (
@@ -84,5 +92,5 @@ groups:
           and on (job, namespace, election) job_election:fencepost_election_leading:max > 0
         for: 3m
         annotations:
-          summary: "{{ $labels.instance }} cannot reach the store, so it could not take over {{ $labels.election }}"
+          summary: "{{ $labels.instance }} cannot reach the store, so it can neither take nor keep the lead of {{ $labels.election }}"
           description: Its log has the error. Check its route to the store, and its credentials.

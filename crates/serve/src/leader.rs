@@ -90,6 +90,8 @@ struct Health {
     healthy_until: Moment,
     /// Over all terms.
     unhealthy: Duration,
+    /// How many terms the check has ended.
+    unhealthy_terms: u32,
 }
 
 #[derive(Debug)]
@@ -172,6 +174,12 @@ impl LeaderPage {
         health.unhealthy += unhealthy;
     }
 
+    /// For `fencepost elect`: the health check ends this term.
+    #[doc(hidden)]
+    pub fn note_unhealthy_term(&self) {
+        self.known.health.lock().get_or_insert_default().unhealthy_terms += 1;
+    }
+
     /// This process has ended its work as the leader.
     pub fn leads_no_more(&self) {
         if let Some(ours) = &mut *self.known.ours.lock() {
@@ -234,6 +242,7 @@ impl Known {
         let health = *self.health.lock();
         let healthy = health.map(|health| f64::from(gauges.is_leading && now < health.healthy_until));
         let unhealthy = health.map(|health| health.unhealthy.as_secs_f64().floor());
+        let terms = health.map(|health| f64::from(health.unhealthy_terms));
         let answered = self.seen.lock().as_ref().map(|seen| seen.at).or(self.observed_since.get().copied());
         let silent = answered.map(|at| now.since(at).as_secs_f64().floor());
 
@@ -242,6 +251,7 @@ impl Known {
             leaderships::to_text(&gauges),
             family(&gauges, "healthy", "Whether this process leads and passes its health check", |_| healthy),
             family(&gauges, "unhealthy_seconds_total", "How long it has led without passing", |_| unhealthy),
+            family(&gauges, "unhealthy_terms_total", "How many of its terms the health check has ended", |_| terms),
             family(&gauges, "store_silent_seconds", "How long ago the store last answered", |_| silent),
         ];
         ([CONTENT_TYPE], families.concat()).into_response()

@@ -212,6 +212,7 @@ impl Candidate<'_> {
         };
 
         self.report.leads_no_more();
+        self.report.count_unhealthy_term();
         self.supervisor.stop_command_because(reason);
         (running.await, Some(failure))
     }

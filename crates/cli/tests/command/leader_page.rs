@@ -172,6 +172,21 @@ fn the_metrics_follow_the_health_check_whatever_the_ttl() {
 }
 
 #[test]
+#[ignore = "timed"]
+fn the_metrics_count_the_terms_that_the_health_check_has_ended() {
+    let world = World::new();
+    let file = world.directory.path().join("healthy");
+    fs::write(&file, "").unwrap();
+    let flags = ["--ttl", "3s", "--health-check", &format!("test -e '{}'", file.display())];
+    let leader = Candidate::with_flags(&world, &flags);
+
+    eventually(|| leader.metric("healthy") == Some(1));
+    assert_eq!(leader.metric("unhealthy_terms_total"), Some(0));
+    fs::remove_file(file).unwrap();
+    eventually(|| leader.metric("unhealthy_terms_total") == Some(1));
+}
+
+#[test]
 #[ignore = "needs Redis"]
 fn the_metrics_of_a_standby_say_how_long_the_store_has_been_silent() {
     let (server, world) = World::on_redis(&[]);

@@ -10,7 +10,7 @@ use fencepost::{
 
 use super::{
     report::Report,
-    timing::{self, Health, MAX_FAILURES, Meter, Phase, Schedule, Verdict},
+    timing::{self, Checks, Health, MAX_FAILURES, Phase, Verdict},
 };
 use crate::{
     acquiring::any_lease::{AnyLease, GrantInfo},
@@ -45,7 +45,7 @@ pub(super) fn mistakes_in(script: &str) -> Vec<String> {
     mistakes
 }
 
-/// The checks of one term.
+/// Runs the checks of one term.
 pub(super) struct HealthCheck<'a> {
     pub(super) supervisor: &'a Supervisor<'a>,
     pub(super) probe: &'a Probe<'a>,
@@ -57,21 +57,18 @@ impl HealthCheck<'_> {
     pub(super) async fn until_unhealthy(&self, leadership: &Leadership<Efficiency>) -> (String, ProbeFailure) {
         let grant = GrantInfo { term: Some(leadership.term()), ..leadership.lease().grant_info() };
         let ttl = self.supervisor.locked.lease_flags.ttl;
-        let mut schedule = Schedule::new(BootClock.now(), ttl, self.report.has_metrics());
-        let allowance = display::span(schedule.allowance());
-        let mut meter = Meter::new(BootClock.now());
-        let mut health = Health::default();
+        let mut checks = Checks::new(BootClock.now(), ttl, self.report.has_metrics());
+        let allowance = display::span(checks.schedule.allowance());
         let mut previous = Ok(());
         self.supervisor.take_reload_request(); // it was meant for the command of an earlier term
 
         loop {
-            BootClock.sleep_until(schedule.due()).await;
+            BootClock.sleep_until(checks.schedule.due()).await;
             let began = BootClock.now();
             let result = self.probe.run(grant.clone(), timing::interval(ttl)).await;
-            let ended = BootClock.now();
-            let counts = schedule.record(began, ended, result.is_ok());
-            self.report.checked(meter.record(began, ended, result.is_ok(), schedule.due()));
-            self.note_signals(&mut health);
+            self.note_signals(&mut checks.health);
+            let (verdict, reading) = checks.record(began, BootClock.now(), result.is_ok());
+            self.report.checked(reading);
 
             let is_new = std::mem::replace(&mut previous, result) != result;
             match result {
@@ -82,24 +79,18 @@ impl HealthCheck<'_> {
                 )),
                 _ => {}
             }
-            if !counts {
-                continue;
-            }
 
-            let Err(failure) = result else {
-                if health.pass() {
-                    self.log("the health check passes");
+            let Health { phase, failures } = checks.health;
+            match (verdict, result) {
+                (Verdict::Healthy, _) => self.log("the health check passes"),
+                (Verdict::Expected, Err(failure)) if failures == 1 && !failure.could_not_run() => {
+                    self.log(&first_failure(phase, failure, &allowance));
                 }
-                continue;
-            };
-            match health.fail() {
-                Verdict::Expected if health.failures > 1 || failure.could_not_run() => {}
-                Verdict::Expected => self.log(&first_failure(health.phase, failure, &allowance)),
-                Verdict::Suspect => self.log(&format!(
-                    "warning: the health check failed ({failure}); that is failure {} of {MAX_FAILURES}",
-                    health.failures
+                (Verdict::Suspect, Err(failure)) => self.log(&format!(
+                    "warning: the health check failed ({failure}); that is failure {failures} of {MAX_FAILURES}"
                 )),
-                Verdict::Unhealthy => return (reason(health.phase, failure, &allowance), failure),
+                (Verdict::Unhealthy, Err(failure)) => return (reason(phase, failure, &allowance), failure),
+                _ => {}
             }
         }
     }

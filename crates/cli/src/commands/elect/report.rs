@@ -100,6 +100,13 @@ impl<'a> Report<'a> {
         }
     }
 
+    pub(super) fn count_unhealthy_term(&self) {
+        #[cfg(feature = "serve")]
+        if let Some(page) = &self.page {
+            page.note_unhealthy_term();
+        }
+    }
+
     pub(super) fn leads_no_more(&self) {
         #[cfg(feature = "serve")]
         if let Some(page) = &self.page {

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, fs, process::Command};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
-use self::fleet::{Event, Fate, Fleet, NEVER, Program};
+use self::fleet::{Event, Fate, Fleet, HEARTBEAT_AGE, NEVER, Program};
 
 const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/prometheus/elections.yml");
 
@@ -53,7 +53,7 @@ const fn bad(start: u64, work: u64, fate: Fate, term: Option<u64>) -> Trouble {
     Trouble::BadRelease(Program { start, work, fate }, term)
 }
 
-const TROUBLES: [(&str, Trouble); 16] = [
+const TROUBLES: [(&str, Trouble); 18] = [
     ("exits at once", bad(0, 0, Fate::Crashes, None)),
     ("crashes during its start", bad(8, 0, Fate::Crashes, None)),
     ("crashes soon after a long start", bad(50, 8, Fate::Crashes, None)),
@@ -63,12 +63,14 @@ const TROUBLES: [(&str, Trouble); 16] = [
     ("hangs at once", bad(0, 0, Fate::Hangs, None)),
     ("hangs before its first check", bad(0, 5, Fate::Hangs, None)),
     ("hangs after its first check", bad(3, 10, Fate::Hangs, None)),
+    ("hangs after its first heartbeat", bad(2, 2, Fate::StopsBeating, None)),
     ("hangs after a minute", bad(0, 60, Fate::Hangs, Some(120))),
     ("rolling deployment", Trouble::Once(Event::Deploy(GOOD, 90))),
     ("slow start", Trouble::Once(Event::Deploy(Program { start: 240, ..GOOD }, 0))),
     ("reload", Trouble::Once(Event::Reload(70))),
     ("one crash", Trouble::Once(Event::Fail(Fate::Crashes))),
     ("one hang", Trouble::Once(Event::Fail(Fate::Hangs))),
+    ("one heartbeat stops", Trouble::Once(Event::Fail(Fate::StopsBeating))),
     ("a host dies", Trouble::Once(Event::HostDies)),
 ];
 
@@ -103,8 +105,8 @@ fn an_alert_fires_while_nobody_works_and_none_while_all_is_well() {
 fn play(name: &str, trouble: Trouble, ttl: u64, hosts: usize, scrape: u64, random: &mut Rng) -> Vec<Value> {
     // Only a check shows that a running program does not work. The other troubles must be handled without one too.
     let needs_check = match trouble {
-        Trouble::BadRelease(program, _) => program.start > 0 || program.fate == Fate::Hangs,
-        Trouble::Once(event) => matches!(event, Event::Fail(Fate::Hangs)),
+        Trouble::BadRelease(program, _) => program.start > 0 || program.fate != Fate::Crashes,
+        Trouble::Once(event) => matches!(event, Event::Fail(Fate::Hangs | Fate::StopsBeating)),
     };
     let mut fleet = Fleet::new(GOOD, ttl, hosts, needs_check || random.u8(..3) > 0, random.fork());
     let onset = ONSET + random.u64(..MINUTE);
@@ -146,7 +148,13 @@ fn play(name: &str, trouble: Trouble, ttl: u64, hosts: usize, scrape: u64, rando
     };
     let last = |span: u64, now: u64| &worked[now.saturating_sub(span) as usize..now as usize];
     let idle_in = |span, now| last(span, now).iter().filter(|worked| !**worked).count();
-    let is_idle = |now| idle_in(10 * MINUTE, now) >= MOST_OF_TEN_MINUTES;
+    // No check can fail before the heartbeat is too old, so the manual adds that time to the delays.
+    let lag = match trouble {
+        Trouble::BadRelease(Program { fate: Fate::StopsBeating, .. }, _) => HEARTBEAT_AGE,
+        Trouble::Once(Event::Fail(Fate::StopsBeating)) => HEARTBEAT_AGE,
+        _ => 0,
+    };
+    let is_idle = |now: u64| idle_in(10 * MINUTE, now.saturating_sub(lag)) >= MOST_OF_TEN_MINUTES;
     let is_mostly_idle = |now| idle_in(20 * MINUTE, now) >= MOST_OF_TWENTY_MINUTES;
     for now in (0..=END).step_by(MINUTE as usize) {
         let is_broken = matches!(trouble, Trouble::BadRelease(..)) && now <= FIX;

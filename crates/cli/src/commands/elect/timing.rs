@@ -45,7 +45,31 @@ pub(super) fn interval(ttl: Ttl) -> Duration {
     (ttl.get() / 3).max(MIN_INTERVAL)
 }
 
-/// When the checks of one term run, and which of them count.
+/// The checks of one term.
+#[derive(Debug)]
+pub(super) struct Checks {
+    pub(super) schedule: Schedule,
+    pub(super) health: Health,
+    meter: Meter,
+}
+
+impl Checks {
+    pub(super) fn new(now: Moment, ttl: Ttl, has_metric: bool) -> Self {
+        Self { schedule: Schedule::new(now, ttl, has_metric), health: Health::default(), meter: Meter::new(now) }
+    }
+
+    /// Records a check. Returns what it means for the term, and for the metrics.
+    pub(super) fn record(&mut self, began: Moment, ended: Moment, has_passed: bool) -> (Verdict, Reading) {
+        let verdict = match (self.schedule.record(began, ended, has_passed), has_passed) {
+            (false, _) => Verdict::NoNews,
+            (true, true) => self.health.pass(),
+            (true, false) => self.health.fail(),
+        };
+        (verdict, self.meter.record(began, ended, has_passed, self.schedule.due()))
+    }
+}
+
+/// When the checks run, and which of them count.
 #[derive(Debug)]
 pub(super) struct Schedule {
     interval: Duration,
@@ -59,7 +83,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn new(now: Moment, ttl: Ttl, has_metric: bool) -> Self {
+    fn new(now: Moment, ttl: Ttl, has_metric: bool) -> Self {
         let interval = interval(ttl);
         let counts_from = now.after(interval);
         Self { interval, has_metric, previous_start: now, counts_from, fastest_pass: None, is_failing: false }
@@ -74,7 +98,7 @@ impl Schedule {
 
     /// Records a check. Returns whether its result counts for [`Health`]: one in each interval does, and so does any
     /// pass after a failure. A check that looks for progress since its last run may pass only once in an interval.
-    pub(super) fn record(&mut self, began: Moment, ended: Moment, has_passed: bool) -> bool {
+    fn record(&mut self, began: Moment, ended: Moment, has_passed: bool) -> bool {
         self.previous_start = began;
         if has_passed {
             self.fastest_pass = Some(ended.since(began).min(self.fastest_pass.unwrap_or(Duration::MAX)));
@@ -97,9 +121,9 @@ impl Schedule {
     }
 }
 
-/// Turns the checks of one term into metrics.
+/// Turns the checks into metrics.
 #[derive(Debug)]
-pub(super) struct Meter {
+struct Meter {
     previous_end: Moment,
     has_passed: bool,
 }
@@ -116,12 +140,12 @@ pub(super) struct Reading {
 }
 
 impl Meter {
-    pub(super) fn new(now: Moment) -> Self {
+    fn new(now: Moment) -> Self {
         Self { previous_end: now, has_passed: false }
     }
 
     /// Records a check. The next one begins at `next_due`.
-    pub(super) fn record(&mut self, began: Moment, ended: Moment, has_passed: bool, next_due: Moment) -> Reading {
+    fn record(&mut self, began: Moment, ended: Moment, has_passed: bool, next_due: Moment) -> Reading {
         let elapsed = ended.since(self.previous_end).min(MAX_READING);
         let unhealthy = if self.has_passed && has_passed { Duration::ZERO } else { elapsed };
         *self = Self { previous_end: ended, has_passed };
@@ -131,7 +155,7 @@ impl Meter {
     }
 }
 
-/// What the checks of one term have shown so far.
+/// What the checks have shown so far.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     pub(super) phase: Phase,
@@ -151,18 +175,21 @@ pub(super) enum Phase {
     Stopping,
 }
 
-/// What a failed check means.
+/// What a check means for the term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The command is starting, reloading or stopping.
+    /// The check has passed again, or it does not count.
+    NoNews,
+    /// It has passed for the first time, or after a failure.
+    Healthy,
+    /// It has failed while the command is starting, reloading or stopping.
     Expected,
     Suspect,
     Unhealthy,
 }
 
 impl Health {
-    /// Records a check that passed. Returns whether that is news.
-    pub(super) fn pass(&mut self) -> bool {
+    fn pass(&mut self) -> Verdict {
         let is_news = self.phase == Phase::Starting || self.failures > 0;
         self.phase = match self.phase {
             Phase::Reloading(passes) if !is_news && passes < PASSES_AFTER_RELOAD => Phase::Reloading(passes + 1),
@@ -170,10 +197,10 @@ impl Health {
             Phase::Stopping => Phase::Stopping,
         };
         self.failures = 0;
-        is_news
+        if is_news { Verdict::Healthy } else { Verdict::NoNews }
     }
 
-    pub(super) fn fail(&mut self) -> Verdict {
+    fn fail(&mut self) -> Verdict {
         self.failures += 1;
         match self.phase {
             Phase::Running if self.failures < MAX_FAILURES => Verdict::Suspect,

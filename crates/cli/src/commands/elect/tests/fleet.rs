@@ -10,7 +10,7 @@ use crate::{
     arguments::{CommandFlags, LeaseFlags},
     commands::elect::{
         pauses::{Pauses, TermEnd},
-        timing::{self, Health, Meter, Schedule, Verdict},
+        timing::{self, Checks, Verdict},
     },
 };
 
@@ -21,6 +21,8 @@ const DRAIN: u64 = 15;
 /// How long a service manager takes to start `elect` again.
 const RESTART: u64 = 5;
 const REBOOT: u64 = 90;
+/// The maximum age of the heartbeat file in the manual.
+pub(super) const HEARTBEAT_AGE: u64 = 60;
 
 /// A program that refuses its check for `start` seconds, works for about `work` seconds, and then meets its fate.
 #[derive(Clone, Copy)]
@@ -35,6 +37,8 @@ pub(super) enum Fate {
     Crashes,
     /// Its check hangs too.
     Hangs,
+    /// It hangs, but its check passes until the heartbeat file is too old.
+    StopsBeating,
 }
 
 #[derive(Clone, Copy)]
@@ -65,6 +69,7 @@ struct Host {
     campaigns_at: Option<u64>,
     won_at: Option<u64>,
     unhealthy: Duration,
+    unhealthy_terms: u64,
     pauses: Pauses,
 }
 
@@ -74,9 +79,7 @@ struct Term {
     works_from: u64,
     works_until: u64,
     fate: Fate,
-    schedule: Schedule,
-    meter: Meter,
-    health: Health,
+    checks: Checks,
     check_began: Option<u64>,
     healthy_until: Moment,
 }
@@ -96,7 +99,7 @@ impl Fleet {
                     .for_each(|(place, host)| host.deployment = Some((now + place * gap, program)));
             }
             (Event::Reload(span), Some(term)) => {
-                term.health.note_reload_signal();
+                term.checks.health.note_reload_signal();
                 term.works_from = now + span;
             }
             (Event::Fail(fate), Some(term)) => (term.works_until, term.fate) = (now, fate),
@@ -125,6 +128,7 @@ impl Fleet {
         let (end, stops_in) = if term.fate == Fate::Crashes && now >= term.works_until {
             (TermEnd::after(Duration::from_secs(now - term.began), false), Duration::ZERO)
         } else if self.has_check && term.check(now, self.ttl, &mut host.unhealthy) == Some(Verdict::Unhealthy) {
+            host.unhealthy_terms += 1;
             let lease = LeaseFlags { ttl: self.ttl, wait: None, max_hold: None, labels: Vec::new() };
             (TermEnd::Unhealthy, CommandFlags::new(Vec::new(), None).grace(&lease))
         } else {
@@ -142,13 +146,14 @@ impl Fleet {
     }
 
     /// What a scrape of this host finds.
-    pub(super) fn metrics(&self, host: usize, now: u64) -> [(&'static str, Option<u64>); 4] {
+    pub(super) fn metrics(&self, host: usize, now: u64) -> [(&'static str, Option<u64>); 5] {
         let term = self.term.as_ref().filter(|term| term.host == host);
         let is_healthy = term.is_some_and(|term| moment(now) < term.healthy_until);
         let metrics = [
             ("leading", Some(term.is_some().into())),
             ("healthy", self.has_check.then_some(is_healthy.into())),
             ("unhealthy_seconds_total", self.has_check.then_some(self.hosts[host].unhealthy.as_secs())),
+            ("unhealthy_terms_total", self.has_check.then_some(self.hosts[host].unhealthy_terms)),
             ("won_timestamp_seconds", self.hosts[host].won_at),
         ];
         metrics.map(|(name, value)| (name, value.filter(|_| now >= self.hosts[host].up_from)))
@@ -163,9 +168,7 @@ impl Fleet {
             works_from: now + start,
             works_until: now + start + self.random.u64(work * 4 / 5..=work * 6 / 5),
             fate,
-            schedule: Schedule::new(moment(now), self.ttl, true),
-            meter: Meter::new(moment(now)),
-            health: Health::default(),
+            checks: Checks::new(moment(now), self.ttl, true),
             check_began: None,
             healthy_until: Moment::default(),
         }
@@ -176,7 +179,7 @@ impl Fleet {
         let Some((at, program)) = self.hosts[host].deployment.filter(|(at, _)| *at <= now) else { return };
         match self.term.as_mut().filter(|term| term.host == host && now < at + DRAIN) {
             Some(term) => {
-                term.health.note_stop_signal();
+                term.checks.health.note_stop_signal();
                 term.works_from = NEVER;
             }
             None => self.restart(host, program, now + RESTART),
@@ -199,6 +202,7 @@ impl Host {
             campaigns_at: Some(up_from),
             won_at: None,
             unhealthy: Duration::ZERO,
+            unhealthy_terms: 0,
             pauses: Pauses::new(ttl),
         }
     }
@@ -209,26 +213,21 @@ impl Term {
         (self.works_from..self.works_until).contains(&now)
     }
 
-    /// Begins or ends a check, as `HealthCheck` does. Returns the verdict about a failure that counts.
+    /// Begins or ends a check. Returns the verdict if one has ended.
     fn check(&mut self, now: u64, ttl: Ttl, unhealthy: &mut Duration) -> Option<Verdict> {
-        let began = self.check_began.take().or((moment(now) >= self.schedule.due()).then_some(now))?;
+        let began = self.check_began.take().or((moment(now) >= self.checks.schedule.due()).then_some(now))?;
         let took = Duration::from_secs(now - began);
-        if now >= self.works_until && took < timing::interval(ttl) {
+        if self.fate == Fate::Hangs && now >= self.works_until && took < timing::interval(ttl) {
             self.check_began = Some(began);
             return None;
         }
 
-        let passes = self.works(now);
-        let counts = self.schedule.record(moment(began), moment(now), passes);
-        let reading = self.meter.record(moment(began), moment(now), passes, self.schedule.due());
+        let lag = if self.fate == Fate::StopsBeating { HEARTBEAT_AGE } else { 0 };
+        let passes = (self.works_from..self.works_until + lag).contains(&now);
+        let (verdict, reading) = self.checks.record(moment(began), moment(now), passes);
         self.healthy_until = moment(now).after(reading.healthy_for);
         *unhealthy += reading.unhealthy;
-        match (counts, passes) {
-            (true, false) => return Some(self.health.fail()),
-            (true, true) => _ = self.health.pass(),
-            (false, _) => {}
-        }
-        None
+        Some(verdict)
     }
 }
 

@@ -8,8 +8,9 @@
 //! and the threshold of a liveness probe in Kubernetes. Rejected: four more options, as such a probe has.
 //!
 //! **The metrics do not follow from the TTL.** An alert has the same delay for every election, so it cannot wait a
-//! third of an hour for a check. With a long TTL, further checks therefore run in between. Only one failure
-//! per interval counts, and a slow check gets few further runs or none.
+//! third of an hour for a check. With a long TTL, further checks therefore run in between. Only one failure per
+//! interval counts, and a slow check gets few further runs or none. Rejected: no further checks up to a TTL of two
+//! minutes, since a slow start then looks longer than it is, and raises a false alert.
 //!
 //! **A start, a reload and a graceful stop have a long allowance, but not an endless one.** Servers fail their checks
 //! while they load data, and again while they finish their requests. Without a limit, a command that hangs in one of

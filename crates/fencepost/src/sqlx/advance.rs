@@ -32,7 +32,6 @@ const WARN_AFTER: Duration = Duration::from_millis(500);
 /// The transaction of the work, after the advance has committed.
 pub(super) struct Begun<'c, DB: Database> {
     pub(super) transaction: Transaction<'c, DB>,
-    pub(super) mark: DB::Mark,
     pub(super) versions: Vec<Version>,
 }
 
@@ -79,8 +78,8 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
             versions.push(row.advance(&mut transaction, shape, self.wait).await?);
         }
 
-        let mark = DB::begin_work(&mut transaction, leases, shapes.into_values().collect()).await?;
-        Ok(Begun { transaction, mark, versions })
+        DB::begin_work(&mut transaction, leases, shapes.into_values().collect()).await?;
+        Ok(Begun { transaction, versions })
     }
 
     /// Returns when the next try is due, or fails if `error` allows none.

@@ -77,7 +77,10 @@ impl<DB: Database> Drop for Checkout<DB> {
         let Some(mut connection) = self.connection.take().filter(|_| !self.is_reusable) else { return };
         connection.close_on_drop();
         if let (Some(kill), Ok(runtime)) = (self.kill.take(), Handle::try_current()) {
-            task::spawn_on(&runtime, end_session(connection, self.pool.clone(), kill));
+            // `Pool::close` waits for every connection, so this must not hold up a shutdown.
+            let mut closed = self.pool.close_event();
+            let ending = end_session(connection, self.pool.clone(), kill);
+            task::spawn_on(&runtime, async move { _ = closed.do_until(ending).await });
         }
     }
 }
@@ -95,7 +98,8 @@ async fn end_session<DB: Database>(mut connection: PoolConnection<DB>, pool: Poo
     }
 
     // If the server is unreachable or has no such session, the reply may never come, and after a failover the pool
-    // needs the place for the new server. So only a refusal is a reason to wait on.
+    // needs the place for the new server. If the pool has moved to another account, its old sessions cannot multiply.
+    // So only other refusals are a reason to wait on.
     let Some(Err(Error::Database(refusal))) = within(&BootClock, KILL_TIMEOUT, run_outside(&pool, kill)).await else {
         return;
     };

@@ -14,9 +14,6 @@ pub trait Database: Dialect {}
 impl<DB: Dialect> Database for DB {}
 
 pub trait Dialect: sqlx::Database {
-    /// Lets [`end_work`](Dialect::end_work) recognize the transaction of the work.
-    type Mark: Send + Sync;
-
     const QUOTE: &'static str;
     /// Begins a transaction that waits for a concurrent write to its rows, where a snapshot would make it fail.
     const BEGIN: &'static str;
@@ -44,7 +41,7 @@ pub trait Dialect: sqlx::Database {
         Box::pin(async { Ok(None) })
     }
 
-    /// Whether that statement has failed because the server has no such session.
+    /// Whether that statement has failed because the server has no such session for this account.
     fn is_unknown_session(_: &dyn DatabaseError) -> bool {
         false
     }
@@ -62,14 +59,10 @@ pub trait Dialect: sqlx::Database {
     fn is_undefined(reply: &dyn DatabaseError) -> bool;
 
     /// Commits the advance, begins the transaction of the work, and states its leases.
-    fn begin_work(
-        db: &mut Self::Connection,
-        leases: Leases,
-        shapes: Vec<Shape>,
-    ) -> BoxFuture<'_, Result<Self::Mark, Error>>;
+    fn begin_work(db: &mut Self::Connection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>>;
 
     /// Allows the commit, and states the leases again, since the work may have bypassed them.
-    fn end_work(db: &mut Self::Connection, leases: Leases, mark: Self::Mark) -> BoxFuture<'_, Result<State, Error>>;
+    fn end_work(db: &mut Self::Connection, leases: Leases) -> BoxFuture<'_, Result<State, Error>>;
 
     /// Does what `fencepost_add_fence` does, also where only 0.1.2 has installed its routines.
     fn state_leases(db: &mut Self::Connection, leases: Leases) -> BoxFuture<'_, Result<(), Error>>;

@@ -120,12 +120,12 @@ async fn run_work<DB: Database, T, E: From<Error>>(
     rows: &[Row<'_, DB>],
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Outcome<T, E> {
-    let Begun { mut transaction, mark, versions } = begun;
+    let Begun { mut transaction, versions } = begun;
     let done = work(&mut transaction).await;
 
     let state = match done {
         Err(_) if DB::has_rolled_back(&mut transaction).await.unwrap_or(false) => Ok(State::Failed),
-        _ => DB::end_work(&mut transaction, row::leases(rows), mark).await.map_err(Error::from),
+        _ => DB::end_work(&mut transaction, row::leases(rows)).await.map_err(Error::from),
     };
     let may_have_committed = !matches!(state, Ok(State::Open | State::Failed));
     let done = match (done, state) {

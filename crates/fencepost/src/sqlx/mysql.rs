@@ -10,7 +10,7 @@ use std::time::Duration;
 use fencepost_patterns::fenced::setting::{self, Mode};
 use sqlx::{Error, MySql, MySqlConnection, Row, error::DatabaseError, mysql::MySqlDatabaseError};
 
-use super::database::{Advance, Dialect, Leases, Part, Rows, Shape, State, has_code, run, sql, value};
+use super::database::{Advance, Dialect, Leases, Part, Rows, Shape, State, TRUE, has_code, run, sql, value};
 use crate::store::BoxFuture;
 
 /// The error of `fencepost_set_fence` outside a transaction.
@@ -19,9 +19,6 @@ const NO_TRANSACTION: &str = "45FP3";
 const SERVER: &str = "CAST(CRC32(CONCAT_WS(':', @@hostname, @@port, @@server_id, UUID_SHORT() >> 24)) AS SIGNED)";
 
 impl Dialect for MySql {
-    /// The number of the transaction.
-    type Mark = i64;
-
     const QUOTE: &'static str = "`";
     /// Updates and locking reads see the newest rows at every level. If MariaDB's snapshot isolation refuses one, the
     /// advance tries again.
@@ -52,8 +49,9 @@ impl Dialect for MySql {
         })
     }
 
+    /// The server reports 1094, or 1095 if the session is another account's.
     fn is_unknown_session(reply: &dyn DatabaseError) -> bool {
-        reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| reply.number() == 1094)
+        reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1094 | 1095))
     }
 
     fn prepare_advance(db: &mut MySqlConnection, advance: Advance) -> BoxFuture<'_, Result<Shape, Error>> {
@@ -86,7 +84,7 @@ impl Dialect for MySql {
         reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1054 | 1305))
     }
 
-    fn begin_work(db: &mut MySqlConnection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<i64, Error>> {
+    fn begin_work(db: &mut MySqlConnection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             Self::run_text(db, "COMMIT AND CHAIN").await?;
             // On MariaDB, the routines of 0.1.2 count each failed statement as a new transaction. Only a database whose
@@ -94,15 +92,15 @@ impl Dialect for MySql {
             if !shapes.iter().any(|shape| shape.shows_writer) {
                 Self::run_text(db, "SAVEPOINT fencepost_work").await?;
             }
-            state_and_identify(db, &leases).await
+            Self::state_leases(db, leases).await
         })
     }
 
-    fn end_work(db: &mut MySqlConnection, leases: Leases, mark: i64) -> BoxFuture<'_, Result<State, Error>> {
+    fn end_work(db: &mut MySqlConnection, leases: Leases) -> BoxFuture<'_, Result<State, Error>> {
         Box::pin(async move {
-            match state_and_identify(db, &leases).await {
-                Ok(now) if now == mark => Ok(State::Open),
-                Ok(_) if Self::run_text(db, "RELEASE SAVEPOINT fencepost_work").await.is_ok() => Ok(State::Open),
+            match state_again(db, &leases).await {
+                Ok(true) => Ok(State::Open),
+                Ok(false) if Self::run_text(db, "RELEASE SAVEPOINT fencepost_work").await.is_ok() => Ok(State::Open),
                 Err(error) if !has_code(&error, NO_TRANSACTION) => Err(error),
                 _ => Ok(State::Ended),
             }
@@ -144,12 +142,14 @@ async fn shows_writer(db: &mut MySqlConnection, table: &str) -> Result<bool, Err
     }
 }
 
-/// States the leases of the work, and returns the number of the transaction.
-async fn state_and_identify(db: &mut MySqlConnection, leases: &Leases) -> Result<i64, Error> {
+/// States the leases again, and returns whether the transaction is still the one in which they were last stated.
+async fn state_again(db: &mut MySqlConnection, leases: &Leases) -> Result<bool, Error> {
     set_fence(db, leases).await?;
-    let rows = MySql::run(db, vec![sql("SELECT CAST(@fencepost_transaction AS SIGNED)")]).await?;
+    let is_same =
+        "SELECT CAST(CAST(@fencepost_transaction AS SIGNED) = CAST(@fencepost_stated_in AS SIGNED) AS SIGNED)";
+    let rows = MySql::run(db, vec![sql(is_same)]).await?;
     name_locks(db, Mode::Write, leases).await?;
-    rows.first().and_then(|row| row[0]).ok_or(Error::RowNotFound)
+    Ok(rows.concat() == [Some(TRUE)])
 }
 
 async fn set_fence(db: &mut MySqlConnection, leases: &Leases) -> Result<(), Error> {
@@ -157,13 +157,15 @@ async fn set_fence(db: &mut MySqlConnection, leases: &Leases) -> Result<(), Erro
     MySql::run(db, vec![sql("CALL fencepost_set_fence("), first, sql(")")]).await.map(drop)
 }
 
-/// Must follow [`set_fence`]. With several leases, it hides the transaction's number from the tables of 0.1.2.
+/// Must follow [`set_fence`]. It keeps the transaction's number in the session for [`state_again`], which saves a
+/// round trip. With several leases, it hides that number from the tables of 0.1.2.
 async fn name_locks(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Result<(), Error> {
-    let start = sql("SELECT CONCAT(CAST(@fencepost_transaction AS SIGNED), CAST(");
+    let start =
+        sql("SELECT CAST(@fencepost_transaction AS SIGNED), CONCAT(CAST(@fencepost_transaction AS SIGNED), CAST(");
     let setting = Part::Owned(value(setting::text(mode, leases).into_bytes()));
     let end = match leases.len() {
-        1 => " AS BINARY)) INTO @fencepost_leases",
-        _ => " AS BINARY)), NULL INTO @fencepost_leases, @fencepost_transaction",
+        1 => " AS BINARY)) INTO @fencepost_stated_in, @fencepost_leases",
+        _ => " AS BINARY)), NULL INTO @fencepost_stated_in, @fencepost_leases, @fencepost_transaction",
     };
     MySql::run(db, vec![start, setting, sql(end)]).await.map(drop)
 }

@@ -33,8 +33,6 @@ const LOCK_NOT_AVAILABLE: &str = "55P03";
 const UNDEFINED_COLUMN: &str = "42703";
 
 impl Dialect for sqlx::Postgres {
-    type Mark = ();
-
     const QUOTE: &'static str = "\"";
     const BEGIN: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED";
     const SURVIVES_DROPS: bool = true;
@@ -94,7 +92,7 @@ impl Dialect for sqlx::Postgres {
         Self::run_text(db, BEGIN_WORK)
     }
 
-    fn end_work(db: &mut PgConnection, _: Leases, (): ()) -> BoxFuture<'_, Result<State, Error>> {
+    fn end_work(db: &mut PgConnection, _: Leases) -> BoxFuture<'_, Result<State, Error>> {
         Box::pin(async {
             match Self::run_text(db, END_WORK).await {
                 Err(error) if has_code(&error, IN_FAILED_TRANSACTION) => Ok(State::Failed),

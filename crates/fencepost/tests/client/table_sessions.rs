@@ -1,4 +1,4 @@
-//! What a dropped call of `fencepost::sqlx::fenced` leaves behind in a MySQL server.
+//! What a dropped call of `fencepost::sqlx::fenced` leaves behind in a MySQL server, and what preventing that costs.
 
 use std::{future::pending, net::SocketAddr, time::Duration};
 
@@ -8,7 +8,7 @@ use fencepost::{
     url::StoreUrl,
 };
 use fencepost_servers::MysqlServer;
-use sqlx::{Connection, Executor, MySql, MySqlConnection, MySqlPool, query_scalar};
+use sqlx::{Connection, Executor, MySql, MySqlConnection, MySqlPool, Row as _, query_scalar};
 use tokio::{
     io::copy,
     net::{TcpListener, TcpStream},
@@ -40,14 +40,21 @@ async fn dropped_fenced_calls_leave_no_sessions_waiting_on_mysql_and_mariadb() {
         };
 
         // The work waits for a row that it has not named, and its caller hangs up.
-        let mut blocker = admin.begin().await.unwrap();
-        blocker.execute("SELECT * FROM items WHERE id = 2 FOR UPDATE").await.unwrap();
-        for caller in 1..=5 {
+        let block = async || {
+            let mut blocker = admin.begin().await.unwrap();
+            blocker.execute("SELECT * FROM items WHERE id = 2 FOR UPDATE").await.unwrap();
+            blocker
+        };
+        let hang_up = async |caller: u32| {
             let update = format!("UPDATE items SET sold = {caller} WHERE id = 2");
             let mut call = Box::pin(fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute(&*update).await?)));
             while waiting(&update).await == 0 {
                 timeout(Duration::from_millis(20), &mut call).await.unwrap_err();
             }
+        };
+        let blocker = block().await;
+        for caller in 1..=5 {
+            hang_up(caller).await;
         }
 
         let ended = async {
@@ -58,7 +65,33 @@ async fn dropped_fenced_calls_leave_no_sessions_waiting_on_mysql_and_mariadb() {
         assert!(timeout(PATIENCE, ended).await.is_ok(), "{} sessions still wait", waiting("UPDATE items%").await);
         blocker.commit().await.expect("no other session was ended");
         fenced(&pool, &rows, async |_| Ok::<_, Error>(())).await.unwrap();
+
+        // Asking for the session's id must not make a call longer than it was in 0.1.7.
+        let before = statements(&pool).await;
+        fenced(&pool, &rows, async |_| Ok::<_, Error>(())).await.unwrap();
+        assert_eq!(statements(&pool).await - before - 1, 16);
+        let chained = fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute("COMMIT AND CHAIN").await?)).await;
+        assert!(matches!(chained, Err(Error::Aborted)), "{chained:?}");
+
+        // The pool has moved to an account that may not end the session.
+        server.sql("CREATE USER next WITH MAX_USER_CONNECTIONS 100; GRANT SELECT, UPDATE, EXECUTE ON test.* TO next");
+        pool.set_connect_options(server.url().replace("root@", "next@").parse().unwrap());
+        let blocker = block().await;
+        hang_up(6).await;
+        timeout(PATIENCE, pool.execute("DO 1")).await.expect("the pool has its place back").unwrap();
+        blocker.commit().await.unwrap();
+
+        // The server refuses the connection for the `KILL`, and the program shuts down.
+        server.sql("ALTER USER next WITH MAX_USER_CONNECTIONS 1");
+        let _blocker = block().await;
+        hang_up(7).await;
+        timeout(PATIENCE, pool.close()).await.expect("the pool closes without waiting for the statement");
     }
+}
+
+/// How many statements the pool's only connection has sent, including this one.
+async fn statements(pool: &MySqlPool) -> u32 {
+    pool.fetch_one("SHOW SESSION STATUS LIKE 'Questions'").await.unwrap().get::<String, _>(1).parse().unwrap()
 }
 
 #[tokio::test]

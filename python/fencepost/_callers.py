@@ -27,11 +27,8 @@ class Share(NamedTuple):
         return self.mode != "shared" and self.limit <= 1
 
     def is_blocked_by(self, held: Sequence[Share]) -> bool:
-        """Return whether a request for this share can have to wait until one of the `held` shares is released.
-
-        That includes a second reader, which queues behind any writer that waits for the first.
-        """
-        if any(share.mode != self.mode or share.mode in ("exclusive", "shared") for share in held):
+        """Return whether a request for this share has to wait until one of the `held` shares is released."""
+        if any(share.mode != self.mode or share.mode == "exclusive" for share in held):
             return True
         return self.permits <= self.limit < self.permits + sum(share.permits for share in held)
 

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextvars import ContextVar
 from typing import Generic, TypeVar
 from weakref import ref
 
@@ -26,6 +27,11 @@ _STOPPING_SHARE = 0.1
 _MAX_STOPPING_TIME = 1.0
 
 Held = TypeVar("Held", bound="BaseLease")
+
+# The innermost `with` blocks of readers around the running code. A thread's other readers can belong to other work,
+# such as the requests whose dependencies a worker thread of FastAPI has entered.
+_outer_readers: ContextVar[tuple[ref[BaseLease], ...]] = ContextVar("fencepost.readers", default=())
+_MAX_OUTER_READERS = 100
 
 
 class NoFence(Unsupported, AttributeError):
@@ -189,6 +195,9 @@ class BaseLease:
         if self._has_block and self._loss() is None:
             raise Invalid("the lease is in a `with` block already, and this one would release it too early")
         self._has_block = True
+        if self._share.mode == "shared":
+            outer = [each for each in _outer_readers.get() if (lease := each()) and lease._is_in_use]
+            _outer_readers.set((*outer, self._ref)[-_MAX_OUTER_READERS:])
 
     def _release_failed(self, failure: Error, error: BaseException | None) -> None:
         """Only log the failure if the client goes on releasing, or if the block has an exception of its own."""
@@ -255,8 +264,11 @@ class BaseLock(Generic[Held]):
         """Return a lock of `caller` for which this request would wait without a limit."""
         for name in self._names if self._options.wait is None else ():
             leases = (lease() for lease in caller.leases.get(name, [])[:])
-            held = [lease._share for lease in leases if lease and lease._lasts_on(self._client)]
-            if self._share.is_blocked_by(held):
+            held = [lease for lease in leases if lease and lease._lasts_on(self._client)]
+            if self._share.is_blocked_by([lease._share for lease in held]):
+                return name
+            # A second reader queues behind any writer that waits for the first.
+            if any(lease._ref in _outer_readers.get() for lease in held):
                 return name
         return None
 

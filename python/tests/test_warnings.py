@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import contextvars
 from collections.abc import Callable
 from typing import Any
 
@@ -72,6 +74,15 @@ def test_a_reader_inside_a_reader_is_told_before_any_writer_comes() -> None:
 
     with pytest.raises(fencepost.LockWarning, match="deadlock"):
         asyncio.run(in_task())
+
+
+def test_a_thread_that_takes_readers_for_others_is_not_told() -> None:
+    prices = fencepost.open("memory:pooled-readers").read_write("a")
+    with contextlib.ExitStack() as requests:
+        for _ in range(2):  # as a worker thread of FastAPI enters the dependencies of two requests
+            contextvars.copy_context().run(requests.enter_context, prices.read().acquire())
+    for lease in [prices.read().acquire() for _ in range(2)]:  # as a dispatcher does for its jobs
+        lease.release()
 
 
 def test_once_inside_the_work_of_the_same_key_is_told() -> None:

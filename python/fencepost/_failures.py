@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Optional
 
+from fencepost._callers import running
 from fencepost._leases import logger
 from fencepost.errors import Error, Invalid, Lost
 
@@ -68,7 +69,9 @@ def logging_end(name: str) -> Iterator[None]:
         logger.log(level, "%s has stopped, and will not run again in this process: %s", name, error)
         raise
     except Exception:
-        logger.exception("%s has stopped, and will not run again in this process", name)
+        # The main thread's caller sees it, and may have raised it on purpose, as a signal handler does.
+        if running() is not threading.main_thread():
+            logger.exception("%s has stopped, and will not run again in this process", name)
         raise
 
 

@@ -96,6 +96,19 @@ def test_the_error_that_ends_a_loop_is_logged(
     assert str(denied.value) in record.getMessage()
 
 
+def test_an_exception_that_stops_a_loop_on_the_main_thread_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    def stop(error: Exception) -> None:  # a signal handler can do the same
+        raise error
+
+    with fencepost.open("memory:stopped-loop") as locks:
+        with pytest.raises(ZeroDivisionError):
+            locks.lead("janitor", lambda _: 1 / 0, on_error=stop)
+        assert not caplog.records
+        with pytest.raises(ZeroDivisionError):
+            asyncio.run(asyncio.to_thread(locks.lead, "janitor", lambda _: 1 / 0, on_error=stop))
+        assert "janitor has stopped" in caplog.text
+
+
 @both_forms
 def test_a_starting_host_takes_over_a_run_that_returned_after_a_stop(
     fencepost_store: MemoryStore, is_async: bool

@@ -11,9 +11,10 @@ import contextlib
 import sys
 from collections.abc import Iterator
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 _finished_requests: WeakSet[Any] = WeakSet()
+_work_of_requests: WeakKeyDictionary[Any, WeakSet[asyncio.Task[Any]]] = WeakKeyDictionary()
 
 
 def of_this_thread() -> list[Any]:
@@ -55,9 +56,11 @@ def return_to_pool_after(work: asyncio.Task[Any]) -> None:
     Django returns them when the request finishes. A later query runs on the request's thread while that lasts, and then
     on a new one, and nobody would return what it borrows on either.
     """
-    if not work.done() and _current_request() and _pooled_aliases():
+    if not work.done() and (request := _current_request()) and _pooled_aliases():
+        all_work = _work_of_requests.setdefault(request, WeakSet())
+        all_work.add(work)
         sys.modules["django.core.signals"].request_finished.connect(_note_finished_request)
-        cleaning = asyncio.ensure_future(_return_to_pool_after(work))
+        cleaning = asyncio.ensure_future(_return_to_pool_after(all_work))
         work.add_done_callback(lambda _: cleaning)  # the event loop refers to a task only weakly
 
 
@@ -72,11 +75,14 @@ def _note_finished_request(**_signal: object) -> None:
         _finished_requests.add(request)
 
 
-async def _return_to_pool_after(work: asyncio.Task[Any]) -> None:
+async def _return_to_pool_after(all_work: WeakSet[asyncio.Task[Any]]) -> None:
     from asgiref.sync import sync_to_async
 
     of_request = await sync_to_async(_pooled)()
-    await asyncio.wait([work])
+    loop = asyncio.get_running_loop()
+    # All work of one request shares a thread, and thus its connections.
+    while unfinished := [work for work in all_work if not work.done() and work.get_loop() is loop]:
+        await asyncio.wait(unfinished)
     # This runs on the request's thread or after its end, so no query is using those connections.
     await sync_to_async(_return_to_pool)(of_request)
 

@@ -94,4 +94,45 @@ async def impatient(request: Any) -> Any:
         return JsonResponse(await sync_to_async(lambda: connection.connection is not None)(), safe=False, status=504)
 
 
-urlpatterns = [path("payments", logged_in), path("impatient", impatient)]
+async def leave_two(request: Any) -> Any:
+    """Leaves two pieces of work behind. The second reports whether it keeps its connection when the first ends."""
+    loop, begun = asyncio.get_running_loop(), asyncio.Semaphore(0)
+    request_ends, first_may_end = asyncio.Event(), asyncio.Event()
+
+    class Response(JsonResponse):  # type: ignore[misc]
+        def close(self) -> None:
+            super().close()
+            loop.call_soon_threadsafe(request_ends.set)
+
+    async def first() -> None:
+        begun.release()
+        await first_may_end.wait()
+
+    async def second() -> Any:
+        begun.release()
+        await request_ends.wait()
+        used = await sync_to_async(lambda: connection.cursor().db)()
+        first_may_end.set()
+        await locks.aio.once("first", first, wait=30)
+        await asyncio.sleep(0.2)
+        return used.connection is not None
+
+    calls = [asyncio.create_task(locks.aio.once(work.__name__, work, shield=True)) for work in (first, second)]
+    for _ in calls:
+        await begun.acquire()
+    for call in calls:
+        call.cancel()
+    await asyncio.wait(calls)
+    return Response({})
+
+
+async def result_of_second(request: Any) -> Any:
+    return JsonResponse(await locks.aio.once("second", asyncio.Event().wait, wait=30), safe=False)
+
+
+urlpatterns = [
+    path("payments", logged_in),
+    path("impatient", impatient),
+    path("leave-two", leave_two),
+    path("second", result_of_second),
+]

@@ -104,3 +104,5 @@ def test_hang_ups_cost_django_no_charge_and_no_connection(site: Site, database: 
     assert len(site.charges()) == payments(database) == 10
     if not middleware:
         assert site.pay("", path="/impatient") == (504, "true"), "a timeout returns on time, and the view goes on"
+        site.pay("", path="/leave-two")
+        assert site.pay("", path="/second") == (200, "true"), "work keeps its connection when other work ends"

@@ -10,7 +10,6 @@ Error
     ├── Denied        the user, the password or the file permissions do not allow it
     ├── Unsupported   this kind of store cannot do it
     └── Invalid       a name, a number or a URL is not valid; also a ValueError
-        ├── KeyReused    the key of `once` was used with another payload
         └── MissingRow   a row that a `fenced` block names does not exist
 ```
 
@@ -95,12 +94,9 @@ class Unsupported(Error):
 class Invalid(Error, ValueError):
     """An argument such as a name, a duration or a URL is not valid, or the call is not allowed at this point."""
 
-
-class KeyReused(Invalid):
-    """`once` was called with a key that an earlier call has used with another `payload`, so the work has not run.
-
-    This is a mistake of the client that chose the key. A web service should answer it with the status 422.
-    """
+    # Not a subclass, since Temporal and Celery identify an error by the name of its class.
+    key_reused: bool = False
+    """Whether `once` has refused a key that was used with another `payload`. A web service should then answer 422."""
 
 
 class MissingRow(Invalid):

@@ -279,7 +279,7 @@ class Locks(Jobs[Lock]):
         so each of its steps must be safe to repeat.
 
         - `payload`: the request that the key stands for. A call with the same key and another payload raises
-          `KeyReused`.
+          `Invalid` with `key_reused` set.
         - `keep_for`: how long the store keeps the result, by default 24 hours.
         - `codec`: two functions that convert the result to a JSON value and back, such as `(str, Decimal)`.
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.

@@ -95,8 +95,12 @@ pub(crate) fn lost_by_fork(py: Python<'_>) -> PyErr {
 pub(crate) fn refused(py: Python<'_>, key: &str, refusal: &Refusal) -> PyErr {
     let class = match refusal {
         Refusal::InProgress(busy) => return self::busy(py, key, busy),
-        Refusal::OtherPayload => "KeyReused",
+        Refusal::OtherPayload => "Invalid",
         Refusal::ResultNotKept { .. } => "NoResult",
     };
-    exception(py, class, refusal.to_string(), |attributes| attributes.set_item("lock", key))
+    let raised = exception(py, class, refusal.to_string(), |attributes| attributes.set_item("lock", key));
+    if matches!(refusal, Refusal::OtherPayload) {
+        let _ = raised.value(py).setattr("key_reused", true); // an exception accepts any attribute
+    }
+    raised
 }

@@ -87,8 +87,13 @@ def test_work_is_done_once_for_each_key(locks: fencepost.Locks) -> None:
 
     for _ in range(3):
         assert locks.once("payment/8e03", charge, payload="100 EUR") == {"receipt": 1}
-    with pytest.raises(fencepost.KeyReused, match="another request has used this key"):
+    with pytest.raises(fencepost.Invalid, match="another request has used this key") as reused:
         locks.once("payment/8e03", charge, payload="200 EUR")
+    assert reused.type is fencepost.Invalid, "Temporal's retry policies match the name of the class"
+    assert reused.value.key_reused
+    with pytest.raises(fencepost.Invalid) as empty:
+        locks.once("", charge)
+    assert not empty.value.key_reused
     assert locks.once("payment/8e03", charge, again=True) == {"receipt": 2}
 
 

@@ -13,7 +13,9 @@ async def pay(account, key, body):  # returns the HTTP status and the receipt
     key = f"payments/{account}/{key}"  # two customers can choose the same key
     try:  # with threads: `locks.once`, without `shield`
         return 200, await locks.aio.once(key, lambda: charge(body, idempotency_key=key), payload=body, shield=True)
-    except fencepost.KeyReused:
+    except fencepost.Invalid as error:
+        if not error.key_reused:
+            raise
         return 422, None
     except fencepost.Busy:
         return 409, None"#,

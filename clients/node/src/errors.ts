@@ -46,14 +46,6 @@ export class InvalidRequestError extends FencepostError {
   override readonly name = "InvalidRequestError";
 }
 
-/**
- * `once` was called with a key that has already been used for another `payload`, so the work has not run. A web service
- * should answer with status 422. Check for this error with `instanceof`, or by its `code`, which is `other-payload`.
- */
-export class KeyReusedError extends FencepostError {
-  // It keeps the `name` of its base class, by which existing handlers may recognise it.
-}
-
 const CLASSES = new Map<string, typeof FencepostError>([
   ["busy", BusyError],
   ["lost", LeaseLostError],
@@ -64,7 +56,6 @@ const CLASSES = new Map<string, typeof FencepostError>([
   ["unauthorized", AccessDeniedError],
   ["forbidden", AccessDeniedError],
   ["invalid", InvalidRequestError],
-  ["other-payload", KeyReusedError],
 ]);
 
 /** Creates an error of the class that belongs to `code`. */

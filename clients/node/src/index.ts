@@ -4,7 +4,6 @@ export {
   BusyError,
   FencepostError,
   InvalidRequestError,
-  KeyReusedError,
   LeaseLostError,
   UnavailableError,
 } from "./errors.js";

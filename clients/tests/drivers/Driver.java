@@ -9,7 +9,6 @@ import com.google.gson.annotations.JsonAdapter;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
 import fencepost.Job;
-import fencepost.KeyReusedException;
 import fencepost.Leadership;
 import fencepost.Lease;
 import fencepost.LeaseLostException;
@@ -80,9 +79,7 @@ final class Driver extends Thread {
         try {
             report("returned", Map.of("result", call()));
         } catch (FencepostException error) {
-            // In Node, a reused key has the name of its base class. The test of the payment recipe tells them apart.
-            Class<?> type = error instanceof KeyReusedException ? FencepostException.class : error.getClass();
-            String kind = interrupted() ? "StillInterrupted" : type.getSimpleName();
+            String kind = interrupted() ? "StillInterrupted" : error.getClass().getSimpleName();
             report("failed", Map.of(
                     "error", kind.replace("Exception", ""), "code", error.code(), "message", error.getMessage()));
         } catch (InterruptedException error) {
@@ -170,6 +167,11 @@ final class Driver extends Thread {
     private String stack(Fencepost locks, List<String> names, Options options)
             throws IOException, InterruptedException {
         List<String> rest = names.subList(1, names.size());
+        if (names.get(0).equals("linger")) {
+            String result = stack(locks, rest, options);
+            Thread.sleep(3000);
+            return result;
+        }
         return locks.withLock(
                 names.get(0), options, lease -> rest.isEmpty() ? followSteps(lease) : stack(locks, rest, options));
     }

@@ -190,7 +190,8 @@ public final class Fencepost implements AutoCloseable {
      * <p>If the result cannot be stored, this call logs a warning and still returns it. The work counts as done, so
      * later calls fail with the code {@code not-kept}.
      *
-     * @throws KeyReusedException if the key was used with another {@link Options#payload}
+     * @throws FencepostException with the code {@code other-payload} if the key was used with another
+     *     {@link Options#payload}, to which a web service should answer 422
      * @throws BusyException if another caller was still doing the work when the wait timeout expired
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)

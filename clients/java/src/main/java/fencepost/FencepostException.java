@@ -27,7 +27,6 @@ public class FencepostException extends RuntimeException {
             case "unreachable", "unavailable", "stopping", "full" -> new UnavailableException(code, message, null);
             case "unauthorized", "forbidden" -> new AccessDeniedException(code, message);
             case "invalid" -> new InvalidRequestException(message);
-            case "other-payload" -> new KeyReusedException(message);
             default -> new FencepostException(code, message, null);
         };
     }

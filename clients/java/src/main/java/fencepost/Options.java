@@ -99,7 +99,7 @@ public final class Options {
 
     /**
      * Describes the request behind a key of {@code once}, usually by its body. If a later call has the same key but
-     * another payload, it throws a {@link KeyReusedException} instead of returning a result that doesn't fit.
+     * another payload, it fails with the code {@code other-payload} instead of returning a result that doesn't fit.
      */
     public Options payload(String payload) {
         return with("payload", new JsonPrimitive(payload));

@@ -190,7 +190,7 @@ export class Fencepost implements AsyncDisposable {
    * The result is stored as JSON, and even the first caller gets it in that form. If it cannot be stored, this call
    * warns and still returns it (unchanged if it has no JSON form), and later calls fail with the code `not-kept`.
    *
-   * @throws KeyReusedError if the key was already used with another `payload`.
+   * @throws FencepostError with the code `other-payload` if the key was already used with another `payload`.
    */
   once<T>(key: string, options: OnceOptions, work: Work<Lease, T>): Promise<Jsonified<T>>;
   async once<T>(key: string, first: OnceOptions, second?: Work<Lease, T>): Promise<Jsonified<T>> {
@@ -300,7 +300,9 @@ export class Fencepost implements AsyncDisposable {
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
     const activities = this.#activities;
     const wait = acquire({ activities, endpoint, operation, fields, delayMs, accept, discard }, waitMs, signal);
-    return waitMs === 0 ? wait : this.#nesting.watch(endpoint.lock, wait);
+    const { permits = Infinity, of = 0 }: LockOptions = others as object;
+    const fitsTwice = 2 * permits <= of;
+    return waitMs === 0 || fitsTwice ? wait : this.#nesting.watch(endpoint.lock, wait);
   }
 
   #hold(endpoint: Endpoint, reply: Reply, releaseOperation: ReleaseOperation, fields = {}): Promise<RenewedLease> {

@@ -86,8 +86,8 @@ export interface OnceOptions extends AcquireOptions {
   /** How long to keep the result. After that, the same key runs the work again. The default is 24 hours. */
   keepForMs?: number | undefined;
   /**
-   * The contents of the request, up to 256 KiB. If the key comes back with another payload, the call throws a
-   * `KeyReusedError` instead of returning another request's result.
+   * The contents of the request, up to 256 KiB. If the key comes back with another payload, the call fails with the
+   * code `other-payload` instead of returning another request's result.
    */
   payload?: string | undefined;
 }
@@ -143,7 +143,8 @@ let hasWarnedOfOptions = false;
 
 /** JavaScript accepts `lock("a", 5000)`, which is how other libraries take a TTL. The value may be a secret. */
 export function warnUnlessObject(options: unknown): void {
-  if (hasWarnedOfOptions || typeof options === "object" || options === undefined) return;
+  const isLeftOut = options === undefined || options === false; // as in `isReader && { shared: true }`
+  if (hasWarnedOfOptions || typeof options === "object" || isLeftOut) return;
   hasWarnedOfOptions = true;
   warn(
     `a call got a ${typeof options} in place of its options, and ignores it; pass an object, such as ` +

@@ -58,7 +58,7 @@ async function markDone(key: HeldKey): Promise<void> {
 /** Repeats the request for the time that the lease has now. Renewals add none: a proxy may cut only this request. */
 async function keep({ endpoint, identity, watchdog }: HeldKey, fields: object): Promise<unknown> {
   const began = new Stopwatch();
-  const limitMs = watchdog.remainingMs;
+  const limitMs = watchdog.poll() ? 0 : watchdog.remainingMs; // a lease outlasts the loss that `close` announces
   for (;;) {
     try {
       return await endpoint.failOver(() => endpoint.post("keep", { ...identity, ...fields }));

@@ -69,6 +69,18 @@ describe("close", { timeout: 180_000 }, () => {
     await assert.rejects(call, { name: "LeaseLostError", message: /closed/ });
   });
 
+  it("close: once does not wait for an unreachable service to store its result", async (test) => {
+    const service = await new Servers(test).service("memory:unstored");
+    const locks = new Fencepost(service.url, { token: service.token });
+    let closedAt = 0;
+    await locks.once("a", { ttlMs: 60_000 }, async () => {
+      await service.kill();
+      closedAt = Date.now();
+      void locks.close();
+    });
+    assert(Date.now() - closedAt < 20_000, "it has tried for the rest of its TTL");
+  });
+
   it("close: it ends waits, leaders and jobs, and releases a lock only after its work", async (test) => {
     const service = await new Servers(test).service("memory:closing");
     const errors: unknown[] = [];

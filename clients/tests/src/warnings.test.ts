@@ -29,6 +29,8 @@ const NESTED = {
     await locks.withLock("a", () => locks.withLock("b", () => down(20)))`,
   "a reader inside a reader": `const read = (work) => locks.withLock("a", { shared: true }, work);
     await read(() => read(() => {}))`,
+  "more permits than the work has left": `const use = (work) => locks.withLock("a", { permits: 2, of: 3, signal }, work);
+    await use(() => use(() => {}))`,
   "one of several locks": `await locks.withSeveral(["0", "a"], () => locks.several(["a", "b"], { signal }))`,
   "the lock of a leader": `await locks.lead("a", { signal }, ${INNER})`,
   "the lock of a job": `await locks.schedule("a", { cron: "* * * * * *", signal }, ${INNER})`,
@@ -59,6 +61,13 @@ describe("warnings in Node", { concurrency: 2, timeout: 180_000 }, () => {
         await (await Fencepost.open("memory:other")).withLock("b", () => {});
       });
       await notAwaited;`;
+    assert.equal(await warningsOf(code), "");
+  });
+
+  it("warning: none for a second permit that fits, or for options that are left out", async () => {
+    const code = `const use = (work) => locks.withLock("a", { permits: 1, of: 2 }, work);
+      await use(() => use(() => {}));
+      for (const options of [undefined, null, false]) await locks.withLock("a", options, () => {});`;
     assert.equal(await warningsOf(code), "");
   });
 

@@ -1,3 +1,5 @@
+// Under jsdom, the global `setTimeout` returns a number, which has no `unref`.
+import { setTimeout } from "node:timers";
 import { type Activities, forwardAbort } from "./activities.js";
 import { failure, hasCode, InvalidRequestError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
@@ -61,11 +63,11 @@ export interface Run extends Lease {
 /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
 const RELEASE_TIMEOUT_MS = 5000;
 /**
- * After one release has waited in vain, the others make one short attempt, or the waits of nested blocks would add up to
- * more than Docker allows for a stop. An outage that comes later than `SAME_OUTAGE_MS` gets a full wait again.
+ * A release that follows a vain one within `FOLLOWS_MS` makes one short attempt, or the waits of nested blocks would add
+ * up to more than Docker allows for a stop. Its second attempt comes in the background, when its wait would have ended.
  */
 const SHORT_RELEASE_TIMEOUT_MS = 500;
-const SAME_OUTAGE_MS = 30_000;
+const FOLLOWS_MS = 2000;
 
 export type ReleaseOperation = "release" | "resign" | "leave" | "finish";
 /** How a scheduled run has ended. A run that has not started uses up no attempt. */
@@ -231,13 +233,12 @@ export class RenewedLease implements Lease {
     const fields = isRun ? { ...this.#identity, outcome } : this.#identity;
     const { transport } = this.#endpoint;
     // The end of a run always gets the full wait, since the run counts as failed without it.
-    const isShort = !isRun && (transport.sinceVainRelease?.elapsedMs ?? Infinity) < SAME_OUTAGE_MS;
-    const timeoutMs = isShort ? SHORT_RELEASE_TIMEOUT_MS : RELEASE_TIMEOUT_MS;
+    const isShort = !isRun && (transport.sinceVainRelease?.elapsedMs ?? Infinity) < FOLLOWS_MS;
     const began = new Stopwatch();
     let pausedMs = 0;
     let attempts = 0;
     let mayHaveReleased = false;
-    const attempt = () => {
+    const attempt = (timeoutMs = RELEASE_TIMEOUT_MS) => {
       attempts++;
       return this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs }).catch((error) => {
         mayHaveReleased ||= hasUnknownOutcome(error);
@@ -246,7 +247,7 @@ export class RenewedLease implements Lease {
     };
     for (let pauses = 0; ; pauses++) {
       try {
-        await this.#endpoint.failOver(attempt);
+        await this.#endpoint.failOver(isShort ? () => attempt(SHORT_RELEASE_TIMEOUT_MS) : attempt);
         return;
       } catch (error) {
         // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
@@ -255,14 +256,15 @@ export class RenewedLease implements Lease {
         if (error instanceof LeaseLostError && (mayHaveReleased || mayHaveRunOut)) return;
         // A service before 0.1.5 knows no outcomes for a stop.
         if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed", loss);
-        if (Math.max(began.elapsedMs, pausedMs) >= RELEASE_TIMEOUT_MS) {
-          transport.sinceVainRelease = new Stopwatch();
-          throw error;
-        }
+        const isOver = isShort || Math.max(began.elapsedMs, pausedMs) >= RELEASE_TIMEOUT_MS;
+        if (isOver && error instanceof UnavailableError) transport.sinceVainRelease = new Stopwatch();
         // A run without a recorded end counts as failed, and a lock that outlives a restart of the service would use up
         // the time of its waiters.
         const isWorthWaiting = isRun ? error instanceof UnavailableError : !loss && hasCode(error, "unreachable");
-        if (isShort || !isWorthWaiting) throw error;
+        if (isShort && isWorthWaiting) {
+          setTimeout(() => this.#endpoint.failOver(attempt).catch(() => {}), RELEASE_TIMEOUT_MS).unref();
+        }
+        if (isOver || !isWorthWaiting) throw error;
         pausedMs += await backOff(pauses);
       }
     }

@@ -4,6 +4,7 @@ import { EventEmitter, on } from "node:events";
 import { readFileSync } from "node:fs";
 import { Agent } from "node:https";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost, FencepostError, type Leadership, type Lease, type Run } from "fencepost";
 import type { Command, Event, Start, Step } from "../src/protocol.js";
 
@@ -65,7 +66,9 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
       return locks.withLock(name, options, () => locks.withLock(name, options, work));
     case "stacked": {
       const hold = ([first = "", ...rest]: string[]): Promise<string> =>
-        locks.withLock(first, options, rest.length > 0 ? () => hold(rest) : work);
+        first === "linger"
+          ? hold(rest).finally(() => sleep(3000))
+          : locks.withLock(first, options, rest.length > 0 ? () => hold(rest) : work);
       return hold(name.split(" "));
     }
     case "fence":

@@ -37,7 +37,7 @@ export interface Target {
  * moments, and returns how many got no lock. For `several`, spaces separate the names, and commas the fences.
  * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself,
  * and `fence` returns the fence of a lock. `stacked` takes the locks of its names, which spaces separate, each inside the
- * one before, and works inside the last.
+ * one before, and works inside the last. In place of a name, "linger" makes a block go on for 3 s after the next one.
  */
 export interface Start extends Target {
   do:

@@ -1,7 +1,7 @@
 // The releases of nested blocks, one after the other, while the service is unreachable.
 
 import assert from "node:assert/strict";
-import type { Cases } from "./case.js";
+import type { Cases, World } from "./case.js";
 import { BAD_GATEWAY, relay } from "./relay.js";
 import { eventually, who } from "./servers.js";
 
@@ -25,27 +25,43 @@ export const RELEASES: Cases = {
     await Promise.all(faults);
   },
 
-  async "a release waits for a restart again once the service has replied"({ client, servers, service }) {
-    // The innermost release waits in vain, the next one succeeds, and the outermost fails at its first attempt.
-    let outerAttempts = 0;
-    let isRefused = false;
-    // A refused request goes to a page that does not exist, and the client gets the reply of a proxy.
-    const proxy = await relay(
-      servers.test,
-      service,
-      (_request, reply, socket) => socket.write(isRefused ? BAD_GATEWAY : reply),
-      (request) => {
-        if (!request.startsWith("POST ")) return request;
-        const lock = /\/release\?name=(\w+)/.exec(request)?.[1];
-        isRefused = lock === "inner" || (lock === "outer" && outerAttempts++ === 0);
-        return isRefused ? request.replace("/release?", "/nothing?") : request;
-      },
-    );
-    const call = client.start("stacked", proxy, "outer middle inner", { ttlMs });
-    await call.expect("held");
-    await call.finish();
+  async "a release waits for a restart again once the service has replied"(world) {
+    await releaseThroughOutage(world, "outer middle inner");
+    assert.deepEqual(await Promise.all(["outer", "middle", "inner"].map((name) => holders(world, name))), [0, 0, 1]);
+  },
 
-    const holders = ["outer", "middle", "inner"].map(async (name) => (await who(service, name)).holders.length);
-    assert.deepEqual(await Promise.all(holders), [0, 0, 1]);
+  async "a release that comes some seconds after a vain one waits for a restart"(world) {
+    await releaseThroughOutage(world, "outer linger inner");
+    assert.equal(await holders(world, "outer"), 0);
+  },
+
+  async "a release that did not wait frees its lock after a restart all the same"(world) {
+    await releaseThroughOutage(world, "outer inner");
+    await eventually(async () => (await holders(world, "outer")) === 0);
   },
 };
+
+async function holders({ service }: World, name: string): Promise<number> {
+  return (await who(service, name)).holders.length;
+}
+
+/** Ends nested blocks. The release of "inner" waits in vain, and that of "outer" fails at its first attempt. */
+async function releaseThroughOutage({ client, servers, service }: World, names: string): Promise<void> {
+  let outerAttempts = 0;
+  let isRefused = false;
+  // A refused request goes to a page that does not exist, and the client gets the reply of a proxy.
+  const proxy = await relay(
+    servers.test,
+    service,
+    (_request, reply, socket) => socket.write(isRefused ? BAD_GATEWAY : reply),
+    (request) => {
+      if (!request.startsWith("POST ")) return request;
+      const lock = /\/release\?name=(\w+)/.exec(request)?.[1];
+      isRefused = lock === "inner" || (lock === "outer" && outerAttempts++ === 0);
+      return isRefused ? request.replace("/release?", "/nothing?") : request;
+    },
+  );
+  const call = client.start("stacked", proxy, names, { ttlMs });
+  await call.expect("held");
+  await call.finish();
+}

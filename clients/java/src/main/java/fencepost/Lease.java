@@ -24,12 +24,12 @@ public class Lease implements AutoCloseable {
     /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
     private static final long RELEASE_TIMEOUT_MS = 5000;
     /**
-     * After one release has waited in vain, the others make one short attempt, or the waits of nested blocks would add
-     * up to more than Docker allows for a stop.
+     * A release that follows a vain one within {@link #FOLLOWS_MS} makes one short attempt, or the waits of nested
+     * blocks would add up to more than Docker allows for a stop. Its second attempt comes in the background, when its
+     * wait would have ended.
      */
     private static final long SHORT_RELEASE_TIMEOUT_MS = 500;
-    /** An outage that comes later than this gets a full wait again. */
-    private static final long SAME_OUTAGE_MS = 30_000;
+    private static final long FOLLOWS_MS = 2000;
 
     /** Completes when the thread that took the lock no longer holds it: at the end, or when a future takes over. */
     final CompletableFuture<Void> leftThread = new CompletableFuture<>();
@@ -251,7 +251,7 @@ public class Lease implements AutoCloseable {
         identity.entrySet().forEach(field -> fields.add(field.getKey(), field.getValue()));
         Stopwatch sinceVain = endpoint.transport.sinceVainRelease;
         // The end of a run always gets the full wait, since the run counts as failed without it.
-        boolean isShort = !hasOutcome() && sinceVain != null && sinceVain.elapsedMs() < SAME_OUTAGE_MS;
+        boolean isShort = !hasOutcome() && sinceVain != null && sinceVain.elapsedMs() < FOLLOWS_MS;
         Stopwatch began = new Stopwatch();
         AtomicInteger attempts = new AtomicInteger();
         AtomicBoolean mayHaveReleased = new AtomicBoolean();
@@ -269,8 +269,13 @@ public class Lease implements AutoCloseable {
         try {
             endpoint.sendDespiteInterrupts(isShort ? 0 : RELEASE_TIMEOUT_MS, isWorthWaiting, attempt);
         } catch (UnavailableException error) {
-            if (began.elapsedMs() >= RELEASE_TIMEOUT_MS) {
+            if (isShort || began.elapsedMs() >= RELEASE_TIMEOUT_MS) {
                 endpoint.transport.sinceVainRelease = new Stopwatch();
+            }
+            if (isShort && isWorthWaiting.test(error)) {
+                Endpoint.Attempt last = () -> endpoint.post(releaseOperation, fields, RELEASE_TIMEOUT_MS);
+                Background.schedule(
+                        RELEASE_TIMEOUT_MS, () -> Background.submitForCaller(() -> endpoint.failOver(last)));
             }
             throw error;
         } catch (LeaseLostException error) {

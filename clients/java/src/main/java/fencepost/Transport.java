@@ -33,7 +33,7 @@ final class Transport {
     volatile boolean hasConnected;
     /** Whether one of them has ever replied. A server of another kind accepts connections too, but speaks no HTTP. */
     volatile boolean hasReplied;
-    /** The time since a release waited for the service in vain. Null if a request has succeeded since then. */
+    /** The time since a release gave up on the service. Null if a request has succeeded since then. */
     volatile Stopwatch sinceVainRelease;
     /** Whether the client has left its private service, which may go on for other clients. */
     volatile boolean isClosed;

@@ -1,3 +1,5 @@
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
 import fencepost.AccessDeniedException;
 import fencepost.BusyException;
 import fencepost.Fencepost;
@@ -103,24 +105,29 @@ final class ClientChecks {
         other.lock("busy", FOREVER);
         Lease own = locks.lock("own", FOREVER);
         CountDownLatch working = new CountDownLatch(2);
-        CompletableFuture<Void> mayEnd = new CompletableFuture<>();
         locks.lead("leading", "", FOREVER, leadership -> {
             working.countDown();
             Thread.sleep(Long.MAX_VALUE);
         });
         locks.schedule("sleeping", "0 0 29 2 *", run -> {});
         Future<?> waiter = Check.onAnotherThread(() -> locks.lock("busy", FOREVER));
-        Future<?> slow = Check.onAnotherThread(() -> locks.withLock("slow", SHORT_TTL, lease -> {
+        Options renewedEvery4s = FOREVER.ttl(Duration.ofSeconds(12));
+        Future<?> slow = Check.onAnotherThread(() -> locks.withLock("slow", renewedEvery4s, lease -> {
             working.countDown();
-            return mayEnd.get();
+            Check.fails(FencepostException.class, waiter::get); // close has begun
+            for (long before = Long.MAX_VALUE, now; (now = expiresInMs("slow")) <= before; before = now) {
+                Thread.sleep(100); // until the store shows a renewal
+            }
+            return null;
         }));
         CompletableFuture<LeaseLostException> loss = new CompletableFuture<>();
         locks.lock("endless", FOREVER.ttl(Duration.ofMinutes(10)).onLoss(loss::complete));
         working.await();
         awaitWaiter("busy");
 
-        mayEnd.completeOnTimeout(null, 6500, TimeUnit.MILLISECONDS); // beyond its TTL, and before close gives up
+        long began = System.nanoTime();
         locks.close();
+        Check.that(System.nanoTime() - began > TimeUnit.SECONDS.toNanos(9), "close has not waited for the holders");
         slow.get();
         Check.equal(Check.fails(FencepostException.class, waiter::get).code(), "closed");
         loss.get();
@@ -246,22 +253,29 @@ final class ClientChecks {
 
     /** The test drops the replies to the renewals of the locks named "hung". */
     void hangingRenewals() throws Exception {
-        CountDownLatch losses = new CountDownLatch(100);
         for (int number = 0; number < 100; number++) {
-            locks.lock("hung-" + number, FOREVER.ttl(Duration.ofSeconds(21)).onLoss(loss -> losses.countDown()));
+            locks.lock("hung-" + number, FOREVER.ttl(Duration.ofSeconds(36)).onLoss(loss -> {}));
         }
-        // They occupy all threads from 7 s to 19 s, and this lease would end at 14 s if it waited for one.
-        try (Lease healthy = locks.lock("healthy", FOREVER.ttl(Duration.ofSeconds(12)))) {
-            long most = 0;
-            while (!losses.await(500, TimeUnit.MILLISECONDS)) {
-                most = Math.max(most, Thread.getAllStackTraces().values().stream().filter(this::isRenewing).count());
+        Check.eventually(() -> renewingThreads() >= 16);
+
+        // They occupy all threads for the next 20 s, and this lease would end after 16 s if it waited for one.
+        try (Lease healthy = locks.lock("healthy", FOREVER.ttl(Duration.ofSeconds(18)))) {
+            for (int second = 0; second < 17; second++) {
+                Thread.sleep(1000);
+                Check.that(renewingThreads() <= 16, "the renewals have more than 16 threads");
             }
-            Check.equal(most, 16L);
         }
     }
 
-    private boolean isRenewing(StackTraceElement[] stack) {
-        return List.of(stack).toString().contains("Watchdog.renewAtTurn");
+    private static long renewingThreads() {
+        return Thread.getAllStackTraces().values().stream()
+                .filter(stack -> List.of(stack).toString().contains("Watchdog.renewAtTurn"))
+                .count();
+    }
+
+    private static long expiresInMs(String name) {
+        JsonObject lock = JsonParser.parseString(Check.cli("--json who " + name)).getAsJsonObject();
+        return lock.getAsJsonArray("holders").get(0).getAsJsonObject().get("expires_in_ms").getAsLong();
     }
 
     private boolean isFree(String name) throws InterruptedException {

@@ -18,14 +18,23 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
   for (const kind of ["shared", "private"]) {
     it(`java: renewals that hang at a ${kind} service occupy 16 threads, and cost no other lease (r1)`, async (test) => {
       const { servers, store, java } = await setUp(test);
+      const takenAt = new Map<string, number>();
+      const renewedInTime = new Set<string>();
       const { url } = await relay(
         test,
         await servers.service(store),
-        (request, reply, socket) => request.includes("/renew?name=hung") || socket.write(reply),
+        (request, reply, socket) => {
+          const [, operation, name = ""] = /(take|renew)\?name=(hung-\d+)/.exec(request) ?? [];
+          if (operation === "take") takenAt.set(name, Date.now());
+          if (operation !== "renew") socket.write(reply);
+          // A renewal is due after 12 s, and one that waits for a thread comes after 17.5 s.
+          else if (Date.now() - (takenAt.get(name) ?? 0) < 17_000) renewedInTime.add(name);
+        },
         (request) => request.replace("host: localhost", `host: 127.0.0.1\r\nauthorization: Bearer ${TOKEN}`),
       );
       if (kind === "shared") await java(["ClientChecks", "hangingRenewals", url, TOKEN]);
       else await java(["ClientChecks", "hangingRenewals"], { PATH: `${await bridge(test, url)}:${process.env.PATH}` });
+      if (kind === "shared") assert(renewedInTime.size > 32, "the renewals have waited for a thread");
     });
   }
 

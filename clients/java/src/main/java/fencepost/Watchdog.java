@@ -133,7 +133,8 @@ final class Watchdog {
 
     /**
      * A renewal waits for a thread for a quarter of the time that is left, and then goes without one, so that others
-     * which hang cannot cost it its lease (R1). It never waits if it is how the holder learns that the service died.
+     * which hang cannot cost it its lease (R1). It never waits if it is how the holder learns that the service died,
+     * or with a shared service, where it may need that time for a slow network or a restart.
      */
     private void renewOrEnqueue() {
         RenewalQueue queue = endpoint.transport.renewals;
@@ -141,7 +142,8 @@ final class Watchdog {
         if (!isRenewing) {
             isRenewing = true;
             if (queue.add(renewal)) {
-                renewAtMs = grant.ageMs() + (grant.endsWithService() ? 0 : remainingMs() / 4);
+                boolean mayWait = !grant.endsWithService() && endpoint.service() instanceof PrivateService;
+                renewAtMs = grant.ageMs() + (mayWait ? remainingMs() / 4 : 0);
             }
         } else if (queue.remove(renewal)) {
             Background.overtake(0, () -> endpoint.sendWithoutThread(renewalRequest(), this::renew));

@@ -14,7 +14,6 @@ use std::{collections::BTreeMap, path::Path};
 use fencepost::{Efficiency, Error, LockName, Locks, cell::Edit, claim::Claimant};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{crontab::Crontab, job, retired, subject};
 
@@ -39,13 +38,12 @@ pub(super) struct Version(BTreeMap<String, Outline>);
 struct Outline {
     default_name: String,
     schedule: String,
-    /// A hash of what the command runs, without versions. Hosts before 0.1.8 leave it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    unversioned: Option<String>,
-    /// The hash that hosts of 0.1.7 compare. They count most versions, so we leave it out if the subject has one, as
-    /// hosts of 0.1.6 always do. Only the programs are then compared.
+    /// A hash of what the command runs. Hosts of 0.1.6 leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     subject: Option<String>,
+    /// A hash of the whole command without its versions. Hosts before 0.1.8 leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unversioned: Option<String>,
 }
 
 /// Stores that the file has changed from `before`, or at a start from the stored version. Returns the old and the new
@@ -105,7 +103,9 @@ impl Version {
         let outlines = crontab.entries.iter().map(|(name, entry)| {
             let schedule = Vec::from_iter(entry.schedule.expression().split_whitespace()).join(" ");
             let command = entry.launch.command.last().map_or("", String::as_str);
-            (name.clone(), Outline::new(entry.default_name.clone(), schedule, command))
+            let subject = Some(subject::digest(&subject::subject(command)));
+            let unversioned = Some(subject::digest(&subject::unversioned(command)));
+            (name.clone(), Outline { default_name: entry.default_name.clone(), schedule, subject, unversioned })
         });
         Self(outlines.collect())
     }
@@ -144,32 +144,25 @@ impl Version {
 }
 
 impl Outline {
-    fn new(default_name: String, schedule: String, command: &str) -> Self {
-        let (words, script) = subject::words(command);
-        let (program, operands) = words.split_first().unwrap_or((&"", &[]));
-        let operands = operands
-            .iter()
-            .map(|&word| if script == Some(word) { word.to_owned() } else { subject::unversioned(word) });
-        let unversioned = Vec::from_iter([(*program).to_owned()].into_iter().chain(operands));
-        // The hash is short, since a URL can contain a password and every client can read the store.
-        let hash = hex::encode(&Sha256::digest(unversioned.join(" "))[..2]);
-        Self { default_name, schedule, subject: (unversioned == words).then(|| hash.clone()), unversioned: Some(hash) }
-    }
-
-    /// The only job with this command, or else the only one with this schedule that runs the same thing.
+    /// The only job with this command, or else the only one with this schedule that runs the same thing, or another
+    /// version of it.
     fn only_match<'a>(&self, jobs: &[(&'a String, &'a Self)]) -> Option<(&'a String, &'a Self)> {
         let only = |is_alike: &dyn Fn(&Self) -> bool| {
             let mut alike = jobs.iter().filter(|(_, line)| is_alike(line));
             alike.next().filter(|_| alike.next().is_none()).copied()
         };
+        let is_related = |line: &Self| line.schedule == self.schedule && line.program() == self.program();
         only(&|line| line.default_name == self.default_name)
-            .or_else(|| only(&|line| line.schedule == self.schedule && line.runs_the_same_as(self)))
+            .or_else(|| only(&|line| is_related(line) && line.runs_the_same_as(self)))
+            .or_else(|| only(&|line| is_related(line) && line.is_a_version_of(self)))
     }
 
     fn runs_the_same_as(&self, other: &Self) -> bool {
-        let subjects = self.unversioned.as_ref().zip(other.unversioned.as_ref());
-        let subjects = subjects.or(self.subject.as_ref().zip(other.subject.as_ref()));
-        self.program() == other.program() && subjects.is_none_or(|(own, others)| own == others)
+        self.subject.as_ref().zip(other.subject.as_ref()).is_none_or(|(own, others)| own == others)
+    }
+
+    fn is_a_version_of(&self, other: &Self) -> bool {
+        self.unversioned.is_some() && self.unversioned == other.unversioned
     }
 
     fn program(&self) -> Option<&str> {

@@ -1,8 +1,13 @@
-//! What a crontab's command runs. Two commands with different subjects are never edits of each other.
+//! What a crontab's command runs. Commands are edits of each other if they have the same subject, or differ only in a
+//! version.
 //!
 //! The first word is not enough, since `sh cleanup` and `sh invoices` are different jobs. Further arguments are too
 //! much, since `sh cleanup --days 30` and `sh cleanup --days 60` are the same one. This guess is closed to new
 //! cases: where it is wrong, the line needs a `--name`.
+
+use std::net::Ipv4Addr;
+
+use sha2::{Digest, Sha256};
 
 /// Programs whose next operand is a script or another program.
 const RUNNERS: &str = "ash bash bun chronic command dash env exec ionice java ksh lua make nice node nodejs nohup \
@@ -22,21 +27,53 @@ const CONTAINER_SETTINGS: &str = "--cpus --env --env-file --log-driver --memory 
     --user --volume --workdir -e -m -p -u -v -w";
 /// The extensions of files whose names usually contain a version.
 const PACKAGES: &str = "jar phar pyz war";
-const SEPARATORS: [char; 4] = ['-', '_', ':', '@'];
 
-/// The first program, and the operands that say what it runs or fetches. The last of these is returned once more if it
-/// is a script without an extension, which only its position can tell from a release folder.
-pub(super) fn words(command: &str) -> (Vec<&str>, Option<&str>) {
-    let mut words =
-        command.split(|c: char| c.is_whitespace() || ";&|(){}'\"`".contains(c)).filter(|word| !word.is_empty());
+/// The hash is short, since a URL can contain a password and every client can read the store.
+pub(super) fn digest(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..2])
+}
+
+/// The whole command without its versions. A number is a version only in the name of a folder, a package or a runner,
+/// since elsewhere it tells scripts, hosts or containers apart, as in `ssh db-2`. A hash such as `7d1f` always is one.
+pub(super) fn unversioned(command: &str) -> String {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let subject = subject(command);
+    let without_version = |(option, word): (&str, &str)| {
+        let name = word.rsplit('/').next().filter(|_| !is_url(word)).unwrap_or(word);
+        let tag = name.rsplit('@').next().unwrap_or(name);
+        let is_file = |(_, suffix): (_, &str)| suffix.starts_with(char::is_alphabetic) && !lists(PACKAGES, suffix);
+        if is_url(word) || name.rsplit_once('.').is_some_and(is_file) || tag.parse::<Ipv4Addr>().is_ok() {
+            return name.to_owned();
+        }
+        if operands(name) > 0 {
+            return name.trim_end_matches(|c| is_digit(c) || c == '.').to_owned();
+        }
+
+        // A path at the end of the subject is the script, unless it is the value of an option.
+        let is_value = option == "-C" || option.starts_with("--") && option != "--";
+        let is_folder = name != word && (is_value || !subject.ends_with(name));
+        let is_package = name.contains('.') || tag != name && tag.starts_with(is_digit);
+        let is_version = |part: &str| {
+            let is_hash = part.len() >= 4 && part.chars().all(|c| c.is_ascii_hexdigit()) && !part.chars().all(is_digit);
+            let is_number = part.trim_start_matches(['r', 'v']).starts_with(is_digit);
+            is_number && (is_folder || is_package || is_hash) || is_hash && part.len() >= 7
+        };
+        name.split(['-', '_', '@']).filter(|part| !is_version(part)).collect()
+    };
+    Vec::from_iter([""].into_iter().chain(words(command)).zip(words(command)).map(without_version)).join(" ")
+}
+
+/// The first program, and the operands that say what it runs or fetches. Hosts of 0.1.7 compare the hash of this with
+/// their own, so the result must not change.
+pub(super) fn subject(command: &str) -> String {
+    let mut words = words(command);
     let mut subject = Vec::new();
     let mut wanted: usize = 1;
     let mut previous = "";
-    let mut script = None;
     while let Some(word) = words.next() {
         let file = word.rsplit('/').next().unwrap_or(word);
-        let option = std::mem::replace(&mut previous, if word == "--" { "" } else { word });
-        let is_value = takes_value(&subject, option) || option.starts_with('-') && unversioned(file).is_empty();
+        let option = std::mem::replace(&mut previous, word);
+        let is_value = takes_value(&subject, option);
         // Values that somebody tunes: options, variables, redirections, and numbers such as `10m`.
         let is_number = word.strip_suffix(['s', 'm', 'h', 'd']).unwrap_or(word).parse::<f64>().is_ok();
         if word.starts_with('-') || word.contains(['=', '<', '>']) || is_number || takes_setting(&subject, option) {
@@ -49,15 +86,11 @@ pub(super) fn words(command: &str) -> (Vec<&str>, Option<&str>) {
             "cd" => _ = words.next(),
             "curl" | "wget" => {
                 subject.push(file);
-                subject.extend(words.filter(|word| word.contains("://") || word.starts_with("localhost")));
-                script = subject.last().copied();
+                subject.extend(words.filter(|word| is_url(word)));
                 break;
             }
             _ => {
-                let is_image = awaits_container(&subject);
-                subject.extend(file.split(|c| is_image && ":@".contains(c)).next()); // without its tag
-                let may_be_value = is_value || option.starts_with("--") && !is_image;
-                script = subject.last().copied().filter(|name| !may_be_value && !name.contains(['.', ':', '@']));
+                subject.push(without_tag(&subject, file));
                 wanted = wanted.saturating_sub(usize::from(!is_value)).max(operands(file));
                 if subject.len() == 1 && wanted == 0 {
                     break;
@@ -65,25 +98,35 @@ pub(super) fn words(command: &str) -> (Vec<&str>, Option<&str>) {
             }
         }
     }
-    (subject, script)
+    Vec::from_iter(subject.into_iter().map(without_version_of_jar)).join(" ")
 }
 
-/// Leaves out the parts of a word that look like a version, such as `1.2`, `r41` or a commit's hash, unless the word is
-/// a URL or a file other than a package. The number of a runner is its version too, as in `php8`.
-pub(super) fn unversioned(word: &str) -> String {
+fn words(command: &str) -> impl Iterator<Item = &str> {
+    command.split(|c: char| c.is_whitespace() || ";&|(){}'\"`".contains(c)).filter(|word| !word.is_empty())
+}
+
+fn is_url(word: &str) -> bool {
+    word.contains("://") || word.starts_with("localhost")
+}
+
+/// Leaves out the tag of a container image, which changes with each deployment.
+fn without_tag<'a>(subject: &[&str], file: &'a str) -> &'a str {
+    match (last_runner(subject), file.split_once([':', '@'])) {
+        (Some("docker" | "podman"), Some((image, tag))) if awaits_container(subject) || is_version(tag) => image,
+        _ => file,
+    }
+}
+
+fn without_version_of_jar(file: &str) -> String {
+    let Some(jar) = file.strip_suffix(".jar") else { return file.to_owned() };
+    let parts = jar.split('-').enumerate().filter(|&(place, part)| place == 0 || !is_version(part));
+    Vec::from_iter(parts.map(|(_, part)| part)).join("-")
+}
+
+/// Whether `text` is like `1.2`, `v2` or a commit's hash, and unlike the tasks in `db:migrate` or `sync:s3`.
+fn is_version(text: &str) -> bool {
     let is_digit = |c: char| c.is_ascii_digit();
-    let is_version = |part: &str| {
-        let text = part.trim_start_matches(SEPARATORS);
-        let is_hash = text.len() >= 7 && text.chars().all(|c| c.is_ascii_hexdigit());
-        let is_build = text != part && (text == "SNAPSHOT" || text.matches(is_digit).count() > 1);
-        is_hash || is_build || text.trim_start_matches(['r', 'v']).starts_with(is_digit)
-    };
-    let is_file = |(_, extension): (_, &str)| extension.starts_with(char::is_alphabetic) && !lists(PACKAGES, extension);
-    let is_exact = word.contains('/') || word.rsplit_once('.').is_some_and(is_file);
-    let chars = Vec::from_iter(word.trim_end_matches(".jar").chars());
-    let parts = chars.chunk_by(|_, next| !SEPARATORS.contains(next)).map(String::from_iter); // each with its separator
-    let rest: String = parts.filter(|part| is_exact || !is_version(part)).collect();
-    if operands(&rest) > 0 { rest.trim_end_matches(|c| is_digit(c) || c == '.').to_owned() } else { rest }
+    text == "SNAPSHOT" || text.trim_start_matches('v').starts_with(is_digit) || text.matches(is_digit).count() > 1
 }
 
 /// Whether `subject` has come as far as `docker run` or `docker exec`, so that an image or a container is next.
@@ -141,15 +184,17 @@ mod tests {
             ("sudo -u www php artisan mails", "sudo www php artisan"),
             ("sudo -u www /opt/invoices.sh all", "sudo www invoices.sh"),
             ("timeout -s KILL 10m ./sync all", "timeout KILL sync"),
-            ("java -cp shop.jar shop.Mails all", "java shop.jar shop.Mails"),
-            ("java -jar mails.jar all", "java mails.jar"),
+            ("java -cp shop.jar shop.Mails all", "java shop shop.Mails"),
+            ("java -jar mails.jar all", "java mails"),
+            ("java -jar shop-mails-1.2-SNAPSHOT.jar", "java shop-mails"),
             ("docker run --rm=true registry.example:5000/shop:1.2 db:migrate", "docker run shop db:migrate"),
             ("docker exec app npm run sync:s3", "docker exec app npm run sync:s3"),
             ("docker run shop:v2 sync:s3", "docker run shop sync:s3"),
             ("docker run shop:main-3fa9c1d sync:b2", "docker run shop sync:b2"),
+            ("java -jar shop-1.2-mails.jar", "java shop-mails"),
             ("docker run --rm shop:latest cleanup old", "docker run shop cleanup"),
             ("docker run -v /a:/b --memory 1g -e TOKEN --rm shop:blue cleanup", "docker run shop cleanup"),
-            ("docker run --shm-size 1g shop:1.2 cleanup", "docker run 1g shop:1.2 cleanup"),
+            ("docker run --shm-size 1g shop:1.2 cleanup", "docker run 1g shop cleanup"),
             ("docker compose -p shop exec -T -u www app report pdf", "docker compose shop exec app report"),
             ("kubectl exec -n shop web -- report pdf", "kubectl exec shop web report"),
             ("podman run shop@sha256:ab12 report", "podman run shop report"),
@@ -166,7 +211,7 @@ mod tests {
             ("(cd /srv && ./report.sh pdf)", "report.sh"),
             ("[ -x /opt/report ] && /opt/report pdf", "[ report"),
         ] {
-            assert_eq!(words(command).0.join(" "), expected, "{command}");
+            assert_eq!(subject(command), expected, "{command}");
         }
     }
 }

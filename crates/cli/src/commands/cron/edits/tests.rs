@@ -118,8 +118,18 @@ fn a_new_release_is_an_edit_and_another_script_is_not() {
         ("sudo -u www php{} artisan mails", "7", "8.2", true),
         ("kubectl exec web-{} -- report", "7d1f", "9c2e", true),
         ("docker run --rm shop:{} cleanup", "blue", "main-3fa9c1d", true),
-        ("docker run --shm-size {} cleanup", "1g shop:1.2", "2g shop:1.3", true),
+        ("npx prisma@{} migrate", "5", "6", true),
+        ("docker run --platform linux/amd64 registry.example/shop.api:{} cleanup", "v1", "v2-alpine", true),
+        ("docker run --shm-size 1g shop:{} cleanup", "1.2-alpine", "1.3-slim", true),
+        ("chroot /srv/releases/{} backup", "20270103", "20270104", true),
         ("sh /srv/{}/cron.sh", "billing", "reports", true),
+        ("ssh {} backup", "db-1", "db-2", false),
+        ("ssh root@{} backup", "10.0.0.5", "10.0.0.6", false),
+        ("kubectl exec {} -- backup", "db-0", "db-1", false),
+        ("docker exec {} backup", "shop-db01", "shop-db02", false),
+        ("sudo -u {} backup", "shop_1", "shop_2", false),
+        ("bash -e /srv/{}", "job-1", "job-2", false),
+        ("node --no-warnings /srv/{}.js", "job-1", "job-2", false),
         ("sh {}", "job1.sh", "job2.sh", false),
         ("sh {}", "job-1.sh", "job-2.sh", false),
         ("sh {}", "job10", "job11", false),
@@ -145,7 +155,9 @@ fn an_edit_is_recognized_between_this_release_and_0_1_7() {
     for (before, hash, after, is_edit) in [
         ("sh cleanup 30", "9629", "sh cleanup 60", true),
         ("python3 mails.py 30", "4004", "python3 mails.py 60", true),
-        ("make -C /srv/r1 backup", "2b9f", "make -C /srv/r2 backup", true),
+        ("make -C /srv/r1 backup", "2b9f", "make -C /srv/r1 backup all", true),
+        ("make -C /srv/r1 backup", "2b9f", "make -C /srv/r1 invoices", false),
+        ("java -jar shop-1.2.jar", "d46e", "java -jar mails-1.2.jar", false),
         ("java -jar shop-1.2.jar", "d46e", "java -jar shop-1.3.jar", true),
         ("java -jar shop.jar 30", "d46e", "java -jar shop.jar 60", true),
         ("docker run shop:blue cleanup", "10f3", "docker run shop:green cleanup", true),
@@ -154,7 +166,7 @@ fn an_edit_is_recognized_between_this_release_and_0_1_7() {
     ] {
         let mut theirs = daily(before);
         for line in theirs.0.values_mut() {
-            assert!(line.subject.as_ref().is_none_or(|ours| ours == hash), "0.1.7 would misread {before}");
+            assert_eq!(line.subject.as_deref(), Some(hash), "0.1.7 would misread {before}");
             let stored = serde_json::json!({"default_name": line.default_name, "schedule": "@daily", "subject": hash});
             *line = serde_json::from_value(stored).unwrap();
         }

@@ -3,7 +3,7 @@
 mod start;
 
 use std::{
-    io,
+    fs, io,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
     time::Duration,
@@ -17,7 +17,7 @@ use fencepost::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec},
     fs::OFlags,
-    process::Pid,
+    process::{Pid, Signal},
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,10 +84,10 @@ pub(crate) fn acquire(global: &Global, args: Acquire) -> Ending {
         return runtime::run(global, take_without_renewer(global, &args, wait_timeout));
     }
 
-    let renewer = Renewer { global, args: &args, wait_timeout };
+    let renewer = |caller_id| Renewer { global, args: &args, wait_timeout, caller_id };
     if let Some((channel, caller_id)) = start::restarted() {
         if let (Ok(channel), Ok(caller)) = (channel, caller_id.map(open_caller).transpose()) {
-            let _ = catch_unwind(AssertUnwindSafe(|| renewer.run(channel, caller)));
+            let _ = catch_unwind(AssertUnwindSafe(|| renewer(caller_id).run(channel, caller)));
         }
         // Only the parent prints a result. It reports that the renewer has ended.
         std::process::exit(exit::INTERNAL.into());
@@ -112,7 +112,7 @@ pub(crate) fn acquire(global: &Global, args: Acquire) -> Ending {
     match start::start(caller_id) {
         Err(error) => Ending::internal(format!("cannot start the renewer process: {error}")),
         Ok(Role::Parent(channel)) => await_renewer(global, &args, &channel),
-        Ok(Role::Renewer(channel)) => renewer.run(channel, caller),
+        Ok(Role::Renewer(channel)) => renewer(caller_id).run(channel, caller),
     }
 }
 
@@ -338,6 +338,8 @@ struct Renewer<'a> {
     global: &'a Global,
     args: &'a Acquire,
     wait_timeout: WaitTimeout,
+    /// The process that the lock is for, or `None` with `--detach`.
+    caller_id: Option<i32>,
 }
 
 impl Renewer<'_> {
@@ -370,7 +372,7 @@ impl Renewer<'_> {
         caller: Option<Process>,
         signals: &Signals,
     ) {
-        let Self { global, args, wait_timeout } = self;
+        let Self { global, args, wait_timeout, .. } = self;
         let mut caller_end = pin!(ended(caller));
         let attempt = tokio::select! {
             () = &mut caller_end => {
@@ -404,18 +406,28 @@ impl Renewer<'_> {
         let _ = channel.send(&RenewerReport::Failed(ending), &[]);
     }
 
-    /// Waits until the lease is released by its owner token or lost, or the caller is gone.
+    /// Waits until the lease is released by its owner token or lost, the caller is gone, or a signal ends the renewer.
     ///
-    /// A signal ends only a renewer that has no caller to watch. A service manager signals all processes of a service
-    /// at once, and the script still needs its lock while it cleans up.
+    /// A service manager sends TERM to all processes of a unit at once, and the script still needs its lock while it
+    /// cleans up. A caller outside the unit is not being stopped, so waiting for it would only end in a KILL.
     async fn watch_over(&self, held: &dyn AnyLease, caller_end: impl Future<Output = ()>, signals: &Signals) {
         leave_stdio();
+        let stop = async {
+            while signals.next_end().await.number == Signal::TERM.as_raw() && self.caller_id.is_some_and(is_in_our_unit)
+            {
+            }
+        };
         tokio::select! {
             _ = held.lost() => {}
             () = caller_end => {}
-            _ = signals.next_end(), if self.args.detach => {}
+            () = stop => {}
         }
     }
+}
+
+/// Whether the process has the same control groups as this one. On a system without them, every process has.
+fn is_in_our_unit(id: i32) -> bool {
+    fs::read(format!("/proc/{id}/cgroup")).ok() == fs::read("/proc/self/cgroup").ok()
 }
 
 /// Closes all inherited descriptors, so that the reader of the script's output does not wait for the renewer's end.

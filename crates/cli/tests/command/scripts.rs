@@ -1,6 +1,6 @@
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::world::{LONG, Running, World, ends_within, eventually};
+use crate::world::{LONG, Running, World, ends_within, eventually, finish};
 
 /// Acquires a lock for the test process, so that the lock lasts until it is released.
 fn acquire(world: &World, name: &str) -> (String, String) {
@@ -18,20 +18,43 @@ pub(crate) fn renewer_of(world: &World, name: &str) -> Pid {
 /// systemd sends its stop signal to every process of a unit, and then waits while the script cleans up.
 #[test]
 #[ignore = "needs Redis"]
-fn the_renewer_outlasts_a_stop_signal_while_its_process_lives() {
+fn the_renewer_outlasts_term_while_its_process_lives() {
     let (_server, world) = World::on_redis(&[]);
     let script = Running::of(&mut world.program("sleep", &["1000"]));
     world.finish(&["acquire", "a", "--ttl", "4s", "--for-pid", &script.pid().as_raw_pid().to_string()]).with_code(0);
     let renewer = renewer_of(&world, "a");
-    for signal in [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT] {
-        kill_process(renewer, signal).unwrap();
-    }
+    kill_process(renewer, Signal::TERM).unwrap();
     // The wait is longer than the TTL, so the renewals have gone on too.
     world.finish(&["run", "--wait", "5s", "a", "--", "true"]).with_code(75);
 
     drop(script);
     assert!(ends_within(renewer, LONG));
     world.finish(&["run", "--wait", "0s", "a", "--", "true"]).with_code(0);
+}
+
+#[test]
+fn other_signals_make_the_renewer_release_its_lock() {
+    let world = World::new();
+    for signal in [Signal::INT, Signal::USR1] {
+        acquire(&world, "a");
+        kill_process(renewer_of(&world, "a"), signal).unwrap();
+        world.finish(&["run", "--wait", "20s", "a", "--", "true"]).with_code(0);
+    }
+}
+
+/// With `ExecStart=fencepost acquire` and `RemainAfterExit=yes`, the caller is systemd itself, which never ends.
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "needs user namespaces"]
+fn term_releases_a_lock_whose_process_is_in_another_unit() {
+    let world = World::new();
+    let manager = Running::of(&mut world.program("sleep", &["1000"]));
+    let call = "echo 0::/another.scope >~/cgroup && mount --bind ~/cgroup /proc/$0/cgroup && \
+                $FENCEPOST acquire a --for-pid $0";
+    let mut unit = world.program("unshare", &["-rm", "sh", "-c", call, &manager.pid().as_raw_pid().to_string()]);
+    finish(unit.env("HOME", world.directory.path())).with_code(0);
+    kill_process(renewer_of(&world, "a"), Signal::TERM).unwrap();
+    world.finish(&["run", "--wait", "20s", "a", "--", "true"]).with_code(0);
 }
 
 #[test]

@@ -98,35 +98,29 @@ fn a_report_has_all_runs_of_its_folder_and_a_run_without_one_says_how_to_get_it(
         let run = ["lab", "run", scenario, "--store", "file", "--seed", seed, "--out", out.to_str().unwrap()];
         world.finish(&run).with_code(0).stderr
     };
-    let histories = || {
-        let cells: Vec<serde_json::Value> = serde_json::from_slice(&fs::read(&results).unwrap()).unwrap();
-        let trials = cells.iter().flat_map(|cell| cell["trials"].as_array().unwrap());
-        trials.map(|trial| trial["history"].as_str().unwrap().replace(".jsonl", "")).collect::<Vec<_>>()
-    };
-    let histories_after = |scenario: &str, seed: &str| {
+    let page = || fs::read_to_string(out.join("report.html")).unwrap();
+    for (scenario, seed) in [("restart-without-data", "1"), ("kleppmann-pause", "1"), ("restart-without-data", "2")] {
         let stderr = run(scenario, seed);
         assert!(!stderr.contains("leave out"), "{stderr}");
-        histories()
-    };
-    histories_after("restart-without-data", "1");
-    histories_after("kleppmann-pause", "1");
-    let all = [
-        "restart-without-data.file.2",
-        "restart-without-data.file.1",
-        "kleppmann-pause.file.1",
-        "kleppmann-pause.file-naive.1",
-    ];
-    assert_eq!(histories_after("restart-without-data", "2"), all);
-    assert_eq!(histories_after("restart-without-data", "2"), all, "a repeated seed replaces its trial");
-    let page = fs::read_to_string(out.join("report.html")).unwrap();
-    assert!(page.contains("id=\"kleppmann-pause-file\"") && page.contains("2 of 2 trials"), "{page}");
+    }
+    run("restart-without-data", "2"); // a repeated seed replaces its trial
+    let whole = page();
+    assert!(whole.contains("id=\"kleppmann-pause-file\"") && whole.contains("2 of 2 trials"), "{whole}");
+    world.finish(&["lab", "report", out.to_str().unwrap()]).with_code(0);
+    assert!(page().contains("id=\"kleppmann-pause-file\"") && page().contains("2 of 2 trials"));
+
+    // Scripts read the results of the run that they have just made.
+    let latest: serde_json::Value = serde_json::from_slice(&fs::read(&results).unwrap()).unwrap();
+    assert!(latest[0]["trials"][0]["seed"] == 2 && latest[0]["trials"][1].is_null() && latest[1].is_null(), "{latest}");
 
     // Neither a trial that proved nothing nor a deleted history spoils later reports.
     fs::write(&results, fs::read_to_string(&results).unwrap().replace("DOUBLE-GRANT", "NOT-RUN")).unwrap();
     fs::remove_file(out.join("kleppmann-pause.file.1.jsonl")).unwrap();
     let stderr = run("restart-without-data", "3");
     assert!(stderr.contains("leave out") && stderr.contains("kleppmann-pause.file.1.jsonl is missing"), "{stderr}");
-    assert_eq!(histories(), ["restart-without-data.file.3", "kleppmann-pause.file-naive.1"]);
+    let rest = page();
+    assert!(rest.contains("all as expected") && rest.contains("id=\"kleppmann-pause-file-naive\""), "{rest}");
+    assert!(!rest.contains("id=\"kleppmann-pause-file\""), "{rest}");
 }
 
 #[test]

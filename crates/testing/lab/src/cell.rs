@@ -91,9 +91,7 @@ pub(crate) fn most_telling<'a>(
     subject: Subject,
     expected: Verdict,
 ) -> Option<&'a Trial> {
-    // Of equal trials this takes the first, which in a folder of several runs belongs to the latest run.
-    let rank = |trial: &&Trial| (!is_as_expected(trial, scenario, subject, expected), trial.verdict.gravity());
-    trials.iter().rev().max_by_key(rank)
+    trials.iter().max_by_key(|trial| (!is_as_expected(trial, scenario, subject, expected), trial.verdict.gravity()))
 }
 
 pub(crate) fn is_as_expected(trial: &Trial, scenario: &dyn Scenario, subject: Subject, expected: Verdict) -> bool {

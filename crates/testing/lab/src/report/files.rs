@@ -18,8 +18,10 @@ use crate::{
     verdict::Verdict,
 };
 
-/// The summary of all runs in a folder, with the latest run first.
+/// The summary of the latest run in a folder, for programs.
 const RESULTS: &str = "results.json";
+/// The summary of the runs before it, which only the report needs.
+const EARLIER: &str = ".earlier-results.json";
 
 /// The summary of a cell, for programs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -114,7 +116,7 @@ pub fn save(cells: &[Cell], into: &Path) -> Result<(), String> {
     // Runs that end at the same moment would lose each other's results. A file system without locks still gets a
     // report.
     let _lock = fs::File::open(into).ok().filter(|folder| flock(folder, FlockOperation::LockExclusive).is_ok());
-    let all = with_earlier(cells, into);
+    let earlier = merged(readable(into, RESULTS), readable(into, EARLIER));
 
     for cell in cells {
         for trial in &cell.trials {
@@ -126,28 +128,29 @@ pub fn save(cells: &[Cell], into: &Path) -> Result<(), String> {
         }
     }
 
-    for cell in &all {
+    for cell in cells {
         if let Some(trial) = cell.most_telling().filter(|trial| !trial.events.is_empty()) {
             let name = format!("{}.svg", cell_name(cell));
             fs::write(into.join(name), picture(&trial.events)).map_err(at)?;
         }
     }
-    let results = serde_json::to_vec_pretty(&results(&all)).map_err(|error| error.to_string())?;
-    fs::write(into.join(RESULTS), results).map_err(at)?;
-    write(&all, into)
+    for (name, cells) in [(EARLIER, &earlier[..]), (RESULTS, cells)] {
+        let results = serde_json::to_vec_pretty(&results(cells)).map_err(|error| error.to_string())?;
+        fs::write(into.join(name), results).map_err(at)?;
+    }
+    write(&merged(cells.to_vec(), earlier), into)
 }
 
-/// Adds the results that the folder already has.
+/// Adds the results of earlier runs to those of later ones.
 ///
 /// A cell that was run again keeps its earlier trials, except those that the new ones overwrite, and those that proved
 /// nothing. Otherwise it would still be NOT-RUN after the missing server has been installed.
-fn with_earlier(cells: &[Cell], dir: &Path) -> Vec<Cell> {
-    let mut all = cells.to_vec();
-    for mut earlier in earlier_cells(dir).into_iter().flatten() {
+fn merged(mut all: Vec<Cell>, earlier: Vec<Cell>) -> Vec<Cell> {
+    for mut earlier in earlier {
         match all.iter_mut().find(|cell| cell_name(cell) == cell_name(&earlier)) {
             Some(cell) => {
                 earlier.trials.retain(|old| old.verdict.tells() && cell.trials.iter().all(|new| new.seed != old.seed));
-                cell.trials.append(&mut earlier.trials);
+                cell.trials.splice(..0, earlier.trials); // of equal trials, the report shows the last
             }
             None => all.push(earlier),
         }
@@ -158,14 +161,18 @@ fn with_earlier(cells: &[Cell], dir: &Path) -> Vec<Cell> {
 /// For the CLI: the reason for each earlier result that the next report in this folder will leave out.
 #[doc(hidden)]
 pub fn unreadable(dir: &Path) -> Vec<String> {
-    earlier_cells(dir).into_iter().filter_map(Result::err).collect()
+    [RESULTS, EARLIER].into_iter().flat_map(|name| saved_cells(dir, name)).filter_map(Result::err).collect()
 }
 
-/// The cells that the folder already has, with an error for each part that this build cannot read.
-fn earlier_cells(dir: &Path) -> Vec<Result<Cell, String>> {
-    let summaries = match summaries(dir) {
+fn readable(dir: &Path, name: &str) -> Vec<Cell> {
+    saved_cells(dir, name).into_iter().flatten().collect()
+}
+
+/// The cells of one of the folder's summaries, with an error for each part that this build cannot read.
+fn saved_cells(dir: &Path, name: &str) -> Vec<Result<Cell, String>> {
+    let summaries = match summaries(dir, name) {
         Ok(summaries) => summaries,
-        Err(why) if dir.join(RESULTS).exists() => return vec![Err(why)],
+        Err(why) if dir.join(name).exists() => return vec![Err(why)],
         Err(_) => return Vec::new(),
     };
 
@@ -186,8 +193,8 @@ fn earlier_cells(dir: &Path) -> Vec<Result<Cell, String>> {
 /// # Errors
 /// A message, if it cannot read or write a file.
 pub fn render(dir: &Path) -> Result<(), String> {
-    let cells = summaries(dir)?.into_iter().map(|cell| loaded(dir, cell));
-    write(&cells.collect::<Result<Vec<_>, _>>()?, dir)
+    let latest = summaries(dir, RESULTS)?.into_iter().map(|cell| loaded(dir, cell));
+    write(&merged(latest.collect::<Result<_, _>>()?, readable(dir, EARLIER)), dir)
 }
 
 fn write(cells: &[Cell], into: &Path) -> Result<(), String> {
@@ -198,8 +205,8 @@ fn write(cells: &[Cell], into: &Path) -> Result<(), String> {
     put("report.md", guarantees(cells))
 }
 
-fn summaries(dir: &Path) -> Result<Vec<CellSummary>, String> {
-    let path = dir.join(RESULTS);
+fn summaries(dir: &Path, name: &str) -> Result<Vec<CellSummary>, String> {
+    let path = dir.join(name);
     let text = fs::read(&path).map_err(|error| {
         format!("{}: {error}; `fencepost lab run --out {}` writes it", path.display(), dir.display())
     })?;

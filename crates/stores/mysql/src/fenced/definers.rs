@@ -39,7 +39,8 @@ pub(super) async fn has_lost_definer(connection: &Connection, script: &Script<'_
     };
     connection.call(NO_WAIT).await?;
     let called = attempt(connection, "CALL fencepost_add_fence('fencepost', 1)").await?;
-    if called.as_ref().is_some_and(is_due_to_definer) || is_dropped(connection, &triggers).await? {
+    let is_dropped = is_dropped(connection, &triggers).await?;
+    if called.as_ref().is_some_and(is_due_to_definer) || is_dropped == Some(true) {
         return Ok(true);
     }
     if of_triggers.is_empty() {
@@ -49,7 +50,9 @@ pub(super) async fn has_lost_definer(connection: &Connection, script: &Script<'_
     // Only a write runs a trigger. This one has no fence, so ours rejects it before it touches a row. The user's triggers
     // would run first, and a rollback cannot undo all that they do, such as a write to a MyISAM table.
     let earlier = format!("SELECT 1 {} AND {USERS_TRIGGER}", triggers_of(script.table));
-    let insert = format!("INSERT IGNORE INTO {} ({}) VALUES (0)", quoted(script.table), quoted(script.column));
+    // Without the comment, the connection would take this for a change of a lock, and create the tables of a store.
+    let (table, column) = (quoted(script.table), quoted(script.column));
+    let insert = format!("/* trial */ INSERT IGNORE INTO {table} ({column}) VALUES (0)");
     let obstacle = if connection.call(earlier).await?.rows.is_empty() {
         match attempt(connection, &insert).await? {
             Some(failure) if is_due_to_definer(&failure) => return Ok(true),
@@ -62,7 +65,7 @@ pub(super) async fn has_lost_definer(connection: &Connection, script: &Script<'_
 
     // Usually one account has created everything, and then the call above has shown that it exists.
     let tested = other_definers(connection, &format!("{PROCEDURES} = 'fencepost_add_fence'")).await?;
-    if !of_triggers.iter().all(|definer| tested.contains(definer)) {
+    if is_dropped.is_none() && !of_triggers.iter().all(|definer| tested.contains(definer)) {
         tracing::warn!(
             "{}: writes work only while the account {} exists, because it created the triggers, and that could not be \
              checked: {obstacle}; to take them over, see docs/reference/strict-tables.md#change-the-account",
@@ -81,14 +84,15 @@ async fn other_definers(connection: &Connection, objects: &str) -> Result<Vec<St
     connection.call(query).await?.rows.iter().map(|row| column(row, 0)).collect()
 }
 
-/// Whether the definer of one of these objects is missing from the list of accounts, if this user may read it.
-async fn is_dropped(connection: &Connection, objects: &str) -> Result<bool, Failure> {
+/// Whether the definer of one of these objects is missing from the list of accounts. `None` if this user may not
+/// read that list.
+async fn is_dropped(connection: &Connection, objects: &str) -> Result<Option<bool>, Failure> {
     let query = format!(
         "SELECT 1 {objects} \
          AND CAST(definer AS BINARY) NOT IN (SELECT CAST(CONCAT(user, '@', host) AS BINARY) FROM mysql.user)"
     );
     match connection.call(query).await {
-        Err(failure) if failure.kind == ErrorKind::PermissionDenied => Ok(false),
-        answer => Ok(!answer?.rows.is_empty()),
+        Err(failure) if failure.kind == ErrorKind::PermissionDenied => Ok(None),
+        answer => Ok(Some(!answer?.rows.is_empty())),
     }
 }

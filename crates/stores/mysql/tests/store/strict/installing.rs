@@ -170,6 +170,7 @@ async fn a_lost_account_is_never_a_success(server: &MysqlServer) {
     bills.install(url("third")).await.unwrap();
     reader.disconnect().await.unwrap();
     assert_eq!(definer(), ["second@%"]);
+    assert!(server.sql("SHOW TABLES FROM shop LIKE 'fencepost_cells'").is_empty(), "the check made a store's tables");
 
     for (loss, heir) in [("DROP USER second", "third"), ("REVOKE ALL ON shop.* FROM third", "fourth")] {
         server.sql(loss);
@@ -188,7 +189,12 @@ async fn a_lost_account_is_never_a_success(server: &MysqlServer) {
         "USE shop; CREATE TRIGGER audit BEFORE INSERT ON bills FOR EACH ROW PRECEDES fencepost_bills_insert \
          INSERT INTO audit VALUES (); CREATE TABLE audit (id INT PRIMARY KEY AUTO_INCREMENT)",
     );
-    bills.install(url("admin")).await.unwrap();
+    // Only an account that cannot see whether the definer exists has a reason to warn.
+    for (user, warnings) in [("admin", 1), ("root", 0)] {
+        let log = fencepost_servers::ClientLog::begin();
+        bills.install(url(user)).await.unwrap();
+        assert_eq!(log.warnings("could not be checked"), warnings, "{user}");
+    }
     assert_eq!(server.sql("USE shop; INSERT INTO audit VALUES (); SELECT id FROM audit; DROP TRIGGER audit"), ["1"]);
 
     // Nothing replaces the procedures by itself, since that would drop their grants.

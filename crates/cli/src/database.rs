@@ -17,8 +17,8 @@ pub(crate) fn url(global: &Global, print: bool) -> Result<StoreUrl, Ending> {
     }
     if !SCHEME.names.contains(&url.scheme()) && !SESSION_SCHEME.names.contains(&url.scheme()) {
         let message = format!(
-            "this subcommand changes the tables of a PostgreSQL database, but the store is a `{}:` URL, which needs no \
-             such step; if you meant a database, name it with --store postgres://HOST/DATABASE",
+            "a `{}:` store does not need this subcommand, which changes the tables of a PostgreSQL database; if you \
+             meant such a database, name it with --store postgres://HOST/DATABASE",
             url.scheme()
         );
         return Err(Ending::usage(message));

@@ -45,8 +45,8 @@ pub(crate) fn migrate(global: &Global, args: &Migrate) -> Ending {
         }
 
         let message = match fencepost_postgres::migrate_url(url).await? {
-            Migrated::Created => "the tables have been created",
-            Migrated::Upgraded => "the tables and functions have been upgraded to this version",
+            Migrated::Created => "the tables are created",
+            Migrated::Upgraded => "the tables and functions are upgraded to this version",
             Migrated::UpToDate => "the tables are up to date",
         };
         Ok(Ending::done().saying(message))

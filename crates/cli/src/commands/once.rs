@@ -192,8 +192,8 @@ impl Invocation<'_> {
             }
             Refusal::OtherPayload => {
                 let message = format!(
-                    "the key {key} was already used with another command or --fingerprint, so nothing was run; use a \
-                     new key for new work"
+                    "{key} was used with another command or --fingerprint, so nothing was run; use a new key for new \
+                     work"
                 );
                 Ending::coded("other_payload", exit::NOT_THE_SAME).saying(message)
             }

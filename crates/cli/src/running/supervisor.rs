@@ -74,7 +74,7 @@ use crate::{
 };
 
 const NOT_RENEWED: &str = "the lease was not renewed in time";
-const HELD_TOO_LONG: &str = "the time limit --max-hold was reached";
+const HELD_TOO_LONG: &str = "the time limit --max-hold is over";
 
 /// The process that holds the lease. Its guardian runs the command.
 pub(crate) struct Supervisor<'a> {

@@ -58,8 +58,7 @@ fn the_check_prints_only_the_jobs_that_need_attention() {
     world.run(&["--record", "--max-hold", "5s"], "limited", "exec sleep 1000").ended().with_code(76);
     let check = || world.finish(&["jobs", "--check"]).with_code(79).stdout;
     eventually(|| check().lines().count() == 4);
-    let expected =
-        ["failed: failed with exit code 3", "hung: runs too long", "--max-hold was reached", "missed: overdue"];
+    let expected = ["failed: failed with exit code 3", "hung: runs too long", "--max-hold is over", "missed: overdue"];
     let report = check();
     assert!(report.lines().zip(expected).all(|(line, part)| line.contains(part)), "{report}");
     let listed: Value =

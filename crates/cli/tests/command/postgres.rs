@@ -19,7 +19,7 @@ fn a_database_is_migrated_and_jobs_run_under_its_fences() {
     let missing = world.finish(&run).with_code(78);
     assert!(missing.stderr.contains("fencepost migrate"), "{}", missing.stderr);
 
-    for (wanted, expected) in [(0, "have been created"), (0, "are up to date")] {
+    for (wanted, expected) in [(0, "are created"), (0, "are up to date")] {
         let migrated = world.finish(&["migrate"]).with_code(wanted);
         assert!(migrated.stderr.contains(expected), "{}", migrated.stderr);
     }

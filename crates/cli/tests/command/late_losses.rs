@@ -71,6 +71,15 @@ fn the_record_keeps_the_success_and_gets_a_note() {
     assert_noted_success(&world, "d");
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_lock_that_has_reached_its_time_limit_is_not_blamed_on_the_store() {
+    let (_server, world) = World::on_redis(&[]);
+    let script = "until $FENCEPOST who a 2>&1 | grep -q 'is free'; do sleep 0.1; done";
+    let stderr = world.run(&["--max-hold=2s", "--on-lost=ignore"], "a", script).ended().with_code(0).stderr;
+    assert!(stderr.contains(GONE) && !stderr.contains("doctor"), "{stderr}");
+}
+
 /// The repeated release finds no record either, since the first one has removed it.
 #[test]
 #[ignore = "needs Redis"]

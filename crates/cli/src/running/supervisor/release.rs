@@ -14,11 +14,15 @@ use fencepost::{
 };
 
 use super::Supervisor;
-use crate::output::exit::{self, Ending};
+use crate::{
+    arguments::OnLost,
+    output::exit::{self, Ending},
+};
 
 const TAKEN: &str = "the release found the lock with another client, so both may have worked at the same time";
 const GONE: &str = "the release found that the lock was gone, so another client may have worked at the same time; \
     `fencepost doctor` checks whether the store can lose locks";
+const OUTLASTED: &str = "the release found that the lock was gone, so another client may have worked at the same time";
 
 impl Supervisor<'_> {
     /// Awaits the release. It adds the fences, the time since `began`, and any problem of the release to the ending. A
@@ -48,8 +52,12 @@ impl Supervisor<'_> {
     /// The message for a release that has just `found` the lock lost, unless `ending` reports that loss already. After
     /// an attempt with an unknown outcome, the library counts a missing record as released (O3).
     pub(crate) fn unreported_loss(&self, found: Release, ending: &Ending) -> Option<&'static str> {
+        // Such a command may outlast its lock on purpose, and then the store is not to blame.
+        let may_outlast =
+            self.locked.command_flags.on_lost == OnLost::Ignore && self.locked.lease_flags.max_hold.is_some();
         let loss = match found {
             Release::Released => return None,
+            Release::AlreadyExpired if may_outlast => OUTLASTED,
             Release::AlreadyExpired => GONE,
             Release::HeldByOther => TAKEN,
         };

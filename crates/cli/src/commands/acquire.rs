@@ -17,7 +17,7 @@ use fencepost::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec},
     fs::OFlags,
-    process::{Pid, Signal},
+    process::Pid,
 };
 use serde::{Deserialize, Serialize};
 
@@ -408,13 +408,14 @@ impl Renewer<'_> {
 
     /// Waits until the lease is released by its owner token or lost, the caller is gone, or a signal ends the renewer.
     ///
-    /// A service manager sends TERM to all processes of a unit at once, and the script still needs its lock while it
-    /// cleans up. A caller outside the unit is not being stopped, so waiting for it would only end in a KILL.
+    /// A service manager signals all processes of a unit at once, and the script still needs its lock while it cleans
+    /// up. A caller outside the unit is not being stopped, so waiting for it would only end in a KILL.
     async fn watch_over(&self, held: &dyn AnyLease, caller_end: impl Future<Output = ()>, signals: &Signals) {
         leave_stdio();
         let stop = async {
-            while signals.next_end().await.number == Signal::TERM.as_raw() && self.caller_id.is_some_and(is_in_our_unit)
-            {
+            signals.next_end().await;
+            if self.caller_id.is_some_and(is_in_our_unit) {
+                std::future::pending::<()>().await;
             }
         };
         tokio::select! {

@@ -18,28 +18,20 @@ pub(crate) fn renewer_of(world: &World, name: &str) -> Pid {
 /// systemd sends its stop signal to every process of a unit, and then waits while the script cleans up.
 #[test]
 #[ignore = "needs Redis"]
-fn the_renewer_outlasts_term_while_its_process_lives() {
+fn the_renewer_outlasts_a_stop_signal_while_its_process_lives() {
     let (_server, world) = World::on_redis(&[]);
     let script = Running::of(&mut world.program("sleep", &["1000"]));
     world.finish(&["acquire", "a", "--ttl", "4s", "--for-pid", &script.pid().as_raw_pid().to_string()]).with_code(0);
     let renewer = renewer_of(&world, "a");
-    kill_process(renewer, Signal::TERM).unwrap();
+    for signal in [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT] {
+        kill_process(renewer, signal).unwrap();
+    }
     // The wait is longer than the TTL, so the renewals have gone on too.
     world.finish(&["run", "--wait", "5s", "a", "--", "true"]).with_code(75);
 
     drop(script);
     assert!(ends_within(renewer, LONG));
     world.finish(&["run", "--wait", "0s", "a", "--", "true"]).with_code(0);
-}
-
-#[test]
-fn other_signals_make_the_renewer_release_its_lock() {
-    let world = World::new();
-    for signal in [Signal::INT, Signal::USR1] {
-        acquire(&world, "a");
-        kill_process(renewer_of(&world, "a"), signal).unwrap();
-        world.finish(&["run", "--wait", "20s", "a", "--", "true"]).with_code(0);
-    }
 }
 
 /// With `ExecStart=fencepost acquire` and `RemainAfterExit=yes`, the caller is systemd itself, which never ends.

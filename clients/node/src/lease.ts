@@ -64,7 +64,7 @@ export interface Run extends Lease {
 const RELEASE_TIMEOUT_MS = 5000;
 /**
  * A release that follows a vain one within `FOLLOWS_MS` makes one short attempt, or the waits of nested blocks would add
- * up to more than Docker allows for a stop. Its second attempt comes in the background, when its wait would have ended.
+ * up to more than Docker allows for a stop. It tries once more in the background, when its wait would have ended.
  */
 const SHORT_RELEASE_TIMEOUT_MS = 500;
 const FOLLOWS_MS = 2000;

@@ -36,8 +36,8 @@ export interface Target {
  * and `task`, Java's work returns a `CompletableFuture` or a `FutureTask`. `cancelMany` cancels 1,000 calls at random
  * moments, and returns how many got no lock. For `several`, spaces separate the names, and commas the fences.
  * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself,
- * and `fence` returns the fence of a lock. `stacked` takes the locks of its names, which spaces separate, each inside the
- * one before, and works inside the last. In place of a name, "linger" makes a block go on for 3 s after the next one.
+ * and `fence` returns the fence of a lock. `stacked` takes the locks of its names, which spaces separate, each inside
+ * the one before, and works inside the last. The name "linger" makes a block go on for 3 s after the next one.
  */
 export interface Start extends Target {
   do:

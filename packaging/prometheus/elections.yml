@@ -31,8 +31,8 @@ groups:
       # 2. The gauge adds the time without a leader, checks that still hang, and processes that restart and lose their
       #    count. A sample of its subqueries stands for 15 s, and a leader without a check counts as healthy. Unless a
       #    leader was unhealthy for over a minute, the case is left to FencepostNoLeader.
-      # 3. A heartbeat check passes for most of a short term although the program hangs, so two terms that a check has
-      #    ended count too. Unlike `increase`, `changes` never extrapolates one of them to two.
+      # 3. A heartbeat check passes for most of a short term although the program hangs, so the alert also fires if the
+      #    check has ended two terms. Unlike `increase`, `changes` never extrapolates one such term to two.
       # 4. Once either of the two alerts fires, lower limits apply, so that they do not come and go.
       - alert: FencepostLeaderUnhealthy
         expr: >

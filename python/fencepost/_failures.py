@@ -69,7 +69,7 @@ def logging_end(name: str) -> Iterator[None]:
         logger.log(level, "%s has stopped, and will not run again in this process: %s", name, error)
         raise
     except Exception:
-        # The main thread's caller sees it, and may have raised it on purpose, as a signal handler does.
+        # On the main thread, the caller sees the exception, and a signal handler may have raised it on purpose.
         if running() is not threading.main_thread():
             logger.exception("%s has stopped, and will not run again in this process", name)
         raise

@@ -11,7 +11,8 @@
 //! clients how the host is doing.
 //!
 //! **Following changes of the file.** [`edits`] lets an edited line take the place of its old job, if their [`subject`]
-//! is the same, and [`retired`] finds the jobs that have left the file without a successor.
+//! or their [`unversioned`] command is the same, and [`retired`] finds the jobs that have left the file without a
+//! successor.
 
 mod check;
 mod crontab;
@@ -29,6 +30,7 @@ mod source;
 mod subject;
 mod syntax;
 mod timing;
+mod unversioned;
 mod users;
 
 use std::{

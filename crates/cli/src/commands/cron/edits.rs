@@ -14,8 +14,9 @@ use std::{collections::BTreeMap, path::Path};
 use fencepost::{Efficiency, Error, LockName, Locks, cell::Edit, claim::Claimant};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
-use super::{crontab::Crontab, job, retired, subject};
+use super::{crontab::Crontab, job, retired, subject::subject, unversioned::unversioned};
 
 const READS_AT_ONCE: usize = 32;
 /// Each new container has another name, so the store keeps only the latest hosts.
@@ -103,8 +104,8 @@ impl Version {
         let outlines = crontab.entries.iter().map(|(name, entry)| {
             let schedule = Vec::from_iter(entry.schedule.expression().split_whitespace()).join(" ");
             let command = entry.launch.command.last().map_or("", String::as_str);
-            let subject = Some(subject::digest(&subject::subject(command)));
-            let unversioned = Some(subject::digest(&subject::unversioned(command)));
+            let subject = Some(digest(&subject(command)));
+            let unversioned = Some(digest(&unversioned(command)));
             (name.clone(), Outline { default_name: entry.default_name.clone(), schedule, subject, unversioned })
         });
         Self(outlines.collect())
@@ -168,6 +169,11 @@ impl Outline {
     fn program(&self) -> Option<&str> {
         self.default_name.rsplit_once('-').map(|(program, _hash)| program)
     }
+}
+
+/// The hash is short, since a URL can contain a password and every client can read the store.
+fn digest(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..2])
 }
 
 #[cfg(test)]

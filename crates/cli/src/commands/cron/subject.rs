@@ -1,13 +1,8 @@
-//! What a crontab's command runs. Commands are edits of each other if they have the same subject, or differ only in a
-//! version.
+//! What a crontab's command runs. Commands are edits of each other if they have the same subject.
 //!
 //! The first word is not enough, since `sh cleanup` and `sh invoices` are different jobs. Further arguments are too
 //! much, since `sh cleanup --days 30` and `sh cleanup --days 60` are the same one. This guess is closed to new
 //! cases: where it is wrong, the line needs a `--name`.
-
-use std::net::Ipv4Addr;
-
-use sha2::{Digest, Sha256};
 
 /// Programs whose next operand is a script or another program.
 const RUNNERS: &str = "ash bash bun chronic command dash env exec ionice java ksh lua make nice node nodejs nohup \
@@ -25,43 +20,6 @@ const WITH_VALUED_OPTIONS: &str =
 const CONTAINER_FLAGS: &str = "--detach --init --no-deps --privileged --read-only --rm -T -d -i -it -t -ti";
 const CONTAINER_SETTINGS: &str = "--cpus --env --env-file --log-driver --memory --mount --name --net --network --pull \
     --user --volume --workdir -e -m -p -u -v -w";
-/// The extensions of files whose names usually contain a version.
-const PACKAGES: &str = "jar phar pyz war";
-
-/// The hash is short, since a URL can contain a password and every client can read the store.
-pub(super) fn digest(text: &str) -> String {
-    hex::encode(&Sha256::digest(text)[..2])
-}
-
-/// The whole command without its versions. A number is a version only in the name of a folder, a package or a runner,
-/// since elsewhere it tells scripts, hosts or containers apart, as in `ssh db-2`. A hash such as `7d1f` always is one.
-pub(super) fn unversioned(command: &str) -> String {
-    let is_digit = |c: char| c.is_ascii_digit();
-    let subject = subject(command);
-    let without_version = |(option, word): (&str, &str)| {
-        let name = word.rsplit('/').next().filter(|_| !is_url(word)).unwrap_or(word);
-        let tag = name.rsplit('@').next().unwrap_or(name);
-        let is_file = |(_, suffix): (_, &str)| suffix.starts_with(char::is_alphabetic) && !lists(PACKAGES, suffix);
-        if is_url(word) || name.rsplit_once('.').is_some_and(is_file) || tag.parse::<Ipv4Addr>().is_ok() {
-            return name.to_owned();
-        }
-        if operands(name) > 0 {
-            return name.trim_end_matches(|c| is_digit(c) || c == '.').to_owned();
-        }
-
-        // A path at the end of the subject is the script, unless it is the value of an option.
-        let is_value = option == "-C" || option.starts_with("--") && option != "--";
-        let is_folder = name != word && (is_value || !subject.ends_with(name));
-        let is_package = name.contains('.') || tag != name && tag.starts_with(is_digit);
-        let is_version = |part: &str| {
-            let is_hash = part.len() >= 4 && part.chars().all(|c| c.is_ascii_hexdigit()) && !part.chars().all(is_digit);
-            let is_number = part.trim_start_matches(['r', 'v']).starts_with(is_digit);
-            is_number && (is_folder || is_package || is_hash) || is_hash && part.len() >= 7
-        };
-        name.split(['-', '_', '@']).filter(|part| !is_version(part)).collect()
-    };
-    Vec::from_iter([""].into_iter().chain(words(command)).zip(words(command)).map(without_version)).join(" ")
-}
 
 /// The first program, and the operands that say what it runs or fetches. Hosts of 0.1.7 compare the hash of this with
 /// their own, so the result must not change.
@@ -71,7 +29,7 @@ pub(super) fn subject(command: &str) -> String {
     let mut wanted: usize = 1;
     let mut previous = "";
     while let Some(word) = words.next() {
-        let file = word.rsplit('/').next().unwrap_or(word);
+        let file = file_name(word);
         let option = std::mem::replace(&mut previous, word);
         let is_value = takes_value(&subject, option);
         // Values that somebody tunes: options, variables, redirections, and numbers such as `10m`.
@@ -82,7 +40,7 @@ pub(super) fn subject(command: &str) -> String {
 
         match file {
             // After an unknown option's value, another runner can follow.
-            _ if wanted == 0 && operands(file) == 0 => break,
+            _ if wanted == 0 && !is_runner(file) => break,
             "cd" => _ = words.next(),
             "curl" | "wget" => {
                 subject.push(file);
@@ -101,11 +59,15 @@ pub(super) fn subject(command: &str) -> String {
     Vec::from_iter(subject.into_iter().map(without_version_of_jar)).join(" ")
 }
 
-fn words(command: &str) -> impl Iterator<Item = &str> {
+pub(super) fn words(command: &str) -> impl Iterator<Item = &str> {
     command.split(|c: char| c.is_whitespace() || ";&|(){}'\"`".contains(c)).filter(|word| !word.is_empty())
 }
 
-fn is_url(word: &str) -> bool {
+pub(super) fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+pub(super) fn is_url(word: &str) -> bool {
     word.contains("://") || word.starts_with("localhost")
 }
 
@@ -115,6 +77,11 @@ fn without_tag<'a>(subject: &[&str], file: &'a str) -> &'a str {
         (Some("docker" | "podman"), Some((image, tag))) if awaits_container(subject) || is_version(tag) => image,
         _ => file,
     }
+}
+
+/// Turns `python3.12` into `python`.
+pub(super) fn without_version_of_runner(program: &str) -> &str {
+    program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')
 }
 
 fn without_version_of_jar(file: &str) -> String {
@@ -155,13 +122,16 @@ fn takes_value(subject: &[&str], word: &str) -> bool {
 }
 
 fn last_runner<'a>(subject: &[&'a str]) -> Option<&'a str> {
-    subject.iter().copied().rfind(|word| operands(word) > 0)
+    subject.iter().copied().rfind(|word| is_runner(word))
+}
+
+pub(super) fn is_runner(program: &str) -> bool {
+    operands(program) > 0
 }
 
 /// How many of the operands of `program` belong to the subject.
 fn operands(program: &str) -> usize {
-    let unversioned = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let is_listed = |list: &&str| lists(list, program) || lists(list, unversioned);
+    let is_listed = |list: &&str| lists(list, program) || lists(list, without_version_of_runner(program));
     [RUNNERS, RUNNERS_AFTER_A_WORD, RUNNERS_AFTER_TWO_WORDS].iter().rposition(is_listed).map_or(0, |place| place + 1)
 }
 

@@ -1,3 +1,7 @@
+//! `lab run` and `lab list`: the scenarios, their reports, and what an interrupted laboratory leaves behind.
+
+mod twice;
+
 use std::{
     fs,
     os::unix::{fs::PermissionsExt, process::CommandExt},
@@ -6,12 +10,6 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::world::{LONG, Running, World, ends_within, eventually, finish, is_alive};
-
-const DOUBLE: &str = r#"{"at":1000,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
-{"at":2000,"by":"a","event":"ok","answer":"granted","ttl":9000000000,"until":8000000000}
-{"at":3000,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
-{"at":4000,"by":"b","event":"ok","answer":"granted","ttl":9000000000,"until":8000000000}
-"#;
 
 #[test]
 #[ignore = "needs Debian's servers"]
@@ -124,19 +122,6 @@ fn a_report_has_all_runs_of_its_folder_and_a_run_without_one_says_how_to_get_it(
 }
 
 #[test]
-fn a_history_is_checked_with_the_idle_limit_of_its_scenario() {
-    let world = World::new();
-    let file = world.directory.path().join("history.jsonl");
-    let slow = r#"{"at":0,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
-{"at":1000000000,"by":"a","event":"ok","answer":"granted"}
-{"at":1000000000,"by":"lab","event":"note","text":"idle limit in ms: 3000"}"#;
-    fs::write(&file, slow).unwrap();
-    let checked = world.finish(&["lab", "check", file.to_str().unwrap()]).with_code(0);
-    assert!(checked.stdout.contains("no second holder; the data was not tested"), "{}", checked.stdout);
-    world.finish(&["lab", "check", "--longest-idle", "600ms", file.to_str().unwrap()]).with_code(43);
-}
-
-#[test]
 fn an_unknown_scenario_or_store_names_the_nearest() {
     let world = World::new();
     let refused = world.finish(&["lab", "run", "klepman-pause"]);
@@ -154,122 +139,6 @@ fn an_unknown_scenario_or_store_names_the_nearest() {
 }
 
 #[test]
-fn neither_a_missing_request_nor_a_late_write_makes_a_history_better() {
-    let world = World::new();
-    let file = world.directory.path().join("history.jsonl");
-    let code = |lines: &[&str]| {
-        fs::write(&file, lines.join("\n")).unwrap();
-        world.finish(&["lab", "check", file.to_str().unwrap()]).code
-    };
-    let lines: Vec<_> = DOUBLE.lines().collect();
-    assert_eq!(code(&[lines[0], lines[1], lines[3]]), 44);
-    assert_eq!(code(&[lines[0], lines[1], lines[2], &lines[3].replace("granted", "renewed")]), 44);
-    let freed = r#"{"at":2500,"by":"admin","event":"freed","grant":"a1","why":"by hand"}"#;
-    let late = r#"{"at":5000,"by":"ledger","event":"write","grant":"a1","basis":0,"version":1,"taken":true}"#;
-    assert_eq!((code(&[DOUBLE.trim(), freed]), code(&[DOUBLE.trim(), freed, late])), (41, 41));
-}
-
-#[test]
-fn a_history_is_judged_and_broken_lines_are_named() {
-    let world = World::new();
-    let file = world.directory.path().join("history.jsonl");
-    let name = file.to_str().unwrap();
-    fs::write(&file, DOUBLE).unwrap();
-    let judged = world.finish(&["lab", "check", name]).with_code(40);
-    assert!(judged.stdout.starts_with("lines 2 and 4: "), "{}", judged.stdout);
-
-    fs::write(&file, format!("{DOUBLE}{{\"at\":5000,\"by\":\"b\"")).unwrap();
-    let refused = world.finish(&["lab", "check", name]);
-    assert_eq!(refused.code, 64);
-    assert!(refused.stderr.contains("line 5: it ends in the middle"), "{}", refused.stderr);
-    assert_eq!(world.finish(&["lab", "check", "--rest", name]).code, 40);
-
-    world.finish(&["lab", "check", "/no/such/file"]).with_code(64);
-}
-
-#[test]
-fn a_job_that_is_not_idempotent_is_found_by_running_it_twice() {
-    let world = World::new();
-    let data = world.directory.path().join("data");
-    fs::create_dir(&data).unwrap();
-    let data = data.to_str().unwrap();
-    let same = world.finish(&["lab", "twice", "--dir", data, "--", "sh", "-c", "echo 1 > state"]);
-    assert_eq!(same.code, 0, "{}{}", same.stdout, same.stderr);
-    let differs = world.finish(&["lab", "twice", "--dir", data, "--", "sh", "-c", "echo 1 >> state"]).with_code(41);
-    assert!(differs.stdout.contains("state: has another content"), "{}", differs.stdout);
-    let mut unwritten = world.command(&["lab", "twice", "--dir", data, "--", "true"]);
-    assert_eq!(unwritten.stdout(fs::File::create("/dev/full").unwrap()).output().unwrap().status.code(), Some(70));
-    world.finish(&["lab", "twice", "--dir", data, "--", "false"]).with_code(70);
-    for (command, code) in [("no-such-command", 127), ("/dev/null", 126)] {
-        assert_eq!(world.finish(&["lab", "twice", "--dir", data, "--", command]).code, code, "{command}");
-    }
-    assert_eq!(fs::read_dir(data).unwrap().count(), 0, "the directory itself is left alone");
-}
-
-#[test]
-fn differences_are_printed_as_json_too() {
-    let world = World::new();
-    let data = world.directory.path().join("data");
-    fs::create_dir(&data).unwrap();
-    let data = data.to_str().unwrap();
-    let output =
-        world.finish(&["lab", "twice", "--json", "--dir", data, "--", "sh", "-c", "echo said; echo 1 >> state"]);
-    assert_eq!(output.code, 41, "{}", output.stderr);
-    let output: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
-    assert_eq!(output["once"]["code"], 0);
-    assert_eq!(output["differences"][0]["what"], "state");
-    assert_eq!(output["differences"][0]["how"], "content");
-}
-
-#[test]
-fn an_interrupted_comparison_leaves_neither_copies_nor_jobs() {
-    let world = World::new();
-    let data = world.directory.path().join("data");
-    let copies = world.directory.path().join("copies");
-    fs::create_dir(&data).unwrap();
-    fs::create_dir(&copies).unwrap();
-    let pid = world.directory.path().join("pid");
-    let script = format!("sleep 61 & echo $! > {0}.new; mv {0}.new {0}; wait", pid.display());
-    let mut twice = world.command(&["lab", "twice", "--dir", data.to_str().unwrap(), "--", "sh", "-c", &script]);
-    let running = Running::of(twice.env("TMPDIR", &copies));
-    eventually(|| pid.exists());
-    let job = Pid::from_raw(fs::read_to_string(&pid).unwrap().trim().parse().unwrap()).unwrap();
-    assert_eq!(fs::read_dir(&copies).unwrap().count(), 1);
-    running.signal(Signal::INT);
-    assert_eq!(running.ended().code, 130);
-    assert_eq!(fs::read_dir(&copies).unwrap().count(), 0, "the copies are removed");
-    assert!(ends_within(job, LONG), "the job outlived the laboratory");
-}
-
-#[test]
-fn histories_of_other_tools_are_named_as_such_and_an_empty_one_proves_nothing() {
-    let world = World::new();
-    let file = world.directory.path().join("history");
-    let name = file.to_str().unwrap();
-    let jepsen = "{:process 0, :type :invoke, :f :acquire, :value nil}\n";
-    let trace = "{\"type\":\"invoke\",\"f\":\"acquire\",\"process\":0}\n";
-    let porcupine = "{\"ClientId\":0,\"Input\":1,\"Call\":3,\"Output\":2,\"Return\":5}\n";
-    let pictures = "\u{1}\u{2}PNG\n";
-
-    for (foreign, called) in
-        [(jepsen, "as EDN"), (trace, "as JSON"), (porcupine, "Porcupine"), (pictures, "binary file")]
-    {
-        fs::write(&file, foreign.repeat(3)).unwrap();
-        for subcommand in ["check", "report"] {
-            let refused = world.finish(&["lab", subcommand, "--rest", name]);
-            assert_eq!(refused.code, 64);
-            let stderr = refused.stderr;
-            assert!(stderr.contains(called) && stderr.contains("line 1: ") && stderr.contains("\"event\""), "{stderr}");
-        }
-    }
-
-    fs::write(&file, "").unwrap();
-    assert_eq!(world.finish(&["lab", "check", name]).code, 45);
-    let directory = world.finish(&["lab", "check", world.directory.path().to_str().unwrap()]);
-    assert_eq!((directory.code, directory.stderr.contains("is a directory")), (64, true), "{}", directory.stderr);
-}
-
-#[test]
 fn the_list_is_printed_as_json_too() {
     let world = World::new();
     let output = world.finish(&["lab", "list", "--json", "--store", "etcd/naive,file"]);
@@ -278,40 +147,6 @@ fn the_list_is_printed_as_json_too() {
     let of = |store: &str| pause["stores"].as_array().unwrap().iter().find(|on| on["store"] == store).unwrap();
     assert_eq!(of("file")["expected"], "OVERLAP-FENCED");
     assert_eq!(of("etcd/naive")["expected"], "OVERLAP");
-}
-
-#[test]
-fn somebodys_own_history_becomes_a_page() {
-    let world = World::new();
-    let file = world.directory.path().join("mine.jsonl");
-    let name = file.to_str().unwrap();
-    fs::write(&file, DOUBLE.replace("\"by\":\"a\"", "\"by\":\"<script>\"")).unwrap();
-    world.finish(&["lab", "report", name]).with_code(0);
-    let page = fs::read_to_string(format!("{name}.html")).unwrap();
-    assert!(page.contains("DOUBLE-GRANT") && page.contains("lines 2 and 4: ") && page.contains("<svg"), "{page}");
-    assert!(!page.contains("<script"), "names are text");
-    let elsewhere = world.directory.path().join("page.html");
-    assert_eq!(world.finish(&["lab", "report", name, "--out", elsewhere.to_str().unwrap()]).code, 0);
-    assert_eq!(fs::read_to_string(elsewhere).unwrap(), page);
-    world.finish(&["lab", "report", name, "--out", "/no/such/directory/page.html"]).with_code(70);
-}
-
-#[test]
-fn limits_on_ones_own_history_are_kept_to() {
-    let world = World::new();
-    let file = world.directory.path().join("history.jsonl");
-    let name = file.to_str().unwrap();
-    let second = r#"{"at":1,"by":"a","event":"invoke","verb":"acquire","lock":"x","grant":"a1"}
-{"at":2,"by":"a","event":"ok","answer":"granted","ttl":100000000,"until":90000000}
-{"at":3,"by":"b","event":"invoke","verb":"acquire","lock":"x","grant":"b1"}
-{"at":4,"by":"a","event":"died"}
-{"at":300000000,"by":"b","event":"ok","answer":"granted","ttl":1000000000,"until":900000000}
-"#;
-    fs::write(&file, second).unwrap();
-    assert_eq!(world.finish(&["lab", "check", name]).code, 0);
-    for limit in [["--slowest-recovery", "200ms"], ["--longest-idle", "200ms"]] {
-        assert_eq!(world.finish(&["lab", "check", name, limit[0], limit[1]]).code, 43, "{limit:?}");
-    }
 }
 
 #[test]

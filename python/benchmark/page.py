@@ -50,12 +50,15 @@ def write(parts: Parts) -> None:
 
 
 def state_version(sections: Iterable[str]) -> None:
-    """Write the version that the manual states once for all its figures, so only a run of all sections changes it."""
+    """Write the version of a run of all sections. Only some may be measured if the page already names this version."""
     measured = _version()
     if set(sections) == set(SECTIONS):
         write({"version": measured})
-    elif f"<!-- measured: version -->{measured}<!-- end -->" not in PERFORMANCE.read_text():
-        sys.exit(f"the manual's figures are not those of {measured}, so nothing is measured; leave out --only")
+    elif measured not in PERFORMANCE.read_text():
+        sys.exit(
+            f"the manual's figures are not those of {measured}, so nothing is measured; leave out --only, or first say "
+            f"in {PERFORMANCE} which tables are those of {measured}"
+        )
 
 
 def _version() -> str:

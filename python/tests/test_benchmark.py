@@ -47,6 +47,12 @@ def test_only_a_run_of_all_sections_changes_the_stated_version(tmp_path: Path, m
     with pytest.raises(SystemExit, match="leave out --only"):
         page.state_version(["hot"])
 
+    exception = text.format("Fencepost 7.8.8", "old") + " The hot locks are those of Fencepost 7.8.9."
+    page.PERFORMANCE.write_text(exception)
+    page.state_version(["hot"])
+    assert page.PERFORMANCE.read_text() == exception
+
+    page.PERFORMANCE.write_text(text.format("Fencepost 7.8.8", "old"))
     page.state_version(page.SECTIONS)
     page.state_version(["hot"])
     page.write({"figure": "2"})

@@ -98,8 +98,8 @@ async fn end_session<DB: Database>(mut connection: PoolConnection<DB>, pool: Poo
     }
 
     // If the server is unreachable or has no such session, the reply may never come, and after a failover the pool
-    // needs the place for the new server. If the pool has moved to another account, its old sessions cannot multiply.
-    // So only other refusals are a reason to wait on.
+    // needs the place for the new server. A session of an account that the pool no longer uses counts as unknown too,
+    // since such sessions cannot pile up. So only other refusals are a reason to keep waiting.
     let Some(Err(Error::Database(refusal))) = within(&BootClock, KILL_TIMEOUT, run_outside(&pool, kill)).await else {
         return;
     };

@@ -145,8 +145,8 @@ pub fn save(cells: &[Cell], into: &Path) -> Result<(), String> {
 ///
 /// A cell that was run again keeps its earlier trials, except those that the new ones overwrite, and those that proved
 /// nothing. Otherwise it would still be NOT-RUN after the missing server has been installed.
-fn merged(mut all: Vec<Cell>, earlier: Vec<Cell>) -> Vec<Cell> {
-    for mut earlier in earlier {
+fn merged(mut all: Vec<Cell>, earlier_cells: Vec<Cell>) -> Vec<Cell> {
+    for mut earlier in earlier_cells {
         match all.iter_mut().find(|cell| cell_name(cell) == cell_name(&earlier)) {
             Some(cell) => {
                 earlier.trials.retain(|old| old.verdict.tells() && cell.trials.iter().all(|new| new.seed != old.seed));

@@ -113,9 +113,8 @@ fn with_receipt(version: &str, payload: &str) -> String {
     format!("IF(LAST_INSERT_ID({NONCE} + {payload}), {version}, NULL)")
 }
 
-/// Whether the statement writes to one of the store's own tables, and therefore carries a receipt.
 pub(crate) fn is_change(text: &str) -> bool {
-    text.starts_with("INSERT INTO fencepost_") || text.starts_with("UPDATE fencepost_")
+    text.starts_with("INSERT") || text.starts_with("UPDATE")
 }
 
 /// Sends a statement, and checks the reply to a query or a change.

@@ -119,6 +119,11 @@ fn a_report_has_all_runs_of_its_folder_and_a_run_without_one_says_how_to_get_it(
     let rest = page();
     assert!(rest.contains("all as expected") && rest.contains("id=\"kleppmann-pause-file-naive\""), "{rest}");
     assert!(!rest.contains("id=\"kleppmann-pause-file\""), "{rest}");
+
+    // The usual way to start afresh leaves hidden files behind.
+    assert!(std::process::Command::new("sh").args(["-c", "rm ./*"]).current_dir(&out).status().unwrap().success());
+    let stderr = run("restart-without-data", "4");
+    assert!(!stderr.contains("leave out"), "{stderr}");
 }
 
 #[test]

@@ -170,6 +170,9 @@ fn readable(dir: &Path, name: &str) -> Vec<Cell> {
 
 /// The cells of one of the folder's summaries, with an error for each part that this build cannot read.
 fn saved_cells(dir: &Path, name: &str) -> Vec<Result<Cell, String>> {
+    if !dir.join(RESULTS).exists() {
+        return Vec::new(); // `rm DIR/*` leaves the hidden file behind
+    }
     let summaries = match summaries(dir, name) {
         Ok(summaries) => summaries,
         Err(why) if dir.join(name).exists() => return vec![Err(why)],

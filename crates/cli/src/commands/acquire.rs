@@ -4,6 +4,7 @@
 
 mod renewer;
 mod start;
+mod taking;
 
 use std::{
     io,
@@ -12,7 +13,6 @@ use std::{
 };
 
 use fencepost::{
-    Attempt, Efficiency, Locks,
     capabilities::FreedOnDeath,
     clock::{self, BootClock},
 };
@@ -21,19 +21,15 @@ use rustix::{
     process::Pid,
 };
 
+pub(super) use self::taking::Acquire;
 use self::{
     renewer::{Renewer, RenewerReport, Taken},
     start::Role,
+    taking::attempt,
 };
 use crate::{
-    acquiring::{
-        any_lease::{AnyLease, GrantInfo},
-        connection,
-        long_wait::LongWait,
-        request,
-        wait_timeout::WaitTimeout,
-    },
-    arguments::{Global, LeaseFlags, Wanted},
+    acquiring::{any_lease::GrantInfo, connection, wait_timeout::WaitTimeout},
+    arguments::Global,
     os::{
         Process, program_of,
         signals::{self, Signals},
@@ -45,39 +41,6 @@ use crate::{
     running::wire::Channel,
     runtime,
 };
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Acquire {
-    #[command(flatten)]
-    pub(crate) lease_flags: LeaseFlags,
-    /// Fail unless the store issues fencing tokens
-    ///
-    /// Use this if your script passes the fence to a resource that checks it. A store without fences then makes
-    /// `acquire` exit with 78, instead of printing only the owner token.
-    #[arg(long)]
-    pub(crate) fenced: bool,
-    /// Don't renew the lock in the background
-    ///
-    /// Use this where no background process can survive, for example between the jobs of a pipeline. The lock then
-    /// expires after --ttl, unless you extend it with `fencepost renew`. This is not possible in a directory or with
-    /// mode=session, where a lock needs a living process.
-    #[arg(long, conflicts_with_all = ["for_pid", "detach", "max_hold"])]
-    pub(crate) no_keep: bool,
-    /// Hold the lock until this process exits
-    ///
-    /// By default, the lock lasts as long as the process that called `acquire`. Inside $(...), that can be a subshell
-    /// that exits at once, so pass `--for-pid $$` there.
-    #[arg(long, value_name = "PID", conflicts_with = "detach", value_parser = clap::value_parser!(i32).range(1..))]
-    pub(crate) for_pid: Option<i32>,
-    /// Keep the lock after the calling process has exited
-    ///
-    /// Use this when another process will release the lock, such as a later step of a CI job. Also set --max-hold,
-    /// because otherwise a forgotten lock is renewed for as long as this host is running.
-    #[arg(long)]
-    pub(crate) detach: bool,
-    #[command(flatten)]
-    pub(crate) wanted: Wanted,
-}
 
 /// Takes a lock and leaves it held.
 pub(crate) fn acquire(global: &Global, args: Acquire) -> Ending {
@@ -195,24 +158,6 @@ async fn until_stdout_has_room() {
     while rustix::event::poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0) {
         clock::sleep(&BootClock, Duration::from_millis(20)).await;
     }
-}
-
-async fn attempt(
-    global: &Global,
-    args: &Acquire,
-    locks: &Locks<Efficiency>,
-    wait_timeout: WaitTimeout,
-) -> Result<Box<dyn AnyLease>, Ending> {
-    let wanted = &args.wanted;
-    let acquiring = request::acquire(global, locks, wanted, &args.lease_flags, wait_timeout);
-    let ending = match LongWait::new(global, locks, &wanted.names).beside(acquiring).await {
-        Ok(Attempt::Acquired(held)) => return Ok(held),
-        Ok(Attempt::Busy(busy)) => Ending::busy(&wanted.names, wanted.mode(), &busy, exit::BUSY),
-        Err(error) => error.into(),
-    };
-    // Remove the attempt's records from the store before this process ends.
-    wait_timeout.bound_cleanup(locks.close()).await;
-    Err(ending)
 }
 
 /// Runs in the parent process: waits for the renewer's report and prints it.

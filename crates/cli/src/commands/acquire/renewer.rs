@@ -7,7 +7,7 @@ use fencepost::{Efficiency, Locks};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
-use super::{Acquire, attempt};
+use super::taking::{Acquire, attempt};
 use crate::{
     acquiring::{
         any_lease::{AnyLease, GrantInfo},

@@ -1,0 +1,61 @@
+//! The flags of `acquire`, and the attempt at the lock that they describe. The renewer makes that attempt, or with
+//! `--no-keep`, the process that the script has started.
+
+use fencepost::{Attempt, Efficiency, Locks};
+
+use crate::{
+    acquiring::{any_lease::AnyLease, long_wait::LongWait, request, wait_timeout::WaitTimeout},
+    arguments::{Global, LeaseFlags, Wanted},
+    output::exit::{self, Ending},
+};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Acquire {
+    #[command(flatten)]
+    pub(crate) lease_flags: LeaseFlags,
+    /// Fail unless the store issues fencing tokens
+    ///
+    /// Use this if your script passes the fence to a resource that checks it. A store without fences then makes
+    /// `acquire` exit with 78, instead of printing only the owner token.
+    #[arg(long)]
+    pub(crate) fenced: bool,
+    /// Don't renew the lock in the background
+    ///
+    /// Use this where no background process can survive, for example between the jobs of a pipeline. The lock then
+    /// expires after --ttl, unless you extend it with `fencepost renew`. This is not possible in a directory or with
+    /// mode=session, where a lock needs a living process.
+    #[arg(long, conflicts_with_all = ["for_pid", "detach", "max_hold"])]
+    pub(crate) no_keep: bool,
+    /// Hold the lock until this process exits
+    ///
+    /// By default, the lock lasts as long as the process that called `acquire`. Inside $(...), that can be a subshell
+    /// that exits at once, so pass `--for-pid $$` there.
+    #[arg(long, value_name = "PID", conflicts_with = "detach", value_parser = clap::value_parser!(i32).range(1..))]
+    pub(crate) for_pid: Option<i32>,
+    /// Keep the lock after the calling process has exited
+    ///
+    /// Use this when another process will release the lock, such as a later step of a CI job. Also set --max-hold,
+    /// because otherwise a forgotten lock is renewed for as long as this host is running.
+    #[arg(long)]
+    pub(crate) detach: bool,
+    #[command(flatten)]
+    pub(crate) wanted: Wanted,
+}
+
+pub(super) async fn attempt(
+    global: &Global,
+    args: &Acquire,
+    locks: &Locks<Efficiency>,
+    wait_timeout: WaitTimeout,
+) -> Result<Box<dyn AnyLease>, Ending> {
+    let wanted = &args.wanted;
+    let acquiring = request::acquire(global, locks, wanted, &args.lease_flags, wait_timeout);
+    let ending = match LongWait::new(global, locks, &wanted.names).beside(acquiring).await {
+        Ok(Attempt::Acquired(held)) => return Ok(held),
+        Ok(Attempt::Busy(busy)) => Ending::busy(&wanted.names, wanted.mode(), &busy, exit::BUSY),
+        Err(error) => error.into(),
+    };
+    // Remove the attempt's records from the store before this process ends.
+    wait_timeout.bound_cleanup(locks.close()).await;
+    Err(ending)
+}

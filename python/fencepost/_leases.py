@@ -265,6 +265,8 @@ class BaseLock(Generic[Held]):
         for name in self._names if self._options.wait is None else ():
             leases = (lease() for lease in caller.leases.get(name, [])[:])
             held = [lease for lease in leases if lease and lease._lasts_on(self._client)]
+            if not held:
+                continue
             if self._share.is_blocked_by([lease._share for lease in held]):
                 return name
             # A second reader queues behind any writer that waits for the first.

@@ -138,7 +138,8 @@ def contended(server: Server, rounds: int) -> dict[str, str]:
 
     def ratios(ours: str, theirs: str) -> str:
         each = [our / their for our, their in zip(turns[ours], turns[theirs])]
-        return f"{min(each):.1f} to {max(each):.1f}"
+        least, most = f"{min(each):.1f}", f"{max(each):.1f}"
+        return least if least == most else f"{least} to {most}"
 
     python, _, redis_py, tuned, node, semaphore = contenders
     return {

@@ -64,6 +64,13 @@ pub(crate) fn group_of(process: Pid) -> Option<Pid> {
     Pid::from_raw(group.as_raw())
 }
 
+/// Whether the process is in the same control groups as this one, and thus in the same unit of systemd. On a system
+/// without them, that is always true.
+pub(crate) fn is_in_our_unit(process: Pid) -> bool {
+    let groups_of = |name: &str| std::fs::read(format!("/proc/{name}/cgroup")).ok();
+    groups_of(&process.as_raw_pid().to_string()) == groups_of("self")
+}
+
 /// For [`tree::Tree::signal_all`]: accepts every process group.
 pub(crate) fn any_group(_group: Option<Pid>) -> bool {
     true

@@ -1,10 +1,10 @@
 //! The background process that takes the lock, reports the grant to `acquire`, and renews the lease until it is no
 //! longer needed.
 
-use std::{fs, pin::pin};
+use std::pin::pin;
 
 use fencepost::{Efficiency, Locks};
-use rustix::fs::OFlags;
+use rustix::{fs::OFlags, process::Pid};
 use serde::{Deserialize, Serialize};
 
 use super::taking::{Acquire, attempt};
@@ -16,7 +16,7 @@ use crate::{
     },
     arguments::Global,
     os::{
-        Process, fork,
+        Process, fork, is_in_our_unit,
         signals::{self, Signals},
         watched_fd::WatchedFd,
     },
@@ -119,7 +119,7 @@ impl Renewer<'_> {
         leave_stdio();
         let stop = async {
             signals.next_end().await;
-            if self.caller_id.is_some_and(is_in_our_unit) {
+            if self.caller_id.and_then(Pid::from_raw).is_some_and(is_in_our_unit) {
                 std::future::pending::<()>().await;
             }
         };
@@ -129,11 +129,6 @@ impl Renewer<'_> {
             () = stop => {}
         }
     }
-}
-
-/// Whether the process is in the same control groups as this one. On a system without them, that is always true.
-fn is_in_our_unit(id: i32) -> bool {
-    fs::read(format!("/proc/{id}/cgroup")).ok() == fs::read("/proc/self/cgroup").ok()
 }
 
 /// Closes all inherited descriptors, so that the reader of the script's output does not wait for the renewer's end.

@@ -11,6 +11,7 @@ use std::fs;
 use rustix::process::{Pid, getppid};
 
 use super::tree::{Stat, processes, stat};
+use crate::os::is_in_our_unit;
 
 /// The process that has started this one.
 pub(crate) struct Parent {
@@ -39,7 +40,7 @@ impl Parent {
         // A descendant is in the parent's session or in a new one. Each service of systemd has its own control group.
         let may_descend = |pid: Pid, stat: &Stat| {
             stat.session == self.stat.session
-                || (older.iter().all(|(_, old)| old.session != stat.session) && cgroup(pid) == cgroup(this))
+                || (older.iter().all(|(_, old)| old.session != stat.session) && is_in_our_unit(pid))
         };
         let is_orphan = |stat: &Stat| !stat.has_ended && [Some(adopter), Some(self.pid)].contains(&stat.parent);
         // A list without this process is incomplete. If the adopter has ended meanwhile, the orphans have moved.
@@ -49,10 +50,6 @@ impl Parent {
                 .iter()
                 .any(|(pid, stat)| is_orphan(stat) && may_descend(*pid, stat) && arguments(*pid) != arguments(this))
     }
-}
-
-fn cgroup(pid: Pid) -> Option<Vec<u8>> {
-    fs::read(format!("/proc/{}/cgroup", pid.as_raw_pid())).ok()
 }
 
 /// The command line without the program's path.

@@ -73,8 +73,8 @@ use crate::{
     runtime,
 };
 
-const NOT_RENEWED: &str = "the lease was not renewed in time";
-const HELD_TOO_LONG: &str = "the time limit --max-hold is over";
+pub(crate) const NOT_RENEWED: &str = "the lease was not renewed in time";
+pub(crate) const HELD_TOO_LONG: &str = "the time limit --max-hold is over";
 
 /// The process that holds the lease. Its guardian runs the command.
 pub(crate) struct Supervisor<'a> {

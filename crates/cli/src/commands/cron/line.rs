@@ -36,7 +36,7 @@ use crate::{
         background::Programs,
         history,
         relay::Relay,
-        supervisor::{End, Outcome, Supervisor},
+        supervisor::{End, HELD_TOO_LONG, NOT_RENEWED, Outcome, Supervisor},
     },
 };
 
@@ -262,8 +262,8 @@ impl Run<'_> {
             None if programs.are_agents() => "its work had finished",
             None if is_over_limit => "the next tick was due (set or raise --overlap to allow more time)",
             None if self.line.host.stop.initialized() => "fencepost was shutting down",
-            None if self.lease.deadline() == self.lease.hold_until() => "the time limit --max-hold is over",
-            None => "the lease was not renewed in time",
+            None if self.lease.deadline() == self.lease.hold_until() => HELD_TOO_LONG,
+            None => NOT_RENEWED,
         };
         Some(format!("{}: {why}; it had left {programs}", outcome.left_behind.as_ref()?))
     }

@@ -9,17 +9,17 @@ mod uses;
 #[path = "../../crates/serve/tests/service/world.rs"]
 mod world;
 
-#[path = "9373bad5/examples.rs"]
+#[path = "0.1.3/examples.rs"]
 mod release_0_1_3;
 
-#[path = "2c66d68c/examples.rs"]
+#[path = "0.1.4/examples.rs"]
 mod release_0_1_4;
 
-#[path = "634b0008/examples.rs"]
+#[path = "0.1.5/examples.rs"]
 mod release_0_1_5;
 
-#[path = "0ad713e1/examples.rs"]
+#[path = "0.1.6/examples.rs"]
 mod release_0_1_6;
 
-#[path = "24c8db4b/examples.rs"]
+#[path = "0.1.7/examples.rs"]
 mod release_0_1_7;

@@ -21,12 +21,12 @@ struct Exchange {
 
 #[test]
 fn each_route_of_0_1_1_replies_as_it_did() {
-    repeat(include_str!("a32f471c/service/conversation.jsonl"));
+    repeat(include_str!("0.1.1/service/conversation.jsonl"));
 }
 
 #[test]
 fn each_new_route_of_0_1_2_replies_as_it_did() {
-    repeat(include_str!("243f52de/service/conversation.jsonl"));
+    repeat(include_str!("0.1.2/service/conversation.jsonl"));
 }
 
 fn repeat(conversation: &str) {

@@ -82,11 +82,12 @@ fn a_layer_of_the_cli_uses_only_those_below_it() {
 
 #[test]
 fn no_two_files_of_a_testing_crate_need_each_other() {
-    let testing = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing");
-    assert!(imports_of_crate(&testing.join("bench"))["work::taking"].iter().any(|file| file == "rounds"));
+    let laboratory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../laboratory");
+    let testing = laboratory.with_file_name("testing");
+    assert!(imports_of_crate(&laboratory.join("bench"))["work::taking"].iter().any(|file| file == "rounds"));
     // That file imports `crate::Stop`, which `lib.rs` exports.
-    assert!(imports_of_crate(&testing.join("lab"))["storm::cloud"].iter().any(|file| file == "stop"));
-    for folder in fs::read_dir(testing).unwrap() {
+    assert!(imports_of_crate(&laboratory.join("lab"))["storm::cloud"].iter().any(|file| file == "stop"));
+    for folder in fs::read_dir(laboratory).unwrap().chain(fs::read_dir(testing).unwrap()) {
         let folder = folder.unwrap().path();
         assert_eq!(any_circle(&imports_of_crate(&folder)), None, "in {}", folder.display());
     }

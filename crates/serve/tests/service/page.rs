@@ -62,7 +62,7 @@ fn the_page_hides_the_passwords_of_urls() {
 /// Calls these functions of page.py, with a service for everybody and one with tokens.
 fn look(functions: &str, [world, guarded]: [&World; 2]) {
     let browser = browser().expect("the package chromium must be installed");
-    let script = concat!(include_str!("../../../testing/lab/tests/lab/browser.py"), "\n\n", include_str!("page.py"));
+    let script = concat!(include_str!("../../../laboratory/lab/tests/lab/browser.py"), "\n\n", include_str!("page.py"));
     let pages = format!("{functions} http://{} http://{}", world.address, guarded.address);
     // To look at the page oneself: a folder for pictures of what the browser showed.
     let pictures = std::env::var_os("PICTURES");

@@ -1,4 +1,4 @@
-//! Sells items with `sqlx`, and prints the sales a second. `python/benchmark/sales.py` creates the tables.
+//! Sells items with `sqlx`, and prints the sales a second. `benchmark/sales.py` creates the tables.
 //!
 //! Usage: `sales DATABASE [STORE]`. With a store, a sale uses a lease and `fenced`. Without one, it uses `FOR UPDATE`.
 

@@ -1,4 +1,4 @@
-//! The worker for free locks on Redis. `python/benchmark/clients.py` has its protocol.
+//! The worker for free locks on Redis. `benchmark/clients.py` has its protocol.
 
 use std::{env, sync::Arc, time::Duration};
 

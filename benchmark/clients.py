@@ -1,6 +1,6 @@
 """Starts a worker that uses one library of one language, on Redis.
 
-The workers are in the folder `workers`, and Rust's is `rslock` in crates/testing/compare. They serve these requests:
+The workers are in the folder `workers`, and Rust's is `rslock` in benchmark/rust. They serve these requests:
 
 - `free TASKS TURNS`: each task or thread takes and releases its own lock TURNS times. The reply is the time in seconds.
 - `contend WORK PAUSE DURATION` (Python and Node, in milliseconds): until the duration is over, it pauses for a random

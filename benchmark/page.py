@@ -41,7 +41,7 @@ def write(parts: Parts) -> None:
     """Replace the text between `<!-- measured: NAME -->` and `<!-- end -->`."""
     for name, part in parts.items():
         marks = re.compile(f"(<!-- measured: {name} -->).*?(<!-- end -->)", re.DOTALL)
-        pages = [*Path().glob("README*.md"), *Path("docs").rglob("*.md"), *Path("python/benchmark").rglob("*.md")]
+        pages = [*Path().glob("README*.md"), *Path("docs").rglob("*.md"), *Path("benchmark").rglob("*.md")]
         pages = [page for page in pages if marks.search(page.read_text())]
         if not pages:
             raise LookupError(f"no page has the mark <!-- measured: {name} -->")

@@ -1,4 +1,4 @@
-"""Sales in Rust with sqlx: under row locks, and with a lease and `fenced`. The worker is in crates/testing/compare."""
+"""Sales in Rust with sqlx: under row locks, and with a lease and `fenced`. The worker is in benchmark/rust."""
 
 from __future__ import annotations
 

@@ -147,6 +147,10 @@ tests:
       - { series: 'fencepost_election_healthy{election="hangs"}', values: "1x9 0x2 1x17" }
       - { series: 'fencepost_election_unhealthy_seconds_total{election="hangs"}', values: "0x10 45+45x19" }
     promql_expr_test:
-      - expr: count_over_time(group by (election) (ALERTS{alertstate="firing"})[11m59s:1m])
+      # Prometheus 3 raises these alerts a few minutes later than 2, but neither may ever end them.
+      - expr: count_over_time(group by (election) (ALERTS{alertstate="firing"})[7m59s:1m])
         eval_time: 25m
-        exp_samples: [{ labels: '{election="crashes"}', value: 12 }, { labels: '{election="hangs"}', value: 12 }]
+        exp_samples: [{ labels: '{election="crashes"}', value: 8 }, { labels: '{election="hangs"}', value: 8 }]
+      - expr: count_over_time((ALERTS{alertstate="firing"} offset 1m unless on (election) ALERTS{alertstate="firing"})[25m:1m])
+        eval_time: 25m
+        exp_samples: []

@@ -1,7 +1,8 @@
 import { randomUUID } from "node:crypto";
 import type { Activities } from "./activities.js";
-import { BusyError, hasCode, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { FencepostError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { toSpan } from "./options.js";
+import { decideRetry, type Failure } from "./retry.js";
 import { backOff, pause, RETRY_MS } from "./stopwatch.js";
 import { type Endpoint, type Reply, TIMEOUT_MS } from "./transport.js";
 
@@ -44,42 +45,47 @@ export function isLateGrant(error: unknown): boolean {
   return error instanceof UnavailableError && error.cause instanceof LeaseLostError;
 }
 
-/**
- * Repeats the request through cut connections and restarts of the service, for as long as the call may wait. Without a
- * wait timeout, it also outlasts a full service and an outage of the store.
- */
+/** Repeats the request for as long as `decideRetry` says. */
 async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: AbortSignal): Promise<T> {
   const { endpoint, operation } = acquisition;
   const { transport } = endpoint;
+  const hasTimeout = waitMs !== Infinity;
   const deadline = performance.now() + waitMs;
   let pausedMs = 0;
   const remainingMs = () => Math.max(0, Math.min(deadline - performance.now(), waitMs - pausedMs));
-  // A standby may start while the service is down. Other callers learn at once that their URL is wrong.
-  const outlastsOutages = () => waitMs === Infinity && (transport.hasConnected || operation === "campaign");
   let wasQueued = false;
-  const outlastsRestart = (error: unknown) =>
-    hasCode(error, "stopping", "unreachable") && (transport.hasReplied || wasQueued);
-  let failures = 0;
+  let outage = { failures: 0, pauses: 0 };
+
   for (let leftMs = waitMs; ; leftMs = remainingMs()) {
-    const roundMs = Math.min(leftMs, MAX_WAIT_MS);
     const began = performance.now();
     try {
-      return await acquisition.accept(await request(acquisition, roundMs, signal));
+      return await acquisition.accept(await request(acquisition, Math.min(leftMs, MAX_WAIT_MS), signal));
     } catch (error) {
-      const hasWaited = performance.now() - began >= WAITED_MS;
-      const mayWait = remainingMs() > 0;
-      if (error instanceof BusyError && roundMs === MAX_WAIT_MS && hasWaited && mayWait) continue;
-      // A grant that came too late would come too late again.
-      if (!(error instanceof UnavailableError) || isLateGrant(error)) throw error;
-      wasQueued ||= hasWaited && transport.hasConnected;
-      failures = hasWaited && mayWait ? 0 : failures + 1;
-      const pauses = failures - transport.services.length;
-      if (pauses < 0) continue;
+      if (!(error instanceof FencepostError)) throw error;
+      const failure: Failure = {
+        code: error.code,
+        hasWaited: performance.now() - began >= WAITED_MS,
+        hadLongestWait: leftMs >= MAX_WAIT_MS,
+        isLateGrant: isLateGrant(error),
+      };
+      wasQueued ||= failure.hasWaited && transport.hasConnected;
+      if (error instanceof UnavailableError) outage.failures++;
 
-      if (!(outlastsOutages() || (mayWait && outlastsRestart(error)))) throw error;
-      // A call with a wait timeout reports a lasting outage by its error.
-      if (pauses === 0 && waitMs === Infinity) warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
-      pausedMs += await backOff(pauses, remainingMs(), signal);
+      const retry = decideRetry(failure, {
+        hasTimeout,
+        hasTimeLeft: remainingMs() > 0,
+        isCandidate: operation === "campaign",
+        hasUntriedService: outage.failures < transport.services.length,
+        hasConnected: transport.hasConnected,
+        hasFoundService: transport.hasReplied || wasQueued,
+      });
+      if (retry === "give_up") throw error;
+      if (retry === "rejoin" && error instanceof UnavailableError) outage = { failures: 0, pauses: 0 };
+      if (retry === "pause") {
+        // A call with a wait timeout reports a lasting outage by its error.
+        if (outage.pauses === 0 && !hasTimeout) warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
+        pausedMs += await backOff(outage.pauses++, remainingMs(), signal);
+      }
     }
   }
 }

@@ -10,6 +10,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
+import java.util.function.LongSupplier;
 
 /**
  * The wait for a lease.
@@ -30,63 +31,55 @@ record Acquisition<L extends Lease>(
     /** The lease is started, or null. */
     record Result<L>(Reply reply, L lease) {}
 
-    /**
-     * Repeats the request through cut connections and restarts of the service, for as long as the call may wait.
-     * Without a wait timeout, it also outlasts a full service and an outage of the store.
-     */
+    /** Repeats the request for as long as {@link Retry#decide} says. */
     Result<L> await(Options options) throws InterruptedException {
         Log.warnOfPassword("name", endpoint.name());
+        Transport transport = endpoint.transport;
+        boolean hasTimeout = options.waitMs() != Long.MAX_VALUE;
         Stopwatch began = new Stopwatch();
+        LongSupplier remainingMs = () -> Math.max(0, options.waitMs() - began.elapsedMs());
         boolean wasQueued = false;
         int failures = 0;
-        for (long leftMs = options.waitMs(); ; leftMs = Math.max(0, options.waitMs() - began.elapsedMs())) {
-            long roundMs = Math.min(leftMs, MAX_WAIT_MS);
+        int pauses = 0;
+
+        for (long leftMs = options.waitMs(); ; leftMs = remainingMs.getAsLong()) {
             Stopwatch round = new Stopwatch();
             try {
-                return attempt(roundMs, options);
-            } catch (BusyException error) {
-                if (roundMs < MAX_WAIT_MS || round.elapsedMs() < WAITED_MS || began.elapsedMs() >= options.waitMs()) {
-                    throw error;
-                }
-            } catch (UnavailableException error) {
-                // A grant that came too late would come too late again.
-                if (isLateGrant(error)) {
-                    throw error;
-                }
+                return attempt(Math.min(leftMs, MAX_WAIT_MS), options);
+            } catch (FencepostException error) {
                 boolean hasWaited = round.elapsedMs() >= WAITED_MS;
-                long restMs = options.waitMs() - began.elapsedMs();
-                wasQueued |= hasWaited && endpoint.transport.hasConnected;
-                failures = hasWaited && restMs > 0 ? 0 : failures + 1;
-                int pauses = failures - endpoint.transport.servicesToTry(error);
-                if (pauses < 0) {
-                    continue;
+                var failure = new Retry.Failure(error.code(), hasWaited, leftMs >= MAX_WAIT_MS, isLateGrant(error));
+                wasQueued |= hasWaited && transport.hasConnected;
+                if (error instanceof UnavailableException) {
+                    failures++;
                 }
 
-                if (!(outlastsOutages(options) || restMs > 0 && mayBeRestart(error, wasQueued))) {
+                Retry retry = Retry.decide(failure, new Retry.Wait(
+                        hasTimeout,
+                        remainingMs.getAsLong() > 0,
+                        operation.equals("campaign"),
+                        failures < transport.servicesToTry(error),
+                        transport.hasConnected,
+                        transport.hasReplied || wasQueued));
+                if (retry == Retry.GIVE_UP) {
                     throw error;
+                } else if (retry == Retry.REJOIN && error instanceof UnavailableException) {
+                    failures = 0;
+                    pauses = 0;
+                } else if (retry == Retry.PAUSE) {
+                    // A call with a wait timeout reports a lasting outage by its exception.
+                    if (pauses == 0 && !hasTimeout) {
+                        Log.warn("the wait for " + endpoint.name() + " goes on: " + error.getMessage());
+                    }
+                    Thread.sleep(Math.min(Endpoint.backoffMs(pauses++), remainingMs.getAsLong()));
                 }
-                // A call with a wait timeout reports a lasting outage by its exception.
-                if (pauses == 0 && options.waitMs() == Long.MAX_VALUE) {
-                    Log.warn("the wait for " + endpoint.name() + " goes on: " + error.getMessage());
-                }
-                Thread.sleep(Math.min(Endpoint.backoffMs(pauses), restMs));
             }
         }
     }
 
     /** Whether the lease had ended when its grant arrived. */
-    static boolean isLateGrant(UnavailableException error) {
-        return error.getCause() instanceof LeaseLostException;
-    }
-
-    /** A standby may start while the service is down. Other callers learn at once that their URL is wrong. */
-    private boolean outlastsOutages(Options options) {
-        return options.waitMs() == Long.MAX_VALUE && (endpoint.transport.hasConnected || operation.equals("campaign"));
-    }
-
-    private boolean mayBeRestart(UnavailableException error, boolean wasQueued) {
-        boolean isGone = error.code().equals("stopping") || error.code().equals("unreachable");
-        return isGone && (endpoint.transport.hasReplied || wasQueued);
+    static boolean isLateGrant(FencepostException error) {
+        return error instanceof UnavailableException && error.getCause() instanceof LeaseLostException;
     }
 
     private Result<L> attempt(long waitMs, Options options) throws InterruptedException {

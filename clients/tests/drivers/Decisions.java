@@ -1,0 +1,27 @@
+package fencepost;
+
+import com.google.gson.Gson;
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+
+/** Prints the client's decisions for cases of ../src/decision.test.ts. It is in this package to reach them. */
+final class Decisions {
+    private static final Gson GSON = new Gson();
+
+    private Decisions() {}
+
+    public static void main(String[] args) {
+        JsonArray decisions = new JsonArray();
+        for (JsonArray inputs : GSON.fromJson(args[1], JsonArray[].class)) {
+            decisions.add(GSON.toJsonTree(decide(args[0], inputs.get(0), inputs.get(1))));
+        }
+        System.out.println(decisions);
+    }
+
+    private static Object decide(String subject, JsonElement event, JsonElement state) {
+        if (subject.equals("retry")) {
+            return Retry.decide(GSON.fromJson(event, Retry.Failure.class), GSON.fromJson(state, Retry.Wait.class));
+        }
+        return Decision.decide(new Decision.Next(event.getAsJsonObject()), GSON.fromJson(state, Decision.Host.class));
+    }
+}

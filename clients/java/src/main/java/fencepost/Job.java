@@ -125,23 +125,33 @@ public final class Job implements AutoCloseable {
                     return;
                 }
             } catch (Throwable error) { // a StackOverflowError of one run must not end all later ones
-                boolean isClientClosed = error instanceof FencepostException known && known.code().equals("closed");
-                if (isClientClosed ? isClosed || lease == null : isClosed && error instanceof InterruptedException) {
+                boolean isFromAcquire = lease == null;
+                if (isClosed && isCausedByStop(error) || isFromAcquire && isClientClosed(error)) {
                     return;
                 }
-                if (lease == null && error instanceof FencepostException known && FATAL.contains(known.code())) {
+                if (isFromAcquire && error instanceof FencepostException known && FATAL.contains(known.code())) {
                     Log.error(name + " has failed, and ends because trying again would not help", error);
                     return;
                 }
-                boolean isUnavailable = lease == null && error instanceof UnavailableException;
-                if (!(isUnavailable && isInOutage || lease == null && error instanceof BusyException)) {
+
+                boolean isUnavailable = error instanceof UnavailableException;
+                boolean isUsual = isFromAcquire && (error instanceof BusyException || isUnavailable && isInOutage);
+                isInOutage = isFromAcquire && isUnavailable;
+                if (!isUsual) {
                     Log.warn(name + (isClosed ? " has failed" : " has failed, and goes on"), error);
                 }
-                isInOutage = isUnavailable;
                 // The work may have left an interrupt that is not the job's end.
                 Thread.interrupted();
                 Thread.sleep(isClosed ? 0 : PAUSE_MS);
             }
         }
+    }
+
+    private static boolean isCausedByStop(Throwable error) {
+        return error instanceof InterruptedException || isClientClosed(error);
+    }
+
+    private static boolean isClientClosed(Throwable error) {
+        return error instanceof FencepostException known && known.code().equals("closed");
     }
 }

@@ -9,9 +9,9 @@
 //!
 //! **Each lock has a channel in its own slot.** A script may publish there, and the master of the slot counts the
 //! receivers. The queue needs that number to pass over waiters that are out of reach. The subscription has a connection
-//! of its own: when its slot moves, the server ends it by a message, and the `redis` crate would take that for the
-//! answer to a command. Rejected: plain `PUBLISH`, since no node knows the receivers at the others (Fencepost uses it
-//! only if the server allows nothing else); the connection for commands, since a wrong answer breaks a lock.
+//! of its own, because the `redis` crate takes some pushes for the answer to a command, and its versions differ in
+//! which. Rejected: plain `PUBLISH`, since no node knows the receivers at the others (Fencepost uses it only if the
+//! server allows nothing else); the connection for commands, since a wrong answer breaks a lock.
 
 use std::{
     collections::HashMap,
@@ -204,9 +204,12 @@ impl Subscriptions {
         if !self.state.lock().remove_unused(channel, number) {
             return;
         }
-        let answer = cmd("SUNSUBSCRIBE").arg(channel).query_async::<Value>(&mut connection).await;
-        // After another failure, the client only gets messages that it ignores.
-        if answer.is_err_and(|error| error.is_timeout()) {
+        // Redis confirms `SUNSUBSCRIBE` only with a push, which the `redis` crate never takes for an answer, so the
+        // `PING` supplies one. Any other answer is a refusal, after which the `PONG` would reach the wrong request.
+        let mut commands = redis::pipe();
+        commands.cmd("SUNSUBSCRIBE").arg(channel).cmd("PING");
+        let answers = connection.req_packed_commands(&commands, 0, 1).await;
+        if !matches!(answers.as_deref(), Ok([Value::SimpleString(pong)]) if pong == "PONG") {
             self.lose(number);
         }
     }
@@ -319,8 +322,7 @@ impl Subscriptions {
             (PushKind::Disconnection, _) => self.lose(number),
             (PushKind::SUnsubscribe, [Value::BulkString(channel), ..]) => {
                 let channel = String::from_utf8_lossy(channel).into_owned();
-                // The slot moved. The `redis` crate may have taken the message for an answer, so the client drops the
-                // connection.
+                // The client did not ask for this, so the slot has moved, and the waiters must subscribe anew.
                 if self.state.lock().channels.get(&channel) == Some(&number) {
                     self.lose(number);
                 }

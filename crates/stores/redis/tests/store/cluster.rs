@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 
 use super::{
     SOON, answered, claim, claim_as, eventually, granted_again, is_renewed, ms, name, open as open_single, queue,
-    release, renewed, renewed_again, take, within,
+    queued, release, renewed, renewed_again, take, within,
 };
 
 const TTL: Duration = Duration::from_secs(60);
@@ -312,6 +312,30 @@ async fn w2_the_message_of_a_hand_over_stays_within_its_slot() {
     drop(claiming);
     release(&other, &cancelled).await;
     eventually(SOON, "it also unsubscribes after a cancelled claim", || !listens()).await;
+}
+
+/// If the client missed the end of an unsubscription, it would hold up the master's next waiter until its timeout, and
+/// then drop the connection with all its subscriptions.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn w1_a_waiter_subscribes_on_the_connection_that_an_earlier_one_has_left() {
+    let set = ClusterSet::start();
+    let holder = open(&set.url()).await.unwrap();
+    let other = open(&set.url()).await.unwrap();
+    let master = set.master_of(set.slot_of("x"));
+    let listens = || !master.cli(&["PUBSUB", "SHARDCHANNELS", "fencepost:*"]).is_empty();
+    take(&holder, "x", TTL).await;
+
+    let earlier = claim("x", TTL);
+    queued(&other, &earlier).await;
+    let connections = master.calls("hello");
+    assert!(listens() && connections > 0);
+    release(&other, &earlier).await;
+    eventually(SOON, "it unsubscribes", || !listens()).await;
+
+    queued(&other, &claim("x", TTL)).await;
+    assert!(listens());
+    assert_eq!(master.calls("hello"), connections);
 }
 
 /// The subscription goes with the slot, and the waiter subscribes anew.

@@ -218,7 +218,11 @@ pub(crate) fn eviction(info: &str) -> Option<Finding> {
         ("0", _) => Finding::ok("eviction", "`maxmemory 0`: no limit"),
         (_, "noeviction") => Finding::ok("eviction", found),
         _ => Finding::ok("eviction", found)
-            .matters(Severity::Risk, "this Redis evicts keys when its memory is full, including locks")
+            .matters(
+                Severity::Risk,
+                "this Redis evicts keys when its memory is full, including locks and the results of `once`, whose work \
+                 then runs again",
+            )
             .change("set `maxmemory-policy noeviction`")
             .shown_by("restart-without-data"),
     })

@@ -115,7 +115,7 @@ fn resolve(base: &Url, reference: &str) -> Result<Url, Error> {
 }
 
 pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
-    let value = HeaderValue::from_str(&format!("Bearer {token}"));
+    let value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes());
     let mut value = value.map_err(|_| {
         let message = "the access token has characters that HTTP does not allow";
         Error::new(ErrorKind::InvalidInput, Operation::Open, message).not_applied()

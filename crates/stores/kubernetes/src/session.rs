@@ -136,7 +136,7 @@ fn bearer(field: &str, token: &str) -> Result<HeaderValue, Error> {
 }
 
 fn sensitive(scheme: &str, credentials: &str) -> Option<HeaderValue> {
-    let mut header = HeaderValue::try_from(format!("{scheme} {credentials}")).ok()?;
+    let mut header = HeaderValue::from_bytes(format!("{scheme} {credentials}").as_bytes()).ok()?;
     header.set_sensitive(true);
     Some(header)
 }
@@ -145,7 +145,9 @@ fn sensitive(scheme: &str, credentials: &str) -> Option<HeaderValue> {
 fn impersonation(user: &User) -> Result<HeaderMap, Error> {
     let mut headers = HeaderMap::new();
     let mut add = |field, what: &str, value: &str| {
-        let header = HeaderName::try_from(format!("impersonate-{what}")).ok().zip(HeaderValue::try_from(value).ok());
+        // Names need not be ASCII, and `http` accepts such a value only as bytes.
+        let value = HeaderValue::from_bytes(value.as_bytes());
+        let header = HeaderName::try_from(format!("impersonate-{what}")).ok().zip(value.ok());
         let added = header.and_then(|(name, value)| headers.try_append(name, value).ok());
         added.map(drop).ok_or_else(|| failure::field(field, "is too long, or has a control character"))
     };

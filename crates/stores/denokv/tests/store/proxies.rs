@@ -43,6 +43,7 @@ async fn proxy(server: SocketAddr, tls: Option<Arc<Certificates>>, edit: fn(&mut
 fn acceptor(files: &Certificates) -> TlsAcceptor {
     let chain = CertificateDer::pem_file_iter(files.path("server.pem")).unwrap().map(Result::unwrap).collect();
     let key = PrivateKeyDer::from_pem_file(files.path("server.key")).unwrap();
+    #[allow(deprecated)] // since rustls 0.23.48, because `ring` has no post-quantum algorithms
     let provider = tokio_rustls::rustls::crypto::ring::default_provider().into();
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let mut config = config.with_no_client_auth().with_single_cert(chain, key).unwrap();

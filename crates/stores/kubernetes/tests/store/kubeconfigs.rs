@@ -62,7 +62,7 @@ async fn the_store_logs_in_wherever_kubectl_does() {
     let certificate = "client-certificate: old.pem, client-key: old.key";
     let cases = [
         (cluster(), certificate.to_owned()),
-        (cluster(), format!("{certificate}, as: '{account}', as-uid: x, as-groups: [a], as-user-extra: {{a/b: [c]}}")),
+        (cluster(), format!("{certificate}, as: '{account}', as-uid: x, as-groups: [ä], as-user-extra: {{a/b: [c]}}")),
         (cluster(), format!("token: {token}, client-certificate-data: '', client-key-data: '', client-key: ''")),
         (cluster(), format!("token: '', {}", plugin("by-token"))),
         (cluster(), plugin("by-certificate")),

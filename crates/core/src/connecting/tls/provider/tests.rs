@@ -1,6 +1,7 @@
 //! Compares the fallback with rustls's own provider for `ring`, which only the tests of this crate enable.
 
 #![allow(clippy::unwrap_used)] // a test that cannot set itself up has failed
+#![allow(deprecated)] // the reference, since `ring` has no post-quantum algorithms
 
 use std::{
     io::{Read, Write},
@@ -97,7 +98,8 @@ fn receive(receiver: &mut Connection, mut records: &[u8]) -> Result<Vec<u8>, Err
 #[test]
 fn the_fallback_offers_the_algorithms_of_rustls() {
     let offer = |provider: CryptoProvider| {
-        let groups: Vec<_> = provider.kx_groups.iter().map(|group| group.name()).collect();
+        let mut groups: Vec<_> = provider.kx_groups.iter().map(|group| u16::from(group.name())).collect();
+        groups.sort(); // versions of rustls prefer different ones
         let signatures = provider.signature_verification_algorithms;
         format!("{:?} {groups:?} {:?} {:?}", provider.cipher_suites, signatures.all, signatures.mapping)
     };

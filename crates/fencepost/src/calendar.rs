@@ -202,7 +202,7 @@ impl Schedule {
 /// Reads one expression, and returns it in a form that all releases read.
 fn read(expression: &str) -> Result<(String, Cron), Error> {
     let fields: Vec<_> = expression.split_whitespace().collect();
-    let standard = |fields: &[&str]| Ok((fields.join(" "), parse(fields)?));
+    let standard = |fields: &[&str]| Ok((dialect::change_weekdays(fields, dialect::spell_out_last), parse(fields)?));
     let translated = |_: String| standard(&Vec::from_iter(dialect::translate(&fields)?.iter().map(String::as_str)));
     standard(&fields).or_else(translated).map_err(|why: String| {
         let error = invalid(format!("the schedule {:?} is not valid: {why}", fields.join(" ")));
@@ -230,7 +230,7 @@ fn parse(fields: &[&str]) -> Result<Cron, String> {
         .sloppy_ranges(true) // Kubernetes accepts `5/15`
         .dom_and_dow(needs_both_days)
         .fixed_time_rule(if is_interval { FixedTimeRule::SingleValue } else { FixedTimeRule::All });
-    parser.build().parse(&fields.join(" ")).map_err(|error| match error {
+    parser.build().parse(&dialect::change_weekdays(fields, dialect::spell_out_step)).map_err(|error| match error {
         _ if fields.len() == 1 => {
             "there is no schedule by that name; the names are @hourly, @daily, @weekly, @monthly and @yearly".to_owned()
         }

@@ -76,6 +76,27 @@ pub(super) fn translate(fields: &[&str]) -> Result<Vec<String>, String> {
     })
 }
 
+/// Joins the fields of an expression, and applies `change` to each item of its days of the week.
+pub(super) fn change_weekdays(fields: &[&str], change: fn(&str) -> Option<String>) -> String {
+    let [others @ .., weekdays] = fields else { return String::new() };
+    let items: Vec<_> = weekdays.split(',').map(|item| change(item).unwrap_or_else(|| item.to_owned())).collect();
+    [others, &[&items.join(",")]].concat().join(" ")
+}
+
+/// Turns `1/2` into `1-7/2`. Our releases have always let such a step reach Sunday, but newer versions of `croner` end
+/// it at Saturday, and all hosts of a job must agree on its ticks.
+pub(super) fn spell_out_step(item: &str) -> Option<String> {
+    let (start, step) = item.split_once('/')?;
+    let is_one_day = start.ends_with(|last: char| last.is_ascii_alphanumeric()) && !start.contains('-');
+    is_one_day.then(|| format!("{start}-7/{step}"))
+}
+
+/// Turns `5-6L` into `5-6#L`, since older versions of `croner` accept a bare `L` only after a single day.
+pub(super) fn spell_out_last(item: &str) -> Option<String> {
+    let days = item.strip_suffix(['L', 'l'])?;
+    (days.contains(['-', '/']) && !days.contains('#')).then(|| format!("{days}#L"))
+}
+
 /// Says how Spring or Quartz would read a valid expression differently. Their expressions have six fields.
 pub(super) fn difference(expression: &str) -> Option<String> {
     let [_, _, _, day, _, weekday] = expression.split(' ').collect::<Vec<_>>()[..] else { return None };

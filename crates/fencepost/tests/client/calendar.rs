@@ -81,6 +81,18 @@ fn several_expressions_have_the_ticks_of_all() {
     assert_eq!(ticks("0 12 * * *;30 17 * * *; 0 12 1 * *", "UTC", 1), ["01-01T12:00", "01-01T17:30", "01-02T12:00"]);
 }
 
+/// Versions of `croner` disagree on this form, but old and new hosts must not.
+#[test]
+fn a_step_from_a_weekday_can_reach_sunday() {
+    for weekdays in ["1/2", "mon/2", "monday/2", "+1/2", "1,3/2"] {
+        let ticks = ticks(&format!("0 3 * * {weekdays}"), "UTC", 1);
+        assert_eq!(ticks, ["01-02T03:00", "01-04T03:00", "01-05T03:00", "01-07T03:00"], "{weekdays}");
+    }
+    assert_eq!(ticks("0 0 3 * * 5/2#L", "UTC", 1), ["01-25T03:00", "01-30T03:00"]);
+    assert_eq!(ticks("0 3 * * 2/2", "UTC", 1), ["01-01T03:00", "01-03T03:00", "01-06T03:00"]);
+    assert_eq!(Schedule::new("0 3 * * 1/2", "UTC").unwrap().expression(), "0 3 * * 1/2");
+}
+
 #[test]
 fn forms_of_other_timers_with_one_meaning_are_accepted() {
     assert_eq!(
@@ -96,6 +108,7 @@ fn forms_of_other_timers_with_one_meaning_are_accepted() {
         ("0 3 1-7 * +monday", "0 3 1-7 * +mon"),
         ("0 3 * * 7-2", "0 3 * * SUN-2"),
         ("0 0 12 ? * MON#1 *", "0 0 12 ? * MON#1"),
+        ("0 3 * * 1L,fri-satl,1/2L", "0 3 * * 1L,fri-sat#L,1/2#L"),
     ] {
         assert_eq!(Schedule::new(foreign, "UTC").unwrap().expression(), standard);
     }

@@ -14,7 +14,7 @@ mod state;
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet, VecDeque},
     hash::BuildHasherDefault,
-    sync::Arc,
+    sync::{Arc, Once, OnceLock},
 };
 
 use fencepost_core::{
@@ -32,6 +32,7 @@ use fencepost_core::{
 use tokio::{
     runtime::Handle,
     sync::{Notify, mpsc, oneshot},
+    task::JoinHandle,
 };
 
 use self::state::ByOwner;
@@ -55,6 +56,9 @@ struct Inner {
     reporter: LossReporter,
     schedule: Mutex<Schedule>,
     changed: Notify,
+    /// The task that renews the leases. It ends only when the client closes, or with its runtime.
+    task: OnceLock<JoinHandle<()>>,
+    ended_warning: Once,
 }
 
 #[derive(Debug, Default)]
@@ -90,9 +94,25 @@ impl Watchdog {
             reporter: reporter.clone(),
             schedule: Mutex::default(),
             changed: Notify::new(),
+            task: OnceLock::new(),
+            ended_warning: Once::new(),
         });
-        task::spawn_on(runtime, shared.clone().watch(losses, reporter));
+        shared.task.get_or_init(|| task::spawn_on(runtime, shared.clone().watch(losses, reporter)));
         Self(shared)
+    }
+
+    /// Warns, once for each client, if the client is still in use although its runtime has ended. Short work then
+    /// succeeds, so nothing else would explain why longer work loses its lease.
+    pub(crate) fn check_runtime(&self) {
+        if self.0.task.get().is_some_and(JoinHandle::is_finished) && !self.0.schedule.lock().closed {
+            self.0.ended_warning.call_once(|| {
+                tracing::warn!(
+                    "the Tokio runtime that opened this client has ended, so its leases are no longer renewed, dropped \
+                     leases are not released, and waiters can miss a free lock; open `Locks` on a runtime that lasts \
+                     as long as you use it, such as once in each `#[tokio::test]`"
+                );
+            });
+        }
     }
 
     /// Renews this lease from now on.
@@ -147,6 +167,7 @@ impl Watchdog {
 
     /// Finds out whether a lease has ended, without waiting for the task to run (L1).
     pub(crate) fn check_deadline(&self, owner: &Owner) {
+        self.check_runtime();
         self.0.advance(&mut self.0.schedule.lock(), *owner, Event::Looked);
     }
 

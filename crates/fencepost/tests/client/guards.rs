@@ -5,6 +5,7 @@ use fencepost::{
     claim::{LossReason, Release},
     clock::ManualClock,
 };
+use fencepost_servers::ClientLog;
 
 use crate::{held, open, open_on};
 
@@ -62,6 +63,24 @@ fn l1_a_loss_is_reported_although_the_runtime_of_the_locks_has_ended() {
         async { held(open("l1-ended").await.lock("a").ttl(Duration::from_millis(300)).attempt().await.unwrap()) };
     let lease = first.block_on(acquire);
     drop(first);
+    let log = ClientLog::begin();
     let loss = async { tokio::time::timeout(Duration::from_secs(20), lease.lost()).await };
     assert_eq!(runtime().block_on(loss).expect("told in time"), LossReason::Expired);
+    assert_eq!(log.warnings("runtime"), 1);
+}
+
+#[test]
+fn a_client_warns_once_that_its_runtime_has_ended() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let log = ClientLog::begin();
+    let first = runtime();
+    let locks = first.block_on(open("ended-runtime"));
+    let take = |name| runtime().block_on(async { held(locks.lock(name).attempt().await.unwrap()) });
+
+    drop(take("a"));
+    assert_eq!(log.text(), "");
+    drop(first);
+    drop(take("b"));
+    drop(take("c"));
+    assert_eq!(log.warnings("runtime that opened this client has ended"), 1);
 }

@@ -11,13 +11,17 @@ use fencepost_core::{
 use crate::{
     api::{KeyValue, TxnRequest, TxnResponse, changed_by, exactly, revision_of, txn},
     client::Client,
-    failure::{Cause, Failure},
+    failure::{self, Cause, Failure},
     keys::Kind,
     place::{ClaimState, HeldKey},
     record::Record,
     release::{leave_queue, release_forgotten},
     session::Session,
 };
+
+/// The length of a quiet period in round trips: one for the barrier to settle, one for the rejected claims to learn its
+/// revision, and one for their next try.
+const QUIET_ROUND_TRIPS: u32 = 3;
 
 /// The answer to the transaction of a claim.
 pub(crate) struct Answered {
@@ -66,11 +70,14 @@ pub(crate) async fn send(
     claim: &Claim,
     build: impl Fn(&[u8], i64) -> TxnRequest,
 ) -> Result<Answered, Failure> {
+    let timeout = client.connection.timeout;
+    let mut give_up_at = None;
     loop {
         let session = client.sessions.get(claim.ttl).await?;
         let barrier = session.barrier_revision();
+        let sent_at = client.clock.now();
         // A frozen member can delay the reply. The client must not remove the claim as forgotten meanwhile.
-        let answered_by = client.clock.now().after(client.connection.retry_span());
+        let answered_by = sent_at.after(client.connection.retry_span());
         let mut pending = client.claims.request(claim, &session, answered_by)?;
         let key = std::mem::take(&mut pending.key);
         let mut txn = build(&key, session.id);
@@ -104,7 +111,15 @@ pub(crate) async fn send(
         if !response.succeeded {
             let raised = response.last_read().map_or(0, |kv| kv.mod_revision);
             if raised != barrier {
+                let now = client.clock.now();
+                let round_trip = now.since(sent_at);
+                session.begin_quiet_period(now, timeout.min(round_trip * QUIET_ROUND_TRIPS));
                 follow_barrier(client, &session, barrier, raised).await?;
+                // One repeat is always allowed, since the first try may have spent its time at a frozen member.
+                if give_up_at.is_some_and(|limit| now.after(round_trip) > limit) {
+                    return Err(failure::crowded_out());
+                }
+                give_up_at.get_or_insert(sent_at.after(timeout));
                 continue;
             }
         }

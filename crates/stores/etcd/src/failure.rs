@@ -53,6 +53,14 @@ pub(crate) fn place_lost() -> Failure {
     Failure::unanswered("this client has lost its place in the queue")
 }
 
+/// The session's barrier has rejected a claim again and again.
+pub(crate) fn crowded_out() -> Failure {
+    Failure::unanswered(
+        "etcd is slow, and this client's other callers keep giving up, which makes it reject this claim",
+    )
+    .advise("give those callers a wait timeout of zero, or one well above etcd's latency")
+}
+
 pub(crate) fn session_lost() -> Failure {
     Failure::unanswered("the client's session (an etcd lease) has ended").because(Cause::SessionGone)
 }

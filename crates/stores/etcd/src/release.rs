@@ -94,6 +94,8 @@ async fn remove(client: &Client, leaving: &Leaving) -> Result<bool, Failure> {
 
 async fn delete_and_bar(client: &Client, leaving: &Leaving) -> Result<Answer<bool>, Failure> {
     let session = &leaving.session;
+    client.clock.sleep_until(session.quiet_until()).await;
+
     let deletions = leaving.keys.iter().map(|key| delete(key));
     let all = txn(std::iter::once(session.put_barrier()).chain(deletions).collect());
     match client.connection.txn(all).await {

@@ -11,6 +11,10 @@
 //! *barrier* of its session, a key that does not exist at first. If the outcome of a claim is unknown, its release also
 //! raises the barrier, in the same transaction. After that, earlier requests have no effect.
 //!
+//! Raising the barrier also rejects the session's other claims that are in flight, which must then be sent again. A
+//! crowd of callers who keep giving up could do that for ever, so a rejected claim starts a short *quiet period*, during
+//! which releases wait before they raise the barrier. That only delays them, so safety does not depend on it.
+//!
 //! # Design
 //!
 //! **All claims of a client with the same TTL share one session.** Ten thousand leases cost one keep-alive. Rejected: a
@@ -57,12 +61,14 @@ struct State {
     ttl: Duration,
     /// The revision that last raised the barrier. 0 before that.
     barrier: i64,
+    /// The end of the latest quiet period.
+    quiet_until: Moment,
 }
 
 impl Session {
     /// A session whose lease etcd granted for `ttl`, after the client asked for it at `sent`.
     pub(crate) fn new(id: i64, barrier: Vec<u8>, sent: Sent, ttl: Duration, clock: Arc<dyn Clock>) -> Self {
-        let state = Mutex::new(State { answered: sent, ttl, barrier: 0 });
+        let state = Mutex::new(State { answered: sent, ttl, barrier: 0, quiet_until: sent.moment() });
         Self { id, barrier, state, keep_alive: SingleFlight::new(clock), lost: SetOnce::new() }
     }
 
@@ -91,6 +97,18 @@ impl Session {
     pub(crate) fn set_barrier_revision(&self, revision: i64) {
         let mut state = self.state.lock();
         state.barrier = state.barrier.max(revision);
+    }
+
+    /// Starts a quiet period, unless one is under way. Extending that one could hold up the releases without end.
+    pub(crate) fn begin_quiet_period(&self, now: Moment, length: Duration) {
+        let mut state = self.state.lock();
+        if now >= state.quiet_until {
+            state.quiet_until = now.after(length);
+        }
+    }
+
+    pub(crate) fn quiet_until(&self) -> Moment {
+        self.state.lock().quiet_until
     }
 
     /// Marks the session as lost. Returns whether it was already lost.

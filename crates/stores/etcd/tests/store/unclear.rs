@@ -180,3 +180,34 @@ async fn t1_a_grant_that_the_client_removes_meanwhile_is_not_renewed() {
     assert!(client(&cluster).await.inspect(None).await.unwrap().is_empty());
     assert!(matches!(answer, Ok(Renewal::Lost(_))), "{answer:?}");
 }
+
+/// Each caller that gives up before its reply raises the barrier, which rejects the other claims of its session.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn c1_callers_that_give_up_do_not_starve_other_locks() {
+    let broken = Broken::start().await;
+    take(&broken.observer, "busy", TTL).await;
+    let impatient = async |wait| {
+        loop {
+            let (store, claim) = (broken.ours.clone(), claim("busy", TTL));
+            let _ = tokio::time::timeout(wait, store.claim(&claim, Patience::Queue)).await;
+            tokio::spawn(async move { store.release(&claim.holding).await });
+        }
+    };
+    let free_locks = async {
+        for slow in [Condition::SlowReplies, Condition::SlowRequests] {
+            broken.network.set(slow(ms(150)));
+            for _ in 0..4 {
+                tokio::time::sleep(ms(300)).await;
+                let lease = within(SOON, "a free lock", take(&broken.ours, "free", TTL)).await;
+                release(&broken.ours, &lease).await;
+            }
+        }
+    };
+
+    tokio::select! {
+        () = free_locks => {}
+        _ = futures_util::future::join_all((70..100).step_by(4).map(ms).map(impatient)) => {}
+    }
+    eventually(SOON * 4, "the crowd has left", async || broken.on("busy").await == (1, 0)).await;
+}

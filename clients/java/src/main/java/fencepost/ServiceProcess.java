@@ -47,7 +47,10 @@ final class ServiceProcess {
     /** Null until the service listens. */
     private volatile Path socket;
 
-    /** How to start a service. {@code namespace} and {@code takeover} are null unless the user has set them. */
+    /**
+     * How to start a service. Unless the user has set them, {@code program} is just "fencepost", and {@code namespace}
+     * and {@code takeover} are null.
+     */
     record Settings(String program, String store, String namespace, Boolean takeover) {}
 
     private ServiceProcess(Process process) {
@@ -63,14 +66,7 @@ final class ServiceProcess {
             builder.environment().put("FENCEPOST_NAMESPACE", checkEncoding("namespace", settings.namespace()));
         }
 
-        ServiceProcess service;
-        try {
-            service = new ServiceProcess(builder.start());
-        } catch (IOException error) {
-            throw new UnavailableException("unreachable", "cannot start the private service: " + error.getMessage()
-                    + "; install the program with `cargo install --path crates/cli --locked` in a clone of Fencepost, "
-                    + "and put it on the PATH or name it with Fencepost.builder(store).program(path)", error);
-        }
+        ServiceProcess service = new ServiceProcess(launch(builder, settings.program()));
         Background.execute(service::followLog);
         service.tell(settings.takeover() == null ? "release-after-children" : settings.takeover() ? "release" : "keep");
         service.awaitSocket();
@@ -119,6 +115,46 @@ final class ServiceProcess {
         Future<?> timer = Background.schedule(END_TIMEOUT_MS, process.toHandle()::destroyForcibly);
         awaitExit();
         timer.cancel(false);
+    }
+
+    /** Starts the program that the user has named, or else that of a platform jar, or else the one on the PATH. */
+    private static Process launch(ProcessBuilder builder, String program) {
+        String jarProblem = null;
+        try {
+            Process packaged = program.equals("fencepost") ? PackagedProgram.start(builder) : null;
+            if (packaged != null) {
+                return packaged;
+            }
+        } catch (IOException error) {
+            jarProblem = "the program of the platform jar cannot run (" + error
+                    + "); set TMPDIR to a writable directory in which programs may run";
+        }
+
+        try {
+            builder.command().set(0, program);
+            Process installed = builder.start();
+            if (jarProblem != null) {
+                Log.warn("the private service runs the program on the PATH, because " + jarProblem);
+            }
+            return installed;
+        } catch (IOException error) {
+            throw cannotStart(program, jarProblem, error);
+        }
+    }
+
+    private static UnavailableException cannotStart(String program, String jarProblem, IOException error) {
+        String advice = "install the program with `cargo install --path crates/cli --locked` in a clone of Fencepost, "
+                + "and put it on the PATH or name it with Fencepost.builder(store).program(path)";
+        if (jarProblem != null) {
+            advice = jarProblem + ", or " + advice;
+        } else if (program.equals("fencepost") && PackagedProgram.platform() != null) {
+            advice = "add the jar fencepost-" + PackagedProgram.platform() + " to the class path, or " + advice;
+        } else if (System.getProperty("os.name").startsWith("Windows")) {
+            advice = "the program does not run on Windows, so use WSL 2, or connect to a shared service with "
+                    + "Fencepost.builder(url).build()";
+        }
+        return new UnavailableException(
+                "unreachable", "cannot start the private service: " + error.getMessage() + "; " + advice, error);
     }
 
     /** The JVM encodes a child's environment by its locale, and a garbled value would silently select other locks. */

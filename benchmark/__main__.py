@@ -20,7 +20,7 @@ def _parser() -> argparse.ArgumentParser:
     command = commands.add_parser("all", help="rewrite the figures of the manual")
     command.set_defaults(run=_all)
     command.add_argument("--only", nargs="+", choices=page.SECTIONS, default=page.SECTIONS)
-    command.add_argument("--rounds", type=_positive, help=f"for the sections {' and '.join(page.WITH_ROUNDS)}")
+    command.add_argument("--rounds", type=_positive, help=f"for the sections {', '.join(page.WITH_ROUNDS)}")
 
     command = commands.add_parser("release", help="compare with the last release", description=release.__doc__)
     command.set_defaults(run=_release)

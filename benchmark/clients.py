@@ -1,8 +1,9 @@
-"""Starts a worker that uses one library of one language, on Redis.
+"""Starts a worker that uses one library of one language.
 
 The workers are in the folder `workers`, and Rust's is `rslock` in benchmark/rust. They serve these requests:
 
 - `free TASKS TURNS`: each task or thread takes and releases its own lock TURNS times. The reply is the time in seconds.
+- `hot TASKS TURNS` (Java): the same, but all threads take one lock.
 - `contend WORK PAUSE DURATION` (Python and Node, in milliseconds): until the duration is over, it pauses for a random
   time whose mean is PAUSE, and then sleeps for WORK under one lock. The reply is the number of turns that ended in
   time, followed by each wait.
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 import shutil
 import subprocess
 import sys
@@ -25,20 +27,26 @@ from pathlib import Path
 from benchmark.worker import Worker, program
 
 WORKERS = Path(__file__).parent / "workers"
-GSON = "/usr/share/java/gson.jar"
+CURATOR = ["curator-client", "curator-framework", "curator-recipes", "guava"]
+ZOOKEEPER = ["zookeeper", "zookeeper-jute", "netty-all", "slf4j-api", "slf4j-nop"]
+JARS = [f"/usr/share/java/{name}.jar" for name in ["gson", *CURATOR, *ZOOKEEPER]]
 
-# Takes the library and the URL of Redis.
+# Takes the library and the URL of the server.
 Start = Callable[[str, str], contextlib.AbstractContextManager[Worker]]
 
 
-def rust(library: str, url: str, threads: int = 2) -> contextlib.closing[Worker]:
-    """Start `fencepost` or `rslock`."""
+def rust(library: str, url: str, threads: int | None = None) -> contextlib.closing[Worker]:
+    """Start `fencepost` or `rslock`. Like `#[tokio::main]`, it has a thread for each core by default."""
+    threads = threads or len(os.sched_getaffinity(0))
     return contextlib.closing(Worker([program("rslock"), library, url, str(threads)]))
 
 
-def python(library: str, url: str) -> contextlib.closing[Worker]:
-    """Start `fencepost`, `redis-py`, or `tuned`, which is redis-py polling every millisecond."""
-    return contextlib.closing(Worker([sys.executable, str(WORKERS / "python_worker.py"), library, url]))
+def python(library: str, url: str, style: str = "threads") -> contextlib.closing[Worker]:
+    """Start `fencepost`, `redis-py`, or `tuned`, which is redis-py polling every millisecond.
+
+    The other `style` is `asyncio`, which serves only `free`.
+    """
+    return contextlib.closing(Worker([sys.executable, str(WORKERS / "python_worker.py"), library, url, style]))
 
 
 def node(library: str, url: str) -> contextlib.closing[Worker]:
@@ -48,10 +56,10 @@ def node(library: str, url: str) -> contextlib.closing[Worker]:
 
 
 def java(library: str, url: str) -> contextlib.closing[Worker]:
-    """Start `fencepost` with its private service, or `bare` commands."""
+    """Start `fencepost` or `reentrant` with its private service, `bare` commands on Redis, or `curator`."""
     folder = _java_project().name
-    command = ["java", "-cp", f"{folder}:{folder}/*:{GSON}", "Worker", library, url, program("fencepost")]
-    return contextlib.closing(Worker(command))
+    class_path = ":".join([folder, f"{folder}/*", *JARS])
+    return contextlib.closing(Worker(["java", "-cp", class_path, "Worker", library, url, program("fencepost")]))
 
 
 @functools.cache
@@ -68,9 +76,11 @@ def _node_project() -> tempfile.TemporaryDirectory[str]:
 @functools.cache
 def _java_project() -> tempfile.TemporaryDirectory[str]:
     """Pack the client, and compile the worker."""
+    if not all(map(os.path.exists, JARS)):
+        raise RuntimeError("Curator or Gson is missing: on Debian, install libcurator-recipes-java libgoogle-gson-java")
     folder = tempfile.TemporaryDirectory()
     _run("scripts/packaging/pack-jar", folder.name)
-    _run("javac", "-cp", f"{folder.name}/*:{GSON}", "-d", folder.name, WORKERS / "Worker.java")
+    _run("javac", "-cp", ":".join([f"{folder.name}/*", *JARS]), "-d", folder.name, WORKERS / "Worker.java")
     return folder
 
 

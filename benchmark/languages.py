@@ -1,4 +1,4 @@
-"""What users of each language experience on Redis, beside the library that they would otherwise pick."""
+"""What users of each language experience, beside the library that they would otherwise pick."""
 
 from __future__ import annotations
 
@@ -6,17 +6,34 @@ import contextlib
 import os
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from statistics import median, quantiles
+from typing import NamedTuple
 
 from benchmark import clients
 from benchmark.servers import Server, processor_seconds, start
-from benchmark.tables import cell, table
+from benchmark.tables import cell, spread, table
 from benchmark.worker import Worker
 
-# For each number of tasks, the turns of one task in a round.
-TURNS = {1: 300, 8: 125, 64: 25}
+
+class Load(NamedTuple):
+    """A worker's request for one round."""
+
+    request: str
+    tasks: int
+    turns: int  # of each task
+
+
+FREE_LOADS = [Load("free", 1, 300), Load("free", 8, 200), Load("free", 64, 25)]
+# ZooKeeper flushes each write, so fewer turns take long enough.
+CURATOR_LOADS = {
+    "1 thread": Load("free", 1, 100),
+    "8 threads, each with its own lock": Load("free", 8, 50),
+    "64 threads, each with its own lock": Load("free", 64, 15),
+    "8 threads on one lock": Load("hot", 8, 25),
+}
 
 # The JIT compiler counts as quiet if it works for less than this share of the time, in five rounds in a row.
 QUIET_COMPILER = 0.02
@@ -38,12 +55,12 @@ def _warm_up_with(locks: int) -> Callable[[Worker], object]:
     return lambda worker: worker.ask("free", 8, locks // 8)
 
 
-def _warm_up_jvm(worker: Worker) -> None:
+def _warm_up_jvm(worker: Worker, loads: Collection[Load] = FREE_LOADS) -> None:
     """Repeat all the measured loads until the JIT compiler is quiet, since it would compete with them for the cores."""
     quiet_rounds = 0
     for _ in range(MAX_WARM_UP_ROUNDS):
         before = float(worker.ask("compiled"))
-        seconds = sum(float(worker.ask("free", tasks, turns)) for tasks, turns in TURNS.items())
+        seconds = sum(float(worker.ask(*load)) for load in loads)
         is_quiet = float(worker.ask("compiled")) - before < QUIET_COMPILER * seconds
         quiet_rounds = quiet_rounds + 1 if is_quiet else 0
         if quiet_rounds == 5:
@@ -51,17 +68,19 @@ def _warm_up_jvm(worker: Worker) -> None:
     raise RuntimeError("the JIT compiler is still busy, so the figures would not be those of a warm JVM")
 
 
-# For each language: how to start a worker, its peer, and how to bring it to full speed.
+# For each row: how to start a worker, its peer, and how to bring it to full speed.
 LANGUAGES: dict[str, tuple[clients.Start, str, Callable[[Worker], object]]] = {
-    "Rust": (clients.rust, "rslock", _warm_up_with(400)),
-    "Python": (clients.python, "redis-py", _warm_up_with(400)),
+    "Rust": (clients.rust, "rslock", _warm_up_with(1_600)),
+    "Rust, one thread": (partial(clients.rust, threads=1), "rslock", _warm_up_with(1_600)),
+    "Python, threads": (clients.python, "redis-py", _warm_up_with(400)),
+    "Python, asyncio": (partial(clients.python, style="asyncio"), "redis-py", _warm_up_with(400)),
     "Node": (clients.node, "redis-semaphore", _warm_up_with(8_000)),
     "Java": (clients.java, "bare", _warm_up_jvm),
 }
 
 
 def free(server: Server, rounds: int) -> dict[str, str]:
-    """Return the table of free locks, and the figures that the pages of the languages quote."""
+    """Return the table of free locks on Redis, and the figures of it that the manual's text quotes."""
     rows = []
     quoted = {}
     for language, (launch, peer, warm_up) in LANGUAGES.items():
@@ -72,18 +91,23 @@ def free(server: Server, rounds: int) -> dict[str, str]:
         ):
             for worker in (ours, fenced, theirs):
                 warm_up(worker)
-            alone = _rounds([ours, fenced, theirs], 1, rounds)
-            crowds = [_rounds([ours, theirs], tasks, rounds) for tasks in TURNS if tasks > 1]
+            loads = [measure_rates([ours, fenced, theirs], load, rounds) for load in FREE_LOADS]
 
-        times = [median(seconds) / TURNS[1] * 1e3 for seconds in zip(*alone)]
-        ratios = [median(seconds[-1] / seconds[0] for seconds in load) for load in (alone, *crowds)]
-        rows.append([language, "bare commands" if peer == "bare" else peer, *times, *ratios])
+        alone, eight_tasks, _ = loads
+        our_ms, their_ms = (1e3 / median(alone[worker]) for worker in (ours, theirs))
+        cells = [
+            "{} ({})".format(*(cell(median(divide(rates[worker], rates[theirs]))) for worker in (ours, fenced)))
+            for rates in loads
+        ]
+        rows.append([language, "bare commands" if peer == "bare" else peer, our_ms, their_ms, *cells])
+        if language == "Rust":
+            quoted["rust-8-tasks"] = spread(divide(eight_tasks[ours], eight_tasks[theirs]))
         if language in ("Node", "Java"):
-            quoted[f"{language.lower()}-cost"] = f"{times[0]:.2g} ms"
-            quoted[f"{language.lower()}-peer-cost"] = f"{times[-1]:.2g} ms"
+            quoted[f"{language.lower()}-cost"] = f"{our_ms:.2g} ms"
+            quoted[f"{language.lower()}-peer-cost"] = f"{their_ms:.2g} ms"
 
     quoted["java-cold-cost"] = f"{median(_cold_jvm_ms(server) for _ in range(COLD_STARTS)):.2g} ms"
-    columns = ["language", "peer", "Fencepost, ms", "with fences, ms", "peer, ms", "1 task", "8 tasks", "64 tasks"]
+    columns = ["language", "peer", "Fencepost, ms", "peer, ms", "1 task", "8 tasks", "64 tasks"]
     return {"languages": table(columns, rows), **quoted}
 
 
@@ -93,16 +117,32 @@ def _cold_jvm_ms(server: Server) -> float:
         return float(worker.ask("free", 1, COLD_TURNS)) / COLD_TURNS * 1e3
 
 
-def _rounds(workers: list[Worker], tasks: int, rounds: int) -> list[list[float]]:
-    """Return the seconds of each worker in each round. The order is random, so that it does not affect the result."""
+def beside_curator(server: Server, rounds: int) -> str:
+    """Return the table of Java's `reentrant` and Curator's `InterProcessMutex` on ZooKeeper."""
+    rows = []
+    with clients.java("reentrant", server.url) as ours, clients.java("curator", server.url) as theirs:
+        for worker in (ours, theirs):
+            _warm_up_jvm(worker, CURATOR_LOADS.values())
+        for title, load in CURATOR_LOADS.items():
+            rates = measure_rates([ours, theirs], load, rounds)
+            rows.append([title, median(rates[ours]), median(rates[theirs]), spread(divide(rates[ours], rates[theirs]))])
+    return table(["load", "Fencepost", "Curator", "Fencepost ÷ Curator"], rows)
+
+
+def measure_rates(workers: list[Worker], load: Load, rounds: int) -> dict[Worker, list[float]]:
+    """Return each worker's locks a second in each round. The order is random, so that it does not affect the result."""
     for worker in workers:
-        worker.ask("free", tasks, 2)  # opens the connections
-    results = []
+        worker.ask(*load)  # opens the connections
+    rates: dict[Worker, list[float]] = {worker: [] for worker in workers}
     for _ in range(rounds):
-        order = random.sample(workers, len(workers))
-        seconds = {worker: float(worker.ask("free", tasks, TURNS[tasks])) for worker in order}
-        results.append([seconds[worker] for worker in workers])
-    return results
+        for worker in random.sample(workers, len(workers)):
+            rates[worker].append(load.tasks * load.turns / float(worker.ask(*load)))
+    return rates
+
+
+def divide(ours: list[float], theirs: list[float]) -> list[float]:
+    """Return the ratio within each round, which a slow phase of the machine does not change."""
+    return [our / their for our, their in zip(ours, theirs)]
 
 
 def contended(server: Server, rounds: int) -> dict[str, str]:
@@ -137,7 +177,7 @@ def contended(server: Server, rounds: int) -> dict[str, str]:
         rows.append([title, *(f"{rate:.0f} ({wait:.0f} ms)" for rate, wait in zip(turns[title], p99))])
 
     def ratios(ours: str, theirs: str) -> str:
-        each = [our / their for our, their in zip(turns[ours], turns[theirs])]
+        each = divide(turns[ours], turns[theirs])
         least, most = f"{min(each):.1f}", f"{max(each):.1f}"
         return least if least == most else f"{least} to {most}"
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmark import chart, fleet, free, hot, languages, sales, strict, transactions
+from benchmark import chart, fleet, hot, instructions, languages, sales, strict, transactions
 from benchmark.contenders import PEERS
 from benchmark.servers import STORES, Server, start
 from benchmark.tables import table
@@ -50,15 +50,12 @@ def write(parts: Parts) -> None:
 
 
 def state_version(sections: Iterable[str]) -> None:
-    """Write the version of a run of all sections. Only some may be measured if the page already names this version."""
+    """Write the version of a run of all sections. Fewer are refused for another version, so the manual mixes none."""
     measured = _version()
     if set(sections) == set(SECTIONS):
         write({"version": measured})
-    elif measured not in PERFORMANCE.read_text():
-        sys.exit(
-            f"the manual's figures are not those of {measured}, so nothing is measured; leave out --only, or first say "
-            f"in {PERFORMANCE} which tables are those of {measured}"
-        )
+    elif f"<!-- measured: version -->{measured}<!-- end -->" not in PERFORMANCE.read_text():
+        sys.exit(f"the manual's figures are not those of {measured}, so nothing is measured; leave out --only")
 
 
 def _version() -> str:
@@ -66,9 +63,14 @@ def _version() -> str:
     return f"{build}Fencepost {_run('fencepost', '--version').split()[1]}"
 
 
-def _languages(rounds: int = 9) -> Parts:
+def _languages(rounds: int = 21) -> Parts:
     with start("redis") as server:
-        return languages.free(server, rounds)
+        return languages.free(server, rounds) | {"redis-py-version": version("redis")}
+
+
+def _curator(rounds: int = 9) -> Parts:
+    with start("zookeeper") as server:
+        return {"curator": languages.beside_curator(server, rounds)}
 
 
 def _contended(rounds: int = ROUNDS) -> Parts:
@@ -136,19 +138,9 @@ def _distance() -> Parts:
     return {"distance": table(["store", "one waiter", "hot lock, 4 processes"], rows)}
 
 
-def _rslock() -> Parts:
-    with start("redis") as server:
-        return {"rslock": free.beside_rslock(server)}
-
-
 def _instructions() -> Parts:
     with start("redis") as server:
-        return {"instructions": free.instructions(server)}
-
-
-def _redis_py() -> Parts:
-    with start("redis") as server:
-        return {"redis-py": free.beside_redis_py(server), "redis-py-version": version("redis")}
+        return {"instructions": instructions.report(server)}
 
 
 def _transfers() -> Parts:
@@ -202,17 +194,16 @@ def _fleet() -> Parts:
 
 
 # These take the number of rounds.
-WITH_ROUNDS = ["languages", "contended"]
+WITH_ROUNDS = ["languages", "curator", "contended"]
 SECTIONS: dict[str, Callable[..., Parts]] = {
     "languages": _languages,
+    "curator": _curator,
     "contended": _contended,
     "held": languages.held,
     "free": _free,
     "hot": _hot,
     "distance": _distance,
-    "rslock": _rslock,
     "instructions": _instructions,
-    "redis-py": _redis_py,
     "transfers": _transfers,
     "transactions": _transactions,
     "sales": _sales,

@@ -1,6 +1,7 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import fencepost.Fencepost;
+import fencepost.FencepostLock;
 import fencepost.Options;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -17,8 +18,12 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import org.apache.curator.framework.CuratorFramework;
+import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.retry.ExponentialBackoffRetry;
 
-/** The worker for Java. The arguments are "fencepost" or "bare", Redis and the program. See ../clients.py. */
+/** The worker for Java. The arguments are the library, the server's URL and the program. See ../clients.py. */
 final class Worker {
     private static final AtomicInteger LOSSES = new AtomicInteger();
 
@@ -27,7 +32,12 @@ final class Worker {
     }
 
     public static void main(String[] args) throws Exception {
-        Library library = args[0].equals("fencepost") ? fencepost(args[1], args[2]) : bare(URI.create(args[1]));
+        Library library = switch (args[0]) {
+            case "fencepost" -> fencepost(open(args[1], args[2]));
+            case "reentrant" -> reentrant(open(args[1], args[2]));
+            case "curator" -> curator(URI.create(args[1]));
+            default -> bare(URI.create(args[1]));
+        };
         ExecutorService threads = Executors.newCachedThreadPool();
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         try {
@@ -40,7 +50,7 @@ final class Worker {
                 boolean holds = words[0].equals("hold");
                 List<Callable<Void>> tasks = new ArrayList<>();
                 for (int task = 0; task < Integer.parseInt(words[1]); task++) {
-                    String name = "task-" + task;
+                    String name = words[0].equals("hot") ? "hot" : "task-" + task;
                     int turns = Integer.parseInt(words[2]);
                     tasks.add(() -> holds ? hold(library, name, turns) : takeTurns(library, name, turns));
                 }
@@ -70,10 +80,32 @@ final class Worker {
         return null;
     }
 
-    private static Library fencepost(String url, String program) {
-        Fencepost locks = Fencepost.builder(url).program(Path.of(program)).takeover(true).open();
+    private static Fencepost open(String url, String program) {
+        return Fencepost.builder(url).program(Path.of(program)).takeover(true).open();
+    }
+
+    private static Library fencepost(Fencepost locks) {
         Options options = Options.waitForever().onLoss(loss -> LOSSES.incrementAndGet());
         return name -> locks.lock(name, options);
+    }
+
+    private static Library reentrant(Fencepost locks) {
+        return name -> {
+            FencepostLock lock = locks.reentrant(name);
+            lock.lock();
+            return lock::unlock;
+        };
+    }
+
+    private static Library curator(URI url) {
+        CuratorFramework client =
+                CuratorFrameworkFactory.newClient(url.getAuthority(), new ExponentialBackoffRetry(1000, 3));
+        client.start();
+        return name -> {
+            InterProcessMutex lock = new InterProcessMutex(client, "/curator/" + name);
+            lock.acquire();
+            return lock::release;
+        };
     }
 
     /** The least that a lock on Redis needs, with a connection for each thread. */

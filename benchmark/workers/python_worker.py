@@ -1,16 +1,18 @@
-"""The worker for Python. The arguments are the library and the URL of Redis. ../clients.py has the protocol."""
+"""The worker for Python. ../clients.py has its arguments and its protocol."""
 
 from __future__ import annotations
 
+import asyncio
 import random
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
 
 import redis
+import redis.asyncio
 
 import fencepost
 
@@ -57,5 +59,27 @@ def _serve(lock: Lock) -> None:
         print(*requests[request](lock, *map(int, numbers)), flush=True)
 
 
+async def _serve_asyncio(library: str, url: str) -> None:
+    lock: Callable[[str], AbstractAsyncContextManager[object]]
+    if library == "fencepost":
+        lock = fencepost.open(url).aio.lock
+    else:
+        lock = partial(redis.asyncio.Redis.from_url(url).lock, timeout=30)
+
+    async def take_turns(task: int, turns: int) -> None:
+        for _ in range(turns):
+            async with lock(f"task-{task}"):
+                pass
+
+    for _request, tasks, turns in map(str.split, sys.stdin):
+        began = time.perf_counter()
+        await asyncio.gather(*(take_turns(task, int(turns)) for task in range(int(tasks))))
+        print(time.perf_counter() - began, flush=True)
+
+
 if __name__ == "__main__":
-    _serve(_open(*sys.argv[1:]))
+    _, library, url, style = sys.argv
+    if style == "asyncio":
+        asyncio.run(_serve_asyncio(library, url))
+    else:
+        _serve(_open(library, url))

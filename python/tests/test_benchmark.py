@@ -1,13 +1,12 @@
 """How `scripts/measure` evaluates its runs, and writes the figures into the manual."""
 
-import itertools
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from benchmark import free, page
+from benchmark import languages, page
 from benchmark.release import Rate, compare
-from benchmark.servers import Server
 
 
 def test_a_release_is_compared_within_each_round() -> None:
@@ -18,21 +17,18 @@ def test_a_release_is_compared_within_each_round() -> None:
     assert list(compare({"old": old, "today": today})) == rows
 
 
-def test_two_libraries_warm_up_and_then_take_turns_at_going_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    server_seconds = itertools.count()
-    monkeypatch.setattr(free, "processor_seconds", lambda _: next(server_seconds))
-    order: list[str] = []
+def test_two_libraries_warm_up_and_are_then_compared_within_each_round() -> None:
+    class Library:
+        def __init__(self, *seconds: float) -> None:
+            self.seconds = iter(seconds)
 
-    def library(name: str, warm: free.Spent) -> free.Load:
-        def load() -> free.Spent:
-            order.append(name)
-            return warm if order.count(name) > 1 else free.Spent(100, 100)
+        def ask(self, *_: object) -> str:
+            return str(next(self.seconds))
 
-        return load
-
-    ours, theirs = library("ours", free.Spent(1, 1)), library("theirs", free.Spent(2, 4))
-    assert free.compare(Server("redis:"), ours, theirs, rounds=2) == [2, 0.25, 1]
-    assert order == ["ours", "theirs", "theirs", "ours", "ours", "theirs"]
+    workers: list[Any] = [Library(100, 1, 4), Library(100, 2, 2)]
+    ours, theirs = languages.measure_rates(workers, languages.Load("free", 8, 10), rounds=2).values()
+    assert (ours, theirs) == ([80, 20], [40, 40])
+    assert languages.divide(ours, theirs) == [2, 0.5]
 
 
 def test_only_a_run_of_all_sections_changes_the_stated_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -47,12 +43,6 @@ def test_only_a_run_of_all_sections_changes_the_stated_version(tmp_path: Path, m
     with pytest.raises(SystemExit, match="leave out --only"):
         page.state_version(["hot"])
 
-    exception = text.format("Fencepost 7.8.8", "old") + " The hot locks are those of Fencepost 7.8.9."
-    page.PERFORMANCE.write_text(exception)
-    page.state_version(["hot"])
-    assert page.PERFORMANCE.read_text() == exception
-
-    page.PERFORMANCE.write_text(text.format("Fencepost 7.8.8", "old"))
     page.state_version(page.SECTIONS)
     page.state_version(["hot"])
     page.write({"figure": "2"})

@@ -38,6 +38,7 @@ mod job;
 mod json;
 mod outcome;
 mod period;
+mod reading;
 mod record;
 mod running;
 mod tick;
@@ -47,6 +48,7 @@ use std::time::Duration;
 use fencepost_core::{
     claim::{Attempt::Acquired, Attempt::Busy as Taken, Contention, Holding},
     error::{Error, ErrorKind, Operation},
+    future::boxed,
     limits::Wait,
     name::{LockName, MAX_NAME_BYTES},
     owner::Owner,
@@ -70,7 +72,8 @@ pub use crate::scheduler::{
 
 use self::{
     guard::release,
-    record::{Record, ResultCell, keep_detached},
+    reading::read_within,
+    record::{Record, ResultCell, keep_detached, release_detached},
 };
 use crate::{
     cell::Cell,
@@ -234,10 +237,12 @@ impl<P: Purpose> Once<P> {
         let started = client.clock.now();
 
         // Read first without the lock, so that repeated calls do not wait for each other.
-        let kept = match self.options.wait {
-            Wait::AtMost(span) => cell.patient_for(span).fetch().await?,
-            Wait::Once | Wait::Forever => cell.fetch().await?,
+        let impatient = cell.patient_for(Duration::ZERO);
+        let limit = match self.options.wait {
+            Wait::AtMost(span) => span,
+            Wait::Once | Wait::Forever => cell.raw.outage_limit,
         };
+        let kept = read_within(client, limit, || boxed(impatient.fetch())).await?;
         let to_forget = kept.seen.version().filter(|_| self.again);
         if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(self)) {
             return record.outcome_for(self).map(Begun::after);
@@ -267,7 +272,7 @@ impl<P: Purpose> Once<P> {
 
         // The lock's previous holder may have done the work. This read also fails if the client has no permission to
         // store a result, before the work begins.
-        let mut found = cell.fetch_to_change().await?;
+        let mut found = read_within(client, cell.raw.outage_limit, || boxed(impatient.fetch_to_change())).await?;
         if let Some(version) = to_forget.filter(|_| found.seen.version() == to_forget) {
             cell.remove(version).await?;
             found = cell.fetch_to_change().await?;
@@ -370,6 +375,15 @@ impl<P: Purpose> Once<P> {
             holder.claimant.labels.retain(|(key, _)| key != PAYLOAD); // a hash means nothing to people
         }
         Refusal::InProgress(Box::new(busy))
+    }
+}
+
+impl<P: Purpose> Locks<P> {
+    /// For the service: releases a detached lease in the background, as if its guard had been dropped. Call it only if
+    /// nobody will renew that lease, which ends by itself after `remaining`.
+    #[doc(hidden)]
+    pub fn release_in_background(&self, holding: Holding, remaining: Duration) {
+        release_detached(self.client(), holding, remaining);
     }
 }
 

@@ -1,12 +1,13 @@
 //! The record in a key's cell, and how the client writes a result there.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     cells::Expected,
-    claim::{Claimant, Holder, Holding, LossReason},
+    claim::{Claim, Claimant, Holder, Holding, LossReason},
     clock::wall_unix_ms,
     error::{Error, ErrorKind, Operation},
+    limits::Ttl,
     name::LockName,
     owner::Owner,
     url::parse_span,
@@ -16,7 +17,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{DEFAULT_RETENTION, KEEP_FOR, Kept, NotKept, Once, PAYLOAD, Refusal};
 use crate::{
     cell::{Cell, MAX_CELL_BYTES, Versioned},
-    client::{Client, cleaner::release_with_retries},
+    client::{
+        Client,
+        cleaner::{LastRequest, release_with_retries},
+    },
     lease::RELEASE_TIMEOUT,
 };
 
@@ -107,7 +111,7 @@ pub(super) async fn keep_detached(
     let owner = Some(holding.owner);
     let (_, states) = cell.raw.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
     let holder = states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == owner);
-    let Some(Holder { claimant: by, .. }) = holder else {
+    let Some(Holder { claimant: by, expires_in, .. }) = holder else {
         if let Some(record) = cell.read().await? {
             return Ok(record.compare(&value));
         }
@@ -137,10 +141,18 @@ pub(super) async fn keep_detached(
     if !matches!(kept, Err(NotKept::Unknown(_))) {
         let until = client.clock.now().after(RELEASE_TIMEOUT);
         if let Err(error) = release_with_retries(|| client.store.release(holding), &*client.clock, until).await {
-            tracing::debug!(lock = %lock.masked(), %error, "the key stays locked until the lease ends");
+            tracing::debug!(lock = %lock.masked(), %error, "the client releases the key in the background");
+            release_detached(client, holding.clone(), expires_in.unwrap_or_default());
         }
     }
     Ok(kept)
+}
+
+/// Passes a lease that has no guard to the cleaner, which tries for at least its `remaining` time.
+pub(super) fn release_detached(client: &Client, holding: Holding, remaining: Duration) {
+    let ttl = Ttl::new(remaining).unwrap_or(Ttl::DEFAULT);
+    let claim = Claim { holding, ttl, claimant: client.claimant.clone() };
+    client.cleaner.release(Arc::new(claim), LastRequest::Answered);
 }
 
 impl ResultCell {

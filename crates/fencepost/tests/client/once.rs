@@ -229,6 +229,42 @@ async fn t3_the_wait_timeout_ends_a_first_read_that_fails() {
 }
 
 #[tokio::test]
+async fn t3_the_wait_timeout_ends_a_repeated_read_that_hangs() {
+    let clock = ManualClock::new();
+    let has_failed = AtomicBool::new(false);
+    let store = Faulty::new("once-hanging", Arc::new(clock.clone()), move |_| match has_failed.swap(true, Relaxed) {
+        false => Fate::Refused(ErrorKind::Unavailable),
+        true => Fate::AnsweredAfter(Box::pin(std::future::pending())),
+    });
+    let locks = store.await.locks(Arc::new(clock.clone()));
+    let waiting = tokio::spawn(locks.once("payment").wait(Duration::from_secs(1)).begin::<u32>());
+    pass(&clock, Duration::from_secs(2)).await;
+    assert!(waiting.is_finished());
+    assert!(waiting.await.unwrap().unwrap_err().to_string().contains("the store refuses it"));
+}
+
+#[tokio::test]
+async fn a_detached_key_is_freed_after_an_outage_that_began_behind_its_result() {
+    let clock = ManualClock::new();
+    let timer = clock.clone();
+    let back = clock.now().after(Duration::from_secs(10));
+    let store = Faulty::new("once-unreleased", Arc::new(clock.clone()), move |call| match call {
+        Call::Release if timer.now() < back => Fate::Refused(ErrorKind::Unavailable),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(Arc::new(clock.clone())).without_takeover();
+    let Begun::Ours(guard) = locks.once("payment").begin::<u32>().await.unwrap() else { panic!("the key is new") };
+    let owner = *guard.lease().owner();
+    guard.into_lease().detach().await.unwrap();
+
+    let once = locks.once("payment");
+    let keeping = tokio::spawn(async move { once.keep(&owner, &7).await });
+    pass(&clock, Duration::from_secs(15)).await;
+    keeping.await.unwrap().unwrap();
+    assert_matches!(locks.lock("once/payment").wait(Duration::ZERO).attempt().await, Ok(fencepost::Acquired(_)));
+}
+
+#[tokio::test]
 async fn a_kept_result_is_read_however_short_the_wait_timeout_is() {
     let clock = ManualClock::new();
     crate::open_on("once-far", &clock)

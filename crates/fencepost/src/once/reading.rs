@@ -1,0 +1,42 @@
+//! Reads the record of a key through an outage of the store, and logs that wait as a request for a lock does.
+
+use std::time::Duration;
+
+use fencepost_core::{
+    clock,
+    error::{Error, Retry},
+    limits::Wait,
+};
+
+use crate::{client::Client, outage::Outage, request::FIRST_ANSWER_WITHIN};
+
+/// Repeats `read`, which must try only once, for up to `limit`. The first try can take longer than that, so that a slow
+/// store still returns a kept result.
+pub(super) async fn read_within<T, F: Future<Output = Result<T, Error>>>(
+    client: &Client,
+    limit: Duration,
+    read: impl Fn() -> F,
+) -> Result<T, Error> {
+    let clock = &*client.clock;
+    let began = clock.now();
+    let until = began.after(limit);
+    let mut outage = Outage::since(began);
+    let mut answer = read().await;
+
+    loop {
+        let error = match answer {
+            Err(error) if error.retry() == Retry::Later && clock.now() < until => error,
+            answer => return answer,
+        };
+
+        // Only for its warning: unlike a claim, a read also waits for a store that is at a limit.
+        outage.tolerate(&error, Wait::AtMost(limit), clock.now(), &client.outage_warning);
+        let left = || until.since(clock.now());
+        tokio::select! {
+            biased;
+            closed = client.closed() => return Err(closed.not_applied()),
+            () = clock::sleep(clock, outage.backoff.pause().min(left())) => {}
+        }
+        answer = clock::within(clock, left().saturating_add(FIRST_ANSWER_WITHIN), read()).await.unwrap_or(Err(error));
+    }
+}

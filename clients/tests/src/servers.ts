@@ -96,7 +96,8 @@ export class Servers {
 
   async redis(): Promise<Server> {
     const port = await freePort();
-    const redis = await this.#start(port, "redis-server", ["--bind", "127.0.0.1", "--port", `${port}`, "--save", ""]);
+    const args = ["--bind", "127.0.0.1", "--port", `${port}`, "--save", "", "--dir", this.folder];
+    const redis = await this.#start(port, "redis-server", args);
     return Object.assign(redis, { url: `redis://127.0.0.1:${port}` });
   }
 
@@ -176,6 +177,10 @@ export class Servers {
     this.test.after(() => server.kill());
     return server.launch();
   }
+}
+
+export async function redisCli(redis: Server, ...command: string[]): Promise<string> {
+  return (await run("redis-cli", ["-e", "-p", `${redis.port}`, ...command])).stdout;
 }
 
 /** Sends a request about a lock without any of the clients: `POST` if there are fields. */

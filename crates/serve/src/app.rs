@@ -91,7 +91,7 @@ impl App {
                 running.next().await;
             }
             running.push(async move {
-                // After a failure, the lease ends with its TTL.
+                // After a failure, the cleaner goes on while the client of the store closes.
                 let _ = match lease.term {
                     Some(term) => self.resign(&lease.name, &owner, term).await,
                     None => self.release(&lease.name, &owner).await,

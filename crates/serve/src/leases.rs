@@ -10,6 +10,9 @@
 //!
 //! Some stores end a lease with the client that took it. There, the service keeps the lease and ends it when its client
 //! does not renew, so a TTL means the same on every store.
+//!
+//! **A private service finishes a failed release in the background**, because its only client has given the lease up.
+//! Rejected: the same for a shared service, whose clients may go on working and renewing after a failed release.
 
 mod renewal;
 
@@ -181,6 +184,7 @@ impl App {
         // lock.
         let _stream = Presence::until(|| self.streams.released(name, owner));
         let is_first = self.losses.note_release(owner);
+        let unfinished = self.clean_up_on_drop(name, owner);
         let released = match self.kept.remove(name, owner) {
             Some(mut lease) => lease.release().await,
             // The owner token decides, whatever the mode.
@@ -191,17 +195,32 @@ impl App {
                 self.losses.note_failed_release(owner);
             }
         })?;
-        self.of_parent.remove(owner);
+        unfinished.stay();
+
+        let was_cleaned_up = self.of_parent.remove(owner).is_some_and(|lease| lease.was_cleaned_up(self.now()));
         let (why, reason) = match released {
             Release::Released => return Ok(()),
             Release::AlreadyExpired => ("it had expired, or was released before", LossReason::Expired),
             Release::HeldByOther => ("another client holds the lock now", LossReason::TakenOver),
         };
         let (problem, broken) = self.lost(name, owner, why).await;
+        if was_cleaned_up && broken.is_none() {
+            return Ok(());
+        }
         if is_first {
             self.losses.count(name, owner, broken.unwrap_or(reason));
         }
         Err(problem)
+    }
+
+    /// Returns a guard for a release that can fail or lose its caller. In a private service, dropping the guard passes
+    /// the release to the library's cleaner.
+    pub(crate) fn clean_up_on_drop(&self, name: &LockName, owner: &Owner) -> Presence<impl FnOnce()> {
+        Presence::until(move || {
+            if let Some(remaining) = self.of_parent.pass_to_cleaner(name, owner, self.now()) {
+                self.locks.release_in_background(Holding::exclusive(name.clone(), *owner), remaining);
+            }
+        })
     }
 
     fn granted(&self, name: &LockName, owner: &Owner, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {

@@ -1,15 +1,17 @@
 //! The detached leases of a private service's parent process, so that the service can release them when that has ended.
-//! The table also keeps what their renewals need to know.
+//! The table also keeps what their renewals need to know, and which of their releases the cleaner has taken over.
 
 use std::{
     collections::HashMap,
+    mem,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
-use fencepost::{Fence, LockName, claim::Claim, clock::Moment, lock::Owner};
+use fencepost::{Fence, LockName, Ttl, claim::Claim, clock::Moment, lock::Owner};
 use fencepost_core::mutex::Mutex;
 
 /// What a private service does with the leases of its parent when it ends.
@@ -43,6 +45,18 @@ pub(crate) struct ParentLease {
     pub(crate) term: Option<u64>,
     ends: Moment,
     renewable: Option<Renewable>,
+    is_with_cleaner: bool,
+}
+
+impl ParentLease {
+    fn new(name: &LockName, ends: Moment) -> Self {
+        Self { name: name.clone(), term: None, ends, renewable: None, is_with_cleaner: false }
+    }
+
+    /// Whether a release that finds the lock free has the cleaner to thank, rather than the end of the lease.
+    pub(crate) fn was_cleaned_up(&self, now: Moment) -> bool {
+        self.is_with_cleaner && now < self.ends
+    }
 }
 
 /// What stays the same from one renewal of a lease to the next.
@@ -66,8 +80,18 @@ impl ParentLeases {
             leases.retain(|_, lease| lease.ends > now);
             *prune_at = 2 * leases.len() + 100;
         }
-        let new = || ParentLease { name: name.clone(), term: None, ends, renewable: None };
-        leases.entry(*owner).or_insert_with(new).ends = ends;
+        leases.entry(*owner).or_insert_with(|| ParentLease::new(name, ends)).ends = ends;
+    }
+
+    /// Notes that the cleaner takes over the release of a lease, and returns the lease's remaining time. `None` if the
+    /// service is shared, or if the cleaner has that release already.
+    pub(crate) fn pass_to_cleaner(&self, name: &LockName, owner: &Owner, now: Moment) -> Option<Duration> {
+        let mut table = self.table.lock();
+        // The lease can come from a service that this one has replaced.
+        let unknown = || ParentLease::new(name, now.after(Ttl::DEFAULT.get()));
+        let lease = table.as_mut()?.leases.entry(*owner).or_insert_with(unknown);
+        let is_new = !mem::replace(&mut lease.is_with_cleaner, true);
+        is_new.then(|| lease.ends.since(now))
     }
 
     pub(crate) fn set_term(&self, owner: &Owner, term: u64) {
@@ -88,10 +112,8 @@ impl ParentLeases {
         (renewable.claim.name() == name).then_some(renewable)
     }
 
-    pub(crate) fn remove(&self, owner: &Owner) {
-        if let Some(table) = self.table.lock().as_mut() {
-            table.leases.remove(owner);
-        }
+    pub(crate) fn remove(&self, owner: &Owner) -> Option<ParentLease> {
+        self.table.lock().as_mut()?.leases.remove(owner)
     }
 
     pub(crate) fn any_lasts(&self, now: Moment) -> bool {
@@ -108,6 +130,7 @@ impl ParentLeases {
 
     /// Removes and returns the leases that the service must release as it ends.
     pub(crate) fn take_those_to_release(&self) -> HashMap<Owner, ParentLease> {
-        self.table.lock().take().filter(|_| self.are_released_at_end()).unwrap_or_default().leases
+        let mut table = self.table.lock();
+        table.as_mut().filter(|_| self.are_released_at_end()).map(mem::take).unwrap_or_default().leases
     }
 }

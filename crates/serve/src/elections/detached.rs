@@ -137,7 +137,7 @@ impl App {
     pub(crate) async fn resign(&self, name: &LockName, owner: &Owner, term: u64) -> Result<(), Problem> {
         let election = self.locks.election(name.as_str())?;
         self.leaderships.note_end(name, owner);
-        let withdraw = async {
+        let withdraw = || async {
             let states = self.locks.store().inspect(Some(name)).await?;
             match states.first().and_then(|state| state.holders.first()) {
                 // Everybody can read the term, so it proves nothing.
@@ -146,8 +146,16 @@ impl App {
                 _ => election.withdraw(term).await,
             }
         };
-        publish(self, withdraw).await;
-        self.release(name, owner).await
+
+        let unfinished = self.clean_up_on_drop(name, owner);
+        let is_withdrawn = publish(self, withdraw()).await;
+        unfinished.stay();
+        self.release(name, owner).await?;
+        // The store is back, and would show the former leader until its value expires.
+        if !is_withdrawn {
+            publish(self, withdraw()).await;
+        }
+        Ok(())
     }
 }
 
@@ -155,9 +163,12 @@ fn tenure(app: &App, lease: &Granted) -> Tenure {
     Tenure::Until(app.locks.clock().now().after(Duration::from_millis(lease.remaining_ms)))
 }
 
-/// The lease decides who leads, so a failure to change the leader value does not fail the request.
-async fn publish(app: &App, change: impl Future<Output = Result<(), Error>>) {
-    if let Some(Err(error)) = clock::within(&**app.locks.clock(), PUBLISH_WITHIN, change).await {
+/// Returns whether the store has confirmed the change. The lease decides who leads, so a failure to change the leader
+/// value does not fail the request.
+async fn publish(app: &App, change: impl Future<Output = Result<(), Error>>) -> bool {
+    let changed = clock::within(&**app.locks.clock(), PUBLISH_WITHIN, change).await;
+    if let Some(Err(error)) = &changed {
         tracing::debug!(%error, "the leader value could not be changed");
     }
+    matches!(changed, Some(Ok(())))
 }

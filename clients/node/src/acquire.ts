@@ -69,23 +69,24 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
         isLateGrant: isLateGrant(error),
       };
       wasQueued ||= failure.hasWaited && transport.hasConnected;
-      if (error instanceof UnavailableError) outage.failures++;
+      outage.failures++;
 
       const retry = decideRetry(failure, {
         hasTimeout,
         hasTimeLeft: remainingMs() > 0,
         isCandidate: operation === "campaign",
-        hasUntriedService: outage.failures < transport.services.length,
+        hasUntriedService: outage.failures < transport.servicesToTry(error),
         hasConnected: transport.hasConnected,
         hasFoundService: transport.hasReplied || wasQueued,
       });
       if (retry === "give_up") throw error;
-      if (retry === "rejoin" && error instanceof UnavailableError) outage = { failures: 0, pauses: 0 };
-      if (retry === "pause") {
-        // A call with a wait timeout reports a lasting outage by its error.
-        if (outage.pauses === 0 && !hasTimeout) warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
-        pausedMs += await backOff(outage.pauses++, remainingMs(), signal);
-      }
+      // A call with a wait timeout reports a lasting outage by its error.
+      const hasWaitedForStore = retry === "rejoin" && error.code === "unavailable";
+      const isFirstPause = retry === "pause" && outage.pauses === 0;
+      if (!hasTimeout && (hasWaitedForStore || isFirstPause))
+        warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
+      if (retry === "rejoin") outage = { failures: 0, pauses: 0 };
+      if (retry === "pause") pausedMs += await backOff(outage.pauses++, remainingMs(), signal);
     }
   }
 }

@@ -4,7 +4,7 @@ import { Activities } from "./activities.js";
 import { BusyError, FencepostError, failure, warn, warnOfPassword } from "./errors.js";
 import { parseGrant } from "./grant.js";
 import type { Jsonified } from "./json.js";
-import { type Leadership, type Lease, type ReleaseOperation, RenewedLease, type Run } from "./lease.js";
+import { type Leadership, type Lease, RenewedLease, type Run } from "./lease.js";
 import { NestingCheck } from "./nesting.js";
 import type {
   AcquireOptions,
@@ -18,13 +18,14 @@ import type {
   SeveralOptions,
 } from "./options.js";
 import { toFields, warnUnlessObject } from "./options.js";
+import type { ReleaseOperation } from "./release.js";
 import { repeat } from "./repeat.js";
 import { type Service, serviceAt } from "./service.js";
 import { type Several, SeveralLeases } from "./several.js";
 import { privateService } from "./sharing.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
 import { localTimeZone, Ticks } from "./ticks.js";
-import { Endpoint, type Reply, Transport } from "./transport.js";
+import { Endpoint, type Reply, STORE_RETRY_MS, Transport } from "./transport.js";
 import { type OnlyWork, optionsAndWork, type Work } from "./work.js";
 
 /** `begin` of a job can wait for a tick that is this near. It is also the default pause between attempts. */
@@ -70,7 +71,7 @@ export class Fencepost implements AsyncDisposable {
     const locks = new Fencepost("http://localhost", { client: options.client });
     // A request that meets a dying service fails over to its successor.
     locks.#transport = new Transport([service, service]);
-    locks.#transport.hasConnected = true;
+    locks.#transport.hasConnected = locks.#transport.isPrivate = true;
     return locks;
   }
 
@@ -196,9 +197,9 @@ export class Fencepost implements AsyncDisposable {
   async once<T>(key: string, first: OnceOptions, second?: Work<Lease, T>): Promise<Jsonified<T>> {
     const [options, work] = optionsAndWork(first, second);
     const endpoint = new Endpoint(this.#transport, "once", key);
-    const begun = await this.#acquire(endpoint, "begin", options, async (reply) =>
-      "at_unix_ms" in reply.body ? reply : this.#hold(endpoint, reply, "leave"),
-    );
+    const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : this.#hold(endpoint, reply, "leave"));
+    // Even a call that does not wait for the key waits for the store.
+    const begun = await this.#acquire(endpoint, "begin", options, accept, options.waitMs === 0 ? STORE_RETRY_MS : 0);
     if (!(begun instanceof RenewedLease)) return begun.body.result as Jsonified<T>;
     const holder = this.#nesting.holding([endpoint.lock], work);
     return begun.run(async () => begun.keep<T>(await holder(begun)));

@@ -1,13 +1,11 @@
-// Under jsdom, the global `setTimeout` returns a number, which has no `unref`.
-import { setTimeout } from "node:timers";
 import { type Activities, forwardAbort } from "./activities.js";
-import { failure, hasCode, InvalidRequestError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { failure, InvalidRequestError, LeaseLostError, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
 import type { Jsonified } from "./json.js";
 import type { ScheduleOptions } from "./options.js";
+import { type ReleaseOperation, sendRelease, warnOfFailedRelease } from "./release.js";
 import { storeResult } from "./result.js";
-import { backOff, Stopwatch } from "./stopwatch.js";
-import { type Endpoint, hasUnknownOutcome } from "./transport.js";
+import type { Endpoint } from "./transport.js";
 import { Watchdog } from "./watchdog.js";
 
 /**
@@ -38,8 +36,8 @@ export interface Lease extends AsyncDisposable {
    */
   check(): void;
   /**
-   * Releases the lock. If the service stays unreachable, the client warns after about 5 s, and leaves the lock to
-   * expire with its TTL. It is safe to call `release` more than once.
+   * Releases the lock. If the service or the store stays unreachable, the call warns and returns after about 5 s, and
+   * the client keeps trying in the background. It is safe to call `release` more than once.
    *
    * @throws LeaseLostError if the lease was lost, unless `check` has already reported that.
    */
@@ -60,16 +58,6 @@ export interface Run extends Lease {
   readonly attempt: number;
 }
 
-/** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
-const RELEASE_TIMEOUT_MS = 5000;
-/**
- * A release that follows a vain one within `FOLLOWS_MS` makes one short attempt, or the waits of nested blocks would add
- * up to more than Docker allows for a stop. It tries once more in the background, when its wait would have ended.
- */
-const SHORT_RELEASE_TIMEOUT_MS = 500;
-const FOLLOWS_MS = 2000;
-
-export type ReleaseOperation = "release" | "resign" | "leave" | "finish";
 /** How a scheduled run has ended. A run that has not started uses up no attempt. */
 type Outcome = "succeeded" | "failed" | "not_started" | "stopped" | "returned_after_stop";
 
@@ -220,7 +208,7 @@ export class RenewedLease implements Lease {
       await this.#sendRelease(hasLostRun ? "failed" : this.#outcome, loss);
     } catch (error) {
       if (error instanceof LeaseLostError) return loss ?? error;
-      if (!loss) warn(`${this.name} may stay locked until its TTL is over: ${messageOf(error)}`);
+      if (!loss) warnOfFailedRelease(this.name, error);
     } finally {
       this.#unlist?.();
     }
@@ -228,45 +216,15 @@ export class RenewedLease implements Lease {
   }
 
   async #sendRelease(outcome: Outcome, loss: LeaseLostError | undefined): Promise<void> {
-    const isRun = this.#releaseOperation === "finish";
-    const isStop = isRun && (outcome === "stopped" || outcome === "returned_after_stop");
-    const fields = isRun ? { ...this.#identity, outcome } : this.#identity;
-    const { transport } = this.#endpoint;
-    // The end of a run always gets the full wait, since the run counts as failed without it.
-    const isShort = !isRun && (transport.sinceVainRelease?.elapsedMs ?? Infinity) < FOLLOWS_MS;
-    const began = new Stopwatch();
-    let pausedMs = 0;
-    let attempts = 0;
-    let mayHaveReleased = false;
-    const attempt = (timeoutMs = RELEASE_TIMEOUT_MS) => {
-      attempts++;
-      return this.#endpoint.post(this.#releaseOperation, fields, { timeoutMs }).catch((error) => {
-        mayHaveReleased ||= hasUnknownOutcome(error);
-        throw error;
-      });
-    };
-    for (let pauses = 0; ; pauses++) {
-      try {
-        await this.#endpoint.failOver(isShort ? () => attempt(SHORT_RELEASE_TIMEOUT_MS) : attempt);
-        return;
-      } catch (error) {
-        // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
-        // The end of a run counts even then, so it is rejected only for a real loss.
-        const mayHaveRunOut = !isRun && attempts > 1 && this.#watchdog.remainingMs === 0;
-        if (error instanceof LeaseLostError && (mayHaveReleased || mayHaveRunOut)) return;
-        // A service before 0.1.5 knows no outcomes for a stop.
-        if (isStop && error instanceof InvalidRequestError) return this.#sendRelease("failed", loss);
-        const isOver = isShort || Math.max(began.elapsedMs, pausedMs) >= RELEASE_TIMEOUT_MS;
-        if (isOver && error instanceof UnavailableError) transport.sinceVainRelease = new Stopwatch();
-        // A run without a recorded end counts as failed, and a lock that outlives a restart of the service would use up
-        // the time of its waiters.
-        const isWorthWaiting = isRun ? error instanceof UnavailableError : !loss && hasCode(error, "unreachable");
-        if (isShort && isWorthWaiting) {
-          setTimeout(() => this.#endpoint.failOver(attempt).catch(() => {}), RELEASE_TIMEOUT_MS).unref();
-        }
-        if (isOver || !isWorthWaiting) throw error;
-        pausedMs += await backOff(pauses);
-      }
+    const operation = this.#releaseOperation;
+    const fields = operation === "finish" ? { ...this.#identity, outcome } : this.#identity;
+    try {
+      await sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost: !!loss });
+    } catch (error) {
+      // A service before 0.1.5 knows no outcomes for a stop.
+      const isStop = operation === "finish" && (outcome === "stopped" || outcome === "returned_after_stop");
+      if (!(isStop && error instanceof InvalidRequestError)) throw error;
+      await this.#sendRelease("failed", loss);
     }
   }
 }

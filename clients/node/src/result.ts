@@ -3,11 +3,12 @@
 import { hasCode, messageOf, UnavailableError, warn } from "./errors.js";
 import { type Jsonified, throughJson } from "./json.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
-import type { Endpoint } from "./transport.js";
+import { type Endpoint, STORE_RETRY_MS, TIMEOUT_MS } from "./transport.js";
 import type { Watchdog } from "./watchdog.js";
 
 /** A service parses a result with this many levels but cannot store it, and so records the work as done. */
 const UNSTORABLE_DEPTH = 126;
+const UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
 /** The lease under which the work ran. */
 interface HeldKey {
@@ -32,13 +33,15 @@ export async function storeResult<T>(key: HeldKey, value: T): Promise<Jsonified<
 
 /** Returns what later calls will find. */
 async function giveUpResult(key: HeldKey, cause: unknown): Promise<string> {
+  // The service has already tried to record the work without its result, if that could help.
+  if (hasCode(cause, "unavailable")) return UNCONFIRMED;
   try {
     await markDone(key);
   } catch (error) {
     // After an outage, the lease has outlasted the work, and a stored result can be our own.
     if (hasCode(error, "lost", "repeated") && !(cause instanceof UnavailableError)) throw error;
     const isMarked = hasCode(error, "too-large", "not-kept");
-    if (!isMarked) return "the service has not confirmed that, so a later call may do it again";
+    if (!isMarked) return UNCONFIRMED;
   }
   return "its result cannot be stored, so later calls fail with the code not-kept";
 }
@@ -59,11 +62,17 @@ async function markDone(key: HeldKey): Promise<void> {
 async function keep({ endpoint, identity, watchdog }: HeldKey, fields: object): Promise<unknown> {
   const began = new Stopwatch();
   const limitMs = watchdog.poll() ? 0 : watchdog.remainingMs; // a lease outlasts the loss that `close` announces
+  const timeoutMs = STORE_RETRY_MS + TIMEOUT_MS;
+  let hasWarned = false;
   for (;;) {
     try {
-      return await endpoint.failOver(() => endpoint.post("keep", { ...identity, ...fields }));
+      return await endpoint.failOver(() => endpoint.post("keep", { ...identity, ...fields }, { timeoutMs }));
     } catch (error) {
       if (!(error instanceof UnavailableError && began.elapsedMs < limitMs)) throw error;
+      if (error.code === "unavailable" && !hasWarned) {
+        hasWarned = true;
+        warn(`still waiting for the store to keep the result of ${endpoint.name}: ${error.message}`);
+      }
       await pause(RETRY_MS);
     }
   }

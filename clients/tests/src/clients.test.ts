@@ -8,6 +8,7 @@ import { FAULTS } from "./faults.js";
 import { FEATURES } from "./features.js";
 import { JOB_OPERATIONS } from "./job-operations.js";
 import { MANUAL } from "./manual.js";
+import { OUTAGES } from "./outages.js";
 import { PASSWORDS } from "./passwords.js";
 import { RELEASES } from "./releases.js";
 import { RESTARTS } from "./restarts.js";
@@ -38,6 +39,7 @@ describe("both clients", () => {
     define({
       ...FEATURES,
       ...SEVERAL,
+      ...OUTAGES,
       ...SCHEDULES,
       ...JOB_OPERATIONS,
       ...DEPLOYMENTS,

@@ -7,9 +7,15 @@ import { type Server, TOKEN } from "./servers.js";
 /** What a relay does with a reply. `request` is the first line of its request. */
 export type Fault = (request: string, reply: Buffer, client: Socket) => void;
 
-const PROBLEM = JSON.stringify({ type: "/problems/stopping" });
+function problem(kind: string, detail: string): string {
+  const body = JSON.stringify({ type: `/problems/${kind}`, detail });
+  return `HTTP/1.1 503 Service Unavailable\r\ncontent-length: ${body.length}\r\n\r\n${body}`;
+}
+
 /** The reply of a service that is stopping, and has not carried out the request. */
-export const STOPPING = `HTTP/1.1 503 Service Unavailable\r\ncontent-length: ${PROBLEM.length}\r\n\r\n${PROBLEM}`;
+export const STOPPING = problem("stopping", "the service is stopping");
+/** The reply of a service that has waited for its store in vain. */
+export const UNAVAILABLE = problem("unavailable", "the store is down");
 /** The reply of a proxy that cannot reach the service. */
 export const BAD_GATEWAY = "HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n";
 

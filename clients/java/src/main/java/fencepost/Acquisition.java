@@ -50,9 +50,7 @@ record Acquisition<L extends Lease>(
                 boolean hasWaited = round.elapsedMs() >= WAITED_MS;
                 var failure = new Retry.Failure(error.code(), hasWaited, leftMs >= MAX_WAIT_MS, isLateGrant(error));
                 wasQueued |= hasWaited && transport.hasConnected;
-                if (error instanceof UnavailableException) {
-                    failures++;
-                }
+                failures++;
 
                 Retry retry = Retry.decide(failure, new Retry.Wait(
                         hasTimeout,
@@ -63,14 +61,16 @@ record Acquisition<L extends Lease>(
                         transport.hasReplied || wasQueued));
                 if (retry == Retry.GIVE_UP) {
                     throw error;
-                } else if (retry == Retry.REJOIN && error instanceof UnavailableException) {
+                }
+                // A call with a wait timeout reports a lasting outage by its exception.
+                boolean hasWaitedForStore = retry == Retry.REJOIN && error.code().equals("unavailable");
+                if (!hasTimeout && (hasWaitedForStore || retry == Retry.PAUSE && pauses == 0)) {
+                    Log.warn("the wait for " + endpoint.name() + " goes on: " + error.getMessage());
+                }
+                if (retry == Retry.REJOIN) {
                     failures = 0;
                     pauses = 0;
                 } else if (retry == Retry.PAUSE) {
-                    // A call with a wait timeout reports a lasting outage by its exception.
-                    if (pauses == 0 && !hasTimeout) {
-                        Log.warn("the wait for " + endpoint.name() + " goes on: " + error.getMessage());
-                    }
                     Thread.sleep(Math.min(Endpoint.backoffMs(pauses++), remainingMs.getAsLong()));
                 }
             }

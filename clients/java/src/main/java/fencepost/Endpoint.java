@@ -9,7 +9,6 @@ import java.net.URLEncoder;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
-import java.util.function.Predicate;
 
 /** Requests about one lock, election, key or job. They go to one service until it fails, and then to the next. */
 final class Endpoint {
@@ -21,6 +20,8 @@ final class Endpoint {
     private final String collection;
     private final String name;
     private volatile int index;
+    /** Why the store has failed, if that was the latest reply. */
+    private volatile String storeProblem;
 
     /** One request. */
     interface Attempt {
@@ -90,9 +91,9 @@ final class Endpoint {
 
     /**
      * Sends a request even if the thread is interrupted, as a cancelled task is, and keeps the interrupt. Repeats the
-     * request for up to {@code limitMs} while all services are unavailable in a way that is worth waiting for.
+     * request for up to {@code limitMs} while all services are unavailable.
      */
-    void sendDespiteInterrupts(long limitMs, Predicate<UnavailableException> isWorthWaiting, Attempt attempt) {
+    void sendDespiteInterrupts(long limitMs, Consumer<UnavailableException> beforePause, Attempt attempt) {
         Stopwatch began = new Stopwatch();
         boolean interrupted = Thread.interrupted();
         try {
@@ -106,9 +107,10 @@ final class Endpoint {
                     interrupted = true;
                     pauseMs = 0;
                 } catch (UnavailableException error) {
-                    if (began.elapsedMs() >= limitMs || !isWorthWaiting.test(error)) {
+                    if (began.elapsedMs() >= limitMs) {
                         throw error;
                     }
+                    beforePause.accept(error);
                     pauseMs = backoffMs(pauses++);
                 }
             }
@@ -130,7 +132,9 @@ final class Endpoint {
 
     private Reply moveOnAtFailure(int tried, Attempt attempt) throws InterruptedException {
         try {
-            return attempt.send();
+            Reply reply = attempt.send();
+            storeProblem = null;
+            return reply;
         } catch (FencepostException error) {
             if (anotherServiceMayHelp(error)) {
                 index = (tried + 1) % transport.services.size();
@@ -138,8 +142,19 @@ final class Endpoint {
             if (error instanceof UnavailableException) {
                 transport.preferred = index;
             }
-            throw error;
+            throw withStoreProblem(error);
         }
+    }
+
+    /** The last attempt of a series often ends before a hanging store has failed again, and would blame the service. */
+    private FencepostException withStoreProblem(FencepostException error) {
+        String known = storeProblem;
+        if (!Transport.isTimeout(error.getCause())) {
+            storeProblem = error.code().equals("unavailable") ? error.getMessage() : null;
+        } else if (known != null) {
+            return new UnavailableException(error.code(), known + "; a retry timed out", error.getCause());
+        }
+        return error;
     }
 
     private String path(String suffix) {

@@ -206,7 +206,9 @@ public final class Fencepost implements AutoCloseable {
         Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
                 ? null
                 : new Lease(endpoint, readGrant(reply), "leave", new JsonObject());
-        var begun = new Acquisition<>(endpoint, "begin", fields(options), 0, leaseOf).await(options);
+        // Even a call that does not wait for the key waits for the store.
+        long delayMs = options.waitMs() == 0 ? Transport.STORE_RETRY_MS : 0;
+        var begun = new Acquisition<>(endpoint, "begin", fields(options), delayMs, leaseOf).await(options);
         if (begun.lease() == null) {
             return gson.fromJson(begun.reply().body().get("result"), type);
         }

@@ -8,9 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
-import java.util.function.Predicate;
 
 /**
  * A lock that you hold. The client renews it in the background until you close it, so take it in a try-with-resources
@@ -21,16 +19,6 @@ import java.util.function.Predicate;
  * {@link #fence} with every write that must not come from a former holder.
  */
 public class Lease implements AutoCloseable {
-    /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
-    private static final long RELEASE_TIMEOUT_MS = 5000;
-    /**
-     * A release that follows a vain one within {@link #FOLLOWS_MS} makes one short attempt, or the waits of nested
-     * blocks would add up to more than Docker allows for a stop. Its second attempt comes in the background, when its
-     * wait would have ended.
-     */
-    private static final long SHORT_RELEASE_TIMEOUT_MS = 500;
-    private static final long FOLLOWS_MS = 2000;
-
     /** Completes when the thread that took the lock no longer holds it: at the end, or when a future takes over. */
     final CompletableFuture<Void> leftThread = new CompletableFuture<>();
 
@@ -99,8 +87,9 @@ public class Lease implements AutoCloseable {
     }
 
     /**
-     * Releases the lock, and clears the interrupt if a loss has caused one. If the service stays unreachable for 5 s,
-     * this logs a warning and returns, and the lock expires with its TTL. Further calls do nothing.
+     * Releases the lock, and clears the interrupt if a loss has caused one. If the service or the store stays
+     * unreachable for 5 s, this logs a warning and returns, and the client keeps trying in the background. Further
+     * calls do nothing.
      *
      * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock
      */
@@ -207,20 +196,14 @@ public class Lease implements AutoCloseable {
             try {
                 release(true);
             } catch (FencepostException error) {
-                warnOfFailedRelease(error);
+                Release.warnOfFailure(name(), error);
             }
         }
     }
 
     /** Tells the service that the lease has ended. A scheduled run adds its outcome. */
     void release(boolean isLost) {
-        // A lock that outlives a restart of the service would use up the time of its waiters.
-        sendRelease(new JsonObject(), error -> !isLost && error.code().equals("unreachable"));
-    }
-
-    /** Returns whether the release carries an outcome, which the service records even after the lease has run out. */
-    boolean hasOutcome() {
-        return false;
+        sendRelease(new JsonObject(), isLost);
     }
 
     /** Releases the lock, and returns the loss or null. */
@@ -238,7 +221,7 @@ public class Lease implements AutoCloseable {
             return loss != null ? loss : error;
         } catch (FencepostException error) {
             if (loss == null) {
-                warnOfFailedRelease(error);
+                Release.warnOfFailure(name(), error);
             }
         } finally {
             unlist();
@@ -246,53 +229,13 @@ public class Lease implements AutoCloseable {
         return loss;
     }
 
-    /** Adds the lease's identity to {@code fields}, and sends them. It waits out the errors that are worth it. */
-    void sendRelease(JsonObject fields, Predicate<UnavailableException> isWorthWaiting) {
+    /** Adds the lease's identity to {@code fields}, and sends them. */
+    void sendRelease(JsonObject fields, boolean isLost) {
         identity.entrySet().forEach(field -> fields.add(field.getKey(), field.getValue()));
-        Stopwatch sinceVain = endpoint.transport.sinceVainRelease;
-        // The end of a run always gets the full wait, since the run counts as failed without it.
-        boolean isShort = !hasOutcome() && sinceVain != null && sinceVain.elapsedMs() < FOLLOWS_MS;
-        Stopwatch began = new Stopwatch();
-        AtomicInteger attempts = new AtomicInteger();
-        AtomicBoolean mayHaveReleased = new AtomicBoolean();
-        Endpoint.Attempt attempt = () -> {
-            attempts.incrementAndGet();
-            try {
-                return endpoint.post(releaseOperation, fields, isShort ? SHORT_RELEASE_TIMEOUT_MS : RELEASE_TIMEOUT_MS);
-            } catch (UnavailableException | InterruptedException error) {
-                if (Transport.hasUnknownOutcome(error)) {
-                    mayHaveReleased.set(true);
-                }
-                throw error;
-            }
-        };
-        try {
-            endpoint.sendDespiteInterrupts(isShort ? 0 : RELEASE_TIMEOUT_MS, isWorthWaiting, attempt);
-        } catch (UnavailableException error) {
-            if (isShort || began.elapsedMs() >= RELEASE_TIMEOUT_MS) {
-                endpoint.transport.sinceVainRelease = new Stopwatch();
-            }
-            if (isShort && isWorthWaiting.test(error)) {
-                Endpoint.Attempt last = () -> endpoint.post(releaseOperation, fields, RELEASE_TIMEOUT_MS);
-                Background.schedule(
-                        RELEASE_TIMEOUT_MS, () -> Background.submitForCaller(() -> endpoint.failOver(last)));
-            }
-            throw error;
-        } catch (LeaseLostException error) {
-            // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
-            // The end of a run counts even then, so it is rejected only for a real loss.
-            boolean mayHaveRunOut = !hasOutcome() && attempts.get() > 1 && watchdog.remainingMs() == 0;
-            if (!mayHaveReleased.get() && !mayHaveRunOut) {
-                throw error;
-            }
-        }
+        new Release(endpoint, releaseOperation, fields, watchdog).send(isLost);
     }
 
     private void unlist() {
         endpoint.transport.activities.leases.remove(this);
-    }
-
-    private void warnOfFailedRelease(FencepostException error) {
-        Log.warn(name() + " may stay locked until its TTL is over: " + error.getMessage());
     }
 }

@@ -5,11 +5,14 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 
 /** Stores the result of {@code once}. The work has returned, so nothing here may leave the key to the next caller. */
 record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
     /** A service parses a result with this many levels but cannot store it, and so records the work as done. */
     private static final int UNSTORABLE_DEPTH = 126;
+    private static final String UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
     /** Stores the value, or else that the work is done. Returns what the worker gets. Throws only after a loss. */
     <T> T store(T value, Class<T> type, Gson gson) {
@@ -36,6 +39,10 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
 
     /** Returns what later calls will find. */
     private String giveUpResult(Throwable cause) {
+        // The service has already tried to record the work without its result, if that could help.
+        if (cause instanceof UnavailableException outage && outage.isFromStore()) {
+            return UNCONFIRMED;
+        }
         try {
             markDone();
         } catch (FencepostException error) {
@@ -45,7 +52,7 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
             }
             boolean isMarked = error.code().equals("too-large") || error.code().equals("not-kept");
             if (!isMarked) {
-                return "the service has not confirmed that, so a later call may do it again";
+                return UNCONFIRMED;
             }
         }
         return "its result cannot be stored, so later calls fail with the code not-kept";
@@ -64,9 +71,15 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
     private void keep(String field, JsonElement value) {
         JsonObject fields = identity.deepCopy();
         fields.add(field, value);
-        long limitMs = watchdog.remainingMs();
-        endpoint.sendDespiteInterrupts(
-                limitMs, error -> true, () -> endpoint.post("keep", fields, Transport.TIMEOUT_MS));
+        AtomicBoolean hasWarned = new AtomicBoolean();
+        Consumer<UnavailableException> warnOnce = error -> {
+            if (error.isFromStore() && !hasWarned.getAndSet(true)) {
+                Log.warn("still waiting for the store to keep the result of " + endpoint.name() + ": "
+                        + error.getMessage());
+            }
+        };
+        Endpoint.Attempt attempt = () -> endpoint.post("keep", fields, Transport.STORE_RETRY_MS + Transport.TIMEOUT_MS);
+        endpoint.sendDespiteInterrupts(watchdog.remainingMs(), warnOnce, attempt);
     }
 
     private static boolean isLoss(FencepostException error) {

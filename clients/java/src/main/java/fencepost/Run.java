@@ -49,24 +49,19 @@ public final class Run extends Lease {
     void release(boolean isLost) {
         Outcome ended = isLost && outcome != Outcome.NOT_STARTED ? Outcome.FAILED : outcome;
         try {
-            finish(ended);
+            finish(ended, isLost);
         } catch (InvalidRequestException error) {
             if (ended != Outcome.STOPPED && ended != Outcome.RETURNED_AFTER_STOP) {
                 throw error;
             }
-            finish(Outcome.FAILED); // a service before 0.1.5 knows no outcomes for a stop
+            finish(Outcome.FAILED, isLost); // a service before 0.1.5 knows no outcomes for a stop
         }
     }
 
-    @Override
-    boolean hasOutcome() {
-        return true;
-    }
-
-    private void finish(Outcome ended) {
+    private void finish(Outcome ended, boolean isLost) {
         JsonObject fields = new JsonObject();
         fields.addProperty("outcome", ended.name().toLowerCase(Locale.ROOT));
-        sendRelease(fields, error -> true); // a run without a recorded end counts as failed
+        sendRelease(fields, isLost);
     }
 
     /** How a run has ended. A run that has not started uses up no attempt. */

@@ -10,6 +10,7 @@ import fencepost.Service.Response;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.SocketTimeoutException;
+import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpTimeoutException;
 import java.util.List;
 import java.util.function.Consumer;
@@ -19,6 +20,8 @@ import javax.net.ssl.SSLException;
 final class Transport {
     /** How long the service has for a reply, beyond the wait timeout. */
     static final long TIMEOUT_MS = 10_000;
+    /** The service waits this long for its store when it reads or writes a result of {@code once}, or ends a run. */
+    static final long STORE_RETRY_MS = 10_000;
 
     /** The service's limit. It closes the connection of a much longer request, which would look like an outage. */
     private static final int MAX_BODY_BYTES = 260 * 1024;
@@ -84,7 +87,7 @@ final class Transport {
 
     /** Returns how many of the services are worth an attempt. A private one that is only slow has no successor. */
     int servicesToTry(FencepostException error) {
-        boolean isSlow = error.code().equals("unavailable") || error.getCause() instanceof SocketTimeoutException;
+        boolean isSlow = error.code().equals("unavailable") || isTimeout(error.getCause());
         return isSlow && services.get(0) instanceof PrivateService ? 1 : services.size();
     }
 
@@ -97,11 +100,18 @@ final class Transport {
         return true;
     }
 
+    /** Whether the client has stopped waiting for the reply to a request that it had sent. */
+    static boolean isTimeout(Throwable cause) {
+        return cause instanceof SocketTimeoutException
+                || cause instanceof HttpTimeoutException && !(cause instanceof HttpConnectTimeoutException);
+    }
+
     private UnavailableException unreachable(Service service, Throwable error) {
         if (!mayBeWrongUrl(error)) {
             hasConnected = true;
         }
-        return new UnavailableException("unreachable", "no reply from " + service.name() + ": " + error, error);
+        String hint = isTimeout(error) ? "; it may be waiting for its store" : "";
+        return new UnavailableException("unreachable", "no reply from " + service.name() + ": " + error + hint, error);
     }
 
     private static byte[] encode(JsonObject fields) {

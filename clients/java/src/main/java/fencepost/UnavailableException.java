@@ -7,4 +7,9 @@ public final class UnavailableException extends FencepostException {
     UnavailableException(String code, String message, Throwable cause) {
         super(code, message, cause);
     }
+
+    /** Whether the service has replied, and named its store's problem. */
+    boolean isFromStore() {
+        return code().equals("unavailable");
+    }
 }

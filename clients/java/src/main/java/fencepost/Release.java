@@ -1,0 +1,97 @@
+package fencepost;
+
+import com.google.gson.JsonObject;
+import fencepost.Transport.Reply;
+
+/** Tells the service that a lease has ended. The caller waits a few seconds, and the rest happens in the background. */
+final class Release {
+    /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
+    private static final long TIMEOUT_MS = 5000;
+    /**
+     * A release that follows a vain one within {@link #FOLLOWS_MS} makes one short attempt, or the waits of nested
+     * blocks would add up to more than Docker allows for a stop.
+     */
+    private static final long SHORT_TIMEOUT_MS = 500;
+    private static final long FOLLOWS_MS = 2000;
+    private static final long BACKGROUND_PAUSE_MS = 2000;
+
+    private final Endpoint endpoint;
+    private final String operation;
+    private final JsonObject fields;
+    /** It has stopped, and only tells how long the lease lasts. */
+    private final Watchdog watchdog;
+    /** A run without a recorded end counts as failed, so it always gets the full wait. */
+    private final boolean isRun;
+    private final Stopwatch began = new Stopwatch();
+    private long timeoutMs;
+    private int attempts;
+    private boolean mayHaveReleased;
+
+    Release(Endpoint endpoint, String operation, JsonObject fields, Watchdog watchdog) {
+        this.endpoint = endpoint;
+        this.operation = operation;
+        this.fields = fields;
+        this.watchdog = watchdog;
+        this.isRun = operation.equals("finish");
+    }
+
+    void send(boolean isLost) {
+        Stopwatch sinceVain = endpoint.transport.sinceVainRelease;
+        boolean isShort = !isRun && sinceVain != null && sinceVain.elapsedMs() < FOLLOWS_MS;
+        boolean isWorthRepeating = isRun || !isLost;
+        timeoutMs = isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
+        try {
+            endpoint.sendDespiteInterrupts(
+                    isWorthRepeating && !isShort ? TIMEOUT_MS : 0,
+                    error -> timeoutMs = Math.max(TIMEOUT_MS - began.elapsedMs(), SHORT_TIMEOUT_MS),
+                    this::attempt);
+        } catch (UnavailableException error) {
+            if (isShort || began.elapsedMs() >= TIMEOUT_MS) {
+                endpoint.transport.sinceVainRelease = new Stopwatch();
+            }
+            if (isWorthRepeating) {
+                repeatInBackground(error.isFromStore());
+            }
+            throw error;
+        } catch (LeaseLostException error) {
+            // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
+            // The end of a run counts even then, so it is rejected only for a real loss.
+            boolean mayHaveRunOut = !isRun && attempts > 1 && watchdog.remainingMs() == 0;
+            if (!mayHaveReleased && !mayHaveRunOut) {
+                throw error;
+            }
+        }
+    }
+
+    static void warnOfFailure(String name, FencepostException error) {
+        Log.warn(name + " may stay locked until its TTL is over: " + error.getMessage());
+    }
+
+    private Reply attempt() throws InterruptedException {
+        attempts++;
+        try {
+            return endpoint.post(operation, fields, timeoutMs);
+        } catch (UnavailableException | InterruptedException error) {
+            mayHaveReleased |= Transport.hasUnknownOutcome(error);
+            throw error;
+        }
+    }
+
+    /** Goes on while the lease lasts, unless the JVM ends first. It logs the store's reason if that is unknown yet. */
+    private void repeatInBackground(boolean isReasonKnown) {
+        long limitMs = isRun ? Transport.STORE_RETRY_MS + Transport.TIMEOUT_MS : TIMEOUT_MS;
+        Background.schedule(BACKGROUND_PAUSE_MS, () -> Background.submitForCaller(() -> {
+            try {
+                endpoint.failOver(() -> endpoint.post(operation, fields, limitMs));
+            } catch (UnavailableException error) {
+                if (error.isFromStore() && !isReasonKnown) {
+                    warnOfFailure(endpoint.name(), error);
+                }
+                if (watchdog.remainingMs() > 0) {
+                    repeatInBackground(isReasonKnown || error.isFromStore());
+                }
+            }
+            return null;
+        }));
+    }
+}

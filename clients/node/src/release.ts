@@ -1,0 +1,93 @@
+// Tells the service that a lease has ended. The caller waits a few seconds for that, and the rest happens in the
+// background.
+
+// Under jsdom, the global `setTimeout` returns a number, which has no `unref`.
+import { setTimeout } from "node:timers";
+import { hasCode, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { backOff, Stopwatch } from "./stopwatch.js";
+import { type Endpoint, hasUnknownOutcome, STORE_RETRY_MS, TIMEOUT_MS } from "./transport.js";
+import type { Watchdog } from "./watchdog.js";
+
+/** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
+const RELEASE_TIMEOUT_MS = 5000;
+/**
+ * A release that follows a vain one within `FOLLOWS_MS` makes one short attempt, or the waits of nested blocks would add
+ * up to more than Docker allows for a stop.
+ */
+const SHORT_TIMEOUT_MS = 500;
+const FOLLOWS_MS = 2000;
+const BACKGROUND_PAUSE_MS = 2000;
+
+export type ReleaseOperation = "release" | "resign" | "leave" | "finish";
+
+export interface Release {
+  endpoint: Endpoint;
+  operation: ReleaseOperation;
+  fields: object;
+  /** It has stopped, and only tells how long the lease lasts. */
+  watchdog: Watchdog;
+  isLost: boolean;
+}
+
+export async function sendRelease(release: Release): Promise<void> {
+  const { endpoint, operation, fields, watchdog, isLost } = release;
+  const { transport } = endpoint;
+  // A run without a recorded end counts as failed, so it always gets the full wait.
+  const isRun = operation === "finish";
+  const isWorthRepeating = isRun || !isLost;
+  const isShort = !isRun && (transport.sinceVainRelease?.elapsedMs ?? Infinity) < FOLLOWS_MS;
+
+  const began = new Stopwatch();
+  let pausedMs = 0;
+  const remainingMs = () => (isShort ? 0 : RELEASE_TIMEOUT_MS - Math.floor(Math.max(began.elapsedMs, pausedMs)));
+  let attempts = 0;
+  let mayHaveReleased = false;
+  const attempt = (timeoutMs: number) => {
+    attempts++;
+    return endpoint.post(operation, fields, { timeoutMs }).catch((error) => {
+      mayHaveReleased ||= hasUnknownOutcome(error);
+      throw error;
+    });
+  };
+
+  for (let pauses = 0; ; pauses++) {
+    const timeoutMs = Math.max(remainingMs(), SHORT_TIMEOUT_MS);
+    try {
+      await endpoint.failOver(() => attempt(timeoutMs));
+      return;
+    } catch (error) {
+      // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
+      // The end of a run counts even then, so it is rejected only for a real loss.
+      const mayHaveRunOut = !isRun && attempts > 1 && watchdog.remainingMs === 0;
+      if (error instanceof LeaseLostError && (mayHaveReleased || mayHaveRunOut)) return;
+      if (!(error instanceof UnavailableError)) throw error;
+
+      const isOver = remainingMs() <= 0;
+      if (isOver) transport.sinceVainRelease = new Stopwatch();
+      if (isOver && isWorthRepeating) repeatInBackground(release, hasCode(error, "unavailable"));
+      if (isOver || !isWorthRepeating) throw error;
+      pausedMs += await backOff(pauses);
+    }
+  }
+}
+
+export function warnOfFailedRelease(name: string, error: unknown): void {
+  warn(`${name} may stay locked until its TTL is over: ${messageOf(error)}`);
+}
+
+/** Goes on while the lease lasts, unless the process ends first. It logs the store's reason if that is still unknown. */
+function repeatInBackground(release: Release, isReasonKnown: boolean): void {
+  const { endpoint, operation, fields, watchdog } = release;
+  const timeoutMs = operation === "finish" ? STORE_RETRY_MS + TIMEOUT_MS : RELEASE_TIMEOUT_MS;
+  const repeat = async () => {
+    try {
+      await endpoint.failOver(() => endpoint.post(operation, fields, { timeoutMs }));
+    } catch (error) {
+      const hasReason = hasCode(error, "unavailable");
+      if (hasReason && !isReasonKnown) warnOfFailedRelease(endpoint.name, error);
+      const mayHelp = error instanceof UnavailableError && watchdog.remainingMs > 0;
+      if (mayHelp) repeatInBackground(release, isReasonKnown || hasReason);
+    }
+  };
+  setTimeout(repeat, BACKGROUND_PAUSE_MS).unref();
+}

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Functions that the scripts share. Each need_… function names a missing tool in one line. Source this file.
 
-export LAST_RELEASE=24c8db4b
+export LAST_RELEASE=3b9f887f
 
 fail() {
     echo "$1" >&2

@@ -169,7 +169,11 @@ def _own_name(function: Callable[..., object]) -> str:
         raise Invalid(f"{type(function).__name__} objects have no name of their own; give the lock a name")
     if getattr(function, "__name__", None) == "<lambda>":
         raise Invalid("all lambdas would share one lock; give the lock a name")
-    return name_of(function)
+    name = name_of(function)
+    # uWSGI and mod_wsgi name the module of a WSGI script after its path, which often differs between releases.
+    if name.startswith(("uwsgi_file_", "_mod_wsgi_")):
+        warn(f"the lock {name!r} is named after this script's path, so a copy elsewhere takes another lock; set `name`")
+    return name
 
 
 def is_success(error: BaseException) -> bool:

@@ -10,6 +10,7 @@ VERSION: str
 MAX_ATTEMPTS: int
 FENCED_CALL_SCRIPT: str
 RATE_SCRIPT: str
+RENEW_KEY_SCRIPT: str
 
 @final
 class Call:

@@ -28,6 +28,11 @@ _directories: set[str] = set()
 def opens(client: _native.Client) -> None:
     """Note that this process opens a store."""
     watch_sqlalchemy()
+    if getattr(sys.modules.get("mod_wsgi"), "application_group", ""):
+        logging.getLogger("fencepost").warning(
+            "mod_wsgi runs this application in a sub-interpreter, where a reload or a stop may leave its locks held "
+            "until they expire; set `WSGIApplicationGroup %{GLOBAL}`"
+        )
     _directories.update(os.path.realpath(directory) for directory in client.directories())
 
 

@@ -9,17 +9,16 @@ import math
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Any
 
 import redis
 
 import fencepost
+from fencepost import _native
 from fencepost._leases import logger, logging_errors
 
 # In seconds.
 _MAX_RENEWAL_INTERVAL = 10
-_RENEW = Path(__file__).with_name("renew_key.lua").read_text()
 _NOT_RENEWED = "the key of %s was not renewed: %s; the client tries again"
 
 
@@ -67,7 +66,9 @@ async def release_async(lease: fencepost.aio.Lease) -> None:
 
 def _renewal(lock: Any) -> Callable[[], Any]:
     millis = int((lock.timeout or 0) * 1000)
-    return functools.partial(lock.redis.register_script(_RENEW), [lock.name], [lock.local.token, millis])
+    return functools.partial(
+        lock.redis.register_script(_native.RENEW_KEY_SCRIPT), [lock.name], [lock.local.token, millis]
+    )
 
 
 def _interval(lock: Any) -> float:

@@ -3,6 +3,7 @@
 use std::{
     future::Future,
     io::{Read, Write},
+    panic::resume_unwind,
     pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock,
@@ -15,7 +16,7 @@ use std::{
 
 use fencepost::{Error, blocking};
 use pyo3::{IntoPyObjectExt, exceptions::PyRuntimeError, prelude::*};
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{runtime::Handle, task::JoinHandle, time::timeout};
 
 use crate::{errors, forks::Own, locked, os};
 
@@ -76,10 +77,10 @@ impl Call {
         let mut work = self.take()?;
         // Most calls end in this time. A longer one moves to the runtime, which must confirm an offered lock even if
         // other threads keep the GIL.
-        let begun = py.detach(|| match blocking::wait(async { timeout(SIGNAL_DELAY, &mut work).await })? {
+        let begun = detached(py, || match blocking::wait(async { timeout(SIGNAL_DELAY, &mut work).await })? {
             Ok(reply) => Ok(Ok(reply)),
             Err(_) => blocking::spawn(work).map(|handle| Err(Task { handle, finishes: self.finishes })),
-        });
+        })?;
 
         let mut task = match begun.map_err(|error| errors::raised(py, &error))? {
             Ok(reply) => return delivered(py, reply),
@@ -89,7 +90,7 @@ impl Call {
         let pause = if is_main_thread(py)? { SIGNAL_DELAY } else { Duration::MAX };
         loop {
             py.check_signals()?;
-            let done = py.detach(|| blocking::wait(async { timeout(pause, &mut task.handle).await }));
+            let done = detached(py, || blocking::wait(async { timeout(pause, &mut task.handle).await }))?;
             match done.map_err(|error| errors::raised(py, &error))? {
                 Ok(Ok(reply)) => return delivered(py, reply),
                 Ok(Err(ended)) => return Err(PyRuntimeError::new_err(format!("the call ended early: {ended}"))),
@@ -97,6 +98,22 @@ impl Call {
             }
         }
     }
+}
+
+/// Runs a step that enters the runtime, without the GIL.
+///
+/// uWSGI ends Python from a handler of C's `exit`, which has already destroyed this thread's thread-local values. Tokio
+/// panics without them, so the step then runs on a new thread.
+fn detached<T: Send>(py: Python<'_>, step: impl FnOnce() -> T + Send) -> PyResult<T> {
+    py.detach(|| {
+        if !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            return Ok(step());
+        }
+        thread::scope(|scope| {
+            let stand_in = thread::Builder::new().spawn_scoped(scope, step)?;
+            Ok(stand_in.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        })
+    })
 }
 
 /// From here on, only this thread gets replies. The others are daemons that Python is about to stop.
@@ -218,10 +235,10 @@ impl Mailbox {
         let (arrived, _) = self.ends()?;
         let mut work = call.take()?;
         let runtime = blocking::handle().map_err(|error| errors::raised(py, &error))?;
-        let now = py.detach(|| {
+        let now = detached(py, || {
             let _inside = runtime.enter();
             work.as_mut().poll(&mut Context::from_waker(Waker::noop()))
-        });
+        })?;
         if let Poll::Ready(reply) = now {
             return reply(py);
         }

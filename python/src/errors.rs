@@ -6,7 +6,7 @@ use fencepost::{
     error::{Applied, Retry},
     once::Refusal,
 };
-use pyo3::{prelude::*, sync::PyOnceLock, types::PyDict};
+use pyo3::{prelude::*, types::PyDict};
 use serde::Serialize;
 
 /// The text without the passwords of its URLs, for what Python formats itself.
@@ -22,11 +22,10 @@ fn exception(
     message: String,
     fill: impl FnOnce(&Bound<'_, PyDict>) -> PyResult<()>,
 ) -> PyErr {
-    static CLASSES: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
     let attributes = PyDict::new(py);
     let made = fill(&attributes).and_then(|()| {
-        let classes = CLASSES.get_or_try_init(py, || py.import("fencepost.errors").map(Bound::unbind))?;
-        classes.bind(py).getattr(class)?.call((message,), Some(&attributes))
+        // Not cached, because each sub-interpreter has its own classes, and its `except` matches no others.
+        py.import("fencepost.errors")?.getattr(class)?.call((message,), Some(&attributes))
     });
     made.map_or_else(|failed| failed, PyErr::from_value)
 }

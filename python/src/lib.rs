@@ -71,6 +71,9 @@ mod _native {
     const FENCED_CALL_SCRIPT: &str = fencepost::patterns::bindings::FENCED_CALL;
     #[pymodule_export]
     const RATE_SCRIPT: &str = fencepost::patterns::bindings::RATE;
+    /// It is compiled in, because bundlers such as PyInstaller leave out a package's data files.
+    #[pymodule_export]
+    const RENEW_KEY_SCRIPT: &str = include_str!("renew_key.lua");
 
     #[pymodule_init]
     fn init() {

@@ -37,5 +37,5 @@ def test_a_daemon_takes_locks_and_keeps_its_own_sockets(tmp_path: Path) -> None:
 def test_the_package_is_complete() -> None:
     assert fencepost.__version__ == metadata.version("fencepost")
     files = {file.name for file in metadata.files("fencepost") or ()}
-    assert {"py.typed", "_native.pyi", "renew_key.lua", "LICENSES-OF-OTHERS"} <= files
+    assert {"py.typed", "_native.pyi", "LICENSES-OF-OTHERS"} <= files
     assert Path(sys.prefix, "share/doc/fencepost/docs/reference/strict-tables.md").is_file()

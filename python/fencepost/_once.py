@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import contextlib
 import inspect
 import json
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -16,7 +18,7 @@ from fencepost._leases import logger
 from fencepost._options import Span
 from fencepost._values import Codec, encode
 from fencepost._warnings import warn
-from fencepost.errors import Error, Invalid, Lost, Unavailable
+from fencepost.errors import Busy, Error, Invalid, Lost, NoResult, Unavailable, _with_status
 
 _USE_SHIELD = "pass `shield=True` to `once`, so that the work goes on without its caller"
 _CLOSE_FIRST = "await `locks.aio.close()` before the event loop ends, with enough `stop_timeout`"
@@ -38,6 +40,15 @@ class Once:
         if any(key == self._key and client.has_same_store(self._client) for client, key in keys):
             advice = "give the inner call another key, or set `wait`"
             warn(f"deadlock: this thread or task does the work of {self._key!r} and now waits for its result; {advice}")
+
+    @contextlib.contextmanager
+    def beginning(self) -> Iterator[None]:
+        """Give an HTTP status to the error with which the claim of the key fails."""
+        try:
+            yield
+        except Error as error:
+            error.http_status = _http_status(error, self._key)
+            raise
 
     def run(self, claim: _native.Work, work: Callable[[], object]) -> Any:
         """Do the work in this thread."""
@@ -96,7 +107,7 @@ class Once:
         if not _shielded.may_begin(self._client):
             await run_async(claim.leave())
             message = "this program closes the store, so the work has not begun; repeat the call in another process"
-            raise Unavailable(message, lock=self._key)
+            raise _with_status(503, Unavailable(message, lock=self._key))
         return await _shielded.run(self._client, self._key, self.run_async(claim, work, _CLOSE_FIRST))
 
     def decode(self, text: str) -> Any:
@@ -109,6 +120,9 @@ class Once:
         keys.append((self._client, self._key))
         try:
             yield
+        except BaseException as error:
+            _clear_http_status(error)
+            raise
         finally:
             keys.remove((self._client, self._key))
 
@@ -145,9 +159,30 @@ class Once:
             raise self._overtaken("has expired")
         return self.decode(text)
 
-    def _overtaken(self, problem: str) -> Lost:
+    def _overtaken(self, problem: str) -> Error:
         message = f"the work has run, but its lease ended; the result of a client that was faster {problem}"
-        return Lost(message, lock=self._key)
+        return _with_status(503, Lost(message, lock=self._key))
+
+
+def _http_status(error: Error, key: str) -> int | None:
+    if isinstance(error, Busy):
+        return 409
+    if isinstance(error, NoResult):
+        return 410
+    if isinstance(error, Invalid) and error.key_reused:
+        return 422
+    if isinstance(error, Invalid):  # a wrong option or URL is the program's fault, and not its client's
+        return None if _native.is_lock_name(key) and _native.is_lock_name(f"once/{key}") else 400
+    return 503 if isinstance(error, (Lost, Unavailable)) or error._is_of_closed_client else None
+
+
+def _clear_http_status(error: BaseException) -> None:
+    """Keep the refusal of a `once` inside the work from passing for that of the call around it."""
+    if isinstance(error, Error):
+        error.http_status = None
+    elif sys.version_info >= (3, 11) and isinstance(error, builtins.BaseExceptionGroup):
+        for each in error.exceptions:
+            _clear_http_status(each)
 
 
 def _without_generator(result: object) -> object:

@@ -15,7 +15,7 @@ from fencepost._calls import run_async
 from fencepost._leases import logger
 from fencepost._masking import masked
 from fencepost._tasks import until_ended
-from fencepost.errors import Lost
+from fencepost.errors import Lost, _with_status
 
 Result = TypeVar("Result")
 
@@ -52,7 +52,8 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
         _django_connections.return_to_pool_after(task)
         raise
     if task.cancelled() and task in _cancelled_by_close:
-        raise Lost("this program closes the store, and has cancelled the unfinished work", lock=key, applied=None)
+        message = "this program closes the store, and has cancelled the unfinished work"
+        raise _with_status(503, Lost(message, lock=key, applied=None))
     return task.result()
 
 

@@ -315,7 +315,7 @@ class Locks(Jobs[Lock]):
         - `again`: do the work even if there is a result, and replace that.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
-        raises `Lost` if it cannot read it.
+        raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
 
         Cancelling the call cancels the work, so a retry does it again. In a web handler, set `shield`: work that has
         begun then continues in its own task, and `close` waits for it. Such work must open its own database session,
@@ -325,7 +325,8 @@ class Locks(Jobs[Lock]):
         call = Once(self._client, key, payload, codec)
         call.warn_of_deadlock(wait)
         chosen = options(ttl, wait, max_hold, labels)
-        begun = await run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
+        with call.beginning():
+            begun = await run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
         if not isinstance(begun, _native.Work):
             return call.decode(begun)
         return await (call.run_shielded(begun, work) if shield else call.run_async(begun, work))

@@ -33,6 +33,12 @@ class Error(Exception):
     """Whether the operation took effect in the store; None if that is unknown."""
     retry: bool
     """Whether the same call may succeed later."""
+    http_status: int | None = None
+    """The status that a web service should answer with, if `once` has raised this about its own key or store.
+
+    It is 400 for an invalid key, 409 while another call does the work, 410 for `NoResult`, 422 for a reused key, and
+    503 if the store is unavailable or the lease has ended. All other errors have None, including those of the work.
+    """
     _is_of_closed_client = False
 
     def __init__(
@@ -96,7 +102,7 @@ class Invalid(Error, ValueError):
 
     # Not a subclass, since Temporal and Celery identify an error by the name of its class.
     key_reused: bool = False
-    """Whether `once` has refused a key that was used with another `payload`. A web service should then answer 422."""
+    """Whether `once` has refused a key that was used with another `payload`."""
 
 
 class MissingRow(Invalid):
@@ -105,3 +111,8 @@ class MissingRow(Invalid):
 
 class LockWarning(RuntimeWarning):
     """The program uses a lock in a way that is almost always a mistake."""
+
+
+def _with_status(status: int, error: Error) -> Error:
+    error.http_status = status
+    return error

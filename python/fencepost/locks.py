@@ -286,13 +286,14 @@ class Locks(Jobs[Lock]):
         - `again`: do the work even if there is a result, and replace that.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
-        raises `Lost` if it cannot read it.
+        raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
         """
         warn_of_blocked_loop(wait)
         call = Once(self._client, key, payload, codec)
         call.warn_of_deadlock(wait)
         chosen = options(ttl, wait, max_hold, labels)
-        begun = run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
+        with call.beginning():
+            begun = run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
         if not isinstance(begun, _native.Work):
             return call.decode(begun)
         return call.run(begun, work)

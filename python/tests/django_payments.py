@@ -1,7 +1,6 @@
-"""The manual's payment view for Django, on PostgreSQL with a pool of two connections."""
+"""The manual's payment view for Django and some async views, on PostgreSQL with a pool of two connections."""
 
 import asyncio
-import contextvars
 import os
 import re
 from types import SimpleNamespace
@@ -16,7 +15,7 @@ from django.conf import settings
 from django.contrib.auth.decorators import login_required
 from django.core.asgi import get_asgi_application
 from django.db import connection, models, transaction
-from django.http import JsonResponse
+from django.http import HttpResponse, JsonResponse
 from django.urls import path
 
 import fencepost
@@ -33,7 +32,6 @@ settings.configure(
 django.setup()
 
 app = get_asgi_application
-view: contextvars.ContextVar[Any] = contextvars.ContextVar("view")
 
 
 class Payment(models.Model):  # type: ignore[misc]
@@ -53,32 +51,38 @@ def sync_only(get_response: Any) -> Any:
     return lambda request: get_response(request)
 
 
-async def charge(user: object, body: bytes, idempotency_key: str) -> str:
-    """With a body, this outlasts the view. With "queries", it uses the database while the request ends."""
-    receipt = await provider.charge(user, body, idempotency_key)
-    if body in (b"sleeps", b"queries"):
-        step = Payment.objects.aexists if body == b"queries" else lambda: asyncio.sleep(0.005)
-        while not (view.get().done() or view.get().cancelling()):
+NAMES = {"HttpResponse": HttpResponse, "JsonResponse": JsonResponse, "login_required": login_required, "re": re}
+NAMES |= {"Payment": Payment, "fencepost": fencepost, "quote": quote, "transaction": transaction}
+locks = fencepost.open(lazy=True)
+pay = run(recipe("Charge once in a Django view"), locks=locks, charge=provider.charge, **NAMES)["pay"]
+
+
+def logged_in(request: Any) -> Any:
+    Payment.objects.exists()  # as for a session, the request takes a connection
+    request.user = SimpleNamespace(pk=request.headers["User"], is_authenticated=True)
+    return pay(request)
+
+
+async def shielded(request: Any) -> Any:
+    """The work outlasts this view. With the body "queries", it uses the database while the request ends."""
+    await Payment.objects.aexists()
+    key, body = request.headers["Idempotency-Key"], request.body
+    view: Any = asyncio.current_task()
+    step = Payment.objects.aexists if body == b"queries" else lambda: asyncio.sleep(0.005)
+
+    async def work() -> str:
+        receipt = provider.charge(None, body, key)
+        while not (view.done() or view.cancelling()):
             await step()
         for _ in range(10):
             await step()
-    return receipt
+        await Payment.objects.acreate(key=key, receipt=receipt)
+        return receipt
 
-
-NAMES = {"JsonResponse": JsonResponse, "fencepost": fencepost, "login_required": login_required, "re": re}
-locks = fencepost.open(lazy=True)
-VIEW = recipe("Charge once in a Django view")
-pay = run(VIEW, quote=quote, locks=locks, charge=charge, Payment=Payment, **NAMES)["pay"]
-
-
-async def logged_in(request: Any) -> Any:
-    async def user() -> SimpleNamespace:
-        await Payment.objects.aexists()  # as for a session, the request takes a connection
-        return SimpleNamespace(pk=request.headers["User"], is_authenticated=True)
-
-    view.set(asyncio.current_task())
-    request.auser = user
-    return await pay(request)
+    try:
+        return HttpResponse(await locks.aio.once(key, work, shield=True))
+    except fencepost.Busy:
+        return HttpResponse(status=409)
 
 
 async def impatient(request: Any) -> Any:
@@ -132,6 +136,7 @@ async def result_of_second(request: Any) -> Any:
 
 urlpatterns = [
     path("payments", logged_in),
+    path("shielded", shielded),
     path("impatient", impatient),
     path("leave-two", leave_two),
     path("second", result_of_second),

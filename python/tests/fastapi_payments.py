@@ -1,7 +1,9 @@
 """The manual's payment endpoint for FastAPI, and its table. PYTEST_DONT_REWRITE"""
 
+import asyncio
 import contextlib
 import os
+import re
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Annotated, Any
@@ -33,6 +35,7 @@ NAMES = {
     "fencepost": fencepost,
     "postgresql": postgresql,
     "quote": quote,
+    "re": re,
 }
 
 
@@ -67,5 +70,8 @@ def site(program: str, locks: fencepost.Locks, database: sa.URL, charge: Any) ->
 
 
 def app() -> Any:
+    async def charge(user: object, body: bytes, idempotency_key: str) -> str:
+        return await asyncio.to_thread(provider.charge, user, body, idempotency_key)
+
     sa.event.listen(orm.Session, "after_commit", lambda _: provider.crash_if_due())
-    return site(recipe("Charge once"), fencepost.open(lazy=True), sa.make_url(os.environ["DATABASE"]), provider.charge)
+    return site(recipe("Charge once"), fencepost.open(lazy=True), sa.make_url(os.environ["DATABASE"]), charge)

@@ -2,12 +2,15 @@
 
 import os
 import signal
+import time
 from pathlib import Path
 
 
-async def charge(user: object, body: bytes, idempotency_key: str) -> str:
-    with open("charges", "a") as charges:  # noqa: ASYNC230
+def charge(user: object, body: bytes, idempotency_key: str) -> str:
+    with open("charges", "a") as charges:
         print(idempotency_key, file=charges)
+    if body == b"slow":
+        time.sleep(1)
     return idempotency_key
 
 

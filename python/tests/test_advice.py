@@ -1,6 +1,5 @@
 """The Python examples that `fencepost advise` prints."""
 
-import asyncio
 import json
 import os
 import subprocess
@@ -28,29 +27,20 @@ def test_the_advised_job_does_its_work(tmp_path: Path, need: str) -> None:
 
 
 def test_the_advised_payment_charges_each_customer_once() -> None:
-    code = advised("request")
     charges: list[str] = []
 
-    async def scenario() -> None:
-        has_begun, may_end = asyncio.Event(), asyncio.Event()
+    def charge(body: str, idempotency_key: str) -> int:
+        charges.append(idempotency_key)
+        if body == "slow":
+            assert pay(3, "order-1", "slow") == (409, None)
+        return len(charges)
 
-        async def charge(body: str, idempotency_key: str) -> int:
-            charges.append(idempotency_key)
-            has_begun.set()
-            await may_end.wait()
-            return len(charges)
-
-        pay = run(code, fencepost=fencepost, url="memory:advice", charge=charge)["pay"]
-        first = asyncio.create_task(pay(1, "order-1", "pro"))
-        await has_begun.wait()
-        assert await pay(1, "order-1", "pro") == (409, None)
-        may_end.set()
-
-        assert await first == await pay(1, "order-1", "pro") == (200, 1)
-        assert await pay(2, "order-1", "pro") == (200, 2)
-        assert await pay(1, "order-1", "basic") == (422, None)
-        assert {await pay(1, key, "pro") for key in (None, "", "a\tb", "x" * 600)} == {(400, None)}
-        assert await pay("1/2", "3", "pro") != await pay("1", "2/3", "pro")
-
-    asyncio.run(asyncio.wait_for(scenario(), 30))
-    assert len(set(charges)) == 4
+    code = advised("request").replace("wait=10", "wait=0")
+    pay = run(code, fencepost=fencepost, url="memory:advice", charge=charge)["pay"]
+    assert pay(1, "order-1", "pro") == pay(1, "order-1", "pro") == (200, 1)
+    assert pay(2, "order-1", "pro") == (200, 2)
+    assert pay(3, "order-1", "slow") == (200, 3)
+    assert pay(1, "order-1", "basic") == (422, None)
+    assert {pay(1, key, "pro") for key in (None, "", "a\tb", "x" * 600)} == {(400, None)}
+    assert pay("1/2", "3", "pro") != pay("1", "2/3", "pro")
+    assert len(set(charges)) == 5

@@ -126,6 +126,42 @@ def test_a_payload_of_another_type_gets_advice(once: Call) -> None:
         assert once("a", lambda: 1, payload=same) == 1
 
 
+def status_of(call: Call, *args: Any, **options: Any) -> int | None:
+    with pytest.raises(fencepost.Error) as raised:
+        call(*args, **options)
+    return raised.value.http_status
+
+
+def test_an_error_about_the_key_has_an_http_status(once: Call, locks: fencepost.Locks) -> None:
+    assert locks.once("a", lambda: status_of(once, "a", pytest.fail), payload="pro") == 409
+    assert status_of(once, "a", pytest.fail, payload="basic") == 422
+    once("unfit", object)
+    assert status_of(once, "unfit", pytest.fail) == 410
+    assert {status_of(once, key, pytest.fail) for key in ("", "a\tb", "x" * 508)} == {400}
+    assert status_of(once, "x" * 507, pytest.fail, keep_for=0) is None, "the client is not to blame for an option"
+    locks.close()
+    assert status_of(once, "b", pytest.fail) == 503
+
+
+def test_an_error_of_the_work_has_no_http_status(once: Call, locks: fencepost.Locks) -> None:
+    with locks.lock("stock"):
+        assert status_of(once, "a", locks.lock("stock", wait=0).acquire) is None
+    assert status_of(once, "a", lambda: locks.once("a", pytest.fail)) is None
+
+
+@pytest.mark.parametrize("shield", [False, True])
+def test_a_refusal_in_a_task_group_of_the_work_has_no_http_status(locks: fencepost.Locks, shield: bool) -> None:
+    if sys.version_info < (3, 11):
+        pytest.skip("Python has no task groups")
+
+    async def work() -> None:
+        async with asyncio.TaskGroup() as steps:
+            steps.create_task(locks.aio.once("a", pytest.fail))
+
+    with pytest.RaisesGroup(pytest.RaisesExc(fencepost.Busy, check=lambda busy: busy.http_status is None)):
+        asyncio.run(locks.aio.once("a", work, shield=shield))
+
+
 async def abandoned(locks: fencepost.Locks, key: str, **options: Any) -> asyncio.Future[str]:
     """Begins work, and cancels its caller. The work then waits for the returned future, and has one more step."""
     begun = asyncio.Event()
@@ -160,8 +196,9 @@ def test_closing_waits_for_begun_work_with_its_steps_and_begins_no_other(
         declined = await abandoned(locks, "declined", shield=True)
         closing = asyncio.create_task(locks.aio.close())
         await asyncio.sleep(0)
-        with pytest.raises(fencepost.Unavailable, match="has not begun"):
+        with pytest.raises(fencepost.Unavailable, match="has not begun") as refused:
             await locks.aio.once("late", pytest.fail, shield=True)
+        assert refused.value.http_status == 503
 
         paid.set_result("first")
         declined.set_exception(OSError("no funds"))
@@ -192,8 +229,9 @@ def test_the_caller_gets_a_loss_if_cancelled_work_outlasts_the_close(
         await begun.wait()
         await locks.aio.close(stop_timeout=0)
         closed.set()
-        with pytest.raises(fencepost.Lost):
+        with pytest.raises(fencepost.Lost) as lost:
             await caller
+        assert lost.value.http_status == 503
 
     asyncio.run(main())
 

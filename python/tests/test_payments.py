@@ -73,7 +73,7 @@ def test_each_customer_pays_once_and_every_retry_is_answered(site: Site, databas
     assert first != second
     assert site.pay("order-1", "pro") == first
     assert site.pay("order-1", "basic")[0] == 422
-    assert {site.pay(key)[0] for key in (None, "", "x" * 600, "a\tb")} <= {400, 422}
+    assert {site.pay(key)[0] for key in (None, "", "x" * 600, "a\tb")} == {400}
     assert site.pay("2/3") != site.pay("3", user="1/2")
     assert len(site.charges()) == payments(database) == 4
 
@@ -90,13 +90,30 @@ def test_each_customer_pays_once_and_every_retry_is_answered(site: Site, databas
     assert len(set(site.charges())) == payments(database) == 5
 
 
+@pytest.mark.parametrize("framework", ["django", "fastapi"])
+def test_a_charge_outlasts_its_client_and_the_server_waits_for_it(
+    site: Site, database: sa.Engine, framework: str
+) -> None:
+    def hang_up(key: str) -> None:
+        with site.send(key, "slow"):
+            until(lambda: f"payment/1/{key}" in site.charges())
+
+    site.start(framework)
+    hang_up("retried")
+    assert site.pay("retried", "slow")[0] == 200
+    hang_up("abandoned")
+    site.processes[0].terminate()
+    site.processes[0].wait(60)
+    assert len(site.charges()) == payments(database) == 2
+
+
 @pytest.mark.parametrize("middleware", ["", "django_payments.sync_only"])
 def test_hang_ups_cost_django_no_charge_and_no_connection(site: Site, database: sa.Engine, middleware: str) -> None:
     def hang_up_and_retry(key: str, body: str) -> None:
-        with site.send(key, body):
-            until(lambda: f"payment/1/{key}" in site.charges())
-        until(lambda: site.pay(key, body)[0] != 409)
-        assert site.pay(key, body) == (200, f'{{"receipt": "payment/1/{key}"}}')
+        with site.send(key, body, path="/shielded"):
+            until(lambda: key in site.charges())
+        until(lambda: site.pay(key, body, path="/shielded")[0] != 409)
+        assert site.pay(key, body, path="/shielded") == (200, key)
 
     site.start("django", MIDDLEWARE=middleware)
     for key, body in enumerate(["sleeps"] * 4 + ["queries"] * 6):

@@ -52,7 +52,7 @@ def cut_off_the_first_attempt(task, args, **_):
 def remove_old_carts():
     note("carts")
 
-{recipe("Run a Celery task once").replace('"1m"', '"3s"')}""")
+{recipe("Run a Celery task once").replace("wait=10", "wait=3")}""")
     sys.path.insert(0, str(tmp_path))
     import shop  # type: ignore[import-not-found]
 

@@ -6,19 +6,17 @@ pub(super) const ONCE_IN_PYTHON: ByHand = ByHand {
     language: "python",
     text: r#"import re, urllib.parse
 locks = fencepost.open(url)
-async def pay(account, key, body):  # returns the HTTP status and the receipt
+def pay(account, key, body):  # returns the HTTP status and the receipt
     if not re.fullmatch("[!-~]{1,100}", key or ""):
         return 400, None
     account = urllib.parse.quote(str(account), safe="")
     key = f"payments/{account}/{key}"  # two customers can choose the same key
-    try:  # with threads: `locks.once`, without `shield`
-        return 200, await locks.aio.once(key, lambda: charge(body, idempotency_key=key), payload=body, shield=True)
-    except fencepost.Invalid as error:
-        if not error.key_reused:
+    try:  # asyncio needs `locks.aio.once` with `shield=True`, and `locks.aio.close()` at shutdown
+        return 200, locks.once(key, lambda: charge(body, idempotency_key=key), payload=body, wait=10)
+    except fencepost.Error as error:
+        if error.http_status is None:
             raise
-        return 422, None
-    except fencepost.Busy:
-        return 409, None"#,
+        return error.http_status, None"#,
 };
 
 pub(super) const ONCE_OVER_HTTP: ByHand = ByHand {

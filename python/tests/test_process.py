@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from conftest import Program
+from conftest import Program, recipe
 
 import fencepost
 
@@ -232,6 +232,26 @@ def test_a_handler_of_atexit_from_before_the_import_still_has_its_locks(redis_ur
     ended = subprocess.run(words, capture_output=True, text=True, timeout=20, check=True)
     assert (ended.stdout, ended.stderr) == ("worked\n", "")
     assert fencepost.open(redis_url, namespace=namespace).states() == []
+
+
+def test_the_manuals_leader_finishes_and_resigns_at_term(redis_locks: fencepost.Locks, program: Program) -> None:
+    work = """
+        import asyncio, contextlib, signal
+        async def report(lease): ...
+        async def import_orders(lease):
+            try:
+                print("leads", flush=True)
+                await asyncio.Future()
+            finally:
+                await asyncio.sleep(0.1)
+                print("cleaned up")
+    """
+    leader = program(textwrap.dedent(work) + recipe("Schedule a job, or lead"))
+    assert leader.stdout is not None
+    assert leader.stdout.readline() == "leads\n"
+    leader.terminate()
+    assert (*leader.communicate(timeout=20), leader.returncode) == ("cleaned up\n", "", 0)
+    assert redis_locks.states() == []
 
 
 @pytest.mark.parametrize("wait", ["locks.lock('a').acquire()", "asyncio.run(locks.aio.lock('a').acquire())"])

@@ -16,6 +16,7 @@ from django.db import DatabaseError, migrations, models
 from django.test import override_settings
 from shops import Shop, django_state
 
+from fencepost import Invalid
 from fencepost.django import BypassFences, FenceTable, UnfenceTable, fenced
 from fencepost.django.management.commands.flush import Command as Flush
 from fencepost.testing import MemoryStore
@@ -47,10 +48,12 @@ def test_a_migration_fills_a_fenced_table(shop: Shop) -> None:
 
 def test_the_key_of_a_fenced_table_is_changed(shop: Shop, fencepost_store: MemoryStore) -> None:
     steps = run(recipe("Change a fenced table"), migrations=migrations, models=models)["operations"]
-    with shop.django() as connection, fencepost_store.locks.lock("a") as lease:
+    with shop.django() as connection, fencepost_store.locks.lock(f"orders/{2**40}") as lease:
         orders = migrate(connection, django_state(), *steps).apps.get_model("shop.Order").objects
         with fenced(lease, orders.filter(pk=2**40), missing_ok=True):
             orders.create(pk=2**40, total=0)
+        with pytest.raises(Invalid, match="orders/7"), fenced(lease, orders.filter(pk=7), missing_ok=True):
+            orders.create(pk=7, total=0)
         with pytest.raises(DatabaseError, match="no fence"):
             orders.update(total=1)
 

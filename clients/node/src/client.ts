@@ -3,6 +3,7 @@ import { type Acquisition, acquire, isLateGrant } from "./acquire.js";
 import { Activities } from "./activities.js";
 import { BusyError, FencepostError, failure, warn, warnOfPassword } from "./errors.js";
 import { parseGrant } from "./grant.js";
+import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
 import type { Jsonified } from "./json.js";
 import { type Leadership, type Lease, RenewedLease, type Run } from "./lease.js";
 import { NestingCheck } from "./nesting.js";
@@ -191,18 +192,25 @@ export class Fencepost implements AsyncDisposable {
    * The result is stored as JSON, and even the first caller gets it in that form. If it cannot be stored, this call
    * warns and still returns it (unchanged if it has no JSON form), and later calls fail with the code `not-kept`.
    *
-   * @throws FencepostError with the code `other-payload` if the key was already used with another `payload`.
+   * @throws FencepostError with the code `other-payload` if the key was already used with another `payload`. In a web
+   * service, answer with the error's {@link FencepostError.httpStatus | httpStatus}, if it has one.
    */
   once<T>(key: string, options: OnceOptions, work: Work<Lease, T>): Promise<Jsonified<T>>;
   async once<T>(key: string, first: OnceOptions, second?: Work<Lease, T>): Promise<Jsonified<T>> {
     const [options, work] = optionsAndWork(first, second);
-    const endpoint = new Endpoint(this.#transport, "once", key);
-    const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : this.#hold(endpoint, reply, "leave"));
-    // Even a call that does not wait for the key waits for the store.
-    const begun = await this.#acquire(endpoint, "begin", options, accept, options.waitMs === 0 ? STORE_RETRY_MS : 0);
+    const begun = await this.#beginOnce(key, options).catch((error) =>
+      error === options.signal?.reason ? throwWithoutHttpStatus(error) : throwWithHttpStatus(error),
+    );
     if (!(begun instanceof RenewedLease)) return begun.body.result as Jsonified<T>;
-    const holder = this.#nesting.holding([endpoint.lock], work);
-    return begun.run(async () => begun.keep<T>(await holder(begun)));
+    const holder = this.#nesting.holding([`once/${key}`], work);
+    let errorOfWork: unknown;
+    const noteError = (error: unknown) => {
+      errorOfWork = error;
+      return throwWithoutHttpStatus(error);
+    };
+    return begun
+      .run(async () => begun.keep<T>(await holder(begun).catch(noteError)))
+      .catch((error) => (error === errorOfWork ? Promise.reject(error) : throwWithHttpStatus(error)));
   }
 
   /**
@@ -287,6 +295,14 @@ export class Fencepost implements AsyncDisposable {
       const lease = await this.#hold(endpoint, reply, "resign", { term, word: options.value ?? "" });
       return Object.assign(lease, { term: BigInt(term) });
     });
+  }
+
+  /** Returns the lease for the work, or else the reply with its result. */
+  async #beginOnce(key: string, options: OnceOptions): Promise<RenewedLease | Reply> {
+    const endpoint = new Endpoint(this.#transport, "once", key);
+    const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : this.#hold(endpoint, reply, "leave"));
+    // Even a call that does not wait for the key waits for the store.
+    return await this.#acquire(endpoint, "begin", options, accept, options.waitMs === 0 ? STORE_RETRY_MS : 0);
   }
 
   #acquire<T, Options extends AcquireOptions>(

@@ -12,6 +12,13 @@ export class FencepostError extends Error {
    */
   readonly code: string;
 
+  /**
+   * What a web service should answer if `once` has failed: 400 for an invalid key, 409 while another call does the work,
+   * 410 if its result was not kept, 422 for another payload, and 503 after an outage. All other errors lack it, including
+   * those that come out of your work, so a busy lock in there is not mistaken for a request in progress.
+   */
+  declare readonly httpStatus?: number;
+
   constructor(code: string, message: string, options?: { cause?: unknown }) {
     super(masked(message), options);
     this.code = code;
@@ -61,6 +68,19 @@ const CLASSES = new Map<string, typeof FencepostError>([
 /** Creates an error of the class that belongs to `code`. */
 export function failure(code: string, message: string, cause?: unknown): FencepostError {
   return new (CLASSES.get(code) ?? FencepostError)(code, message, cause === undefined ? {} : { cause });
+}
+
+const ABOUT_NAME = new WeakSet<FencepostError>();
+
+/** Creates the error for a name or a key that is not valid. */
+export function invalidName(message: string): FencepostError {
+  const error = failure("invalid", message);
+  ABOUT_NAME.add(error);
+  return error;
+}
+
+export function isAboutName(error: FencepostError): boolean {
+  return ABOUT_NAME.has(error);
 }
 
 export function hasCode(error: unknown, ...codes: string[]): boolean {

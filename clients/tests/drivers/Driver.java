@@ -80,8 +80,10 @@ final class Driver extends Thread {
             report("returned", Map.of("result", call()));
         } catch (FencepostException error) {
             String kind = interrupted() ? "StillInterrupted" : error.getClass().getSimpleName();
-            report("failed", Map.of(
+            Map<String, Object> fields = new HashMap<>(Map.of(
                     "error", kind.replace("Exception", ""), "code", error.code(), "message", error.getMessage()));
+            error.httpStatus().ifPresent(status -> fields.put("httpStatus", status));
+            report("failed", fields);
         } catch (InterruptedException error) {
             report("failed", Map.of("error", "Cancelled"));
         } catch (Throwable error) {
@@ -120,6 +122,9 @@ final class Driver extends Thread {
                 }
             case "once":
                 return locks.once(name, String.class, options, this::followSteps);
+            case "onceInOnce":
+                return locks.once(
+                        "outer", String.class, options, outer -> locks.once(name, String.class, options, Lease::name));
             case "unconvertible":
                 if (name.equals("future")) {
                     return locks.once(name, Future.class, options, this::onAnotherThread).toString();

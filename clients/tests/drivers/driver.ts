@@ -22,7 +22,7 @@ for await (const line of createInterface(process.stdin)) {
       (result) => report("returned", { result }),
       (error) => {
         const kind = error instanceof FencepostError ? error.name.replace(/Error$/, "") : error.message;
-        report("failed", { error: kind, code: error.code, message: error.message });
+        report("failed", { error: kind, code: error.code, message: error.message, httpStatus: error.httpStatus });
       },
     );
   } else {
@@ -56,6 +56,8 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
       return locks.withLeadership(name, options, work);
     case "once":
       return locks.once(name, options, work);
+    case "onceInOnce":
+      return locks.once("outer", options, () => locks.once(name, options, work));
     case "unconvertible": {
       let value: unknown;
       const result = await locks.once(name, options, async (lease) => (value = unconvertible(await work(lease))));

@@ -1,12 +1,14 @@
-// scripts/testing/test-clients appends the payment of docs/languages/node.md. The argument is a store. Each line of the
-// standard input is a request, and each line of the output a response.
+// scripts/testing/test-clients appends the payment of docs/languages/node.md. The argument is a store, and the path of a
+// request is its account.
 
-import { createInterface } from "node:readline";
+import { createServer } from "node:http";
+import { text } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost } from "fencepost";
 import pg from "pg";
 
 export const locks = await Fencepost.open(process.argv[2] ?? "");
-const database = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+const database = new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true });
 
 export const pool = {
   async query(sql: string, values: string[]): Promise<void> {
@@ -15,20 +17,21 @@ export const pool = {
   },
 };
 
-/** Like a real provider, it charges once for each key. */
+/** Like a real provider, it charges once for each key. An order such as "wait 500" delays the receipt by milliseconds. */
 export async function charge(account: string, order: string, options: { idempotencyKey: string }): Promise<string> {
   const { rows } = await database.query(
     `INSERT INTO charges (key, account, amount) VALUES ($1, $2, $3)
      ON CONFLICT (key) DO UPDATE SET calls = charges.calls + 1 RETURNING *`,
     [options.idempotencyKey, account, order],
   );
+  await sleep(Number(/^wait (\d+)$/.exec(order)?.[1] ?? 0));
   return `${rows[0].amount} from ${rows[0].account}`;
 }
 
-createInterface(process.stdin).on("line", async (line) => {
-  const [account, id, body] = JSON.parse(line);
-  const headers = id === null ? {} : { "Idempotency-Key": id };
+export const server = createServer(async (incoming, outgoing) => {
+  const headers = incoming.headers as Record<string, string>;
+  const request = new Request("http://127.0.0.1/pay", { method: "POST", headers, body: await text(incoming) });
   // The example declares this function.
-  const response = await pay(account, new Request("http://127.0.0.1/pay", { method: "POST", headers, body }));
-  console.log(response.ok ? await response.text() : response.status);
-});
+  const response = await pay(`${incoming.url}`.slice(1), request);
+  outgoing.writeHead(response.status).end(await response.text());
+}).listen(Number(process.env.PORT), "127.0.0.1");

@@ -161,6 +161,7 @@ async function begin(client: Driver, target: Target, key: string, options: Optio
 }
 
 async function expectNotKept(client: Driver, target: Target, key: string): Promise<void> {
-  assert.equal((await client.start("once", target, key).expectError("Fencepost")).code, "not-kept");
+  const { code, httpStatus } = await client.start("once", target, key).expectError("Fencepost");
+  assert.deepEqual([code, httpStatus], ["not-kept", 410]);
   await eventually(() => client.warnings.includes(`the work of ${key} is done, but its result cannot be stored`));
 }

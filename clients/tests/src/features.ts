@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { Cases } from "./case.js";
 import { Driver } from "./driver.js";
-import { eventually, who } from "./servers.js";
+import type { Options, Start } from "./protocol.js";
+import { ask, eventually, who } from "./servers.js";
 
 export const FEATURES: Cases = {
   async "a lock excludes others, has the exact fence, and passes to the waiter"({ client, servers, service }) {
@@ -81,6 +82,30 @@ export const FEATURES: Cases = {
     await working.finish("reçu");
     assert.equal((await waiting.expect("returned")).result, "reçu");
     assert.equal((await begin("13 EUR").expectError("Fencepost")).code, "other-payload");
+  },
+
+  async "only once's own refusals have an HTTP status"({ client, service }) {
+    const status = async (form: Start["do"], key: string, options: Options = {}) => {
+      const { code, httpStatus } = await client.start(form, service, key, { waitMs: 0, ...options }).expect("failed");
+      return `${code} ${httpStatus ?? "none"}`;
+    };
+    const first = client.start("once", service, "a", { payload: "12 EUR" });
+    await first.expect("held");
+
+    assert.equal(await status("once", "a"), "busy 409");
+    assert.equal(await status("once", "a", { payload: "13 EUR" }), "other-payload 422");
+    for (const key of ["", "a\tb", "\ud800", "x".repeat(510), "x".repeat(600)]) {
+      assert.equal(await status("once", key), "invalid 400");
+    }
+    assert.equal(await status("once", "b", { ttlMs: 1 }), "invalid none");
+    assert.equal(await status("withLock", "once/a"), "busy none");
+    assert.equal(await status("onceInOnce", "a"), "busy none");
+
+    await ask(service, "/break", "once/a", {});
+    first.send({ do: "throw" }); // as work does that a loss interrupts
+    assert.equal((await first.expectError("LeaseLost")).httpStatus, 503);
+    await service.kill();
+    assert.equal(await status("once", "b"), "unreachable 503");
   },
 
   async "a store without fences gives an error, and no made-up fence"({ client, servers, redis }) {

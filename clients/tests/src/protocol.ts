@@ -38,6 +38,7 @@ export interface Target {
  * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself,
  * and `fence` returns the fence of a lock. `stacked` takes the locks of its names, which spaces separate, each inside
  * the one before, and works inside the last. The name "linger" makes a block go on for 3 s after the next one.
+ * `onceInOnce` calls `once` inside the work of the key "outer".
  */
 export interface Start extends Target {
   do:
@@ -46,6 +47,7 @@ export interface Start extends Target {
     | "several"
     | "campaign"
     | "once"
+    | "onceInOnce"
     | "unconvertible"
     | "nested"
     | "stacked"
@@ -89,4 +91,5 @@ export interface Event {
   error?: string;
   code?: string;
   message?: string;
+  httpStatus?: number;
 }

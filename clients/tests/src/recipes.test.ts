@@ -7,24 +7,16 @@ import { text } from "node:stream/consumers";
 import { describe, it, type TestContext } from "node:test";
 import pg from "pg";
 import { Example } from "./manual.js";
-import { ask, eventually, run, Servers, who } from "./servers.js";
+import { ask, eventually, run, type Server, Servers, who } from "./servers.js";
 
 describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
   it("recipe: a payment charges each customer once, and answers every retry", async (test) => {
-    const { store, database, query } = await setUpShop(test);
-    await query(`CREATE TABLE payments (key text PRIMARY KEY, receipt text);
-      CREATE TABLE charges (key text PRIMARY KEY, account text, amount text, calls int DEFAULT 1)`);
-    const start = (variables = {}) => new Example(test, "node", "payment", store, { ...database, ...variables });
-    const pay = (shop: Example, ...request: [account: string, id: string | null, order: string]) => {
-      shop.process.stdin.write(`${JSON.stringify(request)}\n`);
-      return shop.line();
-    };
+    const { start, charges } = await setUpPayments(test);
     const receipt = (account: string) => `{"receipt":"12 EUR from ${account}"}`;
-    const [shop, other] = [start(), start()];
+    const [shop, other] = [await start(), await start()];
 
-    for (const answer of await Promise.all([shop, other].map((each) => pay(each, "ann", "1", "12 EUR")))) {
-      assert.equal(answer, receipt("ann"));
-    }
+    assert.equal(await pay(shop, "ann", "1", "12 EUR"), receipt("ann"));
+    assert.equal(await pay(other, "ann", "1", "12 EUR"), receipt("ann"));
     assert.equal(await pay(shop, "bob", "1", "12 EUR"), receipt("bob"));
     assert.equal(await pay(shop, "bob", "x/1", "12 EUR"), receipt("bob"));
     assert.equal(await pay(shop, "bob/x", "1", "12 EUR"), receipt("bob/x"));
@@ -33,10 +25,37 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
       assert.equal(await pay(shop, "ann", id, "12 EUR"), "400");
     }
 
-    await assert.rejects(pay(start({ DIES_AFTER_INSERT: "yes" }), "eve", "1", "12 EUR"), /the example has ended/);
+    await assert.rejects(pay(await start({ DIES_AFTER_INSERT: "yes" }), "eve", "1", "12 EUR"));
     assert.equal(await pay(shop, "eve", "1", "12 EUR"), receipt("eve"));
-    const { rows } = await query("SELECT account, calls FROM charges JOIN payments USING (key) ORDER BY 1");
-    assert.equal(rows.map((row) => `${row.account} ${row.calls}`).join(), "ann 1,bob 1,bob 1,bob/x 1,eve 2");
+    assert.equal(await charges(), "ann 1,bob 1,bob 1,bob/x 1,eve 2");
+  });
+
+  it("recipe: a payment waits 10 s for a charge or the store, and outlasts a deployment", async (test) => {
+    const { servers, query, start, charges } = await setUpPayments(test);
+    const redis = await servers.redis();
+    const [shop, leaving, cutOff] = [await start(), await start(), await start({}, redis.url)];
+    await redis.kill();
+
+    const retry = async (account: string, order: string) =>
+      (await Promise.all([1, 2].map(() => pay(shop, account, "1", order)))).sort().join();
+    const deploy = async () => {
+      const hangUp = new AbortController();
+      const abandoned = assert.rejects(pay(leaving, "eve", "1", "wait 3000", hangUp.signal));
+      await eventually(async () => (await query("SELECT FROM charges WHERE account = 'eve'")).rowCount === 1);
+      hangUp.abort();
+      await abandoned;
+      await leaving.kill("SIGTERM");
+    };
+    const [quick, slow, outage] = await Promise.all([
+      retry("ann", "wait 2000"),
+      retry("bob", "wait 13000"),
+      pay(cutOff, "joe", "1", "12 EUR", AbortSignal.timeout(18_000)),
+      deploy(),
+    ]);
+
+    assert.equal(quick, '{"receipt":"wait 2000 from ann"},{"receipt":"wait 2000 from ann"}');
+    assert.deepEqual([slow, outage], ['409,{"receipt":"wait 13000 from bob"}', "503"]);
+    assert.equal(await charges(), "ann 1,bob 1,eve 1");
   });
 
   it("recipe: a transaction commits under its lock, and rolls back after a loss or a kill", async (test) => {
@@ -128,6 +147,26 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
   }
 });
 
+async function setUpPayments(test: TestContext) {
+  const { servers, store, database, query } = await setUpShop(test);
+  await query(`CREATE TABLE payments (key text PRIMARY KEY, receipt text);
+    CREATE TABLE charges (key text PRIMARY KEY, account text, amount text, calls int DEFAULT 1)`);
+  const start = (variables = {}, url = store.url) =>
+    servers.node(["dist/drivers/manual-payment.js", url], { env: { ...process.env, ...database, ...variables } });
+  const charges = async () => {
+    const { rows } = await query("SELECT account, calls FROM charges JOIN payments USING (key) ORDER BY 1");
+    return rows.map((row) => `${row.account} ${row.calls}`).join();
+  };
+  return { servers, query, start, charges };
+}
+
+/** Returns the body of a success, or else the status. */
+async function pay(shop: Server, account: string, id: string | null, body: string, signal: AbortSignal | null = null) {
+  const headers = id === null ? {} : { "Idempotency-Key": id };
+  const response = await fetch(`${shop.url}/${account}`, { method: "POST", headers, body, signal });
+  return response.ok ? response.text() : `${response.status}`;
+}
+
 async function setUpShop(test: TestContext) {
   const servers = new Servers(test);
   const [redis, postgres] = await Promise.all([servers.redis(), servers.postgres()]);
@@ -137,5 +176,5 @@ async function setUpShop(test: TestContext) {
     await client.connect();
     return client.query(sql).finally(() => client.end());
   };
-  return { store, service: await servers.service(store.url), database: { DATABASE_URL: postgres.url }, query };
+  return { servers, store, service: await servers.service(store.url), database: { DATABASE_URL: postgres.url }, query };
 }

@@ -30,11 +30,12 @@ final class Endpoint {
 
     Endpoint(Transport transport, String collection, String name) {
         if (!UTF_8.newEncoder().canEncode(name)) {
-            throw new InvalidRequestException("the name is not valid Unicode, because it has an unpaired surrogate");
+            throw InvalidRequestException.aboutName(
+                    "the name is not valid Unicode, because it has an unpaired surrogate");
         }
         int bytes = name.getBytes(UTF_8).length;
         if (bytes > MAX_NAME_BYTES) {
-            throw new InvalidRequestException("the name has " + bytes + " bytes; the limit is " + MAX_NAME_BYTES);
+            throw InvalidRequestException.aboutName("the name has " + bytes + " bytes; the limit is " + MAX_NAME_BYTES);
         }
 
         this.transport = transport;

@@ -19,6 +19,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BooleanSupplier;
 import java.util.function.Function;
 
@@ -191,7 +192,7 @@ public final class Fencepost implements AutoCloseable {
      * later calls fail with the code {@code not-kept}.
      *
      * @throws FencepostException with the code {@code other-payload} if the key was used with another
-     *     {@link Options#payload}, to which a web service should answer 422
+     *     {@link Options#payload}; in a web service, answer with its {@link FencepostException#httpStatus}
      * @throws BusyException if another caller was still doing the work when the wait timeout expired
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
@@ -202,17 +203,26 @@ public final class Fencepost implements AutoCloseable {
             throw new InvalidRequestException("once cannot store a future; wait for its value inside the work");
         }
 
-        Endpoint endpoint = new Endpoint(transport, "once", key);
-        Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
-                ? null
-                : new Lease(endpoint, readGrant(reply), "leave", new JsonObject());
-        // Even a call that does not wait for the key waits for the store.
-        long delayMs = options.waitMs() == 0 ? Transport.STORE_RETRY_MS : 0;
-        var begun = new Acquisition<>(endpoint, "begin", fields(options), delayMs, leaseOf).await(options);
+        Acquisition.Result<Lease> begun = beginOnce(key, options);
         if (begun.lease() == null) {
             return gson.fromJson(begun.reply().body().get("result"), type);
         }
-        return begun.lease().<T, E>run(lease -> lease.keep(work.run(lease), type, gson));
+
+        AtomicReference<Exception> errorOfWork = new AtomicReference<>();
+        Work<T, E> watched = lease -> {
+            try {
+                return work.run(lease);
+            } catch (Exception error) {
+                errorOfWork.set(error);
+                FencepostException.clearHttpStatus(error); // it may be the refusal of another `once`
+                throw error;
+            }
+        };
+        try {
+            return begun.lease().<T, E>run(lease -> lease.keep(watched.run(lease), type, gson));
+        } catch (FencepostException error) {
+            throw error == errorOfWork.get() ? error : error.withHttpStatus();
+        }
     }
 
     /**
@@ -265,6 +275,20 @@ public final class Fencepost implements AutoCloseable {
             // Spring calls `close` on any bean that has it, also in programs whose client must outlive the context.
             Log.warn("closing a client of a shared service does not end its jobs, so they go on until the JVM exits; "
                     + "to end one earlier, close its Job, or make that Job a bean in Spring");
+        }
+    }
+
+    private Acquisition.Result<Lease> beginOnce(String key, Options options) throws InterruptedException {
+        try {
+            Endpoint endpoint = new Endpoint(transport, "once", key);
+            Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
+                    ? null
+                    : new Lease(endpoint, readGrant(reply), "leave", new JsonObject());
+            // Even a call that does not wait for the key waits for the store.
+            long delayMs = options.waitMs() == 0 ? Transport.STORE_RETRY_MS : 0;
+            return new Acquisition<>(endpoint, "begin", fields(options), delayMs, leaseOf).await(options);
+        } catch (FencepostException error) {
+            throw error.withHttpStatus();
         }
     }
 

@@ -140,7 +140,10 @@ final class Transport {
             return body;
         }
         if (body != null && text(body, "type").startsWith(PROBLEMS)) {
-            throw FencepostException.of(text(body, "type").substring(PROBLEMS.length()), text(body, "detail"));
+            String code = text(body, "type").substring(PROBLEMS.length());
+            throw code.equals("invalid") && text(body, "field").equals("name")
+                    ? InvalidRequestException.aboutName(text(body, "detail"))
+                    : FencepostException.of(code, text(body, "detail"));
         }
 
         // A caller can repeat other calls after a proxy's timeout or rate limit, but the result of once would be lost.

@@ -87,7 +87,8 @@ pub(crate) struct Cron {
     ///
     /// After TERM or INT, running jobs get this much time before they are sent TERM themselves, and a second signal
     /// cuts it short. Your service manager must wait 15s longer than this before it kills `cron`, or the stopped runs
-    /// may not be recorded.
+    /// may not be recorded. While the store is unreachable, the attempts to record a run can take about 90s more, so
+    /// `cron` logs the run's exit code first.
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "20s")]
     stop_timeout: Duration,
     /// Reload the file whenever it changes

@@ -2,7 +2,10 @@
 
 use fencepost_servers::{DenoKvServer, MysqlServer, PostgresServer};
 
-use crate::world::{World, nobodys_address};
+use crate::{
+    schedules::daily,
+    world::{World, nobodys_address},
+};
 
 #[test]
 #[ignore = "needs Redis"]
@@ -80,6 +83,25 @@ fn only_a_url_that_has_never_worked_is_doubted() {
     assert!(warning.contains("check that the server is running") && !warning.contains("URL"), "{warning}");
     let newcomer = world.finish(&["run", "--wait", "0s", "a", "--", "true"]).with_code(69);
     assert!(newcomer.stderr.contains("correct the host and port in the URL"), "{}", newcomer.stderr);
+}
+
+/// A service manager may kill `fencepost` during that wait, and the exit code is then known nowhere else.
+#[test]
+#[ignore = "needs Redis"]
+fn a_result_that_has_to_wait_for_the_store_is_reported_first() {
+    let (server, world) = World::on_redis(&[]);
+    let done = world.directory.path().join("done");
+    let script = format!("echo started; until test -e {}; do sleep 0.1; done; exit 3", done.display());
+    let (schedule, _) = daily();
+    let on_schedule = world.run(&["--schedule", &schedule, "--time-zone=UTC", "--ttl=5m"], "a", &script);
+    let mut jobs = [on_schedule, world.start(&["once", "--ttl=5m", "b", "--", "sh", "-c", &script])];
+    jobs.iter_mut().for_each(|job| assert_eq!(job.line(), "started"));
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    std::fs::write(done, "").unwrap();
+    jobs.iter_mut().for_each(|job| drop(job.error_with("the run ended with exit code 3, but")));
+
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert_eq!(jobs.map(|job| job.ended().code), [3, 3]);
 }
 
 fn waits_until_writable(world: &World, cause: &str, make_writable: impl FnOnce()) {

@@ -36,6 +36,7 @@ use crate::{
         background::Programs,
         history,
         relay::Relay,
+        slow_record::SlowRecord,
         supervisor::{End, HELD_TOO_LONG, NOT_RENEWED, Outcome, Supervisor},
     },
 };
@@ -276,8 +277,15 @@ impl Run<'_> {
         timing::background_limit(&reloaded.schedule, runs_at_once, since, exited_unix_ms, supervisor.grace(self.lease))
     }
 
+    /// Stores the end of the run, and logs its exit code first if that takes long.
+    async fn record(&self, trigger: Trigger, recording: Recording, outcome: Outcome) -> Outcome {
+        let Line { host, entry, .. } = self.line;
+        let slow_record = SlowRecord::new(host.global, Some(&entry.launch.name), &outcome);
+        slow_record.beside(self.store_end(trigger, recording, outcome)).await
+    }
+
     /// Stores the end of the run in the job's history and in its tick log.
-    async fn record(&self, trigger: Trigger, recording: Recording, mut outcome: Outcome) -> Outcome {
+    async fn store_end(&self, trigger: Trigger, recording: Recording, mut outcome: Outcome) -> Outcome {
         tokio::select! {
             () = timing::await_store(self.lease, &self.line.entry.options, &BootClock) => {}
             _ = self.line.host.stop.wait() => {}

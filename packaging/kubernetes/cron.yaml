@@ -33,6 +33,7 @@ spec:
           # Your image, with fencepost, a shell and the jobs' programs.
           image: registry.example/jobs
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          # If another crontab uses the same store, give each its own --namespace, or they mix up their jobs.
           # In a cluster with only IPv6, write "[::]:7172", or both probes fail.
           command: [fencepost, cron, --watch, --http, "0.0.0.0:7172", --stop-timeout, 60s, /etc/fencepost/cron/crontab]
           env:

@@ -4,6 +4,8 @@ metadata:
   name: importer
 spec:
   replicas: 2
+  # A pod that cannot use its store exits within seconds, so with this delay a rollout keeps the old pods.
+  minReadySeconds: 10
   selector:
     matchLabels: {app: importer}
   template:

@@ -1,5 +1,5 @@
-# Routes a Service to the pod that leads; see docs/guides/leader-election.md. The sidecar needs an image with sh, curl
-# and kubectl.
+# Routes a Service to the pod that leads; see docs/guides/leader-election.md. It takes the place of deployment.yaml, and
+# needs role.yaml. The sidecar needs an image with sh, curl and kubectl.
 apiVersion: v1
 kind: Service
 metadata:
@@ -22,6 +22,13 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: label-pods}
 subjects: [{kind: ServiceAccount, name: importer}]
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: importer-uses-leases
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: fencepost}
+subjects: [{kind: ServiceAccount, name: importer}]
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -33,6 +40,8 @@ metadata:
   name: importer
 spec:
   replicas: 2
+  # A pod that cannot use its store exits within seconds, so with this delay a rollout keeps the old pods.
+  minReadySeconds: 10
   selector:
     matchLabels: {app: importer}
   template:
@@ -50,9 +59,8 @@ spec:
           command: [fencepost, elect, importer, --signal-main-only, --http, "0.0.0.0:8081", --, /usr/local/bin/importer]
           ports: [{name: metrics, containerPort: 8081}]
           env:
-            - name: FENCEPOST_STORE
-              valueFrom:
-                secretKeyRef: {name: fencepost, key: store}
+            # If this replaces a running Deployment, keep its store, or the rollout has two leaders.
+            - {name: FENCEPOST_STORE, value: "kubernetes://"}
         - name: label
           image: registry.example/kubectl
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}

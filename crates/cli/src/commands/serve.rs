@@ -17,7 +17,7 @@ use crate::{
     },
     output::{
         exit::{self, Ending},
-        logging,
+        logging, systemd,
     },
 };
 
@@ -124,6 +124,12 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
             let is_any = address.ip().is_unspecified();
             let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
             say(format!("the page of locks, jobs and leaders is at {scheme}://{host}/"));
+            if !address.ip().is_loopback() {
+                global.warn_of_local_directory("has its own locks");
+            }
+        }
+        if let Err(error) = systemd::notify("READY=1") {
+            say(format!("warning: cannot notify systemd that this service is ready: {error}"));
         }
 
         let stop = async {

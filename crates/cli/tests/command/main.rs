@@ -29,6 +29,7 @@ mod mysql;
 mod once;
 mod outages;
 mod overlap;
+mod packaging;
 mod page_examples;
 mod passwords;
 mod paused;

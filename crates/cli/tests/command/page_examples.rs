@@ -26,7 +26,7 @@ mod servers;
 use std::{
     fmt::Write as _,
     fs,
-    os::unix::{fs::PermissionsExt, process::CommandExt},
+    os::unix::{fs::PermissionsExt, net::UnixDatagram, process::CommandExt},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -34,7 +34,7 @@ use std::{
 use fencepost::patterns::choosing::TREE;
 use rustix::process::{Signal, kill_process_group};
 
-use crate::world::{Finished, Running, World, finish};
+use crate::world::{Finished, LONG, Running, World, finish};
 use page::{Block, blocks, with_placeholders};
 use servers::Servers;
 
@@ -58,6 +58,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("export AWS_PROFILE", "needs an account at AWS"),
     ("arn:aws:s3", "crates/stores/s3/tests/store/access.rs reads this policy from the page"),
     ("$GITHUB_ENV", RECIPES),
+    ("# In each later job", RECIPES),
     ("terraform apply", RECIPES),
     ("consul lock", "needs Consul"),
     ("RLock lock", "needs a Java compiler and Redisson"),
@@ -175,8 +176,14 @@ fn the_unit_of_the_service_starts_it() {
     let unit = fs::read_to_string(root().join(file)).unwrap();
     check_unit(file, &unit, world.directory.path()).unwrap();
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/fencepost ")).unwrap();
-    let mut service = world.start(&command.replace(":7171", ":0").split(' ').collect::<Vec<_>>());
-    service.error_with("serving locks at");
+    let socket = world.directory.path().join("systemd");
+    let systemd = UnixDatagram::bind(&socket).unwrap();
+    systemd.set_read_timeout(Some(LONG)).unwrap();
+    let mut command = world.command(&command.replace(":7171", ":0").split(' ').collect::<Vec<_>>());
+    let _service = Running::of(command.env("NOTIFY_SOCKET", socket));
+    let mut notice = [0; 7];
+    systemd.recv(&mut notice).unwrap();
+    assert_eq!(&notice, b"READY=1");
 }
 
 #[test]
@@ -195,6 +202,20 @@ fn the_unit_and_the_deployment_of_cron_start_it() {
         let (flags, _) = command.rsplit_once(' ').unwrap();
         world.start(&Vec::from_iter(flags.split(' ').chain(crontab.to_str()))).error_with("has 1 job");
     }
+}
+
+#[test]
+#[ignore = "needs systemd"]
+fn the_timer_and_its_unit_are_valid_and_run_the_command_of_the_guide() {
+    let folder = tempfile::tempdir().unwrap();
+    let [service, _] = ["service", "timer"].map(|kind| {
+        let file = format!("packaging/systemd/nightly-report.{kind}");
+        let unit = fs::read_to_string(root().join(&file)).unwrap();
+        check_unit(&file, &unit, folder.path()).unwrap();
+        unit
+    });
+    let command = service.lines().find(|line| line.starts_with("ExecStart=")).unwrap();
+    assert!(fs::read_to_string(root().join("docs/guides/scheduled-jobs.md")).unwrap().contains(command));
 }
 
 #[test]

@@ -28,17 +28,17 @@ const FILES_PER_RUN: u64 = 6;
 const OTHER_FILES: u64 = 32;
 
 pub(super) struct Report<'a> {
+    global: &'a Global,
     file: &'a Path,
-    quiet: bool,
     #[cfg(feature = "serve")]
     probes: Option<fencepost_serve::CronProbes>,
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(global: &Global, file: &'a Path) -> Self {
+    pub(super) fn new(global: &'a Global, file: &'a Path) -> Self {
         Self {
+            global,
             file,
-            quiet: global.quiet,
             #[cfg(feature = "serve")]
             probes: None,
         }
@@ -107,7 +107,8 @@ impl<'a> Report<'a> {
                 self.warn(&format!("cannot notify systemd that this service is ready: {error}"));
             }
             let jobs = if current.entries.len() == 1 { "job" } else { "jobs" };
-            self.set_status(Level::INFO, &format!("ready: {file} has {} {jobs}", current.entries.len()));
+            let store = self.global.store_used().map(|store| format!("; the store is {store}")).unwrap_or_default();
+            self.set_status(Level::INFO, &format!("ready: {file} has {} {jobs}{store}", current.entries.len()));
         }
     }
 
@@ -166,7 +167,7 @@ impl<'a> Report<'a> {
     }
 
     fn log(&self, level: Level, message: &str) {
-        if !self.quiet {
+        if !self.global.quiet {
             exit::log(level, None, message);
         }
     }

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use super::{Host, by_hand, path, write};
+use super::{Host, begun, by_hand, path, runs, write};
 use crate::world::{LONG, Running, World, eventually, finish, nobodys_address, within};
 
 /// A host that a shell starts after `set_up`.
@@ -168,6 +168,38 @@ fn a_host_that_can_only_read_is_not_ready_although_the_store_knows_its_file() {
     assert_page(&host, "/readyz", 503, "cannot use the store");
     server.cli(&["ACL", "SETUSER", "default", "+@all"]);
     host.await_log("ready: ");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_host_that_is_ready_names_its_store_without_the_password() {
+    let (server, mut world) = World::on_redis(&[]);
+    server.cli(&["CONFIG", "SET", "requirepass", "hunter2"]);
+    world.store = format!("redis://:hunter2@{}", server.address());
+    write(&world, "@yearly true\n");
+    let host = Host::start(&world, &[]);
+    host.await_log("ready: ");
+    let log = host.stop();
+    let end = format!("has 1 job; the store is redis://{} (from FENCEPOST_STORE)\n", server.address());
+    assert!(log.contains(&end) && !log.contains("hunter2"), "{log}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_host_that_stops_during_an_outage_logs_the_exit_code_before_it_has_recorded_the_run() {
+    let (server, world) = World::on_redis(&[]);
+    write(&world, &begun(&world, "a", "echo started; until test -e done; do sleep 0.1; done"));
+    let mut host = Host::start(&world, &["--attempts=2", "--ttl=5m"]);
+    assert_eq!(host.process.line(), "a: started");
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    host.process.signal(Signal::TERM);
+    fs::write(world.directory.path().join("done"), "").unwrap();
+    host.await_log("a: warning: the run ended with exit code 0, but");
+
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    let log = host.stop();
+    assert_eq!(log.matches("a: succeeded after").count(), 1, "{log}");
+    assert_eq!(runs(&world, "a")[0]["outcome"], "succeeded");
 }
 
 #[test]

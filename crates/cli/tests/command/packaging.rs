@@ -1,0 +1,62 @@
+//! The shipped units and manifests: which store they use, and when they stop.
+
+use std::{fs, path::Path};
+
+use crate::world::{World, finish};
+
+/// The name and the text of each file with this extension, in a folder of `packaging`.
+fn shipped(folder: &str, extension: &str) -> Vec<(String, String)> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging").join(folder);
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let paths = paths.filter(|path| path.extension().is_some_and(|its| its == extension));
+    let files = Vec::from_iter(paths.map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap())));
+    assert!(!files.is_empty());
+    files
+}
+
+/// The values of all lines of a unit that set `key`.
+fn values<'a>(unit: &'a str, key: &str) -> Vec<&'a str> {
+    unit.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('=')).collect()
+}
+
+/// On the local directory, every host would lead and run each job.
+#[test]
+fn a_unit_without_a_store_refuses_to_start() {
+    let world = World::new();
+    let crontab = world.directory.path().join("crontab");
+    fs::write(&crontab, "@yearly true\n").unwrap();
+    for (name, unit) in shipped("systemd", "service") {
+        // With any other type, `systemctl start` succeeds before the program has looked for its store.
+        assert!(matches!(values(&unit, "Type")[..], ["notify" | "oneshot"]), "{name}");
+        assert_eq!(values(&unit, "EnvironmentFile"), ["-/etc/fencepost/store"], "{name}");
+
+        let line = values(&unit, "ExecStart")[0].replace(":7171", ":0");
+        let words = shlex::split(&line.replace("/etc/fencepost/crontab", crontab.to_str().unwrap())).unwrap();
+        let mut command = world.command_without_store(&[]);
+        command.args(&words[1..]).env("FENCEPOST_CONFIG", "/dev/null");
+        command.envs(values(&unit, "Environment").iter().map(|variable| variable.split_once('=').unwrap()));
+        let stderr = finish(&mut command).with_code(64).stderr;
+        assert!(stderr.contains("no store is named `default`"), "{name}: {stderr}");
+    }
+}
+
+/// systemd stops units in the reverse order of their start.
+#[test]
+fn a_unit_stops_before_a_store_on_its_host() {
+    for (name, unit) in shipped("systemd", "service") {
+        let earlier = Vec::from_iter(values(&unit, "After").into_iter().flat_map(str::split_whitespace));
+        for store in ["redis-server", "postgresql", "mariadb", "mysql", "etcd", "zookeeper"] {
+            assert!(earlier.contains(&format!("{store}.service").as_str()), "{name} may outlive {store}");
+        }
+    }
+}
+
+/// Two manifests have the same Deployment. If their stores differed, a rollout from one to the other would have two
+/// leaders.
+#[test]
+fn all_manifests_name_the_same_store() {
+    for (name, manifest) in shipped("kubernetes", "yaml") {
+        let stores = manifest.matches(r#"- {name: FENCEPOST_STORE, value: "kubernetes://"}"#).count();
+        assert_eq!(stores, manifest.matches("containers:").count(), "{name}");
+    }
+}

@@ -94,6 +94,29 @@ fn a_cancelled_step_has_ended_before_the_workflow_releases_the_lock() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
+fn a_cancelled_job_on_another_machine_has_ended_before_the_last_job_releases_the_lock() {
+    let (_server, world) = World::on_redis(&[]);
+    let recipe = block_with(PAGE, "# In each later job").replace("redis://10.0.0.5", &world.store);
+    let [in_all_jobs, first, later, last] = Vec::from_iter(recipe.split("\n\n")).try_into().unwrap();
+    let job = |script: &str| start_step(&world, &format!("{in_all_jobs}\n{script}"));
+    let rival = || world.finish(&["run", "--wait", "0s", "deploy/prod", "--", "true"]);
+    job(&format!("{first}\nenv | grep ^FENCEPOST_OWNER= >{STEP_VARIABLES}")).ended().with_code(0);
+
+    install(&world, "deploy.sh", "echo $$; exec sleep 30 >&- 2>&-");
+    let mut deploying = job(later);
+    let work = deploying.line_pid();
+    deploying.signal(Signal::TERM);
+    deploying.ended();
+    assert!(!is_alive(work), "the deployment has outlived its job");
+    rival().with_code(75);
+
+    job(last).ended().with_code(0);
+    rival().with_code(0);
+    assert_eq!(job(later).ended().with_code(76).stdout, "", "a repeated job deploys without the lock");
+}
+
+#[test]
 #[ignore = "needs OpenTofu"]
 fn a_cancelled_terraform_saves_its_state_before_the_next_apply_starts() {
     for signal in [Signal::INT, Signal::TERM] {

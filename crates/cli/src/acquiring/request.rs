@@ -1,12 +1,24 @@
 //! Turns the flags into a request of the library, and awaits it within the wait timeout.
 
-use fencepost::{Attempt, Efficiency, Error, LockName, Locks, claim::Mode, registry::capabilities_of, url::StoreUrl};
+use std::time::Duration;
+
+use fencepost::{
+    Attempt, Efficiency, Error, LockName, Locks,
+    claim::{Claimant, Holder, Mode, Waiter},
+    clock::{self, BootClock},
+    lock::Owner,
+    registry::capabilities_of,
+    url::StoreUrl,
+};
 
 use crate::{
     acquiring::{any_lease::AnyLease, wait_timeout::WaitTimeout},
     arguments::{Global, LeaseFlags, Wanted},
     output::exit,
 };
+
+/// How often a nested reader or permit checks whether it has had to join the queue.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Applies the flags of [`LeaseFlags`] and the remaining wait timeout to a request. The library's requests have no
 /// common type.
@@ -101,17 +113,40 @@ async fn warn_of_ourselves(global: &Global, locks: &Locks<Efficiency>, names: &[
     }
 
     for name in names.iter().filter(|name| held.lines().any(|line| line == name.as_str())) {
-        let states = locks.store().inspect(Some(name)).await.unwrap_or_default();
-        let mut holders = states.iter().flat_map(|state| &state.holders);
-        // A reader beside a reader, or a permit beside a permit, need not wait.
-        let alone = |of: Mode| of == Mode::Exclusive;
-        if holders.any(|holder| {
-            (alone(mode) || alone(holder.mode)) && holder.owner.is_some_and(|owner| owners.contains(&owner))
-        }) {
+        if let Some(consequence) = wait_for_outer_grant(locks, name, mode, &owners).await {
             exit::say(&format!(
-                "warning: this command already runs under the lock {name} and now waits for itself; remove the inner \
-                 call to `fencepost`"
+                "warning: this command already runs under the lock {name} and {consequence}; remove the inner call to \
+                 `fencepost`"
             ));
         }
+    }
+}
+
+/// Describes how this process waits for a grant of `owners`, or returns `None` if they don't hold the lock.
+///
+/// A reader beside a reader, or a permit beside a permit, usually gets its grant at once. So for those, this returns
+/// only when the store shows this process in the queue.
+async fn wait_for_outer_grant(
+    locks: &Locks<Efficiency>,
+    name: &LockName,
+    mode: Mode,
+    owners: &[Owner],
+) -> Option<&'static str> {
+    let is_outer = |holder: &&Holder| holder.owner.is_some_and(|owner| owners.contains(&owner));
+    let here = Claimant::here();
+    let is_this_process = |waiter: &Waiter| waiter.claimant.host == here.host && waiter.claimant.pid == here.pid;
+    // A store may list a claim as a waiter for a moment even though it is about to grant it.
+    let mut has_waited = false;
+    loop {
+        let state = locks.store().inspect(Some(name)).await.ok()?.pop()?;
+        let outer = state.holders.iter().find(is_outer)?;
+        if mode == Mode::Exclusive || outer.mode == Mode::Exclusive {
+            return Some("now waits for itself");
+        }
+        if has_waited && state.waiters.iter().any(is_this_process) {
+            return Some("now has to queue for it again, so it may wait for itself forever");
+        }
+        clock::sleep(&BootClock, LOOK_EVERY).await;
+        has_waited = true;
     }
 }

@@ -59,6 +59,28 @@ fn o4_a_command_that_asks_for_its_own_lock_is_warned() {
     }
 }
 
+/// The inner reader queues behind a writer that waits for the outer one, and the inner permit is the outer one's.
+#[test]
+#[ignore = "timed"]
+fn o4_a_nested_reader_or_permit_is_warned_only_if_it_has_to_wait() {
+    let world = World::new();
+    for lock in ["--shared read", "--permits=1 --of=2 build"] {
+        let nested = world.shell(&format!("$FENCEPOST run {lock} -- $FENCEPOST run {lock} -- true"));
+        assert_eq!((nested.code, nested.stderr.as_str()), (0, ""), "{lock}");
+    }
+
+    let script = "echo held; until $FENCEPOST who --json a | grep -q exclusive; do sleep 0.1; done
+        exec $FENCEPOST run --shared a -- true";
+    let mut reader = world.run(&["--shared"], "a", script);
+    assert_eq!(reader.line(), "held");
+    let _writer = world.run(&[], "a", "true");
+    let mut permit = world.run(&["--permits=1", "--of=1"], "b", "$FENCEPOST acquire --permits=1 --of=1 b");
+    for nested in [&mut reader, &mut permit] {
+        let warning = nested.next_error();
+        assert!(warning.contains("may wait for itself"), "{warning}");
+    }
+}
+
 /// A pipe stays a pipe. `consul lock` needs `-pass-stdin` for that:
 /// <https://developer.hashicorp.com/consul/commands/lock>.
 #[test]

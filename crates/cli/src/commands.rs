@@ -147,8 +147,9 @@ pub(crate) enum Subcommand {
     ///
     /// A background process, the renewer, keeps the lease alive until the lock is released or lost, or until the
     /// calling process ends. Inside $(...), the caller may be a subshell that ends at once, so pass --for-pid $$ there.
-    /// Unless you pass --detach, the renewer ignores TERM, so a stopped script keeps its lock while it cleans up.
-    /// If `acquire` cannot print the owner token, it releases the lock again.
+    /// The renewer ignores TERM if the caller is in its control group, such as a systemd unit, so a stopped script
+    /// keeps its lock while it cleans up. For any other caller, and with --detach, TERM releases the lock. If `acquire`
+    /// cannot print the owner token, it releases the lock again.
     #[command(after_help = "Example: grant=$(fencepost acquire backup --for-pid $$) || exit; owner=${grant%% *}")]
     Acquire(acquire::Acquire),
     /// Renew a lock taken with `acquire`, so that its lease lasts for --ttl from now

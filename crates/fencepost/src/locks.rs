@@ -331,11 +331,15 @@ impl Locks<Undecided> {
             FenceSource::Issued(_) => Ok(Locks::on(self.client)),
             FenceSource::None(why) => {
                 let message = format!("{} cannot issue a fence: {why}", capabilities.store);
-                let others: Vec<_> = registry::stores_with_fence().iter().map(|scheme| format!("`{scheme}`")).collect();
-                Err(Error::new(ErrorKind::Unsupported, Operation::Open, message)
-                    .not_applied()
-                    .in_store(capabilities.store)
-                    .advise(format!("alternatively, these stores issue fences by default: {}", others.join(", "))))
+                let error = Error::new(ErrorKind::Unsupported, Operation::Open, message);
+                let error = error.not_applied().in_store(capabilities.store);
+                // The memory store is no alternative, because it excludes no other process.
+                let others = registry::stores_with_fence().into_iter().filter(|scheme| *scheme != "memory:");
+                let others = others.map(|scheme| format!("`{scheme}`")).collect::<Vec<_>>().join(", ");
+                if others.is_empty() {
+                    return Err(error);
+                }
+                Err(error.advise(format!("alternatively, these stores issue fences by default: {others}")))
             }
         }
     }

@@ -1,9 +1,17 @@
 //! Turns the errors of clap into one line that says what is wrong.
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use std::iter::successors;
+
+use clap::{
+    CommandFactory,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
 
 use super::help;
-use crate::arguments::secrets::{has_owner_token, without_secrets};
+use crate::{
+    arguments::secrets::{has_owner_token, without_secrets},
+    commands::Arguments,
+};
 
 /// Whether the command line has `--json`. This also works for a command line that clap rejects.
 pub(crate) fn asks_for_json() -> bool {
@@ -27,7 +35,7 @@ impl NotRun {
         match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => NotRun::Help(help::grouped(text)),
             ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                NotRun::Wrong("the command line has no subcommand; see `fencepost --help`".into())
+                NotRun::Wrong(format!("the command line has no subcommand; see `{} --help`", called()))
             }
             _ => {
                 if let Some(message) = left_out(error) {
@@ -55,8 +63,7 @@ impl NotRun {
                 };
 
                 let similar = meant.unwrap_or(similar);
-                let subcommand = subcommand_of(&text).map(|subcommand| format!("{subcommand} ")).unwrap_or_default();
-                NotRun::Wrong(format!("{}{similar}{behind}; see `fencepost {subcommand}--help`", mistake.join(" ")))
+                NotRun::Wrong(format!("{}{similar}{behind}; see `{} --help`", mistake.join(" "), called()))
             }
         }
     }
@@ -74,7 +81,7 @@ fn meant(error: &clap::Error, text: &str) -> Option<String> {
         "unlock" => "use `release` for a lock that you hold, or `break` for someone else's",
         url if url.contains("://") => "name the store with `--store`",
         owner if has_owner_token(owner) => "write `--owner` before an owner token",
-        "--port" | "-p" | "--bind" if subcommand_of(text) == Some("serve") => "write `--listen 127.0.0.1:PORT`",
+        "--port" | "-p" | "--bind" if called() == "fencepost serve" => "write `--listen 127.0.0.1:PORT`",
         // Without `--`, the flag may belong to the command.
         "--url" | "--uri" | "--dsn" if has_dashes || !takes_command(text) => "name the store with `--store`",
         _ if !has_dashes => return None,
@@ -98,10 +105,13 @@ fn is_negative_number(error: &clap::Error) -> bool {
     argument.strip_prefix('-').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
 }
 
-/// The subcommand whose usage an error shows.
-fn subcommand_of(text: &str) -> Option<&str> {
-    let usage = text.lines().find_map(|line| line.strip_prefix("Usage: fencepost "))?;
-    usage.split(' ').next().filter(|word| word.starts_with(|first: char| first.is_ascii_lowercase()))
+/// The program and the subcommands that come before the mistake, such as `fencepost lab storm`.
+///
+/// An error about a value does not name them, so this parses the command line again, and ignores the mistake.
+fn called() -> String {
+    let matches = Arguments::command().ignore_errors(true).try_get_matches().unwrap_or_default();
+    let subcommands = successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+    subcommands.fold("fencepost".into(), |called, (name, _)| format!("{called} {name}"))
 }
 
 /// The message for a subcommand that this build does not include.

@@ -96,7 +96,7 @@ fn a_mistake_on_the_command_line_gets_a_hint() {
     let world = World::new();
     let from_windows = format!("{}\r", world.store);
 
-    let slips: [(&[&str], &[&str]); 14] = [
+    let slips: [(&[&str], &[&str]); 17] = [
         (&[], &["scheduled jobs", "\nInspect locks and jobs:\n"]),
         (&["--url", "a", "ls"], &["found; name the store with `--store`; see"]),
         (&["--zzz", "ls"], &["found; see"]),
@@ -109,6 +109,9 @@ fn a_mistake_on_the_command_line_gets_a_hint() {
         (&["run", "--wait", "-1s", "a", "--", "true"], &["cannot be negative"]),
         (&["run", "a", "true"], &["then `--`, then the command", "see `fencepost run --help`"]),
         (&["run", "--wiat", "0s", "a", "--", "true"], &["'--wait'", "see `fencepost run --help`"]),
+        (&["run", "--ttl", "30", "a", "--", "true"], &["see `fencepost run --help`"]),
+        (&["--namespace", "ls", "release", "a", "--owner", "me"], &["see `fencepost release --help`"]),
+        (&["lab", "storm", "--seed", "x"], &["see `fencepost lab storm --help`"]),
         (&["rum", "a", "--", "true"], &["'run'", "see `fencepost --help`"]),
         (&["--store", &from_windows, "ls"], &["ends with a carriage return"]),
     ];

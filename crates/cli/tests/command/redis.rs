@@ -144,6 +144,7 @@ fn fenced_is_refused_with_the_reason_and_the_stores_that_can() {
     assert_eq!((refused.code, refused.stderr.lines().count()), (78, 1), "{}", refused.stderr);
     let advice = "add `?fence=clock` to the URL; alternatively, these stores issue fences by default: ";
     assert!(refused.stderr.contains(advice) && refused.stderr.contains("file:"), "{}", refused.stderr);
+    assert!(!refused.stderr.contains("memory:"), "that store excludes no other process: {}", refused.stderr);
     assert!(!refused.stderr.contains("postgres://"), "it lists no whole URLs: {}", refused.stderr);
     let plain = world.run(&[], "a", "echo ${FENCEPOST_FENCE-none}").ended();
     assert_eq!((plain.code, plain.stdout.as_str()), (0, "none\n"));

@@ -31,9 +31,10 @@ pub(super) struct OnSchedule {
     /// Use this when cron or another timer starts the same command on several hosts, and copy that timer's schedule,
     /// such as '0 3 * * *'. Repeat the flag if it has several. The flag is not a timer itself; `fencepost cron` is.
     ///
-    /// A call belongs to the latest scheduled time, or to the next one if it is at most 10s early. If that needs no run
-    /// any more, `fencepost` exits with --busy-code, and prints a message only on a terminal or with --verbose. Without
-    /// --wait, it tries to connect for 5m, and waits for the lock until the next scheduled time at most.
+    /// Each scheduled time is called a tick. A call belongs to the latest tick, or to the next one if it is at most 10s
+    /// early. If that needs no run any more, `fencepost` exits with --busy-code, and prints a message only on a
+    /// terminal or with --verbose. Without --wait, it tries to connect for 5m, and waits for the lock until the next
+    /// tick at most.
     #[arg(long, value_name = "CRON", conflicts_with_all = ["shared", "permits", "once_per", "retry_failed"])]
     schedule: Vec<String>,
     /// The time zone of --schedule, such as Europe/Berlin
@@ -82,7 +83,8 @@ impl OnSchedule {
         // With `requires`, clap would name only the missing flag, and not the one that needs it.
         if !self.is_set() && self.attempts.is_some() {
             return Some(
-                "--attempts counts the runs of one tick, so it needs --schedule; add a schedule, or remove --attempts"
+                "--attempts counts the runs of one tick (one scheduled time), so it needs --schedule; add a schedule, \
+                 or remove --attempts"
                     .into(),
             );
         }

@@ -89,17 +89,18 @@ mod tests {
 
     #[test]
     fn c4_bad_urls_are_refused_with_a_hint() {
-        for bad in [
-            "file:locks",
-            "file:",
-            "file://host/x",
-            "file://locks",
-            "file:/x?mode=7",
-            "file:/x?network=2",
-            "file:/x?fence=7",
+        for (bad, hint) in [
+            ("file:locks", "write the absolute path"),
+            ("file:", "write the absolute path"),
+            ("file://host/x", "with one slash or three"),
+            ("file://locks", "with one slash or three"),
+            ("file:/x?mode=7", "use only these options: network, fence, cleanup"),
+            ("file:/x?network=2", "must be yes or no"),
+            ("file:/x?fence=7", "must be `clock` or `counter`"),
         ] {
             let error = read(bad).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{bad}");
+            assert!(error.to_string().contains(hint), "{bad}: {error}");
         }
         for good in ["file:/x", "file:///x", "file://localhost/x", "file:/x?network=yes&fence=clock"] {
             assert_eq!(read(good).unwrap().path, Path::new("/x"), "{good}");

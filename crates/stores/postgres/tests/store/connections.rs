@@ -20,7 +20,7 @@ use super::{SOON, TTL, claim, client, eventually, granted, migrated, name, open,
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn our_sessions_notice_a_vanished_client_and_show_who_holds() {
+async fn our_sessions_set_their_timeouts_and_name_their_client() {
     let server = migrated(&[]).await;
     server.sql(
         "postgres",
@@ -40,8 +40,16 @@ async fn our_sessions_notice_a_vanished_client_and_show_who_holds() {
         server.sql("postgres", "TRUNCATE seen");
         let store = open(&format!("{}?mode={mode}", server.url("postgres"))).await.unwrap();
         granted(&store, &claim(mode, TTL)).await;
-        let seen = server.value("postgres", "SELECT string_agg(DISTINCT value, ',' ORDER BY value) FROM seen");
-        assert_eq!(seen, format!("0,10s,20,35000,{who}"), "{mode}");
+        for (setting, value) in [
+            ("application_name", who.as_str()),
+            ("tcp_keepalives_idle", "20"),
+            ("tcp_user_timeout", "35000"),
+            ("client_connection_check_interval", "10s"),
+            ("idle_session_timeout", "0"),
+        ] {
+            let query = format!("SELECT string_agg(DISTINCT value, ',') FROM seen WHERE setting = '{setting}'");
+            assert_eq!(server.value("postgres", &query), value, "{setting} with mode={mode}");
+        }
     }
 }
 

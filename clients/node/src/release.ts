@@ -64,7 +64,8 @@ export async function sendRelease(release: Release): Promise<void> {
 
       const isOver = remainingMs() <= 0;
       if (isOver) transport.sinceVainRelease = new Stopwatch();
-      if (isOver && isWorthRepeating) repeatInBackground(release, hasCode(error, "unavailable"));
+      // The service tries to end a run for longer than the caller waits, so its reason comes later.
+      if (isOver && isWorthRepeating) repeatInBackground(release, !isRun || hasCode(error, "unavailable"));
       if (isOver || !isWorthRepeating) throw error;
       pausedMs += await backOff(pauses);
     }

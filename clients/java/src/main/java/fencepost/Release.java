@@ -50,7 +50,8 @@ final class Release {
                 endpoint.transport.sinceVainRelease = new Stopwatch();
             }
             if (isWorthRepeating) {
-                repeatInBackground(error.isFromStore());
+                // The service tries to end a run for longer than the caller waits, so its reason comes later.
+                repeatInBackground(!isRun || error.isFromStore());
             }
             throw error;
         } catch (LeaseLostException error) {

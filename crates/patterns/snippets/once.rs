@@ -1,4 +1,5 @@
 use fencepost::{Efficiency, Error, Locks, once::Ran};
+use std::time::Duration;
 
 /// Returns the HTTP status and the receipt. Take `account` from the login, and `key` from `Idempotency-Key`.
 async fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result<(u16, String), Error> {
@@ -8,8 +9,9 @@ async fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> 
     let key = format!("payments/{account}/{key}"); // two customers can choose the same key
 
     // The charge goes on if a web server drops this call. At a shutdown, `locks.close()` waits for it.
-    match locks.once(&key).fingerprint(body).spawn(charge(key, body.into())).await? {
-        Ran::Refused(why) => Ok((why.status(), String::new())), // 409 during the charge, 422 for another body
+    let once = locks.once(&key).fingerprint(body).wait(Duration::from_secs(10));
+    match once.spawn(charge(key, body.into())).await? {
+        Ran::Refused(why) => Ok((why.status(), String::new())), // 409 during a long charge, 422 for another body
         ran => Ok((200, ran.into_result()?)),
     }
 }

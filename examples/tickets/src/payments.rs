@@ -7,10 +7,13 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
-use fencepost::{Correctness, Locks};
+use fencepost::{
+    Correctness, Locks,
+    once::{Ran, Refusal},
+};
 use serde::{Deserialize, Serialize};
 
-use crate::{Shop, WAIT, failure::Failure};
+use crate::{Shop, failure::Failure};
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub struct Payment {
@@ -37,7 +40,11 @@ async fn charge_once(
     amount: u32,
     charge: impl Future<Output = Result<String, Failure>> + Send + 'static,
 ) -> Result<String, Failure> {
-    locks.once(key).fingerprint(amount.to_string()).wait(WAIT).spawn(charge).await?.into_result()
+    let once = locks.once(key).fingerprint(amount.to_string()).wait(Duration::from_secs(10));
+    match once.spawn(charge).await? {
+        Ran::Refused(Refusal::InProgress(_)) => Err(Failure::Refused(StatusCode::CONFLICT, "the charge is under way")),
+        ran => ran.into_result(),
+    }
 }
 
 #[derive(Clone)]

@@ -49,8 +49,8 @@ pub use requests::update;
 pub use stores::{engine, memory, record};
 pub use time::{backoff, clock, machine};
 
-// What only the crates of this repository use. These paths are released, so they stay. The compiler does not warn of a
-// deprecated `use`; the attribute makes `cargo semver-checks` go on checking what the documentation hides.
+// Only the crates of this repository use these modules, but their paths have been released and must stay. `deprecated`
+// is there because it makes `cargo semver-checks` check hidden items. On a `use`, it causes no compiler warning.
 #[doc(hidden)]
 #[deprecated(note = "for the stores of Fencepost only")]
 pub use self::{

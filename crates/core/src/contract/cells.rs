@@ -24,8 +24,8 @@ pub const MAX_CELL_BYTES: usize = 256 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
-/// A version that no store reaches, whether it counts from 0 or takes the time in microseconds. Lua's numbers still
-/// hold it.
+/// A version that no store reaches, whether it counts from 0 or takes the time in microseconds. It stays below 2^53,
+/// because Lua's numbers are doubles.
 const NEVER: Version = Version((1 << 53) - 1);
 
 impl fmt::Display for Version {
@@ -149,8 +149,8 @@ impl Changed {
     }
 }
 
-/// A place for cells. A cell and a lock may have the same name without conflict. The name of a cell can be longer than
-/// that of a lock, by a kind ([`LockName::of_kind`]).
+/// A place for cells. A cell and a lock may have the same name without conflict. A cell's name can exceed the limit for
+/// a lock's name by the prefix that [`LockName::of_kind`] adds.
 ///
 /// # Requirements
 ///

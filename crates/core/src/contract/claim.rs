@@ -70,12 +70,10 @@ pub struct Holding {
     /// The owner token, unique to this claim (O1).
     pub owner: Owner,
     wants: Wants,
-    /// Not compared or cloned. The flag is here because [`Release`] has no variant for it, and every layer passes the
-    /// holding on.
+    // The client and the store use the fields below to tell each other what the signatures of `Store` have no room for,
+    // since every layer passes the holding on. Comparisons ignore them, and a clone keeps only `is_standby`.
     unclear_release: AtomicBool,
-    /// Not compared. See [`Holding::standing_by`].
     is_standby: bool,
-    /// Not compared or cloned. See [`Holding::trail`].
     trail: Trail,
 }
 
@@ -103,8 +101,8 @@ enum Wants {
 #[derive(Debug)]
 struct Several {
     wants: Vec<Want>,
-    /// The last [`Holding::note_next_queue`] that the client has not read. It is here because
-    /// [`turn`](crate::store::Store::turn) returns only once, and every layer passes the holding on.
+    /// The last [`Holding::note_next_queue`] that the client has not read. A store cannot return it from
+    /// [`turn`](crate::store::Store::turn), which goes on waiting until the claim has all its locks.
     next_queue: Mutex<Option<Contention>>,
     noted: Notify,
 }
@@ -153,9 +151,10 @@ impl Holding {
     /// Several locks, all or none. `None` if the list is empty, names a lock twice, or has permits beside other locks,
     /// since their slots could not be told apart.
     pub fn several(wants: Vec<Want>, owner: Owner) -> Option<Self> {
-        let twice = wants.iter().enumerate().any(|(i, want)| wants[..i].iter().any(|other| other.name == want.name));
-        let counted = wants.len() > 1 && wants.iter().any(|want| matches!(want.mode, Mode::Permits { .. }));
-        (!wants.is_empty() && !twice && !counted).then(|| Self::new(owner, wants.into()))
+        let repeats_a_name =
+            wants.iter().enumerate().any(|(i, want)| wants[..i].iter().any(|other| other.name == want.name));
+        let mixes_permits = wants.len() > 1 && wants.iter().any(|want| matches!(want.mode, Mode::Permits { .. }));
+        (!wants.is_empty() && !repeats_a_name && !mixes_permits).then(|| Self::new(owner, wants.into()))
     }
 
     /// Returns the holding after a downgrade: each exclusive lock is a shared one.
@@ -369,7 +368,7 @@ pub type Busy = Contention;
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Holder {
     /// The process, for display.
-    #[serde(serialize_with = "for_people")]
+    #[serde(serialize_with = "without_process")]
     pub claimant: Claimant,
     /// The owner token, which is left out when the holder is serialized.
     #[serde(skip)]
@@ -394,7 +393,7 @@ pub struct Holder {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct Waiter {
     /// The process, for display.
-    #[serde(serialize_with = "for_people")]
+    #[serde(serialize_with = "without_process")]
     pub claimant: Claimant,
     /// The requested mode.
     pub mode: Mode,
@@ -422,7 +421,7 @@ impl LockState {
     }
 }
 
-fn for_people<S: serde::Serializer>(claimant: &Claimant, serializer: S) -> Result<S::Ok, S::Error> {
+fn without_process<S: serde::Serializer>(claimant: &Claimant, serializer: S) -> Result<S::Ok, S::Error> {
     claimant.without_process().serialize(serializer)
 }
 

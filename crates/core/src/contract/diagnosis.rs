@@ -17,7 +17,8 @@ use crate::{capabilities::Class, quorum::Quorum};
 
 /// A difference of clocks, in milliseconds, that NTP would not allow.
 const CLOCKS_APART: u64 = 1000;
-/// The effect of a [`Finding::denies_names`]. It also marks such a finding, since `Finding` cannot take a new field.
+/// The effect of a [`Finding::denies_names`]. It also identifies such a finding, because a new field in `Finding` would
+/// break the programs that construct one.
 const ONLY_SOME_NAMES: &str = "this client can take only the locks that its permissions name, if there are any";
 
 /// How much a finding matters.
@@ -90,7 +91,8 @@ impl Finding {
         self.effect.as_deref() == Some(ONLY_SOME_NAMES)
     }
 
-    /// Whether this finding leaves it open if the store can lose a grant.
+    /// Whether this finding leaves it open if the store can lose a grant. That is so for
+    /// [`cannot_see`](Self::cannot_see), which names an effect, and not for [`unseen`](Self::unseen).
     pub fn hides_class(&self) -> bool {
         self.severity == Severity::Unseen && self.effect.is_some()
     }
@@ -172,16 +174,16 @@ pub fn several_primaries(servers: &[String], advice: &str) -> Option<Finding> {
     })
 }
 
-/// As [`voters`], for a URL that names `named` servers. If the one that answered runs alone, the others are not of its
-/// cluster.
+/// Like [`voters`], but also checks that the `named` servers of the URL can all belong to this cluster of `count`
+/// voters. If the one that answered runs alone, the others certainly don't.
 pub fn voters_of(named: usize, count: usize) -> Finding {
-    if count > 1 && named > count {
+    if named <= count.max(1) {
+        return voters(count);
+    }
+    if count > 1 {
         let found = format!("the URL names {named} servers, but the cluster has {count} voters");
         return Finding::cannot_see("servers", found, "if one belongs to another cluster, both grant the same lock")
             .change("name each server of one cluster once");
-    }
-    if named <= 1 || count > 1 {
-        return voters(count);
     }
     Finding::ok("servers", format!("the URL names {named} servers, but the one that answered has no other voter"))
         .matters(Severity::Efficiency, "clients that reach different servers hold the same lock at the same time")

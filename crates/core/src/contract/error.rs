@@ -55,7 +55,7 @@ struct Inner {
     operation: Operation,
     message: String,
     advice: Option<String>,
-    doubts_url: bool,
+    is_url_advice: bool,
     lock: Option<LockName>,
     store: Option<&'static str>,
     contention: Option<Box<Contention>>,
@@ -185,7 +185,7 @@ impl Error {
     /// Returns advice on what to do next, if there is any. The error's message already includes it.
     pub fn advice(&self) -> Option<&str> {
         // A URL that has opened the store is right, and advice to correct it would mislead during an outage.
-        if self.0.doubts_url && self.0.operation != Operation::Open {
+        if self.0.is_url_advice && self.0.operation != Operation::Open {
             return Some("check that the server is running and can be reached");
         }
         self.0.advice.as_deref()
@@ -227,7 +227,7 @@ impl Error {
             operation,
             message: message.into(),
             advice: None,
-            doubts_url: false,
+            is_url_advice: false,
             lock: None,
             store: None,
             contention: None,
@@ -300,14 +300,14 @@ impl Error {
     /// Sets the advice, a sentence that tells the user what to do next.
     pub fn advise(mut self, advice: impl Into<String>) -> Self {
         self.0.advice = Some(advice.into());
-        self.0.doubts_url = false;
+        self.0.is_url_advice = false;
         self
     }
 
     /// Like [`advise`](Error::advise), for advice to correct the URL. It is given only while the store is being opened.
     pub(crate) fn advise_on_url(self, advice: impl Into<String>) -> Self {
         let mut error = self.advise(advice);
-        error.0.doubts_url = true;
+        error.0.is_url_advice = true;
         error
     }
 

@@ -98,7 +98,7 @@ impl de::Visitor<'_> for NumberOrString {
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<Fence, E> {
-        self.visit_u64(number.cast_unsigned()) // a negative number has 64 bits
+        self.visit_u64(number.cast_unsigned()) // a negative number ends up above `Fence::MAX`, and is refused
     }
 
     fn visit_str<E: de::Error>(self, digits: &str) -> Result<Fence, E> {

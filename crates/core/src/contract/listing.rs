@@ -75,6 +75,7 @@ impl PageRequest {
 #[derive(Debug)]
 pub struct FirstNames<'a, T = ()> {
     request: &'a PageRequest,
+    /// The lowest names so far. One more than the limit is kept, because it proves that another page follows.
     kept: BTreeMap<LockName, T>,
 }
 
@@ -86,7 +87,7 @@ impl<'a, T> FirstNames<'a, T> {
 
     /// Returns whether `name` could still end up on the page. If not, the store need not read that lock.
     pub fn wants(&self, name: &LockName) -> bool {
-        self.request.matches(name) && !(self.is_full() && self.kept.keys().next_back() < Some(name))
+        self.request.matches(name) && !(self.exceeds_limit() && self.kept.keys().next_back() < Some(name))
     }
 
     /// Returns the value of `name`, if it is among those kept so far.
@@ -96,15 +97,15 @@ impl<'a, T> FirstNames<'a, T> {
 
     /// Keeps `name` if it is among the first ones so far. A name that comes twice keeps its last value.
     pub fn insert(&mut self, name: LockName, value: T) {
-        let was_full = self.is_full();
-        if self.wants(&name) && self.kept.insert(name, value).is_none() && was_full {
+        let had_no_room = self.exceeds_limit();
+        if self.wants(&name) && self.kept.insert(name, value).is_none() && had_no_room {
             self.kept.pop_last();
         }
     }
 
     /// Returns the page's names with their values, and its [`next`](Page::next).
     pub fn finish(mut self) -> (BTreeMap<LockName, T>, Option<LockName>) {
-        if !self.is_full() {
+        if !self.exceeds_limit() {
             return (self.kept, None);
         }
         self.kept.pop_last();
@@ -112,7 +113,7 @@ impl<'a, T> FirstNames<'a, T> {
         (self.kept, next)
     }
 
-    fn is_full(&self) -> bool {
+    fn exceeds_limit(&self) -> bool {
         self.kept.len() > self.request.limit.max(1)
     }
 }

@@ -52,10 +52,11 @@ impl Pruning {
         *self.progress.lock()
     }
 
-    /// For MySQL and Deno KV: warns, once in a process, if a client could stall for as long as names are kept.
+    /// For MySQL and Deno KV: warns, once per process, if `older_than` is below a day.
     ///
-    /// Clients of 0.1.1 accept a new record however long its creation took, as long as its lease lasts. They cannot be
-    /// detected: the one that matters has not written anything yet.
+    /// A client of 0.1.1 can stall while it creates a record. If another client uses the name and its record is pruned
+    /// meanwhile, the late write succeeds with an older fence, which that client accepts as long as its lease lasts.
+    /// The store cannot detect such a client, because it has not written anything yet.
     #[doc(hidden)]
     pub fn warn_about_old_clients(&self) {
         const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -294,7 +294,7 @@ impl dyn Store {
     /// have a TTL as well.
     pub fn grants_end_with_process(&self) -> bool {
         let store = self.capabilities();
-        !store.expires || store.freed_on_death == FreedOnDeath::AtOnce && !self.any_client_renews()
+        !store.expires || (store.freed_on_death == FreedOnDeath::AtOnce && !self.any_client_renews())
     }
 }
 

@@ -79,7 +79,8 @@ pub fn next_by_majority(servers: &[(Option<Fence>, u64)], tag: Tag) -> Option<Fe
     let last = servers.iter().filter_map(|(last, _)| *last).max();
     let mut times: Vec<u64> = servers.iter().map(|(_, unix_us)| *unix_us).collect();
     times.sort_unstable();
-    next(last, *times.get(times.len().checked_sub(1)? / 2)?, tag)
+    let lower_median = times[times.len().checked_sub(1)? / 2];
+    next(last, lower_median, tag)
 }
 
 /// The fence with this tick and this tag, which a store kept apart. `None` if one of them has too many bits.

@@ -1,4 +1,5 @@
-//! The name of a row's lock, in terms of its columns.
+//! Parses the pattern that says which lock protects a row of a strict table. The SQL stores turn its parts into an
+//! expression for the table's triggers.
 
 use crate::error::{Error, ErrorKind, Operation};
 
@@ -18,9 +19,10 @@ impl LockPattern {
     pub fn new(pattern: &str) -> Result<Self, Error> {
         let parts: Vec<String> = pattern.split(['{', '}']).map(str::to_owned).collect();
         let braces: String = pattern.matches(['{', '}']).collect();
-        let has_names =
-            braces == "{}".repeat(parts.len() / 2) && !parts.iter().skip(1).step_by(2).any(String::is_empty);
-        if !has_names || !(1..=512).contains(&pattern.len()) || pattern.contains(char::is_control) {
+        let braces_are_paired = braces == "{}".repeat(parts.len() / 2);
+        let has_empty_column = parts.iter().skip(1).step_by(2).any(String::is_empty);
+        let is_valid_text = (1..=512).contains(&pattern.len()) && !pattern.contains(char::is_control);
+        if !braces_are_paired || has_empty_column || !is_valid_text {
             return Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, "the lock of the rows is not valid")
                 .not_applied()
                 .advise("write its name with columns in braces, such as accounts/{id}, in at most 512 bytes"));

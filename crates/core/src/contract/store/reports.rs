@@ -1,4 +1,8 @@
-//! What a store and its client tell each other outside a call: losses, doubts, and a few facts.
+//! What a store and its client tell each other outside a call.
+//!
+//! The client creates a [`LossReporter`] and passes a clone to the store, which keeps it in its [`Losses`]. Losses
+//! reach the client through a channel, and doubts through a notifier. All clones also share a few facts in atomics: the
+//! store's properties and precision, and whether the client has any lease.
 
 use std::{
     fmt,

@@ -2,7 +2,7 @@
 //!
 //! # Design
 //!
-//! ***The next attempt starts while the last one still runs.** So a slow server keeps its time limit. Rejected: a part
+//! **The next attempt starts while the last one still runs.** So a slow server keeps its time limit. Rejected: a part
 //! of the limit for each address.
 
 use std::{
@@ -35,7 +35,7 @@ pub async fn first_to_answer<T, E: Error + 'static, F: Future<Output = Result<T,
     limit: Duration,
     connect: impl Fn(Option<IpAddr>) -> F,
 ) -> Result<T, E> {
-    // The caller's own error for `limit` would hide a refusal.
+    // A server's refusal must be returned before `limit` is over, or the caller would report a timeout instead.
     let nearly_over = sleep(limit - limit / 10);
     race(&resolve(host).await, limit, nearly_over, connect).await
 }
@@ -58,7 +58,7 @@ pub async fn resolve(host: &str) -> Vec<Option<IpAddr>> {
     }
 }
 
-/// `addresses` must not be empty.
+/// Starts the next address whenever an attempt fails or has had its head start. `addresses` must not be empty.
 async fn race<A: Copy, T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
     addresses: &[A],
     limit: Duration,
@@ -101,7 +101,8 @@ async fn next_end<F: Future>(attempts: &mut Vec<Pin<Box<F>>>) -> F::Output {
     .await
 }
 
-/// Whether a server has answered. Otherwise the error comes from the operating system.
+/// Whether a server has answered, for example to refuse the login. Errors of the operating system don't count, not even
+/// "connection refused".
 fn is_refusal<E: Error + 'static>(error: &E) -> bool {
     let mut causes = iter::successors(Some::<&dyn Error>(error), |cause| (*cause).source());
     !causes.any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|cause| cause.raw_os_error().is_some()))

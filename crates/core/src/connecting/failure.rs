@@ -41,7 +41,7 @@ pub struct Failure<C> {
     /// The server's own words.
     quote: Option<Box<str>>,
     advice: Option<Cow<'static, str>>,
-    doubts_url: bool,
+    is_url_advice: bool,
     refusal: Option<Refusal>,
 }
 
@@ -51,7 +51,7 @@ impl<C: Cause> Failure<C> {
         let pending = applied == Applied::Unknown;
         let message = message.into();
         let cause = C::default();
-        Self { kind, applied, pending, cause, message, quote: None, advice: None, doubts_url: false, refusal: None }
+        Self { kind, applied, pending, cause, message, quote: None, advice: None, is_url_advice: false, refusal: None }
     }
 
     /// The server is unreachable, or refuses for now. Nothing was applied.
@@ -117,18 +117,18 @@ impl<C: Cause> Failure<C> {
 
     /// Adds what the user should do next.
     pub fn advise(self, advice: impl Into<Cow<'static, str>>) -> Self {
-        Self { advice: Some(advice.into()), doubts_url: false, ..self }
+        Self { advice: Some(advice.into()), is_url_advice: false, ..self }
     }
 
     /// Like [`advise`](Self::advise), for advice to correct the URL. It is given only while the store is being opened.
     #[doc(hidden)] // for stores
     pub fn advise_on_url(self, advice: &'static str) -> Self {
-        Self { doubts_url: true, ..self.advise(advice) }
+        Self { is_url_advice: true, ..self.advise(advice) }
     }
 
     /// Takes the advice of the failure that has caused this one.
     pub fn advise_as(self, other: &Self) -> Self {
-        Self { advice: other.advice.clone(), doubts_url: other.doubts_url, ..self }
+        Self { advice: other.advice.clone(), is_url_advice: other.is_url_advice, ..self }
     }
 
     /// Adds what happened next.
@@ -199,7 +199,7 @@ impl<C: Cause> Failure<C> {
             error = error.caused_by(quote);
         }
         if let Some(advice) = self.advice() {
-            error = if self.doubts_url { error.advise_on_url(advice) } else { error.advise(advice) };
+            error = if self.is_url_advice { error.advise_on_url(advice) } else { error.advise(advice) };
         }
         if self.cause.is_read_only() {
             error = error.read_only();

@@ -43,6 +43,7 @@ pub struct Files<T> {
     paths: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
     last: Mutex<(Stamps, Arc<T>)>,
+    /// The state of the files at the last warning, so that each unreadable state is logged only once.
     warned: Mutex<Option<Stamps>>,
 }
 
@@ -87,6 +88,7 @@ impl<T> Files<T> {
     }
 }
 
+/// The metadata that shows whether each file has changed, or `None` for a missing file.
 type Stamps = Vec<Option<os::FileStamp>>;
 
 fn stamps(paths: &[PathBuf]) -> Stamps {

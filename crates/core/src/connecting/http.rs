@@ -89,12 +89,21 @@ struct Limits {
     server: &'static str,
     timeout: Duration,
     home: Home,
+    /// Each running request has one of these.
     permits: Semaphore,
-    /// All requests but renewals queue here first, so only a few of them are ahead of a renewal.
+    /// Every request but a renewal needs one of these before it may queue for `permits`. A backlog therefore waits
+    /// here, and a renewal goes past it.
     admissions: Semaphore,
+    /// How many requests have succeeded. A change shows that the server is alive and accepts the login.
     replies: AtomicU64,
-    /// Since when the server rejects the login, and the number of replies before that.
-    rejected: Mutex<Option<(Moment, u64)>>,
+    rejected: Mutex<Option<Rejected>>,
+}
+
+/// A period in which the server rejects the login. It ends with the next successful request.
+#[derive(Debug)]
+struct Rejected {
+    since: Moment,
+    replies_before: u64,
 }
 
 impl Requests {
@@ -146,6 +155,7 @@ impl Requests {
 }
 
 impl Limits {
+    /// Waits for the request's turn, and gives up only if no other request has succeeded during a whole timeout.
     async fn permits(&self, is_urgent: bool) -> Result<(SemaphorePermit<'_>, Option<SemaphorePermit<'_>>), Error> {
         let mut permits = std::pin::pin!(async {
             let admission = if is_urgent { None } else { Some(self.admissions.acquire().await.ok()?) };
@@ -167,8 +177,8 @@ impl Limits {
         }
         let replies = self.replies.load(Relaxed);
         let mut rejected = self.rejected.lock();
-        rejected.take_if(|(_, before)| *before != replies);
-        let (since, _) = *rejected.get_or_insert((now, replies));
+        rejected.take_if(|period| period.replies_before != replies);
+        let since = rejected.get_or_insert(Rejected { since: now, replies_before: replies }).since;
         if replies == 0 || now.since(since) >= GRACE {
             return error;
         }

@@ -27,8 +27,9 @@ use crate::{
 
 /// How long before the expiry the client fetches new credentials, unless they last less than twice as long.
 const AHEAD: Duration = Duration::from_secs(300);
-/// The shortest and the longest pause between two fetches.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+/// The pause between two fetches doubles from this one up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(8);
 /// A plugin may ask a person to log in.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_OUTPUT: u64 = 1 << 20;
@@ -58,6 +59,7 @@ pub struct Issued<T> {
 
 struct State<T> {
     current: Arc<T>,
+    /// When to fetch the next credentials.
     due: Moment,
     /// No fetch begins before this moment, so that a failing issuer or a refusing server causes no flood.
     rests_until: Moment,
@@ -82,7 +84,7 @@ impl<T: Send + Sync + 'static> Issued<T> {
             current: Arc::new(first),
             due: due(&*clock, expiry),
             rests_until: clock.now(),
-            pauses: Backoff::new(PAUSES.0, PAUSES.1),
+            pauses: Backoff::new(FIRST_PAUSE, MAX_PAUSE),
             is_failing: false,
         };
         Ok(Arc::new(Self { fetch: Box::new(fetch), clock, state: Mutex::new(state), fetching: Arc::default() }))
@@ -112,7 +114,7 @@ impl<T: Send + Sync + 'static> Issued<T> {
         let turn = self.fetching.clone().lock_owned().await;
         if Arc::ptr_eq(&self.last(), rejected) {
             self.start_fetch(Occasion::Rejection, turn);
-            drop(self.fetching.lock().await);
+            drop(self.fetching.lock().await); // waits for that fetch, which holds the lock until it ends
         }
         self.last()
     }
@@ -132,8 +134,10 @@ impl<T: Send + Sync + 'static> Issued<T> {
         let now = self.clock.now();
         let mut state = self.state.lock();
         let was_failing = std::mem::replace(&mut state.is_failing, fetched.is_err());
-        if fetched.is_ok() && now.since(state.rests_until) > PAUSES.1 {
-            state.pauses = Backoff::new(PAUSES.0, PAUSES.1);
+        // Success alone does not reset the pauses, because the server may be rejecting each new credential at once.
+        let follows_quiet_period = now.since(state.rests_until) > MAX_PAUSE;
+        if fetched.is_ok() && follows_quiet_period {
+            state.pauses = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         }
 
         state.rests_until = now.after(state.pauses.pause());
@@ -154,7 +158,7 @@ impl<T: Send + Sync + 'static> Issued<T> {
 fn due(clock: &dyn Clock, expiry: Option<SystemTime>) -> Moment {
     let Some(expiry) = expiry else { return Moment::END };
     let left = expiry.duration_since(clock.wall()).unwrap_or_default();
-    clock.now().after((left - AHEAD.min(left / 2)).max(PAUSES.0))
+    clock.now().after((left - AHEAD.min(left / 2)).max(FIRST_PAUSE))
 }
 
 /// Does work that blocks, such as [`run_plugin`], on a thread of its own. A runtime that shuts down does not wait for
@@ -247,7 +251,7 @@ mod tests {
     async fn old_credentials_serve_while_a_refresh_fails() {
         let clock = Arc::new(ManualClock::new());
         let issued = numbers(&clock).await;
-        for (later, expected) in [(LIFE / 2, 0), (LIFE / 4, 0), (Duration::ZERO, 0), (PAUSES.0, 2), (LIFE / 2, 2)] {
+        for (later, expected) in [(LIFE / 2, 0), (LIFE / 4, 0), (Duration::ZERO, 0), (FIRST_PAUSE, 2), (LIFE / 2, 2)] {
             clock.advance(later);
             issued.current();
             drop(issued.fetching.lock().await);
@@ -262,7 +266,7 @@ mod tests {
         let first = issued.last();
         assert_eq!([*issued.replace(&first).await, *issued.replace(&first).await], [0, 0]);
         for _ in 0..2 {
-            clock.advance(PAUSES.1);
+            clock.advance(MAX_PAUSE);
             assert_eq!(*issued.replace(&first).await, 2);
         }
     }

@@ -102,8 +102,8 @@ impl<S: Session> Primary<S> {
     }
 
     /// Connects to the first of `count` servers that takes writes, and begins with the one that did so last. `connect`
-    /// gets the number of a server and its part of the time `limit`. A read-only session serves if there is no other,
-    /// since a listing needs no writes.
+    /// gets the number of a server and its part of the time `limit`. A listing needs no writes, so a read-only session
+    /// is the last resort, unless a server that was unreachable or refused the login may be the primary.
     ///
     /// # Errors
     /// The most informative of the servers' failures.
@@ -121,11 +121,12 @@ impl<S: Session> Primary<S> {
         F: Future<Output = Result<S, Failed<S>>>,
     {
         let first = self.first.load(Relaxed);
-        let mut worst = None::<Failed<S>>;
+        let mut to_report = None::<Failed<S>>;
         let mut read_only = None;
 
         for server in (0..count).map(|step| (first + step) % count) {
             let began = self.clock.now();
+            // This runs only if the caller drops the future during `connect`, because `stay` disarms it.
             let if_given_up = Presence::until(|| {
                 let is_silent = self.clock.now().since(began) >= SILENT_AFTER;
                 self.first.store(server + usize::from(is_silent), Relaxed);
@@ -140,14 +141,17 @@ impl<S: Session> Primary<S> {
                     self.took_writes.store(true, Relaxed);
                     return Ok(session);
                 }
-                Err(failure) if worst.as_ref().is_some_and(|known| weight(known.kind) >= weight(failure.kind)) => {}
-                Err(failure) => worst = Some(failure),
+                Err(failure) if to_report.as_ref().is_none_or(|known| weight(failure.kind) > weight(known.kind)) => {
+                    to_report = Some(failure);
+                }
+                Err(_) => {}
             }
         }
 
-        match read_only.filter(|_| worst.as_ref().is_none_or(|failure| weight(failure.kind) == 0)) {
+        let may_have_missed_primary = to_report.as_ref().is_some_and(|failure| weight(failure.kind) > 0);
+        match read_only.filter(|_| !may_have_missed_primary) {
             Some(session) => Ok(session),
-            None => Err(worst.unwrap_or_else(|| Failure::misconfigured("the settings name no server"))),
+            None => Err(to_report.unwrap_or_else(|| Failure::misconfigured("the settings name no server"))),
         }
     }
 

@@ -71,8 +71,8 @@ impl Policy {
     }
 }
 
-/// Calls `make` now, and again after a file has changed. It checks the files first: a driver may accept half of a
-/// renewal, or quote a damaged key in its error.
+/// Calls `make` now, and again after a file has changed. It checks the files first, because a driver may accept a new
+/// certificate with the old key while the two are being replaced, or quote a damaged key in its error.
 ///
 /// # Errors
 /// As for [`trusted`] and [`client`], and those of `make`.
@@ -105,7 +105,7 @@ pub fn client(authorities: RootCertStore, identity: Option<&(PathBuf, PathBuf)>)
         .with_root_certificates(authorities);
     let Some((cert, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let chain = certificates("cert", cert)?;
-    // Without its source, which can quote a line of the key.
+    // The parser's error is left out, because it can quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(&read("key", key)?)
         .map_err(|_| unusable("key", key, "contains no PEM key without a passphrase"))?;
     let identity = self::identity(chain, key).map_err(|source| {
@@ -163,7 +163,7 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
     match CertificateDer::pem_slice_iter(&read(option, path)?).collect::<Result<Vec<_>, _>>() {
         Ok(found) if found.is_empty() => Err(unusable(option, path, "contains no PEM certificate")),
         Ok(found) => Ok(found),
-        // Without its source too: the file may also have the key.
+        // The parser's error is left out, because it can quote the file, which may also contain the key.
         Err(_) => Err(unusable(option, path, "is damaged")),
     }
 }
@@ -181,7 +181,7 @@ fn revocation_lists(paths: &[PathBuf]) -> Result<Vec<CertificateRevocationListDe
             return Err(unusable("crl", path, "contains no revocation list in PEM"));
         }
     }
-    // rustls asks only the first list of each CA.
+    // rustls consults only the first list of each CA, so the newest must come first.
     lists.sort_by_cached_key(|list| {
         Reverse(CertificateList::from_der(list).ok().map(|list| list.tbs_cert_list.this_update.to_unix_duration()))
     });

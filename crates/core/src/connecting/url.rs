@@ -1,4 +1,8 @@
-//! Parsing store URLs, and printing them without their passwords.
+//! Parses store URLs, and prints them without their passwords.
+//!
+//! The parser splits the text at its separators, so an unencoded `/` or `?` in a password, or a wrong separator before
+//! an option, moves a secret into a part that messages show. The functions at the end of this file recognise such
+//! mistakes. A clear one is refused, while a URL that may be right is accepted, but its doubtful parts are never shown.
 
 pub mod dialect;
 pub mod settings;
@@ -41,6 +45,15 @@ pub struct StoreUrl {
 struct Login {
     user: Option<String>,
     password: Option<String>,
+}
+
+/// The part of a URL between `//` and the path.
+struct Authority {
+    /// The login that all hosts share, which is empty if theirs differ.
+    login: Login,
+    hosts: Vec<String>,
+    /// One for each host if several hosts are written with a login, and otherwise none.
+    logins: Vec<Login>,
 }
 
 /// The scheme of a URL whose secrets were removed. No store accepts it.
@@ -101,8 +114,8 @@ impl StoreUrl {
             ));
         }
 
-        let (login, hosts, logins) = hosts(authority)?;
-        // A single login can contain commas.
+        let Authority { login, hosts, logins } = parse_authority(authority)?;
+        // A single login can contain commas, which must not count as empty hosts.
         let list = if logins.is_empty() { authority.rsplit('@').next().unwrap_or_default() } else { authority };
         let empty_hosts = list.split(',').filter(|host| host.is_empty()).count();
 
@@ -310,8 +323,7 @@ pub fn parse_span(text: &str) -> Option<Duration> {
     (!text.is_empty()).then_some(total)
 }
 
-/// The login before all hosts, the hosts, and their own logins where several have one.
-fn hosts(authority: &str) -> Result<(Login, Vec<String>, Vec<Login>), Error> {
+fn parse_authority(authority: &str) -> Result<Authority, Error> {
     let parts: Vec<&str> = authority.split(',').filter(|part| !part.is_empty()).collect();
     parts.iter().try_for_each(|part| check_visible_end("URL's host", part.rsplit('@').next().unwrap_or_default()))?;
     if parts.iter().filter(|part| part.contains('@')).count() > 1 {
@@ -320,11 +332,11 @@ fn hosts(authority: &str) -> Result<(Login, Vec<String>, Vec<Login>), Error> {
         let logins = split.map(|(credentials, _)| login(credentials)).collect::<Result<Vec<_>, _>>()?;
         // Most stores have one login for all hosts.
         let common = logins.first().filter(|first| logins.iter().all(|login| login == *first)).cloned();
-        return Ok((common.unwrap_or_default(), hosts, logins));
+        return Ok(Authority { login: common.unwrap_or_default(), hosts, logins });
     }
     let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
     let hosts = hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
-    Ok((login(credentials)?, hosts, Vec::new()))
+    Ok(Authority { login: login(credentials)?, hosts, logins: Vec::new() })
 }
 
 fn login(credentials: &str) -> Result<Login, Error> {
@@ -406,12 +418,12 @@ impl fmt::Debug for StoreUrl {
     }
 }
 
-/// Finds an option before the `?`. With such an option, a directory would be another store, and messages would show a
-/// password.
+/// Finds an option that stands before the `?`, as in `file:/locks&fence=clock`. As a part of the path, it would name
+/// another directory, and if it is a secret, messages would show it.
 fn misplaced_option(before_options: &str) -> Option<&str> {
-    // A password can contain all this.
-    let login = before_options.strip_prefix("//").and_then(|rest| rest.split('/').next()?.rfind('@'));
-    let parts = before_options[login.map_or(0, |at| at + "//".len())..].split(['&', ';', ',']).skip(1);
+    // The search skips the login, because a password may contain text that looks like an option.
+    let login_end = before_options.strip_prefix("//").and_then(|rest| rest.split('/').next()?.rfind('@'));
+    let parts = before_options[login_end.map_or(0, |at| at + "//".len())..].split(['&', ';', ',']).skip(1);
     let mut options = parts.filter_map(|part| Some(part.split_once('=')?.0));
     options.find(|option| ["fence", "moving_from", "moving_to", "network"].contains(option) || is_secret(option))
 }
@@ -433,22 +445,24 @@ fn has_secret_inside(value: &str) -> bool {
     !value.contains("://") && options.any(names_secret)
 }
 
-/// The text after an `@` in the path or the options. Such an `@` may end a password with an unencoded `/` or `?`.
+/// Looks for an `@` in the path or the options that may be the real end of the login, and returns the text after it,
+/// which is safe to show. For example, `mysql://bob:12/34@h/db` can mean port 12 of the host `bob`, or the password
+/// `12/34`, so only `h/db` is shown.
 fn after_unclear_login(scheme: &str, authority: &str, path: &str, query: &str) -> Option<String> {
-    let option = if spellings::is_redis_over_tcp(scheme, path) {
-        // A password of Redis needs no colon before it.
+    let suspect_option = if spellings::is_redis_over_tcp(scheme, path) {
+        // A Redis password needs no user and colon before it, so any authority can be the start of one.
         query.split('&').take_while(|pair| !expects_at_sign(pair)).filter(|pair| pair.contains('@')).last()
     } else if authority.contains(':') {
-        // In an option's value, an `@` is common: `user=bob@shop`.
+        // Only the text before the first `=` is suspect, because an `@` is common in values such as `user=bob@shop`.
         query.split('=').next()
     } else {
         return None;
     };
-    let (_, rest) = option.and_then(|option| option.rsplit_once('@')).or_else(|| path.rsplit_once('@'))?;
+    let (_, rest) = suspect_option.and_then(|option| option.rsplit_once('@')).or_else(|| path.rsplit_once('@'))?;
     rest.split('?').next().map(str::to_owned)
 }
 
-/// Whether `OPTION=VALUE` gives a secret, a name, a path or a URL.
+/// Whether an `@` would be normal in the value of `OPTION=VALUE`, because it is a secret, a name, a path or a URL.
 fn expects_at_sign(pair: &str) -> bool {
     pair.split('@').next().and_then(|start| start.split_once('=')).is_some_and(|(option, value)| {
         is_secret(option) || option.ends_with("user") || option.ends_with("name") || value.contains('/')

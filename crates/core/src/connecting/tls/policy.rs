@@ -36,7 +36,8 @@ pub struct Policy {
     /// The client's certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
     need: Need,
-    /// Only `sslmode=verify-ca` turns off the check of the name. Before 0.1.2, the same URL had that check.
+    /// Whether the URL has `sslmode=verify-ca` without a `tls_verify` to confirm it. A wrong name then causes a
+    /// warning, because before 0.1.2 the same URL had the name checked.
     pub(super) warns_of_name: bool,
 }
 

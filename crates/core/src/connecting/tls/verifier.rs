@@ -1,4 +1,11 @@
 //! Checks a server's certificate as a [`Policy`] says.
+//!
+//! rustls verifies the chain and the host name. Databases often have home-made certificates that fail this check, so
+//! the verifier also accepts a certificate in three other cases:
+//!
+//! - It is *pinned*, which means that the file `ca` contains this very certificate.
+//! - A CA from that file has signed it, and only its name is wrong (see [`Trust::excuses_wrong_name`]).
+//! - The user did not name that file, which was found at a default place, and one of the system's CAs has signed it.
 
 use std::sync::{Arc, Once, OnceLock};
 
@@ -72,23 +79,12 @@ impl Trust {
         }
 
         let verify = |chains: &WebPkiServerVerifier| chains.verify_server_cert(server, intermediates, name, &[], now);
-        let by_system =
-            || self.system.get_or_init(|| chains(authorities(None).ok()?, Vec::new()).ok()).as_deref().map(verify);
         let Err(error) = verify(&self.chains) else { return Ok(()) };
-        if is_wrong_name(&error) && self.policy.ca.is_some() {
-            let certificate = parse(server)?;
-            // The file can be a copy of a public CA, which signs everybody's certificate for their own name.
-            let is_public = || {
-                has_alternative_names(&certificate) && matches!(by_system(), Some(Err(error)) if is_wrong_name(&error))
-            };
-            if is_common_name(&certificate, name) {
-                return Ok(());
-            }
 
-            if !self.policy.checks_name() && !is_public() {
-                if self.policy.warns_of_name {
-                    self.name_warning.call_once(|| warn_of_name(name));
-                }
+        let by_system = || self.system_chains().map(verify);
+        if is_wrong_name(&error) && self.policy.ca.is_some() {
+            let is_signed_by_system = || matches!(by_system(), Some(Err(error)) if is_wrong_name(&error));
+            if self.excuses_wrong_name(&parse(server)?, name, is_signed_by_system) {
                 return Ok(());
             }
         } else if self.policy.ca_is_default && self.policy.crls.is_empty() && matches!(by_system(), Some(Ok(_))) {
@@ -97,6 +93,32 @@ impl Trust {
         }
 
         Err(error)
+    }
+
+    fn system_chains(&self) -> Option<&WebPkiServerVerifier> {
+        self.system.get_or_init(|| chains(authorities(None).ok()?, Vec::new()).ok()).as_deref()
+    }
+
+    /// Whether to accept a certificate with a sound chain in which rustls has not found the host's name. Either its
+    /// common name must match, or the policy must waive the name and the CA must be a private one.
+    fn excuses_wrong_name(
+        &self,
+        certificate: &TbsCertificate,
+        name: &ServerName<'_>,
+        is_signed_by_system: impl Fn() -> bool,
+    ) -> bool {
+        if is_common_name(certificate, name) {
+            return true;
+        }
+        // The file `ca` can be a copy of a public CA, from which anybody can get a certificate for some other name.
+        let is_from_public_ca = || has_alternative_names(certificate) && is_signed_by_system();
+        if self.policy.checks_name() || is_from_public_ca() {
+            return false;
+        }
+        if self.policy.warns_of_name {
+            self.name_warning.call_once(|| warn_of_name(name));
+        }
+        true
     }
 
     fn check_pinned(

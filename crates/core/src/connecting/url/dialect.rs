@@ -117,8 +117,10 @@ impl StoreUrl {
     /// Fails with [`InvalidInput`](crate::error::ErrorKind::InvalidInput) if the URL has it with another value.
     pub fn set(&mut self, option: &str, value: String) -> Result<(), Error> {
         let present = self.options.entry(option.to_owned()).or_insert_with(|| value.clone());
-        // Other clients have one switch for the certificate and one for the name.
-        if *present == value || (option, present.as_str(), value.as_str()) == ("tls_verify", "none", "ca") {
+        // Other clients have one switch for the certificate's check and one for the name's. If both are off, they
+        // translate to `none` and `ca`, which is no conflict: `none` stays.
+        let both_checks_are_off = option == "tls_verify" && present == "none" && value == "ca";
+        if *present == value || both_checks_are_off {
             return Ok(());
         }
         Err(invalid(format!("the URL gives `{option}` twice, under different names")).advise("remove one of them"))

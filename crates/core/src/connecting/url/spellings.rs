@@ -66,6 +66,8 @@ fn join_sentinels(text: &str) -> Option<String> {
     Some(format!("sentinel://{}/{path}?{options}", hosts.join(",")))
 }
 
+/// Replaces another client's scheme by our own. For Redis, it also moves the hosts, the socket, the topology and TLS to
+/// the places in the URL where the store expects them.
 pub(super) fn normalise(mut url: StoreUrl) -> Result<StoreUrl, Error> {
     let written = url.scheme.clone();
     url.scheme = own_scheme(&written).to_owned();
@@ -77,7 +79,9 @@ pub(super) fn normalise(mut url: StoreUrl) -> Result<StoreUrl, Error> {
         take_topology(&mut url, &written)?;
         if url.option("tls").is_some_and(|tls| is_among(ON, tls)) {
             url.take("tls");
-            url.scheme = url.scheme.replace("rediss", "redis").replace("redis", "rediss");
+            if !url.scheme.starts_with("rediss") {
+                url.scheme = url.scheme.replace("redis", "rediss");
+            }
         }
     }
     Ok(url)

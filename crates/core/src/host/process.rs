@@ -2,7 +2,7 @@
 //!
 //! # Design
 //!
-//! ***In case of doubt, a process counts as running.** A client may release the lock of a process that has ended, and
+//! **In case of doubt, a process counts as running.** A client may release the lock of a process that has ended, and
 //! must never release that of one that runs. So only the kernel that ran the process can say that it has ended, and
 //! only to somebody in the same pid namespace:
 //!
@@ -56,19 +56,20 @@ impl Process {
         static THIS: PerProcess<Option<Process>> =
             PerProcess::new(|| os::describe_process().map(|text| Process(text.into())));
         let this = THIS.get().as_ref()?;
-        // Otherwise this is the child of a fork that nobody has reported.
+        // The pid differs in the child of a fork that has not called `fork::in_child`.
         this.parts().is_some_and(|(_, pid, _)| pid == std::process::id()).then_some(this)
     }
 
     /// Whether it runs.
     pub fn life(&self) -> Life {
-        let Some(here) = Process::this().and_then(Process::parts) else { return Life::Unknown };
+        let Some((own_scope, ..)) = Process::this().and_then(Process::parts) else { return Life::Unknown };
         let Some((scope, pid, start)) = self.parts() else { return Life::Unknown };
-        if here.0 != scope {
+        if own_scope != scope {
             return Life::Unknown;
         }
         match os::life(pid, start) {
-            // This process was restored from a checkpoint, and may look at the numbers of another host now.
+            // If our own description has changed, this process was restored from a checkpoint, perhaps on another host,
+            // where the pid means nothing.
             Life::Ended if os::describe_process().as_deref() != Process::this().map(Process::as_str) => Life::Unknown,
             life => life,
         }

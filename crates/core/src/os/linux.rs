@@ -50,9 +50,11 @@ pub(crate) fn clock_shift() -> Option<i64> {
     offsets.split_ascii_whitespace().skip_while(|word| *word != "boottime").nth(1)?.parse().ok()
 }
 
+/// The text of this [`Process`](crate::process::Process), or `None` if `/proc` cannot be relied on.
 pub(crate) fn describe_process() -> Option<String> {
     let pid = std::process::id();
-    // In a pid namespace without a /proc of its own, /proc has the numbers of an outer one, and this line has both.
+    // If /proc belongs to an outer pid namespace, `/proc/PID` describes some other process. `NSpid` reveals that,
+    // because it then lists our pid in each of the namespaces.
     let status = String::from_utf8_lossy(&fs::read("/proc/self/status").ok()?).into_owned();
     let numbers = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
     if numbers.trim() != pid.to_string() {
@@ -73,7 +75,7 @@ fn namespace(kind: &str) -> Option<String> {
 /// The start time of a process, in clock ticks since the boot.
 fn start_of(pid: u32) -> Option<String> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The name of the program stands in parentheses, and can have some itself.
+    // The start time is the 20th field after the program's name, which is in parentheses and can contain some itself.
     let behind_name = stat.rsplit(|byte| *byte == b')').next()?;
     std::str::from_utf8(behind_name).ok()?.split_ascii_whitespace().nth(19).map(str::to_owned)
 }
@@ -86,14 +88,14 @@ pub(crate) fn life(pid: u32, start: &str) -> Life {
         Err(_) => return Life::Unknown,
     };
     let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
-    // A process whose parent has not asked for its exit code still has its number.
+    // A zombie still has its pid, but its descriptor is already readable.
     let has_ended = poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&at_once)) == Ok(1);
     let is_another = start_of(pid).is_some_and(|found| found != start);
     if has_ended || is_another { Life::Ended } else { Life::Runs(process) }
 }
 
-/// Up to `most` names in a directory from a position on, and the position after them. Zero is the start, and follows
-/// the end.
+/// Reads up to `most` names of a directory from `position` on, and returns them with the position to continue from.
+/// Position zero is the start, and is returned again at the end.
 ///
 /// # Errors
 /// If the directory cannot be read.

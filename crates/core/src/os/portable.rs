@@ -33,8 +33,9 @@ pub(crate) fn life(_pid: u32, _start: &str) -> Life {
     Life::Unknown
 }
 
-/// Up to `most` names in a directory from a position on, and the position after them. Zero is the start, and follows
-/// the end. The position is a count here, so the call reads past all earlier names.
+/// Reads up to `most` names of a directory from `position` on, and returns them with the position to continue from.
+/// Position zero is the start, and is returned again at the end. A position is a count here, so the call has to read
+/// past all earlier names.
 ///
 /// # Errors
 /// If the directory cannot be read.

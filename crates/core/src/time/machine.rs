@@ -113,7 +113,8 @@ impl LeaseMachine {
             return Err(Late { took: now.since(sent.moment()) });
         }
 
-        // A grant that counts from an older proof of its session is due at once. Most holds end within this pause.
+        // A grant can count from an earlier request, such as its session's last keep-alive, so its renewal may already
+        // be due. Most locks are released almost at once, and a short pause saves them that request.
         let pause = machine.deadline.since(now) / 100;
         machine.renew_at = machine.renew_at.max(now.after(pause));
         Ok(machine)

@@ -28,8 +28,8 @@ pub fn check(history: &History, options: &Options) -> Findings {
         history,
         timeline: &timeline,
         options,
-        order: by_lock(&timeline),
-        list: Vec::new(),
+        holds_by_lock: holds_by_lock(&timeline),
+        findings: Vec::new(),
         measures: Measures {
             grants: timeline.holds.len() as u64,
             operations: timeline.operations.len() as u64,
@@ -54,16 +54,15 @@ pub fn check(history: &History, options: &Options) -> Findings {
     fairness::idle(&mut pass);
     fairness::recovery(&mut pass);
 
-    let Pass { mut list, measures, .. } = pass;
+    let Pass { findings: mut list, measures, .. } = pass;
     list.sort_by(|a, b| (a.at, a.kind, &a.lines).cmp(&(b.at, b.kind, &b.lines)));
     Findings { list, measures }
 }
 
-/// The indices of each lock's holds, in the order of their grants.
-fn by_lock(timeline: &Timeline) -> BTreeMap<Name, Vec<u32>> {
-    let mut order: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (place, hold) in (0..).zip(&timeline.holds) {
-        order.entry(hold.lock).or_default().push(place);
+fn holds_by_lock(timeline: &Timeline) -> BTreeMap<Name, Vec<usize>> {
+    let mut by_lock: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (index, hold) in timeline.holds.iter().enumerate() {
+        by_lock.entry(hold.lock).or_default().push(index);
     }
-    order
+    by_lock
 }

@@ -123,7 +123,7 @@ impl Hold {
 /// A time in which a client believed that it held a lock, and the store had not promised it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lapse {
-    /// The position of the hold.
+    /// The index of the hold.
     pub(crate) hold: usize,
     pub(crate) from: u64,
     pub(crate) until: u64,
@@ -149,7 +149,7 @@ pub struct Attempt {
 /// The outcome of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Granted. This is the position of the hold.
+    /// Granted. This is the index of the hold in [`Timeline::holds`](crate::Timeline::holds).
     Granted(usize),
     /// Another client held the lock.
     Busy,
@@ -161,7 +161,7 @@ pub enum Outcome {
 
 /// A request about an earlier grant: a check, a release, or a renewal after the grant's end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct FollowUp {
     pub(crate) grant: Name,
     pub(crate) verb: Verb,
     pub(crate) asked: u64,

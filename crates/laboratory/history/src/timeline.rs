@@ -1,11 +1,14 @@
-//! Builds holds and attempts from the events of a history.
+//! Builds holds and attempts from the events of a history, in one pass in the order of their times.
+//!
+//! A client has at most one open request, so each reply belongs to its client's last request. A grant begins a
+//! [`Hold`], and later events move its ends: renewals extend them, whereas releases, losses and deaths cut them short.
 
 use std::collections::HashMap;
 
 use crate::{
     event::{Answer, Holding, Verb, What},
     history::{History, Name},
-    holds::{Asked, Attempt, Hold, Lapse, NEVER, Operation, Outcome, Sighting},
+    holds::{Attempt, FollowUp, Hold, Lapse, NEVER, Operation, Outcome, Sighting},
 };
 
 /// A history as holds and attempts.
@@ -15,7 +18,7 @@ pub struct Timeline {
     pub holds: Vec<Hold>,
     /// The attempts, in the order in which they ended.
     pub attempts: Vec<Attempt>,
-    pub(crate) asked: Vec<Asked>,
+    pub(crate) follow_ups: Vec<FollowUp>,
     pub(crate) operations: Vec<Operation>,
     pub(crate) sightings: Vec<Sighting>,
     /// The lapses that a later renewal has ended.
@@ -34,7 +37,7 @@ pub struct Timeline {
 
 /// A request without an answer yet.
 #[derive(Clone, Copy)]
-struct Open {
+struct Request {
     verb: Verb,
     lock: Name,
     grant: Name,
@@ -50,9 +53,9 @@ impl Timeline {
     pub fn of(history: &History) -> Self {
         let names = history.names();
         let mut timeline = Self { hold_of: vec![NO_HOLD; names], ..Self::default() };
-        let mut open: Vec<Option<Open>> = vec![None; names];
+        let mut open: Vec<Option<Request>> = vec![None; names];
         let mut requested = vec![false; names];
-        let mut holds_by: Vec<Vec<usize>> = vec![Vec::new(); names];
+        let mut holds_by_client: Vec<Vec<usize>> = vec![Vec::new(); names];
         timeline.end = history.events().last().map_or(0, |last| last.event.at);
 
         for recorded in history.events() {
@@ -65,7 +68,7 @@ impl Timeline {
                 &What::Invoke { verb, lock, grant, holding } => {
                     // A client that sends a new request without an answer to the previous one has given up the previous
                     // one.
-                    if let Some(before) = open[by.index()].replace(Open { verb, lock, grant, holding, at, line }) {
+                    if let Some(before) = open[by.index()].replace(Request { verb, lock, grant, holding, at, line }) {
                         timeline.unanswered(by, before, at);
                     }
                     match verb {
@@ -76,33 +79,33 @@ impl Timeline {
                     }
                 }
                 &What::Ok { answer, fence, ttl, from, until, ref slots } => match open[by.index()].take() {
-                    Some(question) => {
-                        let from = from.unwrap_or(question.at);
+                    Some(request) => {
+                        let from = from.unwrap_or(request.at);
                         let reply = Reply { at, line, answer, fence, ttl, from, until, slots };
-                        timeline.answered(by, question, reply, &mut holds_by);
+                        timeline.answered(by, request, reply, &mut holds_by_client);
                     }
                     None => timeline.orphans += 1,
                 },
                 &What::Fail { why } => match open[by.index()].take() {
-                    Some(question) if question.verb == Verb::Acquire => {
+                    Some(request) if request.verb == Verb::Acquire => {
                         let busy = history.text(why) == "busy";
                         let outcome = if busy { Outcome::Busy } else { Outcome::Failed };
-                        timeline.attempt(by, question, at, line, outcome);
+                        timeline.attempt(by, request, at, line, outcome);
                     }
-                    Some(question) if question.verb == Verb::Downgrade => timeline.downgrade_failed(question),
+                    Some(request) if request.verb == Verb::Downgrade => timeline.downgrade_failed(request),
                     Some(_) => {}
                     None => timeline.orphans += 1,
                 },
                 What::Unknown { .. } => match open[by.index()].take() {
-                    Some(question) => timeline.unanswered(by, question, at),
+                    Some(request) => timeline.unanswered(by, request, at),
                     None => timeline.orphans += 1,
                 },
                 &What::Lost { grant, .. } => timeline.close(grant, at),
                 What::Died => {
-                    if let Some(question) = open[by.index()].take() {
-                        timeline.unanswered(by, question, at);
+                    if let Some(request) = open[by.index()].take() {
+                        timeline.unanswered(by, request, at);
                     }
-                    timeline.died(at, &mut holds_by[by.index()]);
+                    timeline.died(at, &mut holds_by_client[by.index()]);
                 }
                 &What::Freed { grant, .. } => {
                     timeline.freed.insert(grant, at);
@@ -125,9 +128,9 @@ impl Timeline {
         }
 
         let end = timeline.end;
-        for (by, question) in (0..).map(Name).zip(open) {
-            if let Some(question) = question {
-                timeline.unanswered(by, question, end);
+        for (by, request) in (0..).map(Name).zip(open) {
+            if let Some(request) = request {
+                timeline.unanswered(by, request, end);
             }
         }
         timeline
@@ -135,45 +138,45 @@ impl Timeline {
 
     /// The hold of a grant, if it was ever granted.
     pub(crate) fn hold_of(&self, grant: Name) -> Option<usize> {
-        self.hold_of.get(grant.index()).filter(|place| **place != NO_HOLD).map(|place| *place as usize)
+        self.hold_of.get(grant.index()).filter(|index| **index != NO_HOLD).map(|index| *index as usize)
     }
 
     fn hold_mut(&mut self, grant: Name) -> Option<&mut Hold> {
-        let place = self.hold_of(grant)?;
-        self.holds.get_mut(place)
+        let index = self.hold_of(grant)?;
+        self.holds.get_mut(index)
     }
 
-    fn answered(&mut self, by: Name, question: Open, reply: Reply<'_>, holds_by: &mut [Vec<usize>]) {
-        let Open { verb, grant, at: asked, line: asked_line, .. } = question;
-        let answer =
-            Asked { grant, verb, asked, asked_line, answered: reply.at, answer: reply.answer, line: reply.line };
+    fn answered(&mut self, by: Name, request: Request, reply: Reply<'_>, holds_by_client: &mut [Vec<usize>]) {
+        let Request { verb, grant, at: asked, line: asked_line, .. } = request;
+        let follow_up =
+            FollowUp { grant, verb, asked, asked_line, answered: reply.at, answer: reply.answer, line: reply.line };
         match (verb, reply.answer) {
             (Verb::Acquire, Answer::Granted) => {
-                // If two grants have the same name, the second must still count. Without a fence, only their clients
-                // distinguish them.
+                // A repeated claim only extends its hold, but another grant of the same name must begin a new one. The
+                // fence tells the two cases apart, or the client if there is no fence.
                 let is_repeat = |hold: &Hold| {
                     let same = hold.fence.zip(reply.fence).map_or(hold.by == by, |(first, second)| first == second);
-                    same && hold.lock == question.lock && !hold.is_closed_at(asked)
+                    same && hold.lock == request.lock && !hold.is_closed_at(asked)
                 };
 
-                let place = match self.hold_of(grant).filter(|place| is_repeat(&self.holds[*place])) {
-                    Some(place) => {
+                let index = match self.hold_of(grant).filter(|index| is_repeat(&self.holds[*index])) {
+                    Some(index) => {
                         self.extend(grant, reply);
-                        place
+                        index
                     }
-                    None => self.begin(by, question, reply, holds_by),
+                    None => self.begin(by, request, reply, holds_by_client),
                 };
-                self.attempt(by, question, reply.at, reply.line, Outcome::Granted(place));
+                self.attempt(by, request, reply.at, reply.line, Outcome::Granted(index));
             }
             // This answer does not fit an acquire, so it belongs to another request.
             (Verb::Acquire, _) => {
                 self.orphans += 1;
-                self.attempt(by, question, reply.at, reply.line, Outcome::Failed);
+                self.attempt(by, request, reply.at, reply.line, Outcome::Failed);
             }
             (Verb::Renew | Verb::Downgrade, Answer::Renewed) => {
                 self.extend(grant, reply);
                 if self.hold_mut(grant).is_some_and(|hold| hold.is_closed_at(asked)) {
-                    self.asked.push(answer);
+                    self.follow_ups.push(follow_up);
                 }
             }
             (Verb::Renew | Verb::Downgrade, _) => self.close(grant, reply.at),
@@ -188,7 +191,7 @@ impl Timeline {
                 {
                     hold.believed_until = hold.believed_until.min(reply.at);
                 }
-                self.asked.push(answer);
+                self.follow_ups.push(follow_up);
             }
         }
 
@@ -204,51 +207,51 @@ impl Timeline {
         }
     }
 
-    fn begin(&mut self, by: Name, question: Open, reply: Reply<'_>, holds_by: &mut [Vec<usize>]) -> usize {
-        let place = self.holds.len();
-        let promised = later(reply.from, reply.ttl);
+    fn begin(&mut self, by: Name, request: Request, reply: Reply<'_>, holds_by_client: &mut [Vec<usize>]) -> usize {
+        let index = self.holds.len();
+        let promised = expiry(reply.from, reply.ttl);
 
         self.holds.push(Hold {
-            lock: question.lock,
-            grant: question.grant,
+            lock: request.lock,
+            grant: request.grant,
             by,
-            holding: question.holding,
+            holding: request.holding,
             reader_since: None,
             slots: reply.slots.clone(),
             line: reply.line,
-            asked: question.at,
+            asked: request.at,
             granted: reply.at,
             fence: reply.fence,
             sure_until: promised,
             promised_until: promised,
-            possible_until: later(reply.at, reply.ttl),
+            possible_until: expiry(reply.at, reply.ttl),
             believed_until: reply.until.unwrap_or(NEVER),
             closed: false,
-            asked_line: question.line,
+            asked_line: request.line,
             counted_from: reply.from,
         });
 
         // A history with four billion holds would not fit into memory.
-        self.hold_of[question.grant.index()] = u32::try_from(place).expect("fewer holds than fit 32 bits");
-        holds_by[by.index()].push(place);
-        place
+        self.hold_of[request.grant.index()] = u32::try_from(index).expect("fewer holds than fit 32 bits");
+        holds_by_client[by.index()].push(index);
+        index
     }
 
     fn extend(&mut self, grant: Name, reply: Reply<'_>) {
-        let Some(place) = self.hold_of(grant) else { return };
-        let hold = &mut self.holds[place];
-        hold.possible_until = hold.possible_until.max(later(reply.at, reply.ttl));
+        let Some(index) = self.hold_of(grant) else { return };
+        let hold = &mut self.holds[index];
+        hold.possible_until = hold.possible_until.max(expiry(reply.at, reply.ttl));
         if hold.closed {
             return;
         }
         let until = hold.believed_until.min(reply.from);
         if until > hold.promised_until {
-            self.lapses.push(Lapse { hold: place, from: hold.promised_until, until });
+            self.lapses.push(Lapse { hold: index, from: hold.promised_until, until });
         }
         // Replies can overtake each other. The later request counts, also if its TTL is shorter.
         if reply.from >= hold.counted_from {
             hold.counted_from = reply.from;
-            hold.promised_until = later(reply.from, reply.ttl);
+            hold.promised_until = expiry(reply.from, reply.ttl);
             hold.sure_until = hold.promised_until;
         }
         hold.believed_until = reply.until.unwrap_or(NEVER);
@@ -271,17 +274,17 @@ impl Timeline {
     }
 
     /// This request changed nothing. An earlier downgrade whose outcome is unknown may still have been applied.
-    fn downgrade_failed(&mut self, question: Open) {
-        if let Some(hold) = self.hold_mut(question.grant) {
-            hold.reader_since = hold.reader_since.filter(|since| *since != question.at);
+    fn downgrade_failed(&mut self, request: Request) {
+        if let Some(hold) = self.hold_mut(request.grant) {
+            hold.reader_since = hold.reader_since.filter(|since| *since != request.at);
         }
     }
 
     fn died(&mut self, at: u64, holds: &mut Vec<usize>) {
-        for place in holds.drain(..) {
-            let hold = &mut self.holds[place];
+        for index in holds.drain(..) {
+            let hold = &mut self.holds[index];
             if hold.believed_until > at {
-                self.deaths.push((place, at));
+                self.deaths.push((index, at));
             }
             hold.believed_until = hold.believed_until.min(at);
             // A store without TTLs frees the lock when it notices the death.
@@ -292,14 +295,14 @@ impl Timeline {
         }
     }
 
-    fn attempt(&mut self, by: Name, question: Open, ended: u64, line: u32, outcome: Outcome) {
-        self.attempts.push(Attempt { lock: question.lock, by, asked: question.at, ended, line, outcome });
+    fn attempt(&mut self, by: Name, request: Request, ended: u64, line: u32, outcome: Outcome) {
+        self.attempts.push(Attempt { lock: request.lock, by, asked: request.at, ended, line, outcome });
     }
 
-    fn unanswered(&mut self, by: Name, question: Open, at: u64) {
+    fn unanswered(&mut self, by: Name, request: Request, at: u64) {
         self.unknown += 1;
-        match (question.verb, self.hold_mut(question.grant)) {
-            (Verb::Acquire, _) => self.attempt(by, question, at, question.line, Outcome::Unknown),
+        match (request.verb, self.hold_mut(request.grant)) {
+            (Verb::Acquire, _) => self.attempt(by, request, at, request.line, Outcome::Unknown),
             // The store may apply this request at any later time.
             (Verb::Renew | Verb::Downgrade, Some(hold)) => hold.possible_until = NEVER,
             _ => {}
@@ -319,6 +322,6 @@ struct Reply<'a> {
     slots: &'a Option<Box<[u32]>>,
 }
 
-fn later(at: u64, span: Option<u64>) -> u64 {
-    span.map_or(NEVER, |span| at.saturating_add(span))
+fn expiry(from: u64, ttl: Option<u64>) -> u64 {
+    ttl.map_or(NEVER, |ttl| from.saturating_add(ttl))
 }

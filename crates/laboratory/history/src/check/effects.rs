@@ -17,7 +17,7 @@ pub(super) fn at_resources(pass: &mut Pass<'_>) {
         let who = pass.text(operation.grant);
 
         if let Some(fence) = operation.fence {
-            let hold = timeline.hold_of(operation.grant).map(|place| &timeline.holds[place]);
+            let hold = timeline.hold_of(operation.grant).map(|index| &timeline.holds[index]);
             let manner = hold.map_or(Manner::Alone, |hold| hold.manner_of(operation));
             let slots: Vec<_> = match manner {
                 Manner::Permits(slots) => slots.iter().map(Some).collect(),

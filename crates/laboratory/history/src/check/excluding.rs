@@ -1,4 +1,7 @@
 //! Finds the highest-ranked holds that exclude a given hold, without scanning all holds.
+//!
+//! Whether two holds exclude each other depends only on their manners and slots, so it is enough to remember the best
+//! hold of each. The caller chooses the rank: a hold's end to find the longest, or its index to find the newest.
 
 use std::collections::HashMap;
 
@@ -23,19 +26,19 @@ impl Foremost {
     }
 
     /// Adds a hold.
-    pub(super) fn add(&mut self, rank: u64, place: usize, manner: Manner<'_>) {
+    pub(super) fn add(&mut self, rank: u64, index: usize, manner: Manner<'_>) {
         let foremost = match manner {
             Manner::Alone => &mut self.of_manners[0],
             Manner::Shared => &mut self.of_manners[1],
             Manner::Permits(_) => &mut self.of_manners[2],
         };
         if foremost.is_none_or(|(old, _)| rank > old) {
-            *foremost = Some((rank, place));
+            *foremost = Some((rank, index));
         }
         for slot in slots(manner) {
-            let old = self.of_slots.entry(*slot).or_insert((rank, place));
+            let old = self.of_slots.entry(*slot).or_insert((rank, index));
             if rank > old.0 {
-                *old = (rank, place);
+                *old = (rank, index);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::{
-    intervals::Intervals,
+    intervals::{Interval, Intervals},
     pass::{Pass, ms, span},
 };
 use crate::{
@@ -35,11 +35,12 @@ pub(super) fn bypass(pass: &mut Pass<'_>) {
         let mut served = Counts::new(times.len());
         let mut writers = Counts::new(times.len());
 
-        // Attempts are in the order in which they ended.
+        // Attempts are in the order in which they ended, and each grant is marked at the rank of its request. So the
+        // marks above an attempt's own rank are the clients that asked later and were served earlier.
         for attempt in attempts {
             let rank = times.partition_point(|asked| *asked <= attempt.asked);
             let holding = match attempt.outcome {
-                Outcome::Granted(place) => Some(pass.timeline.holds[place].holding),
+                Outcome::Granted(index) => Some(pass.timeline.holds[index].holding),
                 _ => None,
             };
             let rivals = if holding == Some(Holding::Shared) { &writers } else { &served };
@@ -72,21 +73,21 @@ struct Counts {
 }
 
 impl Counts {
-    fn new(places: usize) -> Self {
-        Self { tree: vec![0; places + 1], total: 0 }
+    fn new(len: usize) -> Self {
+        Self { tree: vec![0; len + 1], total: 0 }
     }
 
-    fn add(&mut self, place: usize) {
+    fn add(&mut self, position: usize) {
         self.total += 1;
-        let mut index = place + 1;
+        let mut index = position + 1;
         while let Some(count) = self.tree.get_mut(index) {
             *count += 1;
             index += index & index.wrapping_neg();
         }
     }
 
-    fn up_to(&self, places: usize) -> u64 {
-        let mut index = places;
+    fn up_to(&self, n: usize) -> u64 {
+        let mut index = n;
         let mut sum = 0;
         while index > 0 {
             sum += u64::from(self.tree[index]);
@@ -150,29 +151,33 @@ pub(super) fn recovery(pass: &mut Pass<'_>) {
     }
 
     let limit = pass.options.slowest_recovery;
-    let all = intervals(timeline, |_| limit.is_some());
-    let in_vain = intervals(timeline, |attempt| {
+    let all_attempts = intervals(timeline, |_| limit.is_some());
+    let failed_or_slow = intervals(timeline, |attempt| {
         limit
             .is_some_and(|most| !matches!(attempt.outcome, Outcome::Granted(_)) || attempt.ended - attempt.asked > most)
     });
 
-    for (place, died) in &timeline.deaths {
-        let hold = &timeline.holds[*place];
-        let part = &pass.order[&hold.lock];
-        let next = part.partition_point(|other| timeline.holds[*other as usize].granted <= *died);
-        let next = part.get(next).map(|next| &timeline.holds[*next as usize]);
+    for (index, died) in &timeline.deaths {
+        let hold = &timeline.holds[*index];
+        let of_lock = &pass.holds_by_lock[&hold.lock];
+        let granted_before = of_lock.partition_point(|other| timeline.holds[*other].granted <= *died);
+        let next = of_lock.get(granted_before).map(|next| &timeline.holds[*next]);
         let (at, line) = next.map_or(last_attempts[&hold.lock], |next| (next.granted, next.line));
         let took = at.saturating_sub(*died);
         pass.measures.slowest_recovery = pass.measures.slowest_recovery.max(next.map(|_| took));
 
         let Some(most) = limit.filter(|most| took > *most) else { continue };
-        // A client must have missed the lock: it waited when the time was over, or it asked without success after that.
+        // The lock may only have been unwanted, so a finding needs a client that missed it after it was due.
         let due = died + most;
-        let any = |attempts: &HashMap<Name, Intervals>, begun| attempts.get(&hold.lock)?.covering(begun, due + 1, None);
-        if any(&all, due).or(any(&in_vain, next.map_or(at, |next| next.asked))).is_some() {
+        let any_after_due = |attempts: &HashMap<Name, Intervals>, asked_by| {
+            attempts.get(&hold.lock).is_some_and(|attempts| attempts.any_overlaps(due + 1, asked_by, None))
+        };
+        let waited_when_due = any_after_due(&all_attempts, due);
+        let asked_in_vain = any_after_due(&failed_or_slow, next.map_or(at, |next| next.asked));
+        if waited_when_due || asked_in_vain {
             let how = if next.is_some() { "granted again" } else { "still not granted" };
             let message =
-                format!("{} was {how} {} after {} had died", pass.text(hold.lock), span(took), pass.called(hold));
+                format!("{} was {how} {} after {} had died", pass.text(hold.lock), span(took), pass.describe(hold));
             pass.found(Kind::SlowRecovery, at, &[hold.line, line], message);
         }
     }
@@ -182,7 +187,7 @@ pub(super) fn recovery(pass: &mut Pass<'_>) {
 fn intervals(timeline: &Timeline, counts: impl Fn(&Attempt) -> bool) -> HashMap<Name, Intervals> {
     let mut by_lock: HashMap<Name, Vec<_>> = HashMap::new();
     for (id, attempt) in (0..).zip(&timeline.attempts).filter(|(_, attempt)| counts(attempt)) {
-        by_lock.entry(attempt.lock).or_default().push((attempt.asked, attempt.ended, id));
+        by_lock.entry(attempt.lock).or_default().push(Interval { begin: attempt.asked, end: attempt.ended, id });
     }
     by_lock.into_iter().map(|(lock, times)| (lock, Intervals::of(times))).collect()
 }

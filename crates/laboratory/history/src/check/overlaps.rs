@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     excluding::Foremost,
-    intervals::Intervals,
+    intervals::{Interval, Intervals},
     pass::{Pass, ms, span},
 };
 use crate::{
@@ -22,27 +22,27 @@ use crate::{
 pub(super) fn double_grants(pass: &mut Pass<'_>) {
     let tolerance = pass.options.tolerance;
     for pair in two_at_once(pass, |hold| hold.sure_within(tolerance)) {
-        let (one, two) = pair.of(pass.timeline);
+        let (earlier, later) = pair.of(pass.timeline);
         // The second grant was removed while its reply was on the way, so the store may have made it before the first
         // one.
-        if two.sure_until < two.granted.min(two.promised_until) {
+        if later.sure_until < later.granted.min(later.promised_until) {
             continue;
         }
-        let rest = span(pair.until.min(pass.timeline.end.max(two.granted)) - two.granted);
+        let rest = span(pair.until.min(pass.timeline.end.max(later.granted)) - later.granted);
         let message = format!(
             "the store granted {} to {} while it had promised it to {} for at least {rest} more",
-            pass.text(two.lock),
-            pass.called(two),
-            pass.called(one),
+            pass.text(later.lock),
+            pass.describe(later),
+            pass.describe(earlier),
         );
-        pass.found(Kind::DoubleGrant, two.granted, &[one.line, two.line], message);
+        pass.found(Kind::DoubleGrant, later.granted, &[earlier.line, later.line], message);
     }
 }
 
 /// Finds two clients that believed at the same time that they held the lock.
 pub(super) fn beliefs(pass: &mut Pass<'_>) {
     for pair in two_at_once(pass, |hold| hold.believed_until) {
-        let (one, two) = pair.of(pass.timeline);
+        let (earlier, later) = pair.of(pass.timeline);
         let until = if pair.until == NEVER {
             "to the end".to_owned()
         } else {
@@ -50,12 +50,12 @@ pub(super) fn beliefs(pass: &mut Pass<'_>) {
         };
         let message = format!(
             "{} was granted {} at {} while {} still believed that it held it, {until}",
-            pass.called(two),
-            pass.text(two.lock),
-            ms(pass.history, two.granted),
-            pass.called(one),
+            pass.describe(later),
+            pass.text(later.lock),
+            ms(pass.history, later.granted),
+            pass.describe(earlier),
         );
-        pass.found(Kind::BeliefOverlap, two.granted, &[one.line, two.line], message);
+        pass.found(Kind::BeliefOverlap, later.granted, &[earlier.line, later.line], message);
     }
 }
 
@@ -77,9 +77,9 @@ impl Pair {
 fn two_at_once(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<Pair> {
     let holds = &pass.timeline.holds;
     let mut pairs = Vec::new();
-    for part in pass.order.values() {
+    for indices in pass.holds_by_lock.values() {
         let mut longest = Foremost::default();
-        for later in part.iter().map(|place| *place as usize) {
+        for &later in indices {
             let hold = &holds[later];
             let excluding = longest.excluding(hold.manner()).filter(|(until, _)| *until > hold.granted);
             pairs.extend(excluding.max().map(|(until, earlier)| Pair { earlier, later, until }));
@@ -94,17 +94,17 @@ fn two_at_once(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<Pair> {
 /// Finds times at which more permits were held than the limit allows, in the store or in the clients' beliefs.
 pub(super) fn too_many_permits(pass: &mut Pass<'_>) {
     let tolerance = pass.options.tolerance;
-    for (kind, held, more) in [
+    for (kind, held, excesses) in [
         (Kind::DoubleGrant, "granted", permits_beyond(pass, |hold| hold.sure_within(tolerance))),
         (Kind::BeliefOverlap, "believed in", permits_beyond(pass, |hold| hold.believed_until)),
     ] {
-        for (place, count) in more {
-            let hold = &pass.timeline.holds[place];
+        for (index, count) in excesses {
+            let hold = &pass.timeline.holds[index];
             let Holding::Permits { limit, .. } = hold.holding else { continue };
             let message = format!(
                 "{count} permits of {} are {held} at once with those of {}, and there are {limit}",
                 pass.text(hold.lock),
-                pass.called(hold),
+                pass.describe(hold),
             );
             pass.found(kind, hold.granted, &[hold.line], message);
         }
@@ -115,15 +115,17 @@ pub(super) fn too_many_permits(pass: &mut Pass<'_>) {
 fn permits_beyond(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<(usize, u64)> {
     let holds = &pass.timeline.holds;
     let mut beyond = Vec::new();
-    for part in pass.order.values() {
+    for indices in pass.holds_by_lock.values() {
+        // The end and the number of permits of each current hold, with the earliest end on top.
         let mut ends: BinaryHeap<Reverse<(u64, u32)>> = BinaryHeap::new();
         let mut held = 0u64;
-        for place in part.iter().map(|place| *place as usize) {
-            let hold = &holds[place];
+        for &index in indices {
+            let hold = &holds[index];
             let Holding::Permits { count, limit } = hold.holding else { continue };
-            while let Some(Reverse((_, over))) = ends.peek().copied().filter(|Reverse((end, _))| *end <= hold.granted) {
+            while let Some(Reverse((_, freed))) = ends.peek().copied().filter(|Reverse((end, _))| *end <= hold.granted)
+            {
                 ends.pop();
-                held -= u64::from(over);
+                held -= u64::from(freed);
             }
 
             if end(hold) > hold.granted {
@@ -131,7 +133,7 @@ fn permits_beyond(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<(usize, u6
                 ends.push(Reverse((end(hold), count)));
             }
             if held > u64::from(limit) {
-                beyond.push((place, held));
+                beyond.push((index, held));
             }
         }
     }
@@ -142,8 +144,8 @@ fn permits_beyond(pass: &Pass<'_>, end: impl Fn(&Hold) -> u64) -> Vec<(usize, u6
 /// Finds clients that believed in their lease for longer than the store had promised (T1).
 pub(super) fn beyond_lease(pass: &mut Pass<'_>) {
     let Timeline { holds, lapses, end, .. } = pass.timeline;
-    let at_the_end = holds.iter().enumerate().map(|(place, hold)| Lapse {
-        hold: place,
+    let at_the_end = holds.iter().enumerate().map(|(index, hold)| Lapse {
+        hold: index,
         from: hold.promised_until,
         until: hold.believed_until.min(*end),
     });
@@ -152,7 +154,7 @@ pub(super) fn beyond_lease(pass: &mut Pass<'_>) {
         let hold = &holds[hold];
         let message = format!(
             "{} believed that it held {} for {} longer than the store had promised",
-            pass.called(hold),
+            pass.describe(hold),
             pass.text(hold.lock),
             span(until - from),
         );
@@ -170,33 +172,31 @@ pub(super) fn against_sightings(pass: &mut Pass<'_>) {
 
     // An observer sees only one holder. That does not contradict other readers or permit holders.
     let mut believed: HashMap<Name, Intervals> = HashMap::new();
-    for part in pass.order.values() {
-        let of = |place: &u32| {
-            let hold = &timeline.holds[*place as usize];
-            let until = hold.reader_since.map_or(hold.believed_until, |since| since.min(hold.believed_until));
-            (hold.granted, until, *place)
+    for (lock, indices) in &pass.holds_by_lock {
+        let exclusive_belief = |&index: &usize| {
+            let hold = &timeline.holds[index];
+            let end = hold.reader_since.map_or(hold.believed_until, |since| since.min(hold.believed_until));
+            hold.holding.is_alone().then_some(Interval { begin: hold.granted, end, id: index as u32 })
         };
-        let Some(first) = part.first() else { continue };
-        let alone = part.iter().filter(|place| timeline.holds[**place as usize].holding.is_alone());
-        believed.insert(timeline.holds[*first as usize].lock, Intervals::of(alone.map(of).collect()));
+        believed.insert(*lock, Intervals::of(indices.iter().filter_map(exclusive_belief).collect()));
     }
 
     let mut reported = vec![false; timeline.holds.len()];
     for sighting in &timeline.sightings {
         let shown = sighting.grant.and_then(|grant| timeline.hold_of(grant));
-        let shown = shown.and_then(|place| u32::try_from(place).ok());
+        let shown = shown.and_then(|index| u32::try_from(index).ok());
         let Some(believed) = believed.get(&sighting.lock) else { continue };
-        let Some(place) = believed.covering(sighting.asked, sighting.at, shown) else { continue };
-        if std::mem::replace(&mut reported[place as usize], true) {
+        let Some(index) = believed.covering(sighting.asked, sighting.at, shown) else { continue };
+        if std::mem::replace(&mut reported[index as usize], true) {
             continue;
         }
 
-        let hold = &timeline.holds[place as usize];
+        let hold = &timeline.holds[index as usize];
         let holder = sighting.grant.map_or("nobody", |grant| pass.text(grant));
         let message = format!(
             "the store showed {holder} as the holder of {} while {} believed that it held it",
             pass.text(sighting.lock),
-            pass.called(hold),
+            pass.describe(hold),
         );
         pass.found(Kind::BeliefBeyondLease, sighting.at, &[hold.line, sighting.line], message);
     }

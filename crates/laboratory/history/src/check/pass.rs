@@ -33,14 +33,16 @@ pub(super) struct Pass<'a> {
     pub(super) history: &'a History,
     pub(super) timeline: &'a Timeline,
     pub(super) options: &'a Options,
-    pub(super) order: BTreeMap<Name, Vec<u32>>,
-    pub(super) list: Vec<Finding>,
+    /// Each lock's holds, as indices into [`Timeline::holds`]. They are in the order of their grants, so a higher index
+    /// means a newer hold.
+    pub(super) holds_by_lock: BTreeMap<Name, Vec<usize>>,
+    pub(super) findings: Vec<Finding>,
     pub(super) measures: Measures,
 }
 
 impl<'a> Pass<'a> {
     pub(super) fn found(&mut self, kind: Kind, at: u64, lines: &[u32], message: String) {
-        self.list.push(Finding { kind, at, lines: lines.to_vec(), said: message });
+        self.findings.push(Finding { kind, at, lines: lines.to_vec(), said: message });
     }
 
     pub(super) fn text(&self, name: Name) -> &'a str {
@@ -48,7 +50,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Describes a hold for a finding.
-    pub(super) fn called(&self, hold: &Hold) -> String {
+    pub(super) fn describe(&self, hold: &Hold) -> String {
         match hold.fence {
             Some(fence) => format!("{} (grant {}, fence {fence})", self.text(hold.by), self.text(hold.grant)),
             None => format!("{} (grant {})", self.text(hold.by), self.text(hold.grant)),

@@ -14,55 +14,55 @@ pub(super) fn operations(pass: &mut Pass<'_>) {
     let mut granted: HashMap<Name, (usize, Foremost)> = HashMap::new();
 
     // For each resource and lock, the newest holds that have used the resource.
-    let mut been: HashMap<(Name, Name), Foremost> = HashMap::new();
+    let mut users: HashMap<(Name, Name), Foremost> = HashMap::new();
 
     // For each resource and lock, the highest fence that the resource has accepted.
     let mut accepted: HashMap<(Name, Name), Option<u64>> = HashMap::new();
     for operation in &timeline.operations {
-        let Some(place) = timeline.hold_of(operation.grant).filter(|_| operation.requested) else {
+        let Some(index) = timeline.hold_of(operation.grant).filter(|_| operation.requested) else {
             if operation.taken {
                 never_granted(pass, operation);
             }
             continue;
         };
 
-        let hold = &timeline.holds[place];
-        let part = &pass.order[&hold.lock];
-        let (count, newest) = granted.entry(hold.lock).or_default();
-        while let Some(next) = part.get(*count).map(|next| *next as usize) {
-            let one = &timeline.holds[next];
-            if !one.is_granted_before(operation.at, operation.line) {
+        let hold = &timeline.holds[index];
+        let of_lock = &pass.holds_by_lock[&hold.lock];
+        let (count, grants) = granted.entry(hold.lock).or_default();
+        while let Some(&next) = of_lock.get(*count) {
+            let next_hold = &timeline.holds[next];
+            if !next_hold.is_granted_before(operation.at, operation.line) {
                 break;
             }
-            newest.add(next as u64, next, one.manner());
+            grants.add(next as u64, next, next_hold.manner());
             *count += 1;
         }
 
-        // An operation can have an earlier time than the answer that grants it. Its own hold then counts as the newest
-        // one.
-        let excluding = |foremost: &Foremost| {
-            foremost.excluding(hold.manner_of(operation)).fold(place, |newest, (_, other)| newest.max(other))
+        // The search starts at the operation's own hold, which `grants` lacks if the operation came before its answer.
+        // A higher index in the result therefore means that the operation is late.
+        let newest_in = |foremost: &Foremost| {
+            foremost.excluding(hold.manner_of(operation)).fold(index, |newest, (_, other)| newest.max(other))
         };
-        let newest = excluding(newest);
-        let at_resource = been.entry((operation.resource, hold.lock)).or_default();
-        let there = excluding(at_resource);
+        let newest_granted = newest_in(grants);
+        let at_resource = users.entry((operation.resource, hold.lock)).or_default();
+        let newest_user = newest_in(at_resource);
         let highest = accepted.entry((operation.resource, hold.lock)).or_default();
         if operation.taken {
-            at_resource.add(place as u64, place, hold.manner());
+            at_resource.add(index as u64, index, hold.manner());
             *highest = operation.fence.max(*highest);
         }
 
         let (kind, other) = match operation.taken {
-            true if there > place => (Kind::StaleAccepted, there),
-            true if newest > place => (Kind::LateAccepted, newest),
+            true if newest_user > index => (Kind::StaleAccepted, newest_user),
+            true if newest_granted > index => (Kind::LateAccepted, newest_granted),
             true => continue,
-            false if newest > place => (Kind::StaleRefused, newest),
+            false if newest_granted > index => (Kind::StaleRefused, newest_granted),
             false => {
-                rightful_refused(pass, operation, place, *highest);
+                rightful_refused(pass, operation, index, *highest);
                 continue;
             }
         };
-        judged(pass, operation, kind, place, other);
+        report_late(pass, operation, kind, index, other);
     }
 }
 
@@ -75,29 +75,29 @@ fn never_granted(pass: &mut Pass<'_>, operation: &Operation) {
     pass.found(Kind::NeverGranted, operation.at, &[operation.line], message);
 }
 
-fn rightful_refused(pass: &mut Pass<'_>, operation: &Operation, place: usize, highest: Option<u64>) {
-    let hold = &pass.timeline.holds[place];
+fn rightful_refused(pass: &mut Pass<'_>, operation: &Operation, index: usize, highest: Option<u64>) {
+    let hold = &pass.timeline.holds[index];
     let higher = highest.filter(|highest| Some(*highest) > operation.fence);
     let cause = higher.map_or_else(String::new, |fence| format!(", after it had accepted fence {fence}"));
     let resource = pass.text(operation.resource);
-    let message = format!("{resource} refused {}, who was the newest holder{cause}", pass.called(hold));
+    let message = format!("{resource} refused {}, who was the newest holder{cause}", pass.describe(hold));
     pass.found(Kind::RightfulRefused, operation.at, &[hold.line, operation.line], message);
 }
 
-fn judged(pass: &mut Pass<'_>, operation: &Operation, kind: Kind, place: usize, newest: usize) {
-    let hold = &pass.timeline.holds[place];
+fn report_late(pass: &mut Pass<'_>, operation: &Operation, kind: Kind, index: usize, newest: usize) {
+    let hold = &pass.timeline.holds[index];
     let newer = &pass.timeline.holds[newest];
     let resource = pass.text(operation.resource);
-    let who = pass.called(hold);
-    let since = pass.called(newer);
+    let who = pass.describe(hold);
+    let successor = pass.describe(newer);
     let message = match kind {
         Kind::StaleAccepted => {
-            format!("{resource} accepted a late operation of {who} after one of the newer holder {since}")
+            format!("{resource} accepted a late operation of {who} after one of the newer holder {successor}")
         }
         Kind::LateAccepted => {
-            format!("{resource} accepted a late operation of {who} before the newer holder {since} used it")
+            format!("{resource} accepted a late operation of {who} before the newer holder {successor} used it")
         }
-        _ => format!("{resource} rejected a late operation of {who}; the newer holder was {since}"),
+        _ => format!("{resource} rejected a late operation of {who}; the newer holder was {successor}"),
     };
     pass.found(kind, operation.at, &[newer.line, operation.line], message);
 }

@@ -12,7 +12,7 @@ pub(super) struct Successors(HashMap<Class, Vec<Successor>>);
 
 #[derive(Clone, Copy)]
 pub(super) struct Successor {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) granted: u64,
     pub(super) until: u64,
 }

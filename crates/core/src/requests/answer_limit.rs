@@ -130,12 +130,13 @@ impl AnswerLimit {
             self.note_answer();
             return Ok(answer);
         }
-        // The caller may have a shorter limit and drop this future. Its next request must not wait long again.
-        let silence = Presence::until(|| *self.state.lock() = State::Silent);
+        // Unless an answer comes, this guard marks the connection as silent, so that the next request does not wait
+        // long again. It is a guard because a caller with a shorter limit may drop this future.
+        let silence_guard = Presence::until(|| *self.state.lock() = State::Silent);
         tokio::select! {
             biased;
             answer = answer => {
-                silence.stay();
+                silence_guard.stay(); // disarms it
                 self.note_slowness();
                 Ok(answer)
             }

@@ -182,7 +182,7 @@ async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>, choice: 
     let mut locks = HashSet::with_capacity(entries.len());
     let mut requests = Vec::with_capacity(entries.len());
     let mut callers = Vec::with_capacity(entries.len());
-    let mut later = Vec::new();
+    let mut left_out = Vec::new();
 
     // A cancelled claim must not follow the release that undoes it (C1).
     for entry in entries.into_iter().filter(|entry| !entry.caller.is_closed()) {
@@ -191,14 +191,15 @@ async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>, choice: 
             requests.push(entry.request);
             callers.push(entry.caller);
         } else {
-            later.push(entry.caller);
+            left_out.push(entry.caller);
         }
     }
 
     let is_sent = !requests.is_empty() && choice.acts_busy(requests.len() > 1);
     let answers = if is_sent { connection.send_batch(requests).await } else { Ok(Vec::new()) };
     let mut answers = answers.map(Vec::into_iter);
-    for caller in callers.into_iter().chain(later) {
+    // The callers whose requests were not sent come last, when the answers have run out, and so get `LEFT_OUT`.
+    for caller in callers.into_iter().chain(left_out) {
         // The caller may have left meanwhile.
         let _ = caller.send(match &mut answers {
             Ok(answers) => Ok(answers.next().unwrap_or(Batched::LEFT_OUT)),

@@ -1,4 +1,6 @@
-//! Decides when a client removes old records. A store supplies the [`Steps`], which follow the rules of `prune`.
+//! Decides when a client removes old records. The work is divided into *steps*, each of which examines the next
+//! [`STEP`] records and removes those that `prune` would. A store supplies the [`Steps`], and [`Cleanup`] counts the
+//! client's requests and runs the steps that they make due in the background.
 //!
 //! # Design
 //!
@@ -137,7 +139,7 @@ struct State {
     recent: [u16; REMEMBERED],
     /// For locks and for cells: the new names for which no step was made yet.
     new_names: [usize; 2],
-    /// From now on, any request makes a step due.
+    /// From this moment on, any request makes a step due, even without new names.
     due: Moment,
     /// For locks and for cells.
     paused_until: [Moment; 2],
@@ -202,7 +204,8 @@ impl Cleanup {
         });
     }
 
-    /// Makes the steps for the remaining new names, and ends the cleanup. A part of a step counts as a chance.
+    /// Makes the steps for the remaining new names, and ends the cleanup. A fraction of a step is rounded at random, so
+    /// a client with the names for a tenth of a step makes a whole one in one case out of ten.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.close_with(chance()))
     }
@@ -288,7 +291,7 @@ impl State {
         self.is_enabled && !self.is_closed && now >= self.paused_until[kind as usize]
     }
 
-    /// Returns the number of last steps for locks and for cells.
+    /// Returns the number of last steps for locks and for cells. Adding `chance`, from 0 up to 1, rounds at random.
     fn close(&mut self, now: Moment, chance: f64) -> [usize; 2] {
         let steps = [Kind::Lock, Kind::Cell].map(|kind| {
             let steps = self.new_names[kind as usize].max(MIN_NAMES_AT_CLOSE) as f64 / NAMES_PER_STEP as f64;

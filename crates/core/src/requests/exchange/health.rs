@@ -1,4 +1,10 @@
 //! How a connection has answered so far, and so how long its next request may take.
+//!
+//! A *pipelined* connection (Redis, PostgreSQL) sends each request at once. Each caller times its own request, and the
+//! timeouts in a row decide when the client gives the connection up.
+//!
+//! A *queued* connection (MySQL) has a task that sends one request at a time. That task times the request and ends a
+//! silent connection, while the callers behind it keep waiting as long as the server answers anybody.
 
 use std::{
     pin::Pin,
@@ -18,7 +24,7 @@ pub struct Health {
     limit: AnswerLimit,
     /// The timeouts since the last reply.
     timeouts: AtomicU32,
-    /// Set while the first write is still to come. `None` if the limit of a new connection serves all requests.
+    /// Only with [`longer_for_first_write`](Self::longer_for_first_write): whether that write is still to come.
     awaits_write: Option<AtomicBool>,
     /// For how long a request waits without a timer of the runtime.
     first_wait: Duration,
@@ -63,9 +69,10 @@ impl Health {
         Self { is_queued: true, ..Self::pipelined(limit) }
     }
 
-    /// Keeps the longer limit of a new connection for its first write. That suits a server whose reads need no disk.
+    /// Starts with the usual limit, and saves the longer one of a new connection until the first write is sent. That
+    /// suits a server whose reads need no disk.
     pub fn longer_for_first_write(self) -> Self {
-        self.limit.note_write();
+        self.limit.note_write(); // returns to the usual limit
         Self { awaits_write: Some(self.limit.can_grow().into()), ..self }
     }
 
@@ -151,8 +158,9 @@ impl Health {
         match limit.wait_rest(waited, reply).await {
             Ok(reply) => Some(reply),
             Err(waited) => {
-                // A longer wait counts twice, so that the client gives a silent connection up no later. A first write
-                // has had its second count already.
+                // A wait beyond the usual limit counts as two timeouts, or the longer limit would keep the client on a
+                // silent connection for longer. With `awaits_write`, only the first write counts twice, and
+                // `begin_first_write` has already added its extra timeout.
                 let counts_twice = self.awaits_write.is_none() && waited > limit.timeout();
                 self.timeouts.fetch_add(1 + u32::from(counts_twice), Relaxed);
                 None
@@ -172,7 +180,7 @@ impl Health {
     fn begin_first_write(&self) {
         if self.limit.current() == self.limit.timeout() {
             self.limit.note_connection();
-            // The caller may drop the write before its longer limit. That must not keep the client on a silent server.
+            // Counts the extra timeout in advance, because the caller may drop the write before its longer limit.
             self.timeouts.fetch_add(1, Relaxed);
         }
     }

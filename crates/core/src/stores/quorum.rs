@@ -4,8 +4,8 @@
 //!
 //! The algorithm is Redlock (Antirez, "Distributed Locks with Redis"). What it can promise is disputed (Kleppmann, "How
 //! to do distributed locking", 2016). Within its assumptions, no two clients hold the lock at once. A store whose clock
-//! jumps, a store that forgets its answers, or a client that does not check its deadline breaks it. A majority cannot
-//! count, so its fences can only come from [clocks](crate::fence::clock::next_by_majority).
+//! jumps, a store that forgets its answers, or a client that does not check its deadline breaks it. The stores share no
+//! counter, so fences can only come from [clocks](crate::fence::clock::next_by_majority).
 //!
 //! # The rules of a round
 //!

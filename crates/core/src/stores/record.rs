@@ -438,7 +438,7 @@ impl Record {
 }
 
 impl StoredHolder {
-    /// Whether a waiter has yet to confirm this grant.
+    /// Whether a waiter has yet to confirm this grant. Only then does it end less than a full TTL after it began.
     pub(crate) fn is_offer(&self) -> bool {
         self.expires < self.since.saturating_add(self.ttl)
     }

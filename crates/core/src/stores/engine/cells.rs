@@ -1,4 +1,6 @@
-//! Cells: values that change on condition of their version.
+//! Stores each cell as one value of the back end: a [`Header`] and the content. A change reads the value, checks the
+//! expected version, and writes on the condition that the value is unchanged. A removal usually leaves a *tombstone*,
+//! a header that has already expired, so that later versions still rise.
 //!
 //! # Design
 //!
@@ -111,7 +113,7 @@ fn own_success<B: Backend>(
 ) -> Result<Changed, Error> {
     match latest.cell {
         Some(cell) if cell.by == change.by => Ok(Changed::Done(cell.version)),
-        // Only the server knew the version that it gave the change.
+        // The change has been overwritten since. If the server numbers the versions, ours can no longer be found out.
         _ if change.value.is_some() && latest.condition.as_ref().and_then(B::revision).is_some() => Err(overwritten()),
         _ => Ok(Changed::Done(before.version_after(change, None))),
     }
@@ -125,7 +127,8 @@ async fn write<B: Backend>(
 ) -> Result<Option<Version>, Error> {
     let limits = &client.limits;
     let key = Key::cell(&change.key);
-    // Otherwise a tombstone must keep the revision and the history.
+    // A removal can delete the key only if neither the revision nor the history is needed. Otherwise it writes a
+    // tombstone, which keeps both.
     if let (None, Some(condition)) = (&change.value, &found.condition)
         && limits.deletes
         && !limits.repeats_writes
@@ -226,14 +229,12 @@ impl<V> Stored<V> {
     /// Whether `change` is among the changes since `before`. An error if the history does not reach back so far.
     fn includes(&self, change: &Change, before: &Self) -> Result<bool, Error> {
         let is_listed = self.history.contains(&tag(&change.by));
-        let reaches_back = match before.history.first() {
-            Some(last) if self.history.contains(last) => true,
-            // The key was absent, or has been pruned. It may have been pruned again only after a long time.
-            _ => {
-                before.cell.is_none() && self.history.len() < HISTORY && self.now.ms() < before.now.after(KEPT_FOR / 2)
-            }
-        };
-        if is_listed || reaches_back { Ok(is_listed) } else { Err(overwritten()) }
+        let reaches_back = before.history.first().is_some_and(|last| self.history.contains(last));
+        // If the key was absent or has been pruned, a new history has begun. That one is complete unless it has
+        // overflowed, or there has been time to prune the key again.
+        let is_new_and_complete =
+            before.cell.is_none() && self.history.len() < HISTORY && self.now.ms() < before.now.after(KEPT_FOR / 2);
+        if is_listed || reaches_back || is_new_and_complete { Ok(is_listed) } else { Err(overwritten()) }
     }
 }
 

@@ -52,14 +52,19 @@ impl Lead {
             record.fence = now.fence_after(self.span);
             return now;
         }
-        let revised = Duration::from_micros(stored.revision);
-        let idle = Duration::from_millis(now.likely_ms()).saturating_sub(revised);
-        // From the stored fence, so that no fence is further ahead than that of a new value.
+
+        // The revision is the time of the last write, as its writer estimated it.
+        let written = Duration::from_micros(stored.revision);
+        let idle = Duration::from_millis(now.likely_ms()).saturating_sub(written);
+        // The growth counts from the stored fence, so that no fence is further ahead than that of a new value.
         let now = now.with_fences_after(record.fence, idle.min(2 * self.span) / SLOWER);
-        // Half of the lead is the most that the writer's time was behind the server's.
-        if let Some(restored) = modified.filter(|modified| *modified > revised + self.span / 2) {
-            let restored = Now::exact((restored + ROUNDING).as_micros() as u64);
-            record.fence = record.fence.max(restored.fence_after(self.span).min(now.fence_after(self.span)));
+
+        // A writer's estimate is at most half of the lead behind the server, so a value that the server stored even
+        // later is a restored copy. It gets the lead from the time of the restore, but no more than a new value would.
+        if let Some(restored_at) = modified.filter(|modified| *modified > written + self.span / 2) {
+            let restore = Now::exact((restored_at + ROUNDING).as_micros() as u64);
+            let with_lead = restore.fence_after(self.span).min(now.fence_after(self.span));
+            record.fence = record.fence.max(with_lead);
         }
         now
     }

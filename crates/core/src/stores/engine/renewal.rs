@@ -1,4 +1,5 @@
-//! Renewing grants.
+//! Renews grants. It groups them by lock, and the locks into batches that fit into one request. If there are more than
+//! a few batches, each has to get a permit from the client's [`Pacer`] first.
 //!
 //! # Design
 //!
@@ -20,10 +21,10 @@ use crate::{
     task::URGENT,
 };
 
-/// A call with so few batches needs no slot. Thus a holder's own renewal, which it may stop polling, blocks no other.
+/// A call with so few batches needs no permit. Thus a holder's own renewal, which it may stop polling, blocks no other.
 const FEW: usize = 4;
 /// The batches that a client renews at the same time.
-const SLOTS: usize = 16;
+const BATCHES_AT_ONCE: usize = 16;
 const ADVICE: &str = "if this lasts, use a longer TTL, fewer locks or a faster store";
 
 /// The locks that one request renews, each with its grants.
@@ -32,13 +33,13 @@ type Results = Vec<Result<Renewal, Error>>;
 
 /// Limits how many batches of renewals a client runs at once.
 pub(super) struct Pacer {
-    slots: Semaphore,
+    permits: Semaphore,
     warning: Once,
 }
 
 impl Pacer {
     pub(super) fn new() -> Self {
-        Self { slots: Semaphore::new(SLOTS), warning: Once::new() }
+        Self { permits: Semaphore::new(BATCHES_AT_ONCE), warning: Once::new() }
     }
 }
 
@@ -50,6 +51,8 @@ pub(super) async fn renew<B: Backend>(client: &Client<B>, pacer: &Pacer, claims:
     let locks: Vec<_> = sorted.chunk_by(|a, b| a.name() == b.name()).collect();
     let batches: Vec<_> = locks.chunks(client.limits.batch).collect();
     let results = URGENT.scope((), renew_batches(client, pacer, &batches)).await;
+
+    // The caller expects the results in the order of its claims.
     let mut results: Vec<_> = indices.into_iter().zip(results.into_iter().flatten()).collect();
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
@@ -59,8 +62,8 @@ async fn renew_batches<B: Backend>(client: &Client<B>, pacer: &Pacer, batches: &
     if batches.len() <= FEW {
         return join_all(batches.iter().map(|locks| renew_batch(client, locks))).await;
     }
-    let line = Mutex::new(());
-    let results = join_all(batches.iter().map(|locks| renew_in_slot(client, pacer, locks, &line))).await;
+    let gate = Mutex::new(());
+    let results = join_all(batches.iter().map(|locks| renew_paced(client, pacer, locks, &gate))).await;
     // If no renewal has succeeded, the cause is an outage and not overload.
     if results.iter().any(Option::is_none) && results.iter().flatten().flatten().any(Result::is_ok) {
         let warn = || tracing::warn!("this client cannot renew all its leases in {} in time; {ADVICE}", B::STORE);
@@ -70,31 +73,32 @@ async fn renew_batches<B: Backend>(client: &Client<B>, pacer: &Pacer, batches: &
     results.into_iter().zip(batches).map(|(results, locks)| results.unwrap_or_else(|| all_late(locks))).collect()
 }
 
-/// `None` if the time runs out. Only the first batch in the `line` of each call waits for a slot, so calls take turns.
-async fn renew_in_slot<B: Backend>(
+/// Renews a batch once it has a permit, or returns `None` if the time runs out. The batches of one call share a `gate`,
+/// which lets only one of them wait for a permit, so that a large call does not get ahead of all later ones.
+async fn renew_paced<B: Backend>(
     client: &Client<B>,
     pacer: &Pacer,
     locks: Batch<'_>,
-    line: &Mutex<()>,
+    gate: &Mutex<()>,
 ) -> Option<Results> {
     let clock = &*client.clock;
     let ttl = locks[0][0].ttl.get();
-    let slot = async {
-        let _first = line.lock().await;
-        pacer.slots.acquire().await
+    let permit = async {
+        let _first = gate.lock().await;
+        pacer.permits.acquire().await
     };
 
     let work = async {
         // A renewal that starts later would hardly finish.
-        let slot = within(clock, ttl / 4, slot).await?;
+        let permit = within(clock, ttl / 4, permit).await?;
         let mut renewal = Box::pin(renew_batch(client, locks));
         if let Some(results) = within(clock, ttl / 20, &mut renewal).await {
             return Some(results);
         }
-        drop(slot); // locks with many conflicts must not hold up the others
+        drop(permit); // locks with many conflicts must not hold up the others
         Some(renewal.await)
     };
-    // The watchdog waits for a third of the TTL.
+    // Returns just before the watchdog stops waiting, which it does after a third of the TTL.
     within(clock, ttl * 3 / 10, work).await?
 }
 

@@ -26,7 +26,8 @@ use crate::{
 };
 
 const SECOND: i64 = 1_000_000;
-/// How old a date can be: without the fraction, and servers and proxies send one again for a second.
+/// How far the header `Date` can be behind the server's clock: a second because it has no fraction, and another because
+/// servers and proxies reuse it.
 const OLD: i64 = 2 * SECOND;
 /// A waiter asks for the time until it knows it this well, apart from the uncertainty of the round trip.
 const PRECISE: i64 = SECOND + 50_000;
@@ -107,13 +108,18 @@ impl ServerClock {
         Some(self.at(moment, wall_unix_ms(clock).saturating_mul(1000))?.or_later_by(clock.now().since(moment)))
     }
 
-    /// When to send a request whose date narrows the bounds most: when their middle comes to a whole second. `None` if
-    /// the time is known well enough.
+    /// When to send a request whose date narrows the bounds most, or `None` if the time is known well enough.
+    ///
+    /// This is a binary search. If we ask when the middle of the bounds reaches a whole second, the date shows on which
+    /// side of the middle the server's clock is.
     pub(super) fn probe_at(&self, now: Moment) -> Option<Moment> {
         let Bounds { least, most, round_trip, .. } = (*self.replies.lock())?;
+        // No reply can remove the allowances for skew and for a reused date, so the search leaves them out.
         let least = least + self.skew;
-        let fraction = (micros(now) + i64::midpoint(least, most - (OLD - SECOND))).rem_euclid(SECOND);
-        (most - least > PRECISE + 2 * round_trip).then(|| now.after(Duration::from_micros((SECOND - fraction) as u64)))
+        let middle = i64::midpoint(least, most - (OLD - SECOND));
+        let until_whole_second = SECOND - (micros(now) + middle).rem_euclid(SECOND);
+        let is_vague = most - least > PRECISE + 2 * round_trip;
+        is_vague.then(|| now.after(Duration::from_micros(until_whole_second as u64)))
     }
 
     /// `guess` is the time on the wall clock.

@@ -32,7 +32,7 @@ pub struct LockValue {
 #[serde(default)]
 pub(super) struct Metadata {
     pub(super) revision: u64,
-    /// For each waiter, the notifier of its client.
+    /// For each waiter, its client's *notifier*: the random number by which writes [wake](super::Write::notify) it.
     #[serde(rename = "bells", skip_serializing_if = "Vec::is_empty")]
     pub(super) notifiers: Vec<u32>,
     #[serde(rename = "churn")]
@@ -84,7 +84,8 @@ impl Metadata {
         Some(BTreeSet::from_iter(&self.notifiers[..place]).len())
     }
 
-    /// The notifier of each waiter after a change by the client `own`, and those to notify.
+    /// Returns the notifier of each waiter after a change by the client `own`, and then the clients to notify: those
+    /// whose waiters have left the queue, usually with an offer, and the next other client in it.
     pub(super) fn notifiers_after(&self, before: &Record, next: &Record, own: u32) -> (Vec<u32>, Vec<u32>) {
         let mut notifiers = Vec::new();
         let mut to_notify = BTreeSet::new();

@@ -1,4 +1,6 @@
-//! Taking a lock, and waiting for one's turn. One task of each client serves all its waiters.
+//! Takes a lock, and waits for a claim's turn. A waiter sleeps while one task of its client, the [`Attendant`], reads
+//! the awaited locks after each event and when a lease ends. That task wakes the waiters that are no longer in the
+//! queue, which then claim again.
 //!
 //! # Design
 //!
@@ -44,6 +46,8 @@ const AT_ONCE: usize = 4;
 /// A client that the next hand-over will not notify polls at this interval for each client ahead of it.
 const POLL_PER_CLIENT: Duration = Duration::from_millis(500);
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The only key in [`WakeUps`], since an event does not say which waiter it is for.
+const ANY_WAITER: &[u8] = &[];
 
 pub(super) async fn claim<B: Backend>(
     client: &Arc<Client<B>>,
@@ -130,11 +134,13 @@ impl<B: Backend> Attendant<'_, B> {
     async fn step(&mut self) -> Result<(), Error> {
         let client = self.client;
         let Client { clock, waiters, .. } = client;
+        // A hand-over notifies the first two clients in the queue, so only those behind them poll.
         waiters.poll_every(|version| {
             let ahead = version.metadata.clients_ahead(client.notifier).filter(|ahead| *ahead >= 2)?;
             Some(MIN_POLL_INTERVAL.max(POLL_PER_CLIENT * ahead as u32))
         });
 
+        // A read at this moment makes the estimate of the server's time more precise. Any lock will do for that.
         let probe_at = client.backend.time().probe_at(clock.now()).unwrap_or(Moment::END);
         let to_read = tokio::select! {
             biased;
@@ -144,16 +150,17 @@ impl<B: Backend> Attendant<'_, B> {
             () = waiters.came.notified() => Vec::new(),
         };
 
-        // No second event will come for these changes.
+        // No second event will come for these changes, so a failed read has to be made up for.
         read(client, &to_read).await.inspect_err(|_| to_read.iter().for_each(|name| waiters.look_soon(name)))?;
         let wake_ups = &self.wake_ups;
-        let note = |name: &_, seen: &_| {
+        let note_fallback_check = |name: &_, seen: &_| {
+            // Polls count as messages, so with a longer interval, a missing one would not mean that it was lost.
             if client.limits.poll_interval < MESSAGE_DELAY && waiters.lacks_message(name, seen) {
-                wake_ups.note_fallback(&[], &client.losses);
+                wake_ups.note_fallback(ANY_WAITER, &client.losses);
             }
             waiters.note(name, seen);
         };
-        waiters.attend(client, note).await.map(drop)
+        waiters.attend(client, note_fallback_check).await.map(drop)
     }
 
     /// Takes an event from each subscription that has one, and returns the locks that must be read.
@@ -163,7 +170,7 @@ impl<B: Backend> Attendant<'_, B> {
         for (topic, events) in &mut self.subscriptions {
             let Poll::Ready(Some(event)) = events.poll_next_unpin(context) else { continue };
             client.waiters.note_message();
-            self.wake_ups.note_message(&[]);
+            self.wake_ups.note_message(ANY_WAITER);
             let to_read = to_read.get_or_insert_with(Vec::new);
 
             match (topic, event) {

@@ -1,4 +1,8 @@
 //! Who holds, who waits and which fence comes next: every rule of the memory store, without a clock of its own.
+//!
+//! A claim can cover several locks, so holders and waiters are stored by owner token, and each [`Lock`] only lists its
+//! tokens. Nothing expires in the background. Instead, an operation first [settles](LockTable::settle) its locks, which
+//! removes expired holders and makes offers. An offer is an ordinary hold that ends after [`CONFIRM_WITHIN`].
 
 mod listing;
 mod pruning;
@@ -22,6 +26,9 @@ use crate::{
     slots,
 };
 
+/// The arrival number of a claim that is not in the queue, and so comes after every waiter.
+const NEWCOMER: u64 = u64::MAX;
+
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
     /// Only pruning removes a lock, because a lock's fence outlives its holders (F4).
@@ -42,6 +49,7 @@ struct Lock {
     /// The limit of a semaphore that is in use; nothing for a lock.
     limit: Option<u32>,
     holders: Vec<Owner>,
+    /// Each waiter with its arrival number, which orders the queue.
     waiters: BTreeSet<(u64, Owner)>,
     /// The owner whose grant expired last, so that its renewal returns "expired" and not "deleted".
     lapsed: Option<Owner>,
@@ -113,9 +121,9 @@ impl LockTable {
             return Err(refusal);
         }
 
-        let busy = self.in_the_way(now, holding, arrival.unwrap_or(u64::MAX));
+        let busy = self.in_the_way(now, holding, arrival.unwrap_or(NEWCOMER));
         Ok(match (arrival, patience) {
-            (None, _) if self.admissible(holding, u64::MAX) => {
+            (None, _) if self.admissible(holding, NEWCOMER) => {
                 let party = party(claim, wall, client);
                 Claimed::Granted(self.grant(party, now.after(claim.ttl.get())).to(claim, sent))
             }
@@ -290,7 +298,7 @@ impl LockTable {
         }
 
         let waiters = self.locks.get(name).map(|lock| lock.waiters.clone()).unwrap_or_default();
-        let waiting = self.queue.len();
+        let queued_before = self.queue.len();
 
         for (arrival, owner) in waiters {
             let Some(queued) = self.queue.get(&owner) else { continue };
@@ -308,7 +316,8 @@ impl LockTable {
             }
         }
 
-        if self.queue.len() < waiting {
+        let has_made_offer = self.queue.len() < queued_before;
+        if has_made_offer {
             self.wake_next(name);
         }
     }

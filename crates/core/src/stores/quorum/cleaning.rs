@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::{backoff::Backoff, clock::Moment};
 
-/// A request that was under way when the first release was acknowledged has been applied by then.
-const SECOND_LOOK: Duration = Duration::from_millis(100);
+/// The pause before a second release. A request that the first release has overtaken should have arrived by then.
+const SECOND_RELEASE_AFTER: Duration = Duration::from_millis(100);
 
 /// The work that is left at one store.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub struct CleaningUp {
     until: Moment,
     due: Moment,
     /// How many confirmed releases are still needed. It starts at two if a request may still be under way.
-    looks: u32,
+    releases_needed: u32,
     backoff: Backoff,
 }
 
@@ -35,12 +35,12 @@ impl CleaningUp {
     /// under way.
     pub fn begin(now: Moment, patience: Duration, unclear: bool) -> Self {
         let backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
-        Self { until: now.after(patience), due: now, looks: 1 + u32::from(unclear), backoff }
+        Self { until: now.after(patience), due: now, releases_needed: 1 + u32::from(unclear), backoff }
     }
 
     /// What to do at `now`.
     pub fn next(&self, now: Moment) -> Errand {
-        if self.looks == 0 || now >= self.until {
+        if self.releases_needed == 0 || now >= self.until {
             Errand::Done
         } else if now >= self.due {
             Errand::Ask
@@ -52,8 +52,8 @@ impl CleaningUp {
     /// Records whether the store has confirmed the release that ended at `now`.
     pub fn answered(&mut self, now: Moment, confirmed: bool) {
         if confirmed {
-            self.looks = self.looks.saturating_sub(1);
-            self.due = now.after(SECOND_LOOK);
+            self.releases_needed = self.releases_needed.saturating_sub(1);
+            self.due = now.after(SECOND_RELEASE_AFTER);
         } else {
             self.due = now.after(self.backoff.pause());
         }

@@ -28,7 +28,8 @@ const STALLED: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 struct Line {
-    /// Whether the store has failed a task of this line.
+    /// This mutex is the line itself, since it serves tasks in the order of their arrival. Its value says whether the
+    /// store has failed one of them.
     has_failed: Mutex<bool>,
     /// How many tasks have had their turn, or have passed.
     moves: AtomicUsize,

@@ -1,5 +1,8 @@
 //! The operations of a store that keeps each lock as one [`Record`].
 //!
+//! Each operation reads the record, applies one of its rules, and replaces it if it is unchanged (`try_change`).
+//! [`change_once`] repeats that after each conflict, and [`change`] also after a lost reply.
+//!
 //! # Design
 //!
 //! **A store says how it reads a record, and how it replaces one that nobody has changed meanwhile.** The functions
@@ -227,10 +230,16 @@ pub(crate) async fn read<R: Records>(records: &R, name: &LockName) -> Result<See
 
 /// The state that the tries of one change share.
 struct Tries<T> {
-    /// A write that may have been applied although it ended in a conflict: its result, its start and its record.
-    unconfirmed: Option<(T, Sent, Record)>,
+    unconfirmed: Option<Unconfirmed<T>>,
     /// A change gives way only once, since the holder that it waits for may be dead (C2).
     has_given_way: bool,
+}
+
+/// A write that may have been applied although it ended in a conflict. It was if the next read finds its record.
+struct Unconfirmed<T> {
+    outcome: T,
+    sent: Sent,
+    record: Record,
 }
 
 impl<T> Tries<T> {
@@ -246,8 +255,8 @@ async fn try_change<R: Records, T: Send>(
 ) -> Result<Option<(T, Seen<R::Version>)>, Error> {
     let (seen, next, outcome) = loop {
         let seen = read(records, name).await?;
-        if let Some((outcome, sent, _)) = tries.unconfirmed.take().filter(|(.., written)| *written == seen.record) {
-            return Ok(Some((outcome, Seen { sent, ..seen })));
+        if let Some(write) = tries.unconfirmed.take().filter(|write| write.record == seen.record) {
+            return Ok(Some((write.outcome, Seen { sent: write.sent, ..seen })));
         }
 
         let mut next = seen.record.clone();
@@ -264,13 +273,14 @@ async fn try_change<R: Records, T: Send>(
 
     debug_assert_eq!(next.violation_since(&seen.record), None, "from {:?} to {next:?}", seen.record);
     let version = records.replace(name, &seen, &next).await;
+    // While a slow write creates a record, another one may have been created and pruned, which causes no conflict (F4).
     if seen.version.is_none() && records.clock().now().since(seen.sent.moment()) > KEPT_FOR / 2 {
         let message = "the claim took so long that a higher fence may have been issued and pruned meanwhile";
         return Err(Error::new(ErrorKind::LateGrant, Operation::Claim, message).spending_owner().advise("try again"));
     }
 
     let Some(version) = version? else {
-        tries.unconfirmed = records.repeats_writes().then_some((outcome, seen.sent, next));
+        tries.unconfirmed = records.repeats_writes().then_some(Unconfirmed { outcome, sent: seen.sent, record: next });
         return Ok(None);
     };
     Ok(Some((outcome, Seen { version: Some(version), record: next, ..seen })))

@@ -1,4 +1,8 @@
 //! The waiters of one client, in a store that keeps [records].
+//!
+//! The store passes the records that it sees to [`Waiters::note`], which wakes the waiters that are no longer in the
+//! queue. They claim again, and so confirm an offer or take a new place. Since no server acts on a record by itself,
+//! one task of the client also calls [`Waiters::attend`] when a lease ends or the places have to be extended.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -91,9 +95,11 @@ impl<V: Clone + PartialOrd, P> Awaited<V, P> {
 
     /// Takes the version of a reply. False for an older reply that came late.
     fn accept(&mut self, now: Moment, seen: &Seen<V>) -> bool {
-        // Without a version, somebody has deleted the record. With a lower one in a new reply, the server has lost
-        // changes.
-        if seen.version.is_some() && seen.version < self.version && seen.sent.moment() <= self.noted {
+        // A lower version does not prove that the reply is late. Without a version, somebody has deleted the record,
+        // and if the request was sent after the last reply, the server has lost changes.
+        let has_lower_version = seen.version.is_some() && seen.version < self.version;
+        let was_sent_before_last_reply = seen.sent.moment() <= self.noted;
+        if has_lower_version && was_sent_before_last_reply {
             return false;
         }
         (self.version, self.noted) = (seen.version.clone(), now);
@@ -275,6 +281,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         let now = self.clock.now();
         let mut outcome = Ok(false);
         for (name, to_refresh) in self.due(now) {
+            // `outcome` is `Ok(false)` only before the first lock, which is attended to however late it is.
             if self.clock.now().since(now) > ATTENDS_FOR && !matches!(outcome, Ok(false)) {
                 break;
             }

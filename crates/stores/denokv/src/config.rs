@@ -16,25 +16,26 @@ use fencepost_core::{
 const DEFAULT_PORT: u16 = 4512;
 const TLS_PORT: u16 = 443;
 
-/// How to reach a server of Deno KV. `Debug` shows no secret.
+/// The settings for a Deno KV server, which you pass to [`DenoKvStore::open`](crate::DenoKvStore::open) to configure
+/// the store in code rather than by URL. Its `Debug` output leaves out secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DenoKvConfig {
     /// The server, as `HOST:PORT`.
     pub address: String,
-    /// The path of the database on the server; empty for `denokv`.
+    /// The URL path of the database on the server. Leave it empty for the self-hosted `denokv` server.
     pub path: String,
     /// The access token.
     pub token: String,
-    /// TLS; `None` for plain connections.
+    /// The TLS settings, or `None` to connect without encryption.
     pub tls: Option<Tls>,
-    /// The timeout of one request, connecting included.
+    /// How long one request may take, including the time to connect.
     pub timeout: Duration,
 }
 
-/// How the client checks the server.
+/// The settings for TLS connections. The client always verifies the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificates of the CAs to trust, in PEM; without them, those that the system trusts.
+    /// A PEM file with the CA certificates to trust, or `None` to trust the system's.
     pub ca: Option<PathBuf>,
 }
 
@@ -42,19 +43,21 @@ pub struct Tls {
 pub(crate) type SecuredConfig = Secured<DenoKvConfig>;
 
 impl DenoKvConfig {
-    /// Plain connections, with a timeout of 4 s.
+    /// Creates settings for the server at `address`, which is `HOST:PORT`, without TLS and with a timeout of 4 s.
     pub fn new(address: impl Into<String>, token: impl Into<String>) -> Self {
         let address = address.into();
         let token = token.into();
         Self { address, path: String::new(), token, tls: None, timeout: Duration::from_secs(4) }
     }
 
-    /// Reads `denokv://HOST[:PORT][/PATH]?token_file=FILE`, or the same with `denokvs:` for TLS. Options: see
-    /// `docs/stores/denokv.md`.
+    /// Reads the settings from `denokv://HOST[:PORT][/PATH]?token_file=FILE`, or from a `denokvs:` URL for TLS.
+    ///
+    /// `docs/stores/denokv.md` lists the options. A config holds a fixed token and always verifies TLS, so open the
+    /// store by its URL if you need a token file that rotates, or `tls_verify`.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not
-    /// known.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
+    /// unknown option or one that a config cannot hold, such as `crl`. It also fails without a token.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Self::read(url)?.into_config()
     }

@@ -51,10 +51,10 @@ const AT_ONCE: usize = 8;
 const MAX_ANSWER: usize = 128 * 1024 * 1024;
 const MAX_REDIRECTS: usize = 5;
 
-/// The version of a value, which rises with each change of the database.
+/// The versionstamp of a value, which you pass to [`Database::set`] to write only if the value is unchanged.
 pub type Stamp = [u8; 10];
 
-/// A database of Deno KV.
+/// A client that reads and writes plain Deno KV values, for tools and benchmarks. You don't need it to take locks.
 pub struct Database {
     http: Http<Full<Bytes>>,
     url: String,
@@ -68,12 +68,11 @@ pub struct Database {
     pub(crate) watch_warning: Once,
 }
 
-/// Raw operations, for tools and benchmarks. A lock needs none of them.
 impl Database {
-    /// Connects to a server.
+    /// Connects to the server that `config` names.
     ///
     /// # Errors
-    /// As for [`DenoKvStore::open`](crate::DenoKvStore::open).
+    /// The same as for [`DenoKvStore::open`](crate::DenoKvStore::open).
     pub async fn open(config: &DenoKvConfig) -> Result<Arc<Self>, Error> {
         Self::open_secured(&config.secured()).await
     }
@@ -93,10 +92,10 @@ impl Database {
         Ok(database)
     }
 
-    /// The bytes below a key of several strings, with their version.
+    /// Returns the bytes and the version of a value, or `None` if the key is missing. `key` lists the parts of the key.
     ///
     /// # Errors
-    /// If the request fails.
+    /// Fails if the server is unreachable or refuses the request.
     pub async fn get(self: &Arc<Self>, key: &[&str]) -> Result<Option<(Vec<u8>, Stamp)>, Error> {
         let key = keys::key(key);
         let mut read = self.read(vec![ReadRange { end: [&key[..], &[0]].concat(), start: key, limit: 1 }]).await?;
@@ -106,11 +105,13 @@ impl Database {
             .transpose()
     }
 
-    /// Sets the value of a key that has this version, or none; without a value, deletes it. Returns the new version, or
-    /// `None` if the key has another one.
+    /// Writes `value` if the key still has the version `found`, where `None` means that the key must be missing.
+    ///
+    /// A `value` of `None` deletes the key. You get the new version, or `None` if the check failed.
     ///
     /// # Errors
-    /// If the request fails.
+    /// Fails if the server is unreachable or refuses the request. If only the reply was lost, the write has taken
+    /// effect, so check [`Error::applied`].
     pub async fn set(
         self: &Arc<Self>,
         key: &[&str],

@@ -1,23 +1,21 @@
-//! Locks in Deno KV, by the KV Connect protocol: `denokv://HOST:PORT?token_file=/path`.
+//! Locks in Deno KV, which you open with `denokv://HOST:PORT?token_file=/path`, or `denokvs://` for TLS.
 //!
-//! **For correctness.** A lock is one value with its lease, its queue and its fence. Each change is an atomic operation
-//! that checks the version of this value.
+//! A lock is one value with its lease, its queue and its fence, and every change atomically checks that value's
+//! version, so this store is safe **for correctness**. It works with a server that speaks the KV Connect protocol.
 //!
 //! # What to expect
 //!
-//! - *Acquire*, *release*: one read and one write each.
-//! - *Try a held lock*: one read.
-//! - *Order*: first come, first served, across processes. A waiter that does not confirm its turn in time is passed
+//! - *Cost*: taking and releasing a lock cost one read and one write each, and trying a busy lock costs one read.
+//! - *Order*: waiters are served in order, across processes, but one that doesn't confirm its turn in time is passed
 //!   over.
 //! - *Wake-up*: a release writes a key that the next waiter's client watches.
-//! - *Holder died*: free after its TTL, and up to 3 s later.
-//! - *Broken by force, or its key deleted*: the holder learns at its next renewal.
-//! - *Expiry*: the server's clock alone decides, which a client knows from the header `Date` of each reply.
-//! - *Fences* are in the value, and contain the [time](fencepost_core::fence::clock). So they go on rising after a
-//!   restored backup.
-//! - *Connections*: one for each client, more under load, and one more while it waits.
+//! - *Losing a lock*: a dead holder's lock is free up to 3 s after its TTL. If a lock is broken or its key is deleted,
+//!   the holder finds out at its next renewal.
+//! - *Expiry*: only the server's clock counts, which clients read from the `Date` header of each reply.
+//! - *Fences* contain the [time](fencepost_core::fence::clock), so they keep rising after a backup is restored.
+//! - *Connections*: a client has one, opens more under load, and needs another while it waits.
 //!
-//! What can still go wrong, the settings of the URL, and how a resource checks a fence: `docs/stores/denokv.md`.
+//! `docs/stores/denokv.md` describes the URL options, how a resource checks a fence, and what can still go wrong.
 
 mod backend;
 mod config;
@@ -46,7 +44,7 @@ pub use crate::{
     store::{DenoKvStore, capabilities},
 };
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `denokv:` and `denokvs:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["denokv", "denokvs"], capabilities, open };
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {

@@ -25,15 +25,28 @@ use crate::{
     failure::STORE,
 };
 
-/// Locks in Deno KV. Of the class [`Correctness`]: each grant has a fence.
+/// A store that keeps locks in Deno KV, and issues a fence with every grant.
 ///
-/// Dropping it ends its background work; grants then end by their TTL.
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks expire after their TTL.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_denokv as denokv; } }
+/// use fencepost::{Namespace, stores::denokv::{DenoKvConfig, DenoKvStore}};
+///
+/// let config = DenoKvConfig::new("10.0.0.5:4512", std::env::var("DENO_KV_ACCESS_TOKEN")?);
+/// let store = DenoKvStore::open(&config, &Namespace::default()).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct DenoKvStore {
     engine: Engine<DenoKv>,
 }
 
-/// The capabilities of Deno KV.
+/// Returns what Deno KV supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         scope: "one server",
@@ -43,25 +56,26 @@ pub fn capabilities() -> Capabilities {
 }
 
 impl DenoKvStore {
-    /// Connects to the server.
+    /// Connects to the server, and logs in with the access token.
     ///
     /// # Errors
-    /// Within the timeout of `config`, an [error](fencepost_core::error::ErrorKind) of the kind `Unavailable`,
-    /// `PermissionDenied` or `Misconfigured`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if the server cannot be reached in time,
+    /// `PermissionDenied` if the token is rejected, `InvalidInput` if a setting or TLS file is unusable, and
+    /// `Misconfigured` if the server redirects to another origin or sends no `Date` header, for example.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &DenoKvConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](DenoKvStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](DenoKvStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &DenoKvConfig,
         namespace: &Namespace,

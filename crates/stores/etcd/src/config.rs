@@ -15,39 +15,41 @@ use fencepost_core::{
 
 const DEFAULT_PORT: u16 = 2379;
 
-/// How to reach an etcd cluster. `Debug` shows no secret.
+/// The settings for an etcd cluster, which you pass to [`EtcdStore::open`](crate::EtcdStore::open) to configure the
+/// store in code rather than by URL. Its `Debug` output leaves out secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EtcdConfig {
-    /// The members' client addresses as `HOST:PORT`, tried in this order from a random start. Never empty.
+    /// The client address of at least one member, as `HOST:PORT`. They are tried in order, from a random start.
     pub members: Vec<String>,
-    /// The user and the password.
+    /// The user and password, if the cluster has authentication turned on.
     pub login: Option<(String, String)>,
-    /// TLS; `None` for plain connections.
+    /// The TLS settings, or `None` to connect without encryption.
     pub tls: Option<Tls>,
-    /// The limit for the answer to one request by one member.
+    /// How long to wait for one member's reply to a request.
     pub timeout: Duration,
-    /// The limit for one try to connect to one member.
+    /// How long one attempt to connect to a member may take.
     pub connect_timeout: Duration,
-    /// How keys are laid out.
+    /// Whether to use Fencepost's key layout, or share locks with etcd's own clients.
     pub recipe: Recipe,
 }
 
-/// How a lock's keys are laid out.
+/// The layout of a lock's keys, which decides whether you share locks with etcd's own clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recipe {
-    /// Fencepost's own layout. Names are encoded, and foreign keys do not block a lock.
+    /// Fencepost's own layout, which supports every kind of lock. Other programs' keys never block a lock.
     #[default]
     Fencepost,
-    /// The layout of etcd's own clients. `etcdctl lock NAMESPACE/NAME` and Fencepost exclude each other.
+    /// The layout of `etcdctl lock NAMESPACE/NAME`, so that it and Fencepost exclude each other. Use it to migrate one
+    /// program at a time. It has no readers or permits, and takes several locks one after the other.
     Etcd,
 }
 
-/// The files of a TLS connection, in PEM. Without `ca` the CAs that the system trusts are used.
+/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificates of the CAs to trust.
+    /// The CA certificates to trust, or `None` to trust the system's.
     pub ca: Option<PathBuf>,
-    /// The client's certificate and its key, where the members demand one.
+    /// The client's certificate and private key, for servers that require one.
     pub client: Option<(PathBuf, PathBuf)>,
     /// The name to expect in the members' certificates, when it is not the host's.
     pub server_name: Option<String>,
@@ -57,7 +59,8 @@ pub struct Tls {
 pub(crate) type SecuredConfig = Secured<EtcdConfig>;
 
 impl EtcdConfig {
-    /// Plain connections without a login, with limits of 2 s for an answer and for connecting.
+    /// Creates settings without TLS or a login, and with timeouts of 2 s for a reply and for connecting. Write each
+    /// member as `HOST:PORT`. An empty list means `127.0.0.1:2379`.
     pub fn new(members: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let mut members: Vec<String> = members.into_iter().map(Into::into).collect();
         if members.is_empty() {
@@ -73,14 +76,17 @@ impl EtcdConfig {
         }
     }
 
-    /// Reads `etcd://[USER:PASSWORD@]HOST[:PORT],HOST[:PORT],…` or the same with `etcds:` for TLS. Options: `user`,
-    /// `password_file`, `timeout`, `connect_timeout`, `recipe`, and with TLS `ca`, `cert`, `key`, `server_name`. A URL
-    /// without a host means 127.0.0.1. The environment variables of `etcdctl` are ignored, so that the same URL never
-    /// leads two clients to two clusters.
+    /// Reads the settings from `etcd://[USER:PASSWORD@]HOST[:PORT],HOST[:PORT],…`, or from an `etcds:` URL for TLS.
+    ///
+    /// `docs/stores/etcd.md` lists the options. A URL without a host means 127.0.0.1. The environment variables of
+    /// `etcdctl` are ignored, so that the same URL never leads two clients to two clusters.
+    ///
+    /// A config holds a fixed password and always verifies TLS, so open the store by its URL if you need a password
+    /// file that rotates, or `tls_verify`.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
-    /// option.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
+    /// unknown option or one that a config cannot hold, such as `crl`.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Self::read(url)?.into_config()
     }

@@ -2,12 +2,27 @@
 
 use std::fmt;
 
-/// A condition for your own transactions in the lock's cluster: the holder's key still exists as the grant created it.
-/// A transaction with this condition takes effect only while the lock is held. The cluster checks it atomically with
-/// the write, so data in the same cluster needs no fence.
+/// A condition that makes your own etcd transaction succeed only while you hold the lock.
 ///
-/// `Display` writes it as `etcdctl txn` reads it. With a client of your own it is the comparison `create_revision(key)
-/// == create_revision`. A grant of several locks has one comparison for each of its [`keys`](Self::keys).
+/// Get one from `lease.guard::<EtcdGuard>()` if the protected data is in the lock's cluster. etcd checks the condition
+/// atomically with your write, so that data needs no fence.
+///
+/// With an etcd client library, add the comparison `create_revision(key) == guard.create_revision()` to your
+/// transaction for each of the [`keys`](Self::keys). `Display` prints the same comparisons for `etcdctl txn`.
+///
+/// # Examples
+///
+/// ```no_run
+/// # fn example(guard: fencepost_etcd::EtcdGuard) -> Result<(), Box<dyn std::error::Error>> {
+/// use std::{io::Write, process::{Command, Stdio}};
+///
+/// let mut etcdctl = Command::new("etcdctl").arg("txn").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+/// write!(etcdctl.stdin.take().ok_or("no pipe")?, "{guard}\n\nput app/stock/4711 17\n\n\n")?;
+/// if !etcdctl.wait_with_output()?.stdout.starts_with(b"SUCCESS") {
+///     return Err("the lock is lost, or the request failed".into());
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdGuard {
     /// One for each lock.
@@ -16,17 +31,17 @@ pub struct EtcdGuard {
 }
 
 impl EtcdGuard {
-    /// The holder's key. For several locks, the key at the first lock.
+    /// Returns the holder's key. If the lease covers several locks, use [`keys`](Self::keys) instead.
     pub fn key(&self) -> &[u8] {
         self.keys().next().unwrap_or_default()
     }
 
-    /// The holder's key for each lock. Somebody can break one lock and leave the others.
+    /// Returns the holder's key for each lock. Compare all of them, because one lock can be broken without the others.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.keys.iter().map(Vec::as_slice)
     }
 
-    /// The revision that created the keys. For a writer, it is the fence.
+    /// Returns the revision that created the keys, which your transaction compares. For a writer, it is also the fence.
     pub fn create_revision(&self) -> i64 {
         self.create_revision
     }

@@ -1,34 +1,28 @@
-//! Locks in an etcd cluster: `etcd://HOST:PORT,HOST:PORT,…` and `etcds://` for TLS.
+//! Locks in an etcd cluster, which you open with `etcd://HOST:PORT,HOST:PORT,…`, or `etcds://` for TLS.
 //!
-//! **For correctness.** etcd writes a grant to the log of a majority before it answers, so the grant survives a
-//! failover. Its fence is the revision that created the holder's key.
+//! This store is safe **for correctness**, because etcd replies only once a majority has logged a grant, so the grant
+//! survives a failover. Its fence is the revision that created the holder's key. If the protected data is in the same
+//! cluster, an [`EtcdGuard`] makes your transaction succeed only while you hold the lock.
 //!
 //! # What to expect
 //!
-//! - *Free lock*: one transaction to take it, one delete to release it, and nothing else once the session is open.
-//!   Tasks that ask at the same moment share a transaction.
-//! - *Sessions*: a client has one etcd lease for each TTL, and all its claims with that TTL are attached to it. etcd
-//!   counts TTLs in whole seconds and has a minimum (1.5 times its election timeout). The TTL that it granted counts.
-//! - *Readers* cost as much as a lock, *permits* one request more if others have some, and *several* locks (100 at
-//!   most) one transaction if all are free.
-//! - *Order*: first come, first served, across processes.
-//! - *Wake-up*: each waiter watches the claim that it waits for. A release wakes one waiter, or the readers behind the
-//!   last writer. A lost message costs 10 s. In a long queue, a waiter can also wake before its turn.
-//! - *Holder died*: the lock is free when the session ends, up to a second after the TTL. The same is true for the
-//!   place of a dead waiter. A living waiter that does not take its turn within 3 s is passed over.
-//! - *Deleted, broken, lease revoked*: the holder learns at once, by a watch on its own key. That watch begins 50 to
-//!   100 ms after the grant and includes all events since the grant.
-//! - *Foreign keys* below a lock's prefix have no effect.
-//! - *Expiry*: the leader's clock alone decides, by time spans and not by the time of day. A new leader gives every
-//!   lease its whole TTL again, unless lease checkpoints are on.
-//! - *Connections*: one, to one member. If it breaks, or the member has no leader, the client tries the next member.
+//! - *Cost*: once the session is open, one transaction takes a free lock and one delete releases it, and tasks that ask
+//!   at the same moment share a transaction. A reader costs the same, and a permit one more request if others hold
+//!   some. One transaction also takes up to 100 locks together if all are free.
+//! - *Sessions*: a client attaches all its locks with the same TTL to one etcd lease. etcd counts TTLs in whole
+//!   seconds, with a minimum of 1.5 times its election timeout, so you may get another TTL than you asked for.
+//! - *Order*: waiters are served in order, across processes, but one is passed over if it doesn't react within 3 s.
+//! - *Wake-up*: each waiter watches the claim that it waits for, so a release wakes only the next writer or the next
+//!   readers. A lost message delays them by 10 s. In a long queue, a waiter can also wake before its turn.
+//! - *Losing a lock*: a dead holder's lock and a dead waiter's place are free when the session ends, up to a second
+//!   after the TTL. If a lock is broken, its key deleted or its etcd lease revoked, a watch tells the holder at once.
+//!   That watch starts 50 to 100 ms after the grant, and includes all events since the grant.
+//! - *Other programs' keys* under a lock's prefix have no effect, unless you choose [`Recipe::Etcd`].
+//! - *Expiry*: only the time that passes on the leader counts, not the time of day. A new leader gives every lease its
+//!   whole TTL again, unless lease checkpoints are on.
+//! - *Connections*: a client connects to one member, and tries the next if that fails or has no leader.
 //!
-//! # Data beside the lock
-//!
-//! [`EtcdGuard`], which a lease's `guard` returns, is a condition for your own transaction in the same cluster: it
-//! takes effect only while the client holds the lock. See `examples/guarded_etcd.rs` of the crate `fencepost`.
-//!
-//! The settings of the URL, the permissions that a user needs, and how to run it: `docs/stores/etcd.md`.
+//! `docs/stores/etcd.md` describes the URL options, the permissions, and how to operate the cluster.
 
 mod api;
 mod attempt;
@@ -82,10 +76,10 @@ pub use crate::{
 
 const STORE: &str = "etcd";
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `etcd:` and `etcds:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["etcd", "etcds"], capabilities, open };
 
-/// The facts about an etcd cluster.
+/// Returns what an etcd cluster supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         store: STORE,

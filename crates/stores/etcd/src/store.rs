@@ -30,10 +30,22 @@ use crate::{
     listing, permits, release, renewal,
 };
 
-/// Locks in an etcd cluster. The store has the class [`Correctness`]: the fence is the create revision of the holder's
-/// key.
+/// A store that keeps locks in an etcd cluster, and uses the revision that created a holder's key as its fence.
 ///
-/// Dropping it ends its background work; grants then end by their TTL.
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks expire after their TTL.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_etcd as etcd; } }
+/// use fencepost::{Namespace, stores::etcd::{EtcdConfig, EtcdStore}};
+///
+/// let config = EtcdConfig::new(["10.0.0.5:2379", "10.0.0.6:2379", "10.0.0.7:2379"]);
+/// let store = EtcdStore::open(&config, &Namespace::default()).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct EtcdStore {
     client: Arc<Client>,
@@ -41,25 +53,26 @@ pub struct EtcdStore {
 }
 
 impl EtcdStore {
-    /// Connects to one of the members, and checks that a majority answers and that the user may read the namespace.
+    /// Connects to one of the members, and checks that the cluster has a majority and that you may read the namespace.
     ///
     /// # Errors
-    /// Of [kind](fencepost_core::error::ErrorKind) `Unavailable`, `PermissionDenied` or `Misconfigured`, within the
-    /// limits of `config`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if the cluster does not reply in time,
+    /// `PermissionDenied` if the login or the read is rejected, `InvalidInput` if a setting or TLS file is unusable,
+    /// and `Misconfigured` if TLS fails or the server is not etcd.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &EtcdConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](EtcdStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](EtcdStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &EtcdConfig,
         namespace: &Namespace,

@@ -1,9 +1,10 @@
-//! Locks and leader election on the Lease objects of Kubernetes: `kubernetes://NAMESPACE`.
+//! Locks and leader election on Kubernetes Lease objects, which you open with `kubernetes://NAMESPACE`.
 //!
-//! Each lock is one Lease, and each grant has a fence. The client logs in with the pod's service account or a
-//! kubeconfig. The rules of locks are in [`fencepost_core::engine`]; this crate is its back end.
+//! Use this store for leaders and scheduled jobs in a cluster, since it needs no other server. Every write goes to the
+//! cluster's own etcd, so it doesn't suit a lock for every request. Each lock is one Lease, and every grant has a
+//! fence. The client logs in with the pod's service account or a kubeconfig, so all you have to call is `Locks::open`.
 //!
-//! Manifests, settings and limits: `docs/stores/kubernetes.md`.
+//! `docs/stores/kubernetes.md` has the manifests that grant the permissions, the URL options and the limits.
 
 mod api;
 mod backend;
@@ -33,10 +34,10 @@ use fencepost_core::{
 #[doc(hidden)] // for the benchmark and the conformance suite
 pub use crate::backend::Leases;
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `kubernetes:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["kubernetes"], capabilities, open };
 
-/// The capabilities of Kubernetes.
+/// Returns what the Kubernetes store supports and guarantees, without connecting to a cluster.
 pub fn capabilities() -> Capabilities {
     Capabilities { wakes_by: "a watch of the Lease", ..engine::capabilities(Leases::STORE, "kubernetes://NAMESPACE") }
 }

@@ -11,7 +11,7 @@ use fencepost_core::{
 
 use crate::{failure::STORE, keys::encode};
 
-/// The settings of a directory store. The URL `file:/path` has the same settings as text.
+/// The settings of a `file:` URL as a builder, which you pass to [`DirectoryStore::open`](crate::DirectoryStore::open).
 #[derive(Clone, Debug)]
 pub struct DirectoryConfig {
     pub(crate) path: PathBuf,
@@ -21,32 +21,34 @@ pub struct DirectoryConfig {
 }
 
 impl DirectoryConfig {
-    /// The directory with the locks of `namespace`.
+    /// Returns the subdirectory that holds the locks of `namespace`, for example to inspect its files.
     pub fn directory_of(&self, namespace: &Namespace) -> PathBuf {
         self.path.join(encode(namespace.as_str()))
     }
 
-    /// The directory at `path`, which is made when it is missing.
+    /// Keeps the locks in the directory at `path`, which the first lock creates if it is missing.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into(), network: false, by_clock: false, cleans_up: true }
     }
 
-    /// Accepts a network file system. Exclusion and fences hold only between processes of one host then, and only
-    /// while nothing but this host writes there.
+    /// Accepts a directory on a network file system, as `network=yes` in a URL does.
+    ///
+    /// Locks and fences still work only within one host, so use this only if no other host writes to the directory.
     pub fn on_network(mut self, accept: bool) -> Self {
         self.network = accept;
         self
     }
 
-    /// Lets each fence be the time in microseconds, or one more than the last one in this directory. So fences go on
-    /// rising after the directory was removed, or restored from a backup. All clients of the directory should do this.
+    /// Keeps fences rising even after the directory is removed or restored, as `fence=clock` in a URL does.
+    ///
+    /// Fences are then at least the current time in microseconds. Set this in all clients of the directory.
     pub fn fences_follow_clock(mut self, by_clock: bool) -> Self {
         self.by_clock = by_clock;
         self
     }
 
-    /// Whether the client removes expired cells, and the files of names that are unused for 30 days. By default it
-    /// does.
+    /// Sets whether the client removes expired cells, and the files of locks that have been unused for 30 days. It does
+    /// by default, so pass `false` if you would rather run `fencepost prune` yourself.
     pub fn cleanup(mut self, cleans_up: bool) -> Self {
         self.cleans_up = cleans_up;
         self

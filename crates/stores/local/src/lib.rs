@@ -1,48 +1,44 @@
-//! The directory store of Fencepost: locks between the processes of one host, with fences and without a server.
+//! Locks between the processes of one host, with fences and without a server. Open them with `file:/path`.
 //!
-//! `file:/path` names a directory. A lock is a file in it, and the client that has the kernel's lock on that file
-//! (flock(2)) holds it. The kernel frees it at once when the holder dies in any way. Grants do not expire, so the store
-//! ignores the TTL; to limit a hold, set `max_hold` in the client.
+//! The path names a directory, and each lock is a file in it, which its holder locks with flock(2). The kernel frees
+//! the lock as soon as the holder dies, so leases don't expire and the TTL is ignored. To limit how long a lock is
+//! held, set `max_hold` on the request.
 //!
-//! # What it promises, and to whom
+//! # What to expect
 //!
-//! - **One host.** Network file systems are refused, see [`DirectoryConfig::on_network`].
-//! - **Fences** rise over all grants of a name: across `kill -9`, a failure of the machine, and the removal of the
-//!   lock's file. With [`DirectoryConfig::fences_follow_clock`], also across events that set the directory itself back:
-//!   its removal, a restored backup of it or snapshot of the machine, a reboot if it is on a `tmpfs`, or an older copy
-//!   that somebody writes into a lock's file. Without it, fences can repeat then. If the store notices such a change,
-//!   it returns [`Corrupt`](fencepost_core::error::ErrorKind::Corrupt), with the repair in the message.
-//! - **First come, first served**, across processes. A waiter that is stopped (SIGSTOP) at the head of the queue keeps
-//!   its turn, as a stopped holder keeps its lock. A dead waiter is passed over at once.
-//! - **Readers and permits** each have a file of their own, which the kernel frees when its owner dies. The client
-//!   takes several locks one after the other, which costs no round trip here.
-//! - **Children** of a holder do not keep the lock: exec closes all descriptors, and a release unlocks even if another
-//!   process has the descriptor. Only [`Store::descriptor`] hands one out. (A child that forks without exec keeps its
-//!   parent's descriptors. If the parent dies, its locks stay held until that child ends.)
-//! - **Removing a lock's file** takes the lock from its holder and reports the loss to it. There are never two holders:
-//!   a taker records its grant, and then checks that its locked file is still the one at the path. A hold of less than
-//!   20 ms may end before the report.
+//! - *One host*: the store refuses network file systems, unless you set [`DirectoryConfig::on_network`].
+//! - *Fences* keep rising after `kill -9`, a crash of the machine, or the removal of a lock's file. They can repeat if
+//!   the directory itself is set back: if it is removed, restored from a backup or snapshot, or lost with a `tmpfs`, or
+//!   if a lock's file is overwritten with an older copy. [`DirectoryConfig::fences_follow_clock`] prevents that. If the
+//!   store notices such a change, it fails with [`Corrupt`](fencepost_core::error::ErrorKind::Corrupt).
+//! - *Order*: waiters are served in order, across processes. A dead waiter is passed over at once, but a stopped one
+//!   (SIGSTOP) keeps its turn, just as a stopped holder keeps its lock.
+//! - *Readers and permits* each have a file of their own, which the kernel frees when its owner dies. The client takes
+//!   several locks one after the other, which is cheap because there is no server to ask.
+//! - *Child processes* don't keep the lock unless you pass them a [descriptor](Store::descriptor), and a release
+//!   unlocks the file even then. The exception is a child that forks without exec: it inherits its parent's
+//!   descriptors, so if the parent dies, the locks stay held until that child ends.
+//! - *Removing a lock's file* takes the lock from its holder, which is told of the loss unless its hold ends within
+//!   20 ms. A new holder never ends up with a removed file, because it records its grant and then checks the path.
 //!
-//! # A directory shared between users
+//! # Sharing a directory between users
 //!
-//! The store creates its directory with mode 0700, for one user. To share it, create it yourself: with mode 2770 for a
-//! group, or 1777 for everybody. All who may write to the directory may read and write the files in it, whatever the
-//! umask; nobody else may.
+//! The store creates its directory with mode 0700, for one user. To share it, create it yourself, with mode 2770 for a
+//! group or 1777 for everybody. Whatever the umask, its files are open to those who may write to it, and nobody else.
 //!
-//! Every user who may write to the directory can also break all locks in it. In a sticky directory, users cannot remove
-//! each other's files. So breaking another user's lock is refused there, and another user's dead waiters are passed
-//! over but stay listed.
+//! Those users can also break all locks in it, unless the directory is sticky. There they cannot remove each other's
+//! files, so breaking another user's lock fails, and another user's dead waiters are passed over but stay listed.
 //!
 //! # Containers
 //!
-//! Containers of one host that share the directory share its locks, since they share the host's kernel and page cache.
-//! Some containers have a boot id of their own (systemd-nspawn, LXC). Then each hand-over between such containers
-//! counts as a restart of the machine: fences rise in larger steps. The pid of a holder is the one in its own pid
-//! namespace, and its host name is that of its container.
+//! Containers on one host share the locks if they share the directory, since they use the same kernel and page cache.
+//! Some containers, such as those of systemd-nspawn and LXC, have their own boot id. A hand-over between them looks
+//! like a restart of the machine, so fences rise in larger steps. Holders are listed with their container's pid and
+//! host name.
 //!
-//! # Other systems than Linux
+//! # Other operating systems
 //!
-//! On macOS, waiters check every 50 ms, and holders once a second. The store is not available on Windows.
+//! On macOS, waiters poll every 50 ms, and holders once a second. The store is not available on Windows.
 
 mod cells;
 mod claiming;
@@ -86,7 +82,7 @@ pub use crate::{
     store::{DirectoryStore, capabilities},
 };
 
-/// `file:` URLs.
+/// Lets `Locks::open` open `file:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["file"], capabilities, open };
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {

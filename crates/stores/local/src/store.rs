@@ -36,7 +36,23 @@ use crate::{
     shared, waiting,
 };
 
-/// Locks in a directory of this host. One handle is one client: two handles in one process exclude each other.
+/// A store that keeps locks in a directory on this host, and issues a fence with every grant.
+///
+/// `Locks::open` creates one from a `file:` URL. To configure it in code instead, open it yourself and pass it to
+/// `Locks::with_store`. Each store is a separate client, so two of them exclude each other even within one process.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::{clock, name::Namespace};
+/// #     pub mod stores { pub use fencepost_local as file; } }
+/// use fencepost::{Namespace, clock::BootClock, stores::file::{DirectoryConfig, DirectoryStore}};
+///
+/// let config = DirectoryConfig::new("/var/lib/shop/locks").fences_follow_clock(true);
+/// let store = DirectoryStore::open(config, &Namespace::default(), BootClock::shared())?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct DirectoryStore {
     site: Site,
@@ -47,7 +63,7 @@ pub struct DirectoryStore {
     client: OnceLock<Arc<Client>>,
 }
 
-/// The facts about this store.
+/// Returns what the directory store supports and guarantees, without opening a directory.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         store: STORE,
@@ -68,12 +84,15 @@ pub fn capabilities() -> Capabilities {
 }
 
 impl DirectoryStore {
-    /// Opens the directory at `path`, and in it the one of `namespace`. The first claim or change of a cell creates
-    /// missing directories with mode 0700. Reading changes nothing, and needs no write permission.
+    /// Opens the subdirectory of `namespace` in the directory that `config` names.
+    ///
+    /// Missing directories are created with mode 0700 only when you first take a lock or change a cell, so a client
+    /// that just reads needs no write permission.
     ///
     /// # Errors
-    /// [`ErrorKind::ForeignValue`] when something else lies there, [`ErrorKind::Misconfigured`] on a network file
-    /// system that the config does not accept, [`ErrorKind::Corrupt`] when the directory's range file is damaged.
+    /// Fails with [`ErrorKind::ForeignValue`] if something else is in the directory's place, with
+    /// [`ErrorKind::Misconfigured`] on a network file system that `config` does not accept, or with
+    /// [`ErrorKind::Corrupt`] if the file that records the directory's fences is damaged.
     pub fn open(config: DirectoryConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let store = Self {
             site: Site::of(config, namespace)?,

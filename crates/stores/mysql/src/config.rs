@@ -24,45 +24,47 @@ const DEFAULT_PORT: u16 = 3306;
 const KNOWN: &str = "mode, cleanup, user, password_file, socket, timeout, connect_timeout, idle_timeout, sslmode, ca, \
     cert, key, crl and tls_verify";
 
-/// For how long a grant lasts.
+/// Decides whether a lock also ends with the connection of its holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// For its TTL after the last renewal.
+    /// A lock expires after its TTL unless it is renewed, so it survives a broken connection.
     #[default]
     Lease,
-    /// The same, and no longer than the client's connection.
+    /// A lock also ends with the client's connection, so a dead holder's lock is free at once. The price is that a
+    /// restart or a failover frees every lock.
     Session,
 }
 
-/// How to reach one MySQL or MariaDB database. `Debug` shows no secret.
+/// The settings for a database, which you pass to [`MysqlStore::open`](crate::MysqlStore::open) to configure the store
+/// in code rather than by URL. Its `Debug` output leaves out secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MysqlConfig {
-    /// The servers, as `HOST` and port. The client looks for the one that takes writes.
+    /// The host and port of each server, among which the client looks for the primary.
     pub hosts: Vec<(String, u16)>,
-    /// A local socket, which is used in place of the hosts.
+    /// The path of a Unix socket to use instead of `hosts`.
     pub socket: Option<PathBuf>,
     /// The database's name.
     pub database: String,
-    /// The user.
+    /// The user to log in as.
     pub user: Option<String>,
-    /// Its password.
+    /// The user's password, if the server asks for one.
     pub password: Option<String>,
-    /// TLS; `None` for plain connections.
+    /// The TLS settings, or `None` to connect without encryption.
     pub tls: Option<Tls>,
-    /// For how long a grant lasts.
+    /// Whether locks also end with the connection.
     pub mode: Mode,
-    /// The limit for the answer to one statement.
+    /// How long to wait for the reply to one statement.
     pub timeout: Duration,
-    /// The limit for connecting, all hosts and the login included.
+    /// How long connecting may take in total, including all hosts and the login.
     pub connect_timeout: Duration,
 }
 
-/// The files of a TLS connection, in PEM.
+/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificates of the CAs to trust; without them, those that the system trusts.
+    /// The CA certificates to trust, or `None` to trust the system's.
     pub ca: Option<PathBuf>,
-    /// The client's certificate and its key, where the server demands one.
+    /// The client's certificate and private key, for servers that require one.
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
@@ -83,7 +85,7 @@ impl Deref for SecuredConfig {
 }
 
 impl MysqlConfig {
-    /// Plain connections to one server, with limits of 3 s for an answer and 5 s for connecting.
+    /// Creates settings for one server, without TLS, and with timeouts of 3 s for a reply and 5 s for connecting.
     pub fn new(host: impl Into<String>, port: u16, database: impl Into<String>) -> Self {
         Self {
             hosts: vec![(host.into(), port)],
@@ -98,12 +100,14 @@ impl MysqlConfig {
         }
     }
 
-    /// Reads `mysql://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…]/DATABASE`. Options: see `docs/stores/mysql.md`.
-    /// A store that is opened with the result has the default `idle_timeout`.
+    /// Reads the settings from `mysql://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…]/DATABASE`.
+    ///
+    /// `docs/stores/mysql.md` lists the options. A config has a fixed password, ignores `idle_timeout`, and uses either
+    /// verified TLS or none, so optional TLS is turned off. Open the store by its URL if you need more than that.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for what cannot be read or is not
-    /// known, and for `cleanup=no`.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
+    /// unknown option or one that a config cannot hold, such as `crl` or `cleanup=no`.
     pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         cleanup::refuse_disabling(&mut url, "MysqlConfig")?;
         Self::read(url)?.secured.into_config()
@@ -161,10 +165,10 @@ impl MysqlConfig {
         }
     }
 
-    /// The settings of the crate `mysql_async` for a connection of your own to the first server.
+    /// Returns options for `mysql_async`, so that you can open your own connection to the first server.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) when a certificate cannot be read.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if a certificate cannot be read.
     pub fn driver_options(&self) -> Result<Opts, Error> {
         let tls = self.tls.as_ref().filter(|_| self.socket.is_none()).map(Tls::options).transpose()?;
         Ok(OptsBuilder::from_opts(self.options(0)).pass(self.password.clone()).ssl_opts(tls).into())

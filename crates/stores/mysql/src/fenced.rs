@@ -1,13 +1,16 @@
-//! Tables of yours that reject old fences.
+//! Makes your own tables reject writes from a holder that has lost its lock.
 //!
-//! A fenced table has a column with the newest fence that each row has seen. A trigger rejects an update that would set
-//! it back, in the same statement that writes: `UPDATE orders SET …, fence = ? WHERE id = ?` has the newest fence, or
-//! fails. A new holder first writes its fence alone, then reads, then writes. From the first step on, no earlier holder
-//! can change anything.
+//! A fenced table has a column with the newest fence that each row has seen. Prefer a [`StrictTable`], whose triggers
+//! check every write against it, whichever driver or ORM sends it.
 //!
-//! The trigger does not see a statement without the column, which keeps the row's fence, or a `DELETE`, which needs
-//! `AND fence <= ?` in its condition. Nor does it see `REPLACE`: write `INSERT … ON DUPLICATE KEY UPDATE`.
-//! So prefer a [`StrictTable`], which checks every write.
+//! # The basic trigger
+//!
+//! [`fence_table`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
+//! has to set the column, as in `UPDATE orders SET …, fence = ? WHERE id = ?`. A new holder first writes only its fence
+//! to the row, which shuts out earlier holders, before it reads anything.
+//!
+//! That trigger lets a stale holder through if its statement leaves the column out. It doesn't check a `DELETE` either,
+//! so add `AND fence <= ?` to the condition, and use `INSERT … ON DUPLICATE KEY UPDATE` instead of `REPLACE`.
 
 mod definers;
 mod installed;
@@ -33,10 +36,13 @@ use crate::{
     statements::bytes,
 };
 
-/// The SQLSTATE by which the trigger refuses a stale fence.
+/// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.
 pub const STALE_FENCE: &str = "45FP2";
 
-/// A table with a column for fences.
+/// Describes one of your tables, and the column in which its rows keep their fences.
+///
+/// Creating one changes nothing in the database. Call [`strict`](Self::strict) and install the result, or pass it to
+/// [`fence_table`] for the basic trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedTable {
     table: String,
@@ -44,23 +50,23 @@ pub struct FencedTable {
 }
 
 impl FencedTable {
-    /// A table of the database that the URL names, with the column `fence`.
+    /// Refers to `table`, with its fences in the column `fence`. Leave out the database, which comes from the URL.
     ///
     /// # Errors
-    /// `InvalidInput` for what cannot be a table's name.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the name is not valid.
     pub fn new(table: &str) -> Result<Self, Error> {
         Ok(Self { table: named("table", table)?, column: "fence".to_owned() })
     }
 
-    /// Another column.
+    /// Stores the fence in `column` instead of `fence`. Use it if that name already has another purpose in your table.
     ///
     /// # Errors
-    /// `InvalidInput` for what cannot be a column's name.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the name is not valid.
     pub fn column(self, column: &str) -> Result<Self, Error> {
         Ok(Self { column: named("column", column)?, ..self })
     }
 
-    /// The form of this table that checks every write, whichever columns the statement names.
+    /// Returns a [`StrictTable`] for the same table and column, whose triggers check every insert, update and delete.
     pub fn strict(&self) -> StrictTable {
         StrictTable {
             table: self.table.clone(),
@@ -71,7 +77,8 @@ impl FencedTable {
         }
     }
 
-    /// The SQL that adds the column and the trigger.
+    /// Returns the SQL that adds the column and the basic trigger, as a script for the `mysql` client. Unlike
+    /// [`fence_table`], the script fails if either of them already exists.
     pub fn script(&self) -> String {
         let [column, trigger] = self.statements();
         format!("{column};\nDELIMITER //\n{trigger} //\nDELIMITER ;\n")
@@ -120,25 +127,29 @@ impl FencedTable {
     }
 }
 
-/// Adds the column and the trigger to a table, in the database that `config` names. What is there already stays, so a
-/// repeat never leaves the table without its trigger.
+/// Adds the fence column and the [basic trigger](self#the-basic-trigger) to a table.
+///
+/// This is what `fencepost fence-table` does without `--strict`. It keeps whatever already exists, so repeating it
+/// never leaves the table without its trigger.
 ///
 /// # Errors
-/// As for [`MysqlStore::open`](crate::MysqlStore::open); `Misconfigured` when there is no such table.
+/// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing or its column cannot
+/// hold fences. Connecting can fail as in [`MysqlStore::open`](crate::MysqlStore::open).
 ///
 /// # Cancel safety
-/// The column may be there without the trigger; doing it again is safe.
+/// If you drop the future, the table may have the column but no trigger yet. It is safe to repeat the call.
 pub async fn fence_table(config: &MysqlConfig, table: &FencedTable) -> Result<(), Error> {
     add_fence(&config.secured(), table).await
 }
 
-/// Like [`fence_table`], with all that a URL can say about TLS and the password.
+/// Like [`fence_table`], but takes a URL, and so supports all its options for TLS and the password.
 ///
 /// # Errors
-/// As for [`fence_table`] and [`MysqlConfig::from_url`].
+/// The same as for [`fence_table`]. An invalid URL fails with
+/// [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput).
 ///
 /// # Cancel safety
-/// As for [`fence_table`].
+/// The same as for [`fence_table`].
 pub async fn fence_table_url(url: StoreUrl, table: &FencedTable) -> Result<(), Error> {
     add_fence(&MysqlConfig::read(url.clone())?, table).await.map_err(|error| url.redact(error))
 }

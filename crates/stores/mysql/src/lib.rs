@@ -1,29 +1,25 @@
-//! Locks in a MySQL or MariaDB database: `mysql://USER@HOST/DATABASE`.
+//! Locks in a MySQL or MariaDB database, which you open with `mysql://USER@HOST/DATABASE`.
 //!
-//! **For correctness.** A lock is a row with a lease and a fence, and each change of it is one statement. If the
-//! protected data are in the same database, the statement that writes them also checks the fence.
+//! A lock is a row with a lease and a fence, so this store is safe **for correctness**. The [`fenced`] module makes
+//! your own tables check the fences.
 //!
 //! # What to expect
 //!
-//! - *Free to take*: one statement. A release: one more.
-//! - *Busy to take*: two statements, which change nothing.
-//! - *Order*: first come, first served, across processes. A waiter that does not confirm its turn within a second is
-//!   passed over, and the place of a client that is gone for 30 s ends.
-//! - *Wake-up*: a waiter blocks on a `GET_LOCK` that the claim before it holds. Where that is not possible, as behind a
-//!   proxy, one short query looks for all waiters of a client, at least every 100 ms.
-//! - *Holder died*: free after its TTL; with `?mode=session`, as soon as its connection has ended.
-//! - *Broken by force, or its row deleted*: the holder learns at its next renewal.
-//! - *Expiry*: the server's clock alone decides. If it jumps forward, leases end early. If it jumps back, a lease lasts
-//!   for at most one TTL from the next look at it.
-//! - *Fences* contain the [time](fencepost_core::fence::clock), so they go on rising after a failover that lost the
-//!   last grants, after a restored backup, and after somebody has deleted rows.
-//! - *Connections*: one for each client, until it has been idle for five minutes. A second one while it waits near
-//!   the front of a queue, if the server has room.
+//! - *Cost*: one statement takes a free lock and one releases it. Trying a busy lock takes two, which change nothing.
+//! - *Order*: waiters are served in order, across processes. A waiter is passed over if it doesn't confirm its turn
+//!   within a second, and it loses its place once its client has been gone for 30 s.
+//! - *Wake-up*: a waiter blocks on a `GET_LOCK` that its predecessor holds. Where that is not possible, as behind a
+//!   proxy, the client polls for all its waiters with one short query, at least every 100 ms.
+//! - *Losing a lock*: a dead holder's lock is free after its TTL, or with `?mode=session` as soon as its connection
+//!   ends. If a lock is broken or its row is deleted, the holder finds out at its next renewal.
+//! - *Expiry*: only the server's clock counts, so leases end early if it jumps forward. If it jumps back, a lease lasts
+//!   at most one TTL from the next time that it is checked.
+//! - *Fences* contain the [time](fencepost_core::fence::clock), so they keep rising after a failover that lost the last
+//!   grants, after a restored backup, and after somebody has deleted rows.
+//! - *Connections*: a client keeps one until it has been idle for five minutes. It opens a second one while it waits
+//!   near the front of a queue, if the server has room.
 //!
-//! Tables of your own that check fences are in [`fenced`].
-//!
-//! What a failover can still break, the settings of the URL, and the permissions that a user needs:
-//! `docs/stores/mysql.md`.
+//! `docs/stores/mysql.md` describes the URL options, the permissions, and what a failover can still break.
 
 mod bare;
 mod cells;
@@ -80,10 +76,10 @@ pub use crate::{
     store::{MysqlStore, capabilities, session_capabilities},
 };
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `mysql:` and `mariadb:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["mysql", "mariadb"], capabilities, open };
 
-/// The entry of `mode=session` in the registry.
+/// Describes `?mode=session` in the list of stores. It has no scheme of its own, since [`SCHEME`] opens those URLs too.
 pub const SESSION_SCHEME: Scheme = Scheme { names: &[], capabilities: session_capabilities, ..SCHEME };
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {

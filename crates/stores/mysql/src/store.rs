@@ -31,16 +31,29 @@ use crate::{
     listener, listing, pruning, release, renewal, session,
 };
 
-/// Locks in the rows of a MySQL or MariaDB table. Of the class [`Correctness`]: each grant has a fence.
+/// A store that keeps locks in a MySQL or MariaDB table, and issues a fence with every grant.
 ///
-/// Dropping it ends its background work; grants then end by their TTL, or at once with [`Mode::Session`].
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks expire after their TTL, or end at once in session mode.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_mysql as mysql; } }
+/// use fencepost::{Namespace, stores::mysql::{MysqlConfig, MysqlStore}};
+///
+/// let config = MysqlConfig { user: Some("app".into()), ..MysqlConfig::new("10.0.0.5", 3306, "shop") };
+/// let store = MysqlStore::open(&config, &Namespace::default()).await?;
+/// # Ok(()) }
+/// ```
 pub struct MysqlStore {
     client: Arc<Client>,
     capabilities: Capabilities,
     cleanup: Cleanup,
 }
 
-/// The capabilities of MySQL.
+/// Returns what the store in its default mode supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         scope: "one primary, or semi-synchronous replicas",
@@ -50,7 +63,7 @@ pub fn capabilities() -> Capabilities {
     }
 }
 
-/// The capabilities of locks that also end with their client's connection.
+/// Like [`capabilities`], but for `mode=session`, where a lock also ends with its connection.
 pub fn session_capabilities() -> Capabilities {
     Capabilities {
         url: "mysql://HOST/DATABASE?mode=session",
@@ -61,25 +74,26 @@ pub fn session_capabilities() -> Capabilities {
 }
 
 impl MysqlStore {
-    /// Connects to the server that takes writes. The first lock creates the tables if they are missing.
+    /// Connects to the primary. If Fencepost's tables are missing, the first lock creates them.
     ///
     /// # Errors
-    /// Within the limits of `config`, an [error](fencepost_core::error::ErrorKind) of the kind `Unavailable`,
-    /// `PermissionDenied` or `Misconfigured`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no server can be reached in time,
+    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
+    /// `Misconfigured` if the server does not suit the settings, as with session mode behind a proxy.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &MysqlConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](MysqlStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](MysqlStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &MysqlConfig,
         namespace: &Namespace,
@@ -88,7 +102,8 @@ impl MysqlStore {
         Self::open_secured(&config.secured(), namespace, clock).await
     }
 
-    /// Keeps this client from removing expired cells and the rows of unused names, as `cleanup=no` in a URL does.
+    /// Stops this client from removing expired cells and the rows of unused locks, as `cleanup=no` in a URL does. Use
+    /// it if you would rather run `fencepost prune` yourself.
     pub fn disable_cleanup(&self) {
         self.cleanup.disable();
     }

@@ -30,36 +30,38 @@ use crate::tls::Tls;
 const KNOWN: &str = "mode, cleanup, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, \
     timeout, connect_timeout, idle_timeout, sslmode, ca, cert, key, crl, tls_verify, and what libpq calls them";
 
-/// For how long a grant lasts.
+/// Decides whether a lock ends after a TTL or with the connection of its holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// For its TTL, unless renewed.
+    /// A lock expires after its TTL unless it is renewed, so a holder that is dead or paused eventually loses it.
     #[default]
     Lease,
-    /// For as long as the client's connection lives; the server frees it at once when that ends.
+    /// A lock lasts as long as the client's connection, so a dead holder's lock is free at once, but a paused holder
+    /// keeps it. This needs a direct connection, without a pooler.
     Session,
 }
 
-/// How to reach one PostgreSQL database. `Debug` shows no secret.
+/// The settings for a database, which you pass to [`PostgresStore::open`](crate::PostgresStore::open) to configure the
+/// store in code rather than by URL. Its `Debug` output leaves out secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PostgresConfig {
-    /// The servers of one cluster. The client looks for the one that takes writes.
+    /// The servers of one cluster, among which the client looks for the primary.
     pub hosts: Vec<Host>,
     /// The database's name.
     pub database: String,
-    /// The role.
+    /// The role to log in as.
     pub user: String,
-    /// The role's password.
+    /// The role's password, if the server asks for one.
     pub password: Option<String>,
-    /// TLS; `None` for plain connections.
+    /// The TLS settings, or `None` to connect without encryption.
     pub tls: Option<Tls>,
-    /// For how long grants last.
+    /// Whether locks end after a TTL or with the connection.
     pub mode: Mode,
-    /// The schema with Fencepost's tables.
+    /// The schema that holds Fencepost's tables, `fencepost` by default. Use only lower-case letters, digits and `_`.
     pub schema: String,
-    /// The limit for the answer to one statement.
+    /// How long to wait for the reply to one statement.
     pub timeout: Duration,
-    /// The limit for connecting, all hosts and the login included.
+    /// How long connecting may take in total, including all hosts and the login.
     pub connect_timeout: Duration,
 }
 
@@ -67,7 +69,7 @@ pub struct PostgresConfig {
 pub(crate) type SecuredConfig = Secured<PostgresConfig>;
 
 impl PostgresConfig {
-    /// Plain connections to one server, with limits of 3 s for an answer and 5 s for connecting.
+    /// Creates settings for one server, without TLS, and with timeouts of 3 s for a reply and 5 s for connecting.
     pub fn new(host: Host, user: impl Into<String>, database: impl Into<String>) -> Self {
         Self {
             hosts: vec![host],
@@ -82,16 +84,18 @@ impl PostgresConfig {
         }
     }
 
-    /// Reads `postgres://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…][/DATABASE]`. `docs/stores/postgres.md` lists the
-    /// options. Like libpq, it takes missing settings from a service file, the environment and a password file.
+    /// Reads the settings from `postgres://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…][/DATABASE]`.
     ///
-    /// A config has no place for `fence=clock`: call
-    /// [`make_fences_follow_clock`](crate::PostgresStore::make_fences_follow_clock) on the store. It has none for
-    /// `idle_timeout` either: open the store by its URL to change that.
+    /// `docs/stores/postgres.md` lists the options. Like libpq, this takes missing settings from a service file, the
+    /// environment and a password file.
+    ///
+    /// A config has a fixed password and either verified TLS or none, so `sslmode=prefer` means no TLS here. It also
+    /// ignores `idle_timeout` and `fence=clock`. Open the store by its URL if you need any of these, or for the last
+    /// one, call [`make_fences_follow_clock`](crate::PostgresStore::make_fences_follow_clock).
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL, an unknown
-    /// option, or `cleanup=no`.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
+    /// unknown option or one that a config cannot hold, such as `crl` or `cleanup=no`.
     pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         cleanup::refuse_disabling(&mut url, "PostgresConfig")?;
         let names_crl = ["crl", "sslcrl", "sslcrldir"].iter().any(|option| url.option(option).is_some());

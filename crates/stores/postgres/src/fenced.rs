@@ -1,12 +1,16 @@
-//! Tables of yours that reject old fences.
+//! Makes your own tables reject writes from a holder that has lost its lock.
 //!
-//! A fenced table has a column with the newest fence that each row has seen. A trigger rejects an update that would set
-//! it back, in the same statement that writes: `UPDATE orders SET …, fence = $fence WHERE id = $id` has the newest
-//! fence, or fails. A new holder first [advances](FencedTable::advance) the row to its fence, then reads, then writes.
-//! From the first step on, no earlier holder can change anything.
+//! A fenced table has a column with the newest fence that each row has seen. Prefer a [`StrictTable`], whose triggers
+//! check every write against it, whichever driver or ORM sends it.
 //!
-//! The trigger does not see a statement without the column, which keeps the row's fence, or a `DELETE`, which needs
-//! `AND fence <= $fence` in its condition. So prefer a [`StrictTable`], which checks every write.
+//! # The basic trigger
+//!
+//! [`fence_table`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
+//! has to set the column, as in `UPDATE orders SET …, fence = $1 WHERE id = $2`. A new holder first
+//! [advances](FencedTable::advance) the row to its fence, which shuts out earlier holders, before it reads anything.
+//!
+//! That trigger lets a stale holder through if its statement leaves the column out. It doesn't check a `DELETE` either,
+//! so add `AND fence <= $1` to the condition.
 
 mod strict;
 
@@ -31,10 +35,13 @@ use crate::{
     session::Parameter,
 };
 
-/// The SQLSTATE by which the trigger refuses a stale fence.
+/// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.
 pub const STALE_FENCE: &str = "FP002";
 
-/// A table with a column for fences.
+/// Describes one of your tables, and the column in which its rows keep their fences.
+///
+/// Creating one changes nothing in the database. Call [`strict`](Self::strict) and install the result, or pass it to
+/// [`fence_table`] for the basic trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedTable {
     schema: Option<String>,
@@ -42,25 +49,25 @@ pub struct FencedTable {
     column: String,
 }
 
-/// Why a row was not advanced.
+/// Why [`FencedTable::advance`] or one of your own writes failed, so that you can tell a lost lock from other errors.
 #[derive(Debug)]
 pub enum Refused {
-    /// The row has seen a newer fence, and allows no write with the old one.
+    /// The row has seen a newer fence, which usually means that the lock has passed on, so stop the work.
     Stale {
         /// The newest fence that the row has seen.
         seen: u64,
     },
-    /// There is no such row.
+    /// No row matches the condition.
     Missing,
-    /// Another error of the database.
+    /// The statement failed for another reason, such as a broken connection.
     Failed(tokio_postgres::Error),
 }
 
 impl FencedTable {
-    /// `TABLE` or `SCHEMA.TABLE`, with the column `fence`. Names are taken as they are, capitals included.
+    /// Refers to `TABLE` or `SCHEMA.TABLE`, with its fences in the column `fence`. Names are case-sensitive.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`] if the name is not valid for a table.
+    /// Fails with [`ErrorKind::InvalidInput`] if the name is not valid.
     pub fn new(table: &str) -> Result<Self, Error> {
         let (schema, table) = match table.split_once('.') {
             Some((schema, table)) => (Some(named("schema", schema)?), table),
@@ -69,21 +76,22 @@ impl FencedTable {
         Ok(Self { schema, table: named("table", table)?, column: "fence".to_owned() })
     }
 
-    /// Uses this column for the fences, in place of `fence`.
+    /// Stores the fence in `column` instead of `fence`. Use it if that name already has another purpose in your table.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`] if the name is not valid for a column.
+    /// Fails with [`ErrorKind::InvalidInput`] if the name is not valid.
     pub fn column(mut self, column: &str) -> Result<Self, Error> {
         self.column = named("column", column)?;
         Ok(self)
     }
 
-    /// The form of this table that checks every write, whichever columns the statement names.
+    /// Returns a [`StrictTable`] for the same table and column, whose triggers check every insert, update and delete.
     pub fn strict(&self) -> StrictTable {
         StrictTable { table: self.qualified(&self.table), column: self.column.clone(), lock: None }
     }
 
-    /// The SQL that adds the column and the trigger. It can be run again.
+    /// Returns the SQL that adds the column and the basic trigger, for your own migration tool. It is safe to repeat.
+    /// Unlike [`fence_table`], it adds no trigger to tables that inherit from this one.
     pub fn script(&self) -> String {
         format!(
             include_str!("sql/fence_table.sql"),
@@ -94,17 +102,34 @@ impl FencedTable {
         )
     }
 
-    /// Writes `fence` to a row, and reads the row: the first step of a new holder. `key` is the condition for the row,
-    /// with parameters from `$2` on, such as `id = $2`.
+    /// Shuts out older holders by advancing a row to `fence`, and returns the row.
     ///
-    /// On a strict table, first run `SELECT fencepost_advance($1, $2)` in the same transaction, with the lock's name and
-    /// the fence. `deadpool-postgres` wraps the driver's types, so pass `&*transaction` or `&**client` there.
+    /// Call this first after you get the lock. `key` is the SQL condition that selects one row, and `with` has its
+    /// parameters, which start at `$2` because `$1` is the fence.
+    ///
+    /// On a strict table, first run `SELECT fencepost_advance($1, $2)` in the same transaction, with the lock's name
+    /// and the fence. `deadpool-postgres` wraps the driver's types, so pass `&*transaction` or `&**client` there.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use {fencepost_core::fence::Fence, fencepost_postgres::fenced::{FencedTable, Refused}};
+    /// # async fn example(db: tokio_postgres::Client, orders: FencedTable, fence: Fence)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let order = orders.advance(&db, "id = $2", &[&1001_i64], fence).await?;
+    /// if order.get::<_, &str>("state") == "paid" {
+    ///     let ship = "UPDATE orders SET state = 'shipped', fence = $1 WHERE id = 1001";
+    ///     db.execute(ship, &[&i64::from(fence)]).await.map_err(Refused::of)?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
-    /// [`Refused::Stale`] if the row has seen a newer fence.
+    /// Fails with [`Refused::Stale`] if the row has seen a newer fence, with [`Refused::Missing`] if no row matches, or
+    /// with [`Refused::Failed`] for any other error of the driver.
     ///
     /// # Cancel safety
-    /// The row may be advanced or not; doing it again is safe.
+    /// If you drop the future, the row may have been advanced. It is safe to repeat the call.
     pub async fn advance<C: GenericClient>(
         &self,
         client: &C,
@@ -135,8 +160,8 @@ impl FencedTable {
         }
     }
 
-    /// The SQL of [`advance`](FencedTable::advance), for other clients. `$1` is the fence. If it returns no row, the
-    /// fence is stale or the row is missing.
+    /// Returns the SQL of [`advance`](FencedTable::advance), so that you can send it with another driver. Bind the
+    /// fence to `$1`. If the statement returns no row, either the fence is stale or the row is missing.
     pub fn advance_sql(&self, key: &str) -> String {
         let column = quoted(&self.column);
         let table = self.qualified(&self.table);
@@ -153,25 +178,28 @@ impl FencedTable {
     }
 }
 
-/// Adds the column and the trigger to a table and to those that inherit from it, in the database that `config` names.
+/// Adds the fence column and the [basic trigger](self#the-basic-trigger) to a table and to those that inherit from it.
+///
+/// This is what `fencepost fence-table` does without `--strict`, and it is safe to repeat.
 ///
 /// # Errors
-/// As for [`PostgresStore::open`](crate::PostgresStore::open); [`ErrorKind::Misconfigured`] when there is no such
-/// table.
+/// Fails with [`ErrorKind::Misconfigured`] if the table is missing or its column cannot hold fences, or with
+/// [`ErrorKind::Unavailable`] if another transaction keeps the table busy. Connecting can fail as in
+/// [`PostgresStore::open`](crate::PostgresStore::open).
 ///
 /// # Cancel safety
-/// Safe: the server does all of it or nothing.
+/// This call is cancel safe, because the server applies the whole change or none of it.
 pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result<(), Error> {
     add_fence(&config.secured(), table).await
 }
 
-/// Like [`fence_table`], but supports all URL options for TLS and the password.
+/// Like [`fence_table`], but takes a URL, and so supports all its options for TLS and the password.
 ///
 /// # Errors
-/// As for [`fence_table`] and [`PostgresConfig::from_url`].
+/// The same as for [`fence_table`]. An invalid URL fails with [`ErrorKind::InvalidInput`].
 ///
 /// # Cancel safety
-/// As for [`fence_table`].
+/// The same as for [`fence_table`].
 pub async fn fence_table_url(url: StoreUrl, table: &FencedTable) -> Result<(), Error> {
     add_fence(&PostgresConfig::read(url.clone())?, table).await.map_err(|error| url.redact(error))
 }
@@ -247,7 +275,8 @@ const CHILD_TABLES: &str = "WITH RECURSIVE heirs (id) AS (\
                      JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace WHERE NOT relispartition";
 
 impl Refused {
-    /// Reads the error of your own statement on a fenced table.
+    /// Classifies the error of your own write to a fenced table, as `Stale` for a stale fence and otherwise as
+    /// `Failed`.
     pub fn of(error: tokio_postgres::Error) -> Self {
         let answer = error.as_db_error().filter(|answer| *answer.code() == SqlState::from_code(STALE_FENCE));
         match answer.and_then(|answer| answer.detail()?.parse().ok()) {

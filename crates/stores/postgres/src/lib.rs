@@ -1,33 +1,30 @@
-//! Locks in a PostgreSQL database: `postgres://USER@HOST/DATABASE`.
+//! Locks in a PostgreSQL database, which you open with `postgres://USER@HOST/DATABASE`.
 //!
-//! **For correctness.** A lock is a row with a lease and a fence, and each change of it is one transaction. If the
-//! protected data are in the same database, the statement that writes them also checks the fence.
+//! A lock is a row with a lease and a fence, so this store is safe **for correctness**. Create its tables first, with
+//! `fencepost migrate` or [`migrate()`]. The [`fenced`] module makes your own tables check the fences. If all your work
+//! fits into one transaction, a [`transaction`] lock is simpler, and needs neither tables nor fences.
 //!
 //! # What to expect
 //!
-//! - *Free lock*: one statement takes it, and one releases it. Tasks that ask at the same moment share a statement; for
-//!   a lock that is busy or has waiters, a statement of its own follows.
-//! - *Busy lock*: one statement that writes nothing.
-//! - *Several locks*: one statement if all are free, and one more for each wait. They have one fence and one release.
-//! - *Order*: first come, first served, across processes. A waiter whose connection is down at the release
-//!   is passed over, and keeps its place for ten seconds. The new holder confirms a hand-over within a second, and
-//!   25 ms for each waiter that is served with it, or the lock passes on. A paused waiter at the head costs that time,
-//!   and up to two seconds until the others notice.
-//! - *Wake-up*: by `NOTIFY`, which a release sends only if somebody waits. One connection receives the messages for all
-//!   waiters of a client. Messages do not pass a pooler: behind one, waiters poll every 200 ms, and the client warns
-//!   once.
-//! - *Holder died*: free after its TTL.
-//! - *Broken by force, or its row deleted*: the holder learns at once by message, or else at its next renewal.
-//! - *Expiry*: the server's clock alone decides (`clock_timestamp()`). If it jumps forward, leases end early. If it
-//!   jumps back, a lease lasts for at most one TTL from the next check of it; that of a reader or a permit for two.
-//! - *Fences* are counted from an epoch, which rises with each promotion of a standby and each restore of a dump. So
-//!   they go on rising even if the new server lacks the last grants.
-//! - *Connections*: one, for statements and messages. A client that holds, awaits and watches nothing sends nothing,
-//!   and closes it after five minutes.
+//! - *Cost*: one statement takes a free lock and one releases it, and tasks that ask at the same moment share a
+//!   statement. Trying a busy lock writes nothing. Several locks also take one statement if all are free, and they
+//!   share one fence and one release.
+//! - *Order*: waiters are served in order, across processes. A waiter whose connection is down at the release is passed
+//!   over, but keeps its place for ten seconds. The lock also passes on if a waiter doesn't confirm its turn within a
+//!   second, plus 25 ms for each waiter that is served with it. A paused waiter delays the queue by that time, and by
+//!   up to two more seconds until the others notice.
+//! - *Wake-up*: a release sends a `NOTIFY` if somebody is waiting. Notifications don't get through a pooler, so behind
+//!   one, waiters poll every 200 ms and the client warns once.
+//! - *Losing a lock*: a dead holder's lock is free after its TTL. If a lock is broken or its row is deleted, the holder
+//!   is notified at once, or else finds out at its next renewal.
+//! - *Expiry*: only the server's clock counts, so leases end early if it jumps forward. If it jumps back, a lease lasts
+//!   at most one TTL from the next time that it is checked, or two for a reader or a permit.
+//! - *Fences* keep rising even if a promoted standby or a restored dump lacks the last grants, because they count from
+//!   an epoch that rises with each of these events.
+//! - *Connections*: a client uses one for both statements and notifications. If it holds, awaits and watches nothing,
+//!   it sends nothing, and closes the connection after five minutes.
 //!
-//! Locks inside your own transaction are in [`transaction`]; tables of your own that check fences in [`fenced`].
-//!
-//! `docs/stores/postgres.md` describes the URL options, the permissions, the operation of the server, and what an
+//! `docs/stores/postgres.md` describes the URL options, the permissions, how to operate the server, and what an
 //! asynchronous failover can still break.
 
 mod abandoned;
@@ -86,11 +83,11 @@ pub use crate::{
     tls::Tls,
 };
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `postgres:` and `postgresql:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme =
     Scheme { names: &["postgres", "postgresql"], capabilities, open: |opening| open(opening, None) };
 
-/// The entry of `mode=session` in the registry, also as a scheme of its own.
+/// Like [`SCHEME`], but for `postgres+session:` URLs, which are another way to write `?mode=session`.
 pub const SESSION_SCHEME: Scheme = Scheme {
     names: &["postgres+session"],
     capabilities: session_capabilities,

@@ -26,10 +26,10 @@ use tokio_postgres::types::Type;
 /// The key of the advisory lock that a migration holds. `prune.sql` takes it too.
 const MIGRATION: i64 = 1_717_923_427;
 
-/// What [`migrate`] found and did.
+/// What [`migrate`] had to do, for example for your start-up log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Migrated {
-    /// The tables and functions were made.
+    /// The tables and functions were missing, and have been created.
     Created,
     /// Tables of an older version, or older functions, were upgraded.
     Upgraded,
@@ -37,29 +37,31 @@ pub enum Migrated {
     UpToDate,
 }
 
-/// Creates the tables and functions in the schema that `config` names, or upgrades them, in one transaction. Clients
-/// can work meanwhile, and a schema that is up to date is only read, so a service can call this at every start.
+/// Creates or upgrades Fencepost's tables and functions in the schema that `config` names, as `fencepost migrate` does.
+///
+/// A service can call this at every start, because it only reads a schema that is up to date, and other clients can
+/// keep working during an upgrade. [`PostgresStore`](crate::PostgresStore) has an example.
 ///
 /// The role must be able to create tables in the schema, or the schema itself if it is missing. For an upgrade, it must
-/// own the tables. Roles that use locks need fewer permissions, see [`script`].
+/// own the tables. Roles that only use locks need fewer permissions, which [`script`] lists.
 ///
 /// # Errors
-/// [`PermissionDenied`](ErrorKind::PermissionDenied) without permission to create;
-/// [`Misconfigured`](ErrorKind::Misconfigured) for tables of a newer version.
+/// Fails with [`ErrorKind::PermissionDenied`] if the role lacks these permissions, or with [`ErrorKind::Misconfigured`]
+/// if the tables have a newer version. Connecting can fail as in [`PostgresStore::open`](crate::PostgresStore::open).
 ///
 /// # Cancel safety
-/// Safe: the server does all of it or nothing.
+/// This call is cancel safe, because the server applies the whole change or none of it.
 pub async fn migrate(config: &PostgresConfig) -> Result<Migrated, Error> {
     migrate_secured(&config.secured()).await
 }
 
-/// Like [`migrate`], but supports all URL options for TLS and the password.
+/// Like [`migrate`], but takes a URL, and so supports all its options for TLS and the password.
 ///
 /// # Errors
-/// As for [`migrate`] and [`PostgresConfig::from_url`].
+/// The same as for [`migrate`]. An invalid URL fails with [`ErrorKind::InvalidInput`].
 ///
 /// # Cancel safety
-/// As for [`migrate`].
+/// The same as for [`migrate`].
 pub async fn migrate_url(url: StoreUrl) -> Result<Migrated, Error> {
     migrate_secured(&PostgresConfig::read(url.clone())?).await.map_err(|error| url.redact(error))
 }
@@ -151,13 +153,14 @@ async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Fail
     Ok(usize::try_from(installed_version) == Ok(names.len()))
 }
 
-/// The SQL that creates the tables and functions, for users with their own migrations. Its comments name the
-/// permissions that roles need.
+/// Returns the SQL that creates the tables and functions, so that you can run it with your own migration tool instead
+/// of calling [`migrate`]. Its comments list the permissions that roles need.
 pub fn script(config: &PostgresConfig) -> String {
     format!("{}\n{}", statements::schema(&config.schema), statements::permissions(&config.schema))
 }
 
-/// The SQL that upgrades tables and functions of version `from`; `None` if this program cannot upgrade it.
+/// Returns the SQL that upgrades the tables and functions from version `from`, or `None` if that version is unknown.
+/// Run it in one transaction, because no client can take a lock while only a part of it is applied.
 pub fn upgrade_script(config: &PostgresConfig, from: i32) -> Option<String> {
     statements::upgrade(&config.schema, from)
 }

@@ -32,16 +32,31 @@ use crate::{
     waiting,
 };
 
-/// Locks in the rows of a PostgreSQL table. Of the class [`Correctness`]: each grant has a fence.
+/// A store that keeps locks in a PostgreSQL table, and issues a fence with every grant.
 ///
-/// Dropping it ends its background work; grants then end by their TTL.
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks expire after their TTL, or end at once in session mode.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::name::Namespace;
+/// #     pub mod stores { pub use fencepost_postgres as postgres; } }
+/// use fencepost::{Namespace, stores::postgres::{Host, PostgresConfig, PostgresStore, migrate}};
+///
+/// let config = PostgresConfig::new(Host::Tcp("10.0.0.5".into(), 5432), "app", "shop");
+/// migrate(&config).await?;
+/// let store = PostgresStore::open(&config, &Namespace::default()).await?;
+/// # Ok(()) }
+/// ```
 pub struct PostgresStore {
     client: Arc<Client>,
     capabilities: Capabilities,
     cleanup: Cleanup,
 }
 
-/// The capabilities of the store with leases, the default mode.
+/// Returns what the store in its default mode supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         store: STORE,
@@ -61,7 +76,7 @@ pub fn capabilities() -> Capabilities {
     }
 }
 
-/// The capabilities of the store with `mode=session`, where a grant lasts as long as its session.
+/// Like [`capabilities`], but for `mode=session`, where a lock lasts as long as its connection.
 pub fn session_capabilities() -> Capabilities {
     Capabilities {
         url: "postgres://HOST/DATABASE?mode=session",
@@ -74,25 +89,26 @@ pub fn session_capabilities() -> Capabilities {
 }
 
 impl PostgresStore {
-    /// Connects to the server that takes writes, and checks its tables.
+    /// Connects to the primary, and checks that [`migrate`](crate::migrate()) has created Fencepost's tables there.
     ///
     /// # Errors
-    /// Within the limits of `config`, an [error](fencepost_core::error::ErrorKind) of the kind `Unavailable`,
-    /// `PermissionDenied` or `Misconfigured`. Without tables the message names the command that makes them.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no server can be reached in time,
+    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
+    /// `Misconfigured` if the tables are missing, for example.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &PostgresConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](PostgresStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](PostgresStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &PostgresConfig,
         namespace: &Namespace,
@@ -101,7 +117,8 @@ impl PostgresStore {
         Self::open_secured(&config.secured(), Some(IDLE_TIMEOUT), namespace, clock).await
     }
 
-    /// Keeps this client from removing expired cells and the rows of unused names, as `cleanup=no` in a URL does.
+    /// Stops this client from removing expired cells and the rows of unused locks, as `cleanup=no` in a URL does. Use
+    /// it if you would rather run `fencepost prune` yourself.
     pub fn disable_cleanup(&self) {
         self.cleanup.disable();
     }
@@ -120,17 +137,16 @@ impl PostgresStore {
         Ok(store)
     }
 
-    /// Lets the fences of this database follow the server's clock, as `fence=clock` in a URL does. So they go on rising
-    /// after the data directory was restored from a backup.
+    /// Keeps fences rising even after the data directory is restored from a copy, as `fence=clock` in a URL does.
     ///
-    /// It counts for all clients of the database, and stays. From now on, each start of the server raises the fences to
-    /// the time in microseconds.
+    /// From now on, every start of the server raises the fences to the current time in microseconds. The database
+    /// remembers the setting, so it applies to all clients.
     ///
     /// # Errors
-    /// As for [`open`](PostgresStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: the server does all of it or nothing.
+    /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn make_fences_follow_clock(&self) -> Result<(), Error> {
         self.client.connection.make_fences_follow_clock().await.map_err(|failure| failure.error(Operation::Open, None))
     }

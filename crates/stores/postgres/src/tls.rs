@@ -9,20 +9,20 @@ use fencepost_core::{
 use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// The files of a TLS connection, in PEM. Without `ca` the certificates that the system trusts are used.
+/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificates of the CAs to trust, or the server's own, as one that it signed itself.
+    /// The CA certificates to trust, or the server's own if it is self-signed. `None` trusts the system's CAs.
     pub ca: Option<PathBuf>,
-    /// The client's certificate and its key, where the server demands one.
+    /// The client's certificate and private key, for servers that require one.
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
 impl Tls {
-    /// Makes connections with these files by the crate `tokio-postgres`, for your own use.
+    /// Returns a connector for `tokio_postgres::connect`, so that your own connections can use the same certificates.
     ///
     /// # Errors
-    /// When a file cannot be read or used, or there is no CA to trust.
+    /// Fails if a file cannot be read or used, or if there is no CA to trust.
     pub fn make_connect(&self) -> Result<MakeRustlsConnect, Error> {
         self.policy().client().map(MakeRustlsConnect::new)
     }

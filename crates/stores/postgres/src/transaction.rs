@@ -1,8 +1,8 @@
-//! Locks inside your own transaction: they end with it, by commit or rollback, and however the client dies.
+//! Locks that last until your own transaction ends, whether it commits, rolls back or loses its connection.
 //!
-//! If the protected data are in the same database, you need nothing else: no TTL, no fence, no table of Fencepost. You
-//! lend the transaction to the lock and use it through the lock; nothing stays on its connection. Such a lock and a
-//! lock of the store do not exclude each other, also if they have the same name.
+//! Use them when all the protected work fits into one PostgreSQL transaction, because you then need no TTL, no fence
+//! and none of Fencepost's tables. [`row`] locks the rows of a query, and [`xact`] locks a name. These locks are
+//! separate from those that you take through `Locks`, so the two never exclude each other, whatever their names.
 //!
 //! ```no_run
 //! # async fn example(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -14,12 +14,14 @@
 //! use fencepost::{LockName, Namespace, Wait};
 //!
 //! let mut transaction = client.transaction().await?;
-//! // One row, which the database locks anyway when it is written.
+//!
+//! // Lock one row, and fail if another transaction has it.
 //! let orders = "SELECT state FROM orders WHERE id = $1";
 //! let order = transaction::row(&mut transaction, orders, &[&1001_i64], RowWait::No).await?.into_result()?;
 //! println!("{:?}", order.rows());
 //! order.execute("UPDATE orders SET state = 'shipped' WHERE id = $1", &[&1001_i64]).await?;
-//! // Or a name that stands for more than one row.
+//!
+//! // Or lock a name, which can stand for any number of rows.
 //! let namespace = Namespace::default();
 //! let name = LockName::new("stock/recount")?;
 //! let held = transaction::xact(&mut transaction, &namespace, &name, Wait::Once).await?.into_result()?;
@@ -29,17 +31,18 @@
 //! # }
 //! ```
 //!
-//! # With `sqlx` or another client
+//! # With `sqlx` or another driver
 //!
-//! With `sqlx`, call `fencepost::sqlx::transaction_lock`, which takes the same locks as [`xact`]. With another client,
-//! send [`TRY_XACT`] with [`advisory_key`] inside the transaction, and read its one column. For a row, send [`row_sql`]
-//! below a savepoint, since a busy row is an error of SQLSTATE `55P03`.
-//!
-//! # Design
-//!
-//! **The server never waits for these locks; the client tries again.** If the caller drops the future, a statement that
-//! waits would stay on the borrowed connection, and delay its next statement. Rejected:
-//! `pg_advisory_xact_lock`, although it is first come, first served and wakes at once.
+//! With `sqlx`, call `fencepost::sqlx::transaction_lock`, which takes the same locks as [`xact`]. With another driver,
+//! send [`TRY_XACT`] with the [`advisory_key`] inside your transaction. To lock rows, send [`row_sql`] after a
+//! savepoint, because a busy row raises SQLSTATE `55P03`, which would otherwise abort the transaction.
+
+// # Design
+//
+// **The server never waits for these locks; the client tries again.** If the caller drops the future, a statement that
+// waits would stay on the borrowed connection, and delay its next statement. It would also keep its place in the
+// server's queue, hold back vacuum, and could report a timeout for a lock that was granted. Rejected:
+// `pg_advisory_xact_lock`, although it is first come, first served and wakes at once.
 
 use std::{fmt, ops::Deref, time::Duration};
 
@@ -65,37 +68,37 @@ use crate::{
     wire::{has_tag, tag_from, tagged},
 };
 
-/// Tries to take the advisory lock `$1` until the transaction ends. [`XactAnswer::read`] reads its one column:
+/// The SQL with which any driver can try to take the lock of [`xact`]. Bind the [`advisory_key`] to `$1`.
 ///
-/// `taken`, `busy`, `ours` (this session already has the lock, and would get it twice), or `standby` (the server is a
-/// standby, where the lock excludes nobody).
+/// It returns one text column, which you pass to [`XactAnswer::read`]. The value is `taken`, `busy`, `ours` if this
+/// session already holds the lock, or `standby` if the server is a standby, where the lock would exclude nobody.
 pub const TRY_XACT: &str = include_str!("sql/try_xact.sql");
 
-/// The 64-bit key of a name: the first eight bytes, most significant first, of SHA-256 over namespace, a zero byte and
-/// name.
+/// Returns the key of the advisory lock that [`xact`] takes for `name`, so that other code can take the same lock.
 ///
-/// Neither can contain a zero byte, so the text is unambiguous. All programs of one database share the keys: the same
-/// key of another program is the same lock. Among a million names, the odds that two have the same key are one to forty
-/// million. Then they exclude each other, and nothing worse happens.
+/// The key is the first eight bytes, read as big-endian, of the SHA-256 of the namespace, a zero byte and the name. All
+/// programs that use a database share its keys. Among a million names, the odds that any two have the same key are
+/// about one in forty million, and those two would merely exclude each other.
 pub fn advisory_key(namespace: &Namespace, name: &LockName) -> i64 {
     advisory::key(namespace, name)
 }
 
-/// What [`TRY_XACT`] found.
+/// Tells you whether [`TRY_XACT`] got the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "another session may hold the lock"]
 pub enum XactAnswer {
     /// The transaction holds the lock until it ends.
     Taken,
-    /// Another session holds it.
+    /// Another session holds the lock, so don't start the work.
     Busy,
 }
 
 impl XactAnswer {
-    /// Reads the answer to [`TRY_XACT`].
+    /// Parses the text that [`TRY_XACT`] returned.
     ///
     /// # Errors
-    /// [`ErrorKind::Misconfigured`] on a standby; [`ErrorKind::InvalidInput`] when this session has the lock already.
+    /// Fails with [`ErrorKind::Misconfigured`] on a standby, or with [`ErrorKind::InvalidInput`] if this session
+    /// already holds the lock. Any unknown text is an error too.
     pub fn read(answer: &str) -> Result<Self, Error> {
         let failure = match answer {
             "taken" => return Ok(Self::Taken),
@@ -109,7 +112,9 @@ impl XactAnswer {
     }
 }
 
-/// A lock that lasts until the transaction ends. The transaction is used through it.
+/// Your transaction while it holds a lock. It dereferences to the [`Transaction`], so run your statements on it.
+///
+/// Dropping it gives the transaction back, so that you can commit. The lock stays held until the transaction ends.
 #[must_use = "the lock lasts until the transaction ends, whether this is kept or not"]
 pub struct Held<'a, 'c> {
     transaction: &'a mut Transaction<'c>,
@@ -117,7 +122,7 @@ pub struct Held<'a, 'c> {
 }
 
 impl Held<'_, '_> {
-    /// The rows that were locked; none for an advisory lock.
+    /// Returns the rows that [`row`] has locked. The slice is empty for a lock from [`xact`].
     pub fn rows(&self) -> &[Row] {
         &self.rows
     }
@@ -137,21 +142,21 @@ impl<'c> Deref for Held<'_, 'c> {
     }
 }
 
-/// Takes the lock of a name until the transaction ends.
+/// Takes the lock `name` until the transaction ends. The [module's page](self) has an example.
 ///
-/// It never waits inside the server: a statement that waits for an advisory lock keeps its place in the server's queue
-/// when the client gives up, holds back vacuum, and can report a timeout of a lock that was granted. So the client
-/// tries again every few milliseconds, and waiters get the lock in no particular order.
+/// Use it when the lock stands for more than one row, or for a row that doesn't exist yet. While the lock is busy, the
+/// client tries again at least every 50 ms until `wait` is over, so waiters get it in no particular order. If it stays
+/// busy, you get `Ok` with [`Attempt::Busy`], so check the result before you start the work.
 ///
 /// Use the isolation level `READ COMMITTED`, or `SERIALIZABLE` in all holders. At `REPEATABLE READ`, the transaction
 /// takes its snapshot before it has the lock, and does not see what the last holder wrote.
 ///
 /// # Errors
-/// A busy lock is no error. [`ErrorKind::InvalidInput`] when this session has it already, or the transaction has
-/// failed before; [`ErrorKind::Misconfigured`] on a standby; [`ErrorKind::Unavailable`] when the connection broke.
+/// Fails with [`ErrorKind::InvalidInput`] if this session already holds the lock or the transaction has already failed,
+/// with [`ErrorKind::Misconfigured`] on a standby, or with [`ErrorKind::Unavailable`] if the connection breaks.
 ///
 /// # Cancel safety
-/// Safe: a lock that was granted all the same ends with the transaction.
+/// If you drop the future, the lock may have been granted, and then it lasts until the transaction ends.
 pub async fn xact<'a, 'c>(
     transaction: &'a mut Transaction<'c>,
     namespace: &Namespace,
@@ -189,34 +194,36 @@ async fn try_key<T: FromSqlOwned>(
     }
 }
 
-/// What to do about a row that another transaction has locked.
+/// Tells [`row`] what to do if another transaction has locked one of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowWait {
-    /// Report the row as busy.
+    /// Report busy immediately.
     No,
-    /// Skip the row, and report busy if no row is left. For queues, where any row will do.
+    /// Skip such rows, and report busy only if no row is left. Use it for a job queue, where any row will do.
     Skip,
-    /// Try again for at most this long.
+    /// Keep trying for up to this long, and then report busy.
     AtMost(Duration),
 }
 
-/// The statement that locks what `select` finds, without waiting.
+/// Returns `select` with the locking clause that [`row`] adds, so that you can send it with another driver. The
+/// statement never waits for a row, so with [`RowWait::AtMost`] you have to retry it yourself.
 pub fn row_sql(select: &str, wait: RowWait) -> String {
     // On a line of its own, since `select` may end in a comment.
     format!("{select}\nFOR UPDATE {}", if wait == RowWait::Skip { "SKIP LOCKED" } else { "NOWAIT" })
 }
 
-/// Locks the rows that `select` finds until the transaction ends, and returns them. `select` is a statement that `FOR
-/// UPDATE` can follow.
+/// Locks the rows that `select` finds until the transaction ends. The [module's page](self) has an example.
 ///
-/// The transaction stays usable when a row is busy: the try is made below a savepoint.
+/// `select` is a query to which `FOR UPDATE` can be appended, and `with` has its parameters. If a row is busy, you get
+/// `Ok` with [`Attempt::Busy`], and the transaction stays usable. A query that finds nothing locks nothing, but still
+/// counts as acquired unless you pass [`RowWait::Skip`], so check [`Held::rows`].
 ///
 /// # Errors
-/// A busy row is no error. [`ErrorKind::InvalidInput`] when the transaction has failed before, or the
-/// parameters do not fit; otherwise the server's error for the statement.
+/// Fails with [`ErrorKind::InvalidInput`] if the transaction has already failed or the parameters don't fit the query.
+/// Otherwise you get the server's error for the query.
 ///
 /// # Cancel safety
-/// The savepoint may be left behind, and ends with the transaction.
+/// If you drop the future, it may leave a savepoint behind, which ends with the transaction.
 pub async fn row<'a, 'c>(
     transaction: &'a mut Transaction<'c>,
     select: &str,

@@ -21,35 +21,38 @@ pub(crate) const DEFAULT_PORT: u16 = 6379;
 /// The limit for the acknowledgement of the replicas. A replica on the same continent needs a fraction of it.
 const REPLICAS_WITHIN: Duration = Duration::from_secs(1);
 
-/// How to reach one Redis server. `Debug` shows no secret.
+/// The settings for one Redis server, which you pass to [`RedisStore::open`](crate::RedisStore::open) to configure the
+/// store in code rather than by URL. Its `Debug` output leaves out secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RedisConfig {
     /// The host's name or address, or the absolute path of a Unix socket.
     pub host: String,
-    /// The port.
+    /// The TCP port, which is ignored for a Unix socket.
     pub port: u16,
     /// The database's number.
     pub database: u32,
-    /// The ACL user.
+    /// The ACL user to log in as, or `None` for the default user.
     pub user: Option<String>,
-    /// The password.
+    /// The user's password, if the server asks for one.
     pub password: Option<String>,
-    /// TLS; `None` for a plain connection.
+    /// The TLS settings, or `None` to connect without encryption.
     pub tls: Option<Tls>,
-    /// The limit for the answer to one command.
+    /// How long to wait for the reply to one command.
     pub timeout: Duration,
-    /// The limit for one try to connect, login included.
+    /// How long one attempt to connect may take, including the login.
     pub connect_timeout: Duration,
-    /// How many replicas must have a grant before it counts; `None` for the master alone.
+    /// The replicas that must confirm each grant, or `None` if the master's reply is enough.
     pub replicas: Option<Replicas>,
 }
 
-/// How many replicas must have a grant, or a renewal, before it counts.
+/// Makes a grant or renewal count only once replicas have confirmed it, as `replicas=N` in a URL does.
+///
+/// A failover then loses a lock less often, but it still can, because Redis may promote a different replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicas {
-    /// The number of replicas.
+    /// How many replicas must confirm.
     pub count: u32,
-    /// The limit for their acknowledgement.
+    /// How long to wait for their confirmation.
     pub within: Duration,
 }
 
@@ -57,7 +60,7 @@ pub struct Replicas {
 pub(crate) type SecuredConfig = Secured<RedisConfig>;
 
 impl RedisConfig {
-    /// A plain connection to database 0, with limits of 2 s for an answer and 5 s for connecting.
+    /// Creates settings for database 0, without TLS, and with timeouts of 2 s for a reply and 5 s for connecting.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self {
             host: host.into(),
@@ -72,12 +75,15 @@ impl RedisConfig {
         }
     }
 
-    /// Reads `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]` or the same with `rediss:` for TLS. Options: `user`,
-    /// `password_file`, `timeout`, `connect_timeout`, `replicas`, `replicas_timeout`, and with TLS `ca`, `cert`, `key`.
+    /// Reads the settings from `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`, or from a `rediss:` URL for TLS.
+    ///
+    /// `docs/stores/redis.md` lists the options. A config holds a fixed password and always verifies TLS, so open the
+    /// store by its URL if you need a password file that rotates, or `tls_verify`.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
-    /// option.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
+    /// unknown option or one that a config cannot hold, such as `crl`. That includes `fence`, so call
+    /// [`with_clock_fences`](crate::RedisStore::with_clock_fences) on the store instead.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Self::read(url)?.into_config()
     }

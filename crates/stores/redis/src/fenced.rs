@@ -17,15 +17,17 @@ use crate::{
 /// The condition under which locks with clock fences are safe for correctness.
 pub(crate) const SCOPE: &str = "if the resource checks fences; a wrong clock costs waiting, not safety";
 
-/// Locks in Redis with a fence. [`RedisStore::with_clock_fences`] makes one.
+/// A [`RedisStore`] whose grants have fences, so that its locks can protect data.
 ///
-/// Of the class [`Correctness`], with the conditions of [`fencepost_core::fence::clock`].
+/// Get one from [`RedisStore::with_clock_fences`]. A failure can still leave two holders, so the resource has to check
+/// the fence of every write. The fences come from [the clock](fencepost_core::fence::clock), and if a server's clock is
+/// wrong, the resource may reject a rightful holder for a while, but no data is damaged.
 #[derive(Debug)]
 pub struct FencedRedisStore(RedisStore);
 
 impl RedisStore {
-    /// The same store, whose grants have a fence from the server's clock. A lock with a fence costs one round trip, as
-    /// one without.
+    /// Makes the store issue a fence from the server's clock with every grant, as `?fence=clock` in a URL does. Use it
+    /// if your locks protect data. Taking a free lock still costs only one round trip.
     pub fn with_clock_fences(mut self) -> FencedRedisStore {
         self.client.fenced.store(true, Relaxed);
         self.capabilities = match self.client.servers {
@@ -63,17 +65,17 @@ fn fenced(plain: Capabilities, url: &'static str) -> Capabilities {
     }
 }
 
-/// The capabilities of a single Redis server with `?fence=clock`.
+/// Like [`capabilities`], but with `?fence=clock`.
 pub fn fenced_capabilities() -> Capabilities {
     fenced(capabilities(), "redis://HOST:PORT?fence=clock")
 }
 
-/// The capabilities of a master that sentinels watch, with `?fence=clock`.
+/// Like [`sentinel_capabilities`], but with `?fence=clock`.
 pub fn fenced_sentinel_capabilities() -> Capabilities {
     fenced(sentinel_capabilities(), "redis+sentinel://SENTINEL,SENTINEL,SENTINEL/SERVICE?fence=clock")
 }
 
-/// The capabilities of a cluster with `?fence=clock`.
+/// Like [`cluster_capabilities`], but with `?fence=clock`.
 pub fn fenced_cluster_capabilities() -> Capabilities {
     fenced(cluster_capabilities(), "redis+cluster://NODE,NODE?fence=clock")
 }

@@ -1,52 +1,46 @@
-//! Locks in Redis: one server, `redis://HOST:PORT/DATABASE`; the master that sentinels watch,
-//! `redis+sentinel://SENTINEL,SENTINEL,SENTINEL/SERVICE`; or a cluster, `redis+cluster://NODE,NODE`. With `rediss` for
-//! TLS.
+//! Locks in Redis or Valkey, on a single server, behind sentinels or in a cluster.
 //!
-//! **For efficiency only**, unless the URL has `?fence=clock`. Redis answers before the record is on a replica or on
-//! the disk. So a failover or a restart can lose a grant, and would lose the counter for fences with it. A number that
-//! looks like a fence and is none would be worse than no number. So the store issues no fence, and `fenced()` refuses
-//! it.
+//! Open `redis://HOST:PORT/DATABASE`, `redis+sentinel://SENTINEL,SENTINEL,SENTINEL/SERVICE` or
+//! `redis+cluster://NODE,NODE`, and write `rediss` for TLS. For a majority of independent servers, see [`redlock`].
 //!
-//! **With `?fence=clock`**, each grant has a fence from the server's clock, which no failover sets back. The resource
-//! then puts two holders in one order. [`fencepost_core::fence::clock`] has the rule.
+//! By default, these locks are **for efficiency only**. Redis replies before a write has reached a replica or the disk,
+//! so a failover or a restart can lose a grant, and would lose a fence counter with it. The store therefore issues no
+//! fences, and `Locks::fenced` fails.
+//!
+//! If your locks protect data, add **`?fence=clock`** to the URL. Each grant then has a
+//! [fence from the server's clock](fencepost_core::fence::clock), so even if a failover leaves two holders, a resource
+//! that checks fences can reject one of them.
 //!
 //! # What to expect
 //!
-//! - *Free lock*: `SET NX PX` takes it, and a `GET` in the same round trip proves that. If nobody waits,
-//!   one script with a comparison and a `DEL` releases it.
-//!   Tasks that ask at the same moment share a round trip, and their releases share a script.
-//! - *Order*: first come, first served, across processes. A waiter whose process sent no heartbeat for 10 s loses its
-//!   place. A waiter whose connection for messages is down at the release is passed over and keeps its place. If
-//!   somebody deletes the record manually, a newcomer can be first. The new holder confirms a hand-over within a
-//!   second, or the lock passes on: a paused waiter at the head costs that second, and up to two more until the others
-//!   notice.
-//! - *Readers and permits* are in a hash in the place of the lock, each with its own expiry, so the `SET NX` of a plain
-//!   lock fails. One script each takes, renews and releases them.
-//! - *Several locks*: one script takes all of them or none. In a cluster, the client takes them one after the other,
-//!   since each has its own slot.
-//! - *Wake-up*: by a message on the client's own channel. If the ACL forbids messages (`SUBSCRIBE`, `PUBLISH` or the
-//!   channel), waiters poll every 200 ms, and the client warns once.
-//! - *Holder died*: the lock is free after its TTL, and no key is left. The key expires with the lease, or, if there
-//!   were waiters, at most 12 s after their last heartbeat.
-//! - *Broken by force*: the holder learns at once by message, or else at its next renewal. *Deleted manually*: at its
-//!   next renewal.
-//! - *`PERSIST` on a lock*: the next renewal, or the next client that wants the lock, restores the expiry, and the
-//!   renewal logs a warning. This is no loss, since the holder had the lock all the time.
-//! - *Expiry*: the server's clock alone decides, and a jump of that clock moves the expiry.
-//! - *Connections*: one for commands; one for messages, opened with the first grant or waiter.
+//! - *Cost*: a free lock takes one round trip, with `SET NX PX`, and one script releases it. Tasks that ask at the same
+//!   moment share these requests. Readers and permits need one script for each operation.
+//! - *Several locks*: one script takes all of them or none. In a cluster or with fences, they are taken one by one.
+//! - *Order*: waiters are served in order, across processes, unless somebody deletes the lock's record. A waiter is
+//!   passed over if its Pub/Sub connection is down at the release, and loses its place after 10 s without a heartbeat.
+//!   The lock also passes on if a waiter doesn't confirm its turn within a second, so a paused waiter delays the queue
+//!   by that second, and by up to two more until the others notice.
+//! - *Wake-up*: a release sends a message on the waiting client's own channel. If the ACL forbids `SUBSCRIBE`,
+//!   `PUBLISH` or the channel, waiters poll every 200 ms and the client warns once.
+//! - *Losing a lock*: a dead holder's lock is free after its TTL. Its key expires with it, or at most 12 s after the
+//!   last heartbeat of a waiter. If a lock is broken, the holder is notified at once, or else finds out at its next
+//!   renewal, as it does if the key is deleted.
+//! - *Expiry*: only the server's clock counts, so a jump of that clock moves the expiry. If somebody runs `PERSIST` on
+//!   a lock, the holder keeps it, and the next renewal or the next client that wants it restores the expiry.
+//! - *Connections*: a client has one for commands, and opens one for messages with its first grant or waiter.
 //!
 //! # Behind sentinels
 //!
-//! The client asks every sentinel for the master, and believes a server only if it says itself that it is a master. It
-//! follows a failover at once and renews every lease on the new master, under the same owner token. A lease that the
-//! new master never received is lost. That can happen, since replication is asynchronous.
+//! The client asks every sentinel for the master, and uses a server only if that server confirms its role. After a
+//! failover, it immediately renews every lease on the new master. Replication is asynchronous, so the new master may
+//! never have received a lease, and that lease is lost.
 //!
 //! # In a cluster
 //!
-//! All keys of one lock are in one slot. The client follows the slot's master while slots move and masters are
-//! replaced. It renews leases with one pipeline for each master.
+//! All keys of a lock are in one slot, and the client follows that slot when it moves or its master is replaced. It
+//! renews leases with one pipeline per master.
 //!
-//! `docs/stores/redis.md` describes the URL options, the permissions, and the operation of the servers.
+//! `docs/stores/redis.md` describes the URL options, the permissions, and how to operate the servers.
 
 mod batch;
 mod cells;
@@ -94,18 +88,18 @@ pub use crate::{
     tls::Tls,
 };
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `redis:` and `rediss:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["redis", "rediss"], capabilities, open };
 
-/// The entry of a master behind sentinels in the registry.
+/// Like [`SCHEME`], but for `redis+sentinel:` and `rediss+sentinel:` URLs.
 pub const SENTINEL: Scheme =
     Scheme { names: &["redis+sentinel", "rediss+sentinel"], capabilities: sentinel_capabilities, open: open_watched };
 
-/// The entry of a cluster in the registry.
+/// Like [`SCHEME`], but for `redis+cluster:` and `rediss+cluster:` URLs.
 pub const CLUSTER: Scheme =
     Scheme { names: &["redis+cluster", "rediss+cluster"], capabilities: cluster_capabilities, open: open_cluster };
 
-/// The entries for URLs with `?fence=clock`. No scheme leads to them: they are the entries above with this option.
+/// Describes `?fence=clock` in the list of stores. [`SCHEME`], [`SENTINEL`] and [`CLUSTER`] open those URLs too.
 pub const FENCED: [Scheme; 3] = [
     Scheme { names: &[], capabilities: fenced_capabilities, open },
     Scheme { names: &[], capabilities: fenced_sentinel_capabilities, open: open_watched },

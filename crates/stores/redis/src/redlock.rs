@@ -1,39 +1,27 @@
-//! Locks by majority of several independent Redis servers (Redlock): `redlock://HOST1:PORT,HOST2:PORT,…` and
-//! `redlocks://` for TLS.
+//! Locks that a majority of independent Redis servers must grant, known as Redlock.
 //!
-//! **For efficiency only**, unless the URL has `?fence=clock`. The lock survives the loss of a minority of its servers.
-//! It has no fence from a counter: the counters of independent servers do not make one counter that only rises.
-//! Exclusion depends on assumptions about clocks and memory that nobody enforces. `docs/stores/redlock.md` says what
-//! breaks it, and `fencepost_core::quorum` has the rules of a round. The algorithm is described in
-//! <https://redis.io/docs/latest/develop/use/patterns/distributed-locks/>.
+//! Open `redlock://HOST1:PORT,HOST2:PORT,…`, or `redlocks://` for TLS, if a lock has to survive the loss of a minority
+//! of its servers. The client follows
+//! [the algorithm of Redis](https://redis.io/docs/latest/develop/use/patterns/distributed-locks/).
+//!
+//! These locks are **for efficiency only**, unless the URL has `?fence=clock`. Redlock relies on assumptions about
+//! clocks and memory that nobody enforces, and the counters of independent servers cannot provide a rising fence.
 //!
 //! # What to expect
 //!
-//! - *Free lock*: one `SET NX PX` to every server at once. The slowest server of the quorum decides how long it takes.
-//!   Each server has the same time limit for every answer, `node_timeout`; a slower one only loses its vote.
-//! - *Waiting*: a place in the queue of every server that the client can reach. Tickets from the waiters' own wall
-//!   clocks order the queues, so all servers have the same order. A release gives each server's vote to its first
-//!   waiter. Split votes come together by the tickets, and after a lost round a client waits for a random time.
-//! - *A lost round*: the client releases the lock on every server. If a server does not answer, it repeats that for as
-//!   long as the record could exist.
-//! - *A server that restarted* may have forgotten its promises, so it does not count until it has run for the claim's
-//!   TTL. Use one TTL for one lock, or set `restart_guard` to the longest.
-//! - *A server that comes back during a hold* gets the record with the next renewal by a quorum.
-//! - *Holder died, broken by force, deleted manually, `PERSIST`*: as on a single server, once a quorum of servers
-//!   agrees.
-//! - *Connections*: two to each server, as for a single one.
+//! - *Cost*: a free lock takes one `SET NX PX`, sent to all servers at once, so the slowest server of the majority
+//!   decides how long it takes. A server that doesn't reply within `node_timeout` only loses its vote.
+//! - *Order*: a waiter queues on every server that it can reach, with a ticket from its own wall clock, so all servers
+//!   have the same order. A release gives each server's vote to its first waiter, and the tickets settle split votes.
+//! - *Without a majority*, the client releases the lock on every server, and waits for a random time. If a server
+//!   doesn't reply, it repeats the release for as long as the record could exist.
+//! - *A restarted server* may have forgotten its locks, so its vote doesn't count until it has run for the requested
+//!   TTL. Always use the same TTL for a lock, or set `restart_guard` to the longest one. A server that returns while a
+//!   lock is held gets its record with the next successful renewal.
+//! - *Losing a lock* works as on [a single server](crate), once a majority agrees.
+//! - *Connections*: a client has two to each server.
 //!
-//! # Options of the URL
-//!
-//! | option | meaning |
-//! |---|---|
-//! | `user`, `password_file` | the login for every server that has none of its own in the URL |
-//! | `node_timeout` | each server's limit for an answer, 50 ms |
-//! | `connect_timeout` | the limit for one try to connect, 1 s |
-//! | `drift` | hundredths of the TTL given up for clocks that run differently, 1; 2 ms come on top |
-//! | `restart_guard` | for how long a server that restarted is not counted: the claim's TTL at least; `0` for servers that lose nothing |
-//! | `fence` | `clock`: each grant has a fence; `none` is the default |
-//! | `ca`, `cert`, `key` | with `redlocks:`, as for `rediss:` |
+//! `docs/stores/redlock.md` describes the URL options, and what can still lead to two holders.
 
 mod admission;
 mod claiming;
@@ -75,10 +63,10 @@ pub use self::{
     store::{RedlockStore, capabilities},
 };
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `redlock:` and `redlocks:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["redlock", "redlocks"], capabilities, open };
 
-/// The entry for URLs with `?fence=clock`. No scheme leads to it: it is the entry above with this option.
+/// Describes `?fence=clock` in the list of stores. It has no scheme of its own, since [`SCHEME`] opens those URLs too.
 pub const FENCED: Scheme = Scheme { names: &[], capabilities: fenced_capabilities, open };
 
 fn open(mut opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {

@@ -30,35 +30,50 @@ use crate::{
     servers::Servers,
 };
 
-/// Locks in one Redis server. Of the class [`Efficiency`]: it issues no fence, unless you call
-/// [`with_clock_fences`](RedisStore::with_clock_fences).
+/// A store that keeps locks on one Redis server, on a master behind sentinels, or in a cluster. Its locks are for
+/// [`Efficiency`] only, unless you call [`with_clock_fences`](Self::with_clock_fences).
 ///
-/// Dropping it ends its background work; grants then end by their TTL.
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks expire after their TTL.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_redis as redis; } }
+/// use fencepost::{Namespace, stores::redis::{RedisConfig, RedisStore}};
+///
+/// let config = RedisConfig { database: 2, ..RedisConfig::new("10.0.0.5", 6379) };
+/// let store = RedisStore::open(&config, &Namespace::default()).await?;
+/// let fenced = store.with_clock_fences(); // if the locks protect data
+/// # Ok(()) }
+/// ```
 pub struct RedisStore {
     pub(crate) client: Arc<Client>,
     pub(crate) capabilities: Capabilities,
 }
 
 impl RedisStore {
-    /// Connects, and warns (by `tracing`) of a server that may evict locks.
+    /// Connects to a single server, and logs a warning if its settings allow it to evict locks.
     ///
     /// # Errors
-    /// Of the [kinds](fencepost_core::error::ErrorKind) `Unavailable`, `PermissionDenied` or `Misconfigured`, within
-    /// the limits of `config`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if the server cannot be reached in time,
+    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
+    /// `Misconfigured` if the server is a sentinel, a cluster node or a writable replica.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &RedisConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](RedisStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](RedisStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &RedisConfig,
         namespace: &Namespace,
@@ -77,13 +92,14 @@ impl RedisStore {
         Self::over(Servers::One { connection, sentinels: None }, namespace, clock, capabilities())
     }
 
-    /// Connects to the master that sentinels watch, and follows it from then on.
+    /// Connects to the master that the sentinels name, and follows it through failovers. Unless you are testing, pass
+    /// [`BootClock::shared`] as the `clock`.
     ///
     /// # Errors
-    /// As for [`open`](RedisStore::open); `Misconfigured` when the sentinels know no such service.
+    /// The same as for [`open`](Self::open). The kind is also `Misconfigured` if the sentinels don't know the service.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_watched(
         config: &SentinelConfig,
         namespace: &Namespace,
@@ -105,13 +121,14 @@ impl RedisStore {
         Self::over(servers, namespace, clock, sentinel_capabilities())
     }
 
-    /// Connects to the masters of a cluster.
+    /// Connects to the masters of a cluster, and follows its slots when they move. Unless you are testing, pass
+    /// [`BootClock::shared`] as the `clock`.
     ///
     /// # Errors
-    /// As for [`open`](RedisStore::open); `Misconfigured` when the servers are no cluster.
+    /// Like those of [`open`](Self::open), except that `Misconfigured` means that the servers are not a cluster.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_cluster(
         config: &ClusterConfig,
         namespace: &Namespace,
@@ -264,7 +281,7 @@ impl fmt::Debug for RedisStore {
     }
 }
 
-/// The capabilities of a single Redis server.
+/// Returns what a single Redis server supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         store: STORE,
@@ -287,12 +304,12 @@ pub fn capabilities() -> Capabilities {
     }
 }
 
-/// The capabilities of a master that sentinels watch.
+/// Like [`capabilities`], but for a master behind sentinels.
 pub fn sentinel_capabilities() -> Capabilities {
     Capabilities { url: "redis+sentinel://SENTINEL,SENTINEL,SENTINEL/SERVICE", ..capabilities() }
 }
 
-/// The capabilities of a cluster.
+/// Like [`capabilities`], but for a cluster.
 pub fn cluster_capabilities() -> Capabilities {
     // Names have slots of their own, and one script has one slot.
     Capabilities { url: "redis+cluster://NODE,NODE", several: false, ..capabilities() }

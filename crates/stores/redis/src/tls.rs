@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-/// The files of a TLS connection, in PEM. Without `ca`, the client trusts the CAs of the system.
+/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificates of the CAs to trust.
+    /// The CA certificates to trust, or `None` to trust the system's.
     pub ca: Option<PathBuf>,
-    /// The client's certificate and its key, where the server demands one.
+    /// The client's certificate and private key, for servers that require one.
     pub client: Option<(PathBuf, PathBuf)>,
 }

@@ -33,11 +33,30 @@ use crate::{
 
 const MAGIC: &str = "fencepost-object ";
 
-/// An S3 bucket or Azure container for [`FencedObject`](fencepost_patterns::fenced::FencedObject). Clones share their
-/// connections.
+/// An S3 bucket or Azure container whose objects can reject writes from a holder that has lost its lock.
 ///
-/// Each object has up to 64 MiB, and begins with the line `fencepost-object 1 FENCE NONCE`. [`Objects::get`] returns
-/// the content without it. An existing object gets the line at its first fenced write.
+/// Pass it to a [`FencedObject`](fencepost_patterns::fenced::FencedObject), and take the lock in any store that has
+/// fences. Clones are cheap, because they share their connections.
+///
+/// An object can have up to 64 MiB. Its first fenced write puts the line `fencepost-object 1 FENCE NONCE` before the
+/// content, so other readers must either skip that line or use [`Objects::get`], which removes it.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(fence: fencepost_core::fence::Fence) -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_patterns as patterns; pub mod stores { pub use fencepost_s3 as s3; } }
+/// use fencepost::{patterns::fenced::FencedObject, stores::s3::Bucket};
+///
+/// let bucket = Bucket::open("s3://my-bucket/data?region=eu-west-1").await?;
+/// let prices = FencedObject::new(bucket, "prices.csv");
+///
+/// // Advancing to `lease.fence()` shuts out older holders, so do it before you read.
+/// let mut content = prices.advance(fence).await?.unwrap_or_default();
+/// content.extend_from_slice(b"4711,17\n");
+/// prices.replace(fence, &content).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Bucket {
     pub(crate) connection: Arc<Connection>,
@@ -45,13 +64,16 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Opens `s3://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`, with the same settings as for locks.
+    /// Opens `s3://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`, with the same URL options as for locks.
+    ///
+    /// Some servers silently ignore conditional writes, so this tests them on the object `PREFIX/.fencepost-probe`.
     ///
     /// # Errors
-    /// If the URL is invalid, the bucket cannot be read, or its server ignores conditions.
+    /// Fails with [`ErrorKind::Misconfigured`] if the bucket is missing or the server fails that test. It also fails if
+    /// the URL is invalid, or if the bucket cannot be reached or read.
     ///
     /// # Cancel safety
-    /// Safe: it writes only the object `PREFIX/.fencepost-probe`.
+    /// This call is cancel safe, because it writes only the test object.
     pub async fn open(url: &str) -> Result<Self, Error> {
         Self::open_url(StoreUrl::parse(url)?).await
     }

@@ -1,9 +1,12 @@
-//! Locks in object storage: `s3://BUCKET/PREFIX` and `az://CONTAINER/PREFIX`. [`Bucket`] also holds fenced objects.
+//! Locks in S3 or Azure Blob Storage, which you open with `s3://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`.
 //!
-//! A lock is one object with its holders, its queue and its fence. Each change is a read and a conditional write. The
-//! core's engine has the rules; this crate has the transport, the settings and the errors.
+//! Use this store for jobs, deployments and leaders if you have no server of your own. Waiters poll and every request
+//! costs money, so it doesn't suit a lock for every order. A lock is one object that clients change with conditional
+//! writes, and every grant has a fence, so it is safe **for correctness** within one region.
 //!
-//! The manual has the settings, permissions and costs: `docs/stores/s3.md`.
+//! If the data that you protect is itself an object, a [`Bucket`] lets it reject stale writes.
+//!
+//! `docs/stores/s3.md` describes the URL options, the permissions and the costs.
 
 mod backend;
 mod bucket;
@@ -34,10 +37,10 @@ use fencepost_core::{
 pub use crate::bucket::Bucket;
 use crate::{backend::ObjectBackend, config::Config, service::Service};
 
-/// The registry's entry for S3.
+/// Lets `Locks::open` open `s3:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["s3"], capabilities: || capabilities(Service::S3), open };
 
-/// The registry's entry for Azure Blob Storage.
+/// Like [`SCHEME`], but for the `az:` URLs of Azure Blob Storage.
 pub const AZURE: Scheme = Scheme { names: &["az"], capabilities: || capabilities(Service::Azure), open };
 
 fn capabilities(service: Service) -> Capabilities {

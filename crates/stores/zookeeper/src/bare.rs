@@ -21,7 +21,8 @@ use crate::{
     wire::{Code, CreateMode, CreateResponse, GetChildrenResponse, Request, Stat},
 };
 
-/// A session of its own, over the same kind of connection as the store's.
+/// A session that sends the raw requests of a lock, so that a benchmark can compare them with the real thing. You don't
+/// need it to take locks.
 #[derive(Clone, Debug)]
 pub struct BareZooKeeper {
     session: Arc<Session>,
@@ -35,13 +36,13 @@ impl UnwindSafe for BareZooKeeper {}
 impl RefUnwindSafe for BareZooKeeper {}
 
 impl BareZooKeeper {
-    /// Opens a session of the default TTL.
+    /// Opens a session with the default TTL, over the same kind of connection as the store uses.
     ///
     /// # Errors
-    /// As for [`ZooKeeperStore::open`](crate::ZooKeeperStore::open).
+    /// Connecting can fail as in [`ZooKeeperStore::open`](crate::ZooKeeperStore::open).
     ///
     /// # Cancel safety
-    /// Safe: connecting creates no node.
+    /// This call is cancel safe, because connecting creates no node.
     pub async fn connect(config: &ZooKeeperConfig) -> Result<Self, Error> {
         let servers = Servers::new(&config.secured())?;
         let events = Weak::<Listener>::new();
@@ -50,13 +51,13 @@ impl BareZooKeeper {
         Ok(Self { session, chroot: config.chroot.clone(), access: config.access })
     }
 
-    /// Makes a container node, unless it exists.
+    /// Creates a container node at `path` under the chroot, unless it already exists.
     ///
     /// # Errors
-    /// If the servers refuse the request or do not answer.
+    /// Fails if the servers refuse the request or do not reply.
     ///
     /// # Cancel safety
-    /// The container may be made.
+    /// If you drop the future, the container may have been created.
     pub async fn make_container(&self, path: &str) -> Result<(), Error> {
         let create = Request::create(&self.path(path), &[], self.access, CreateMode::Container);
         match self.session.ask::<CreateResponse>(create).await {
@@ -66,14 +67,14 @@ impl BareZooKeeper {
         }
     }
 
-    /// Makes an ephemeral sequential node below `container` and lists the container in the same round trip, as a claim
-    /// does. Returns the node's whole path.
+    /// Creates an ephemeral sequential node in `container` and lists the container in the same round trip, as taking a
+    /// lock does. Returns the node's full path.
     ///
     /// # Errors
-    /// If the servers refuse the request or do not answer.
+    /// Fails if the servers refuse the request or do not reply.
     ///
     /// # Cancel safety
-    /// The node may be made; it ends with the session.
+    /// If you drop the future, the node may have been created, and then it lasts until the session ends.
     pub async fn create(&self, container: &str, name: &str, data: &[u8]) -> Result<String, Error> {
         let container = self.path(container);
         let node = format!("{container}/{name}");
@@ -87,25 +88,25 @@ impl BareZooKeeper {
         created.map(|created| created.path).map_err(claimed)
     }
 
-    /// Removes the node that [`create`](BareZooKeeper::create) returned.
+    /// Deletes the node that [`create`](BareZooKeeper::create) returned, as a release does.
     ///
     /// # Errors
-    /// If the servers refuse the request or do not answer.
+    /// Fails if the servers refuse the request or do not reply.
     ///
     /// # Cancel safety
-    /// The node may be removed.
+    /// If you drop the future, the node may have been deleted.
     pub async fn delete(&self, whole_path: &str) -> Result<(), Error> {
         self.session.ask(Request::delete(whole_path)).await.map_err(claimed)
     }
 
-    /// Watches the node `ahead`. The returned future completes as a waiter does: after that node is deleted, and a read
-    /// has confirmed the node `own`.
+    /// Watches the node `ahead`, as a waiter does. The returned future completes once that node is deleted and a read
+    /// has confirmed that the node `own` still exists.
     ///
     /// # Errors
-    /// If the servers refuse the request or do not answer.
+    /// Fails if the servers refuse the request or do not reply.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This call is cancel safe.
     pub async fn wait_behind(&self, ahead: &str, own: &str) -> Result<impl Future<Output = Result<(), Error>>, Error> {
         let (watcher, deleted) = oneshot::channel();
         self.session.watch(ahead, watcher).await.map_err(claimed)?;
@@ -115,13 +116,13 @@ impl BareZooKeeper {
         })
     }
 
-    /// One write that changes nothing.
+    /// Sends an empty transaction, so that you can measure the latency of a write.
     ///
     /// # Errors
-    /// If the servers do not answer.
+    /// Fails if the servers refuse the request or do not reply.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This call is cancel safe.
     pub async fn round_trip(&self) -> Result<(), Error> {
         self.session.ask(Request::empty_transaction()).await.map_err(claimed)
     }

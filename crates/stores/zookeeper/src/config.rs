@@ -15,54 +15,55 @@ use fencepost_core::{
 
 const DEFAULT_PORT: u16 = 2181;
 
-/// The ACL of the nodes that Fencepost creates.
+/// Decides who may use the nodes that Fencepost creates, as the URL option `acl` does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
-    /// Everybody has all permissions.
+    /// Every client of the ensemble has all permissions, and so can also delete your locks.
     #[default]
     Open,
-    /// Clients with the same login or certificate have all permissions, and others have none.
+    /// Only clients with the same login or certificate have access, so this needs one of the two.
     Creator,
 }
 
-/// The layout of a lock's nodes, which decides with which other libraries Fencepost shares locks.
+/// The layout of a lock's nodes, which decides whether you share locks with Curator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recipe {
-    /// Fencepost's own layout. Foreign nodes are ignored.
+    /// Fencepost's own layout, which supports readers and permits, and ignores other programs' nodes.
     #[default]
     Fencepost,
-    /// The nodes of Curator's `InterProcessMutex`. Every node with a number in its name counts, whichever program made
-    /// it.
+    /// The layout of Curator's `InterProcessMutex` at `/NAMESPACE/NAME`, so that it and Fencepost exclude each other.
+    /// Any program's node with a number in its name counts as a claim, and there are no readers or permits.
     Curator,
 }
 
-/// How to reach a ZooKeeper ensemble. `Debug` shows no secret.
+/// The settings for an ensemble, which you pass to [`ZooKeeperStore::open`](crate::ZooKeeperStore::open) to configure
+/// the store in code rather than by URL. Its `Debug` output leaves out secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ZooKeeperConfig {
-    /// The servers, host and port.
+    /// The host and port of each server.
     pub servers: Vec<(String, u16)>,
-    /// The path below which all nodes lie. It must exist. Empty for the root.
+    /// An existing path under which to keep all nodes, such as `/apps/shop`. Leave it empty to use the root.
     pub chroot: String,
-    /// User and password of the `digest` scheme.
+    /// The user and password for the `digest` scheme. Unlike a login in a URL, this leaves `access` as it is.
     pub login: Option<(String, String)>,
-    /// The ACL of the nodes that Fencepost creates.
+    /// Who may use the nodes that Fencepost creates.
     pub access: Access,
-    /// The layout of a lock's nodes.
+    /// Whether to use Fencepost's node layout, or share locks with Curator.
     pub recipe: Recipe,
-    /// TLS; `None` for a plain connection.
+    /// The TLS settings, or `None` to connect without encryption.
     pub tls: Option<Tls>,
-    /// The limit for the answer to one request.
+    /// How long to wait for the reply to one request.
     pub timeout: Duration,
-    /// The limit for one try to connect to one server, its handshake included.
+    /// How long one attempt to connect to a server may take, including the handshake.
     pub connect_timeout: Duration,
 }
 
-/// The files of a TLS connection, in PEM. Without `ca` the certificates that the system trusts are used.
+/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificates of the CAs to trust.
+    /// The CA certificates to trust, or `None` to trust the system's.
     pub ca: Option<PathBuf>,
-    /// The client's certificate and its key, where the server demands one.
+    /// The client's certificate and private key, for servers that require one.
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
@@ -70,7 +71,7 @@ pub struct Tls {
 pub(crate) type SecuredConfig = Secured<ZooKeeperConfig>;
 
 impl ZooKeeperConfig {
-    /// Plain connections without a login, with limits of 3 s for an answer and 2 s for connecting.
+    /// Creates settings without TLS or a login, and with timeouts of 3 s for a reply and 2 s for connecting.
     pub fn new(servers: Vec<(String, u16)>) -> Self {
         Self {
             servers,
@@ -84,13 +85,14 @@ impl ZooKeeperConfig {
         }
     }
 
-    /// Reads `zookeeper://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]…][/CHROOT]`, or the same with `zookeepers:` for TLS.
-    /// Options: `user`, `password_file`, `acl`, `recipe`, `timeout`, `connect_timeout`, and with TLS `ca`, `cert`,
-    /// `key`.
+    /// Reads the settings from `zookeeper://[USER:PASSWORD@]HOST[:PORT],…[/CHROOT]`, or from `zookeepers:` for TLS.
+    ///
+    /// `docs/stores/zookeeper.md` lists the options. A config holds a fixed password and always verifies TLS, so open
+    /// the store by its URL if you need a password file that rotates, or `tls_verify`.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
-    /// option.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
+    /// unknown option or one that a config cannot hold, such as `crl`.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Self::read(url)?.into_config()
     }

@@ -1,39 +1,37 @@
-//! Locks in a ZooKeeper ensemble: `zookeeper://h1,h2,h3/CHROOT`, and `zookeepers://` for TLS.
+//! Locks in a ZooKeeper ensemble, which you open with `zookeeper://H1,H2,H3/CHROOT`, or `zookeepers://` for TLS.
 //!
-//! **For correctness.** A lock is an ephemeral sequential node. Its fence is the number of the transaction that made
-//! the node, which rises with everything that happens in the ensemble, through failovers and restarts.
+//! This store is safe **for correctness**, on one server or on an ensemble of version 3.9.4 or later. A lock is an
+//! ephemeral sequential node, and its fence is the number of the transaction that created the node, which keeps rising
+//! through failovers and restarts. If the protected data is in the same ensemble, a [`ZooKeeperGuard`] makes your
+//! transaction succeed only while you hold the lock.
 //!
 //! # What to expect
 //!
-//! - *Free lock*: the client creates a node, and reads the queue right behind it. A release deletes the node.
-//! - *Order*: first come, first served, across processes, in the order of the transactions that made the nodes.
-//! - *Wake-up*: each waiter watches the node before it. A release wakes one waiter. In a long queue, a waiter
-//!   can also wake before its turn.
-//! - *Readers*: all readers without a writer before them hold the lock together, and carry the last writer's fence. A
-//!   writer keeps its place when it becomes a reader.
-//! - *Permits*: a node for each permit that is held. One transaction makes the nodes of a claim, and its number is
-//!   their fence. The limit can change.
-//! - *Holder died*: the lock is free when the session ends, up to a tick after the TTL. The same is true for the place
-//!   of a dead waiter.
-//! - *Forgotten claims and grants*: a session keeps all its nodes alive, so the store removes a claim that nobody
-//!   awaits after two seconds, and a grant that nobody renews after its TTL.
-//! - *Deleted or broken*: the holder learns at once, or 50 ms after its grant if it happened before.
-//!   With more than 10,000 claims in one client, that takes 2 µs longer for each, up to a second more.
-//! - *Renewal*: the heartbeats of the session renew all its leases. A lease counts from the heartbeat *before* the last
-//!   one (`session/heartbeat.rs` has the reason), so it always has about half of its TTL left while all is well.
-//! - *Sessions*: thousands of locks with the same TTL share one. The client opens it when it needs one, and again after
-//!   a loss.
+//! - *Cost*: one round trip takes a free lock, by creating a node and reading the queue. A release deletes the node.
+//! - *Order*: waiters are served in order, across processes. Each watches the node before it, so a release wakes only
+//!   one, although in a long queue a waiter can also wake before its turn.
+//! - *Readers* with no writer before them hold the lock together, and carry the last writer's fence. A writer keeps its
+//!   place when it becomes a reader.
+//! - *Permits* have a node each. One transaction creates all that you ask for, and its number is their fence.
+//! - *Losing a lock*: a dead holder's lock and a dead waiter's place are free when the session ends, up to a tick after
+//!   the TTL. If a lock is broken or its node deleted, the holder learns at once, but no earlier than 50 ms after its
+//!   grant. With more than 10,000 claims in one client, that can take up to a second longer.
+//! - *Sessions*: thousands of locks with the same TTL share a session, which the client opens when it needs one. A
+//!   session would keep forgotten nodes alive, so the store removes a claim that nobody awaits after two seconds, and a
+//!   grant that nobody renews after its TTL.
+//! - *Renewal*: the session's heartbeats renew all its leases. A lease counts from the heartbeat *before* the last one,
+//!   so it is normal for it to have only about half of its TTL left.
 //!
-//! # The client
-//!
-//! This crate has its own client for ZooKeeper. Two things decide how long the client may trust a lease: when exactly
-//! the client sent which request, and which answers came from a quorum. A general client hides both. Rejected: the
-//! crate `zookeeper-client`. It reports the end of a session after 7/5 of its timeout, keeps requests of callers that
-//! gave up and sends them after a reconnect (which creates a node that nobody owns), has no time limit for a request,
-//! and brings a second reactor thread and, with TLS, a second provider of cryptography. Locks need only a small part of
-//! the protocol.
-//!
-//! The settings of the URL, the permissions that a user needs, and how to run it: `docs/stores/zookeeper.md`.
+//! `docs/stores/zookeeper.md` describes the URL options, the permissions, and how to operate the ensemble.
+
+// # Design
+//
+// **This crate has its own client for ZooKeeper.** Two things decide how long the client may trust a lease: when
+// exactly the client sent which request, and which answers came from a quorum (see `session/heartbeat.rs`). A general
+// client hides both. Rejected: the crate `zookeeper-client`. It reports the end of a session after 7/5 of its timeout,
+// keeps requests of callers that gave up and sends them after a reconnect (which creates a node that nobody owns), has
+// no time limit for a request, and brings a second reactor thread and, with TLS, a second provider of cryptography.
+// Locks need only a small part of the protocol.
 
 mod attempt;
 mod bare;
@@ -84,10 +82,10 @@ pub use crate::{
 
 const STORE: &str = "ZooKeeper";
 
-/// The entry of this store in the registry.
+/// Lets `Locks::open` open `zookeeper:` and `zookeepers:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["zookeeper", "zookeepers"], capabilities, open };
 
-/// The facts about a ZooKeeper ensemble.
+/// Returns what a ZooKeeper ensemble supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         store: STORE,

@@ -36,10 +36,22 @@ use crate::{
     listing, permits, release, renewal, upkeep,
 };
 
-/// Locks in a ZooKeeper ensemble. The store has the class [`Correctness`]: the fence is the transaction that made the
-/// lock's node.
+/// A store that keeps locks in a ZooKeeper ensemble, and uses the transaction that created a lock's node as its fence.
 ///
-/// Dropping it ends its background work; grants then end with their sessions.
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks end with their sessions.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use fencepost::{Locks, Namespace, clock::BootClock, stores::zookeeper::{ZooKeeperConfig, ZooKeeperStore}};
+///
+/// let config = ZooKeeperConfig::new(vec![("10.0.0.5".into(), 2181)]);
+/// let store = ZooKeeperStore::open(&config, &Namespace::default()).await?;
+/// let locks = Locks::with_store(std::sync::Arc::new(store), BootClock::shared())?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct ZooKeeperStore {
     client: Arc<Client>,
@@ -47,25 +59,26 @@ pub struct ZooKeeperStore {
 }
 
 impl ZooKeeperStore {
-    /// Connects with a session of the default TTL, and checks that the chroot exists.
+    /// Opens a session with the default TTL, and checks that the chroot exists.
     ///
     /// # Errors
-    /// Of [kind](fencepost_core::error::ErrorKind) `Unavailable`, `PermissionDenied` or `Misconfigured`, within the
-    /// limits of `config`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no server can be reached in time,
+    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
+    /// `Misconfigured` if the chroot is missing, TLS fails or the server is not ZooKeeper.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &ZooKeeperConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](ZooKeeperStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](ZooKeeperStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &ZooKeeperConfig,
         namespace: &Namespace,

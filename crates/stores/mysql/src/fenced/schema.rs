@@ -4,7 +4,7 @@ use fencepost_core::error::{Error, ErrorKind, Operation};
 
 use crate::{config::MysqlConfig, connection::Connection, failure::Failure, statements::bytes};
 
-/// The SQLSTATE by which a strict table rejects a write of a transaction without a fence.
+/// The SQLSTATE of a write that a strict table rejected because the transaction has set no fence.
 pub const NO_FENCE: &str = "45FP3";
 
 /// Lets statements wait for the application's transactions almost as long as the client waits for a reply.

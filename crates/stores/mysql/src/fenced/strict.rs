@@ -36,12 +36,48 @@ use super::{
 };
 use crate::{config::MysqlConfig, connection::Connection, failure::Failure, receipt::column};
 
-/// The SQLSTATE by which a strict table rejects a write to a row of a lock that the transaction does not hold.
+/// The SQLSTATE of a write that a strict table rejected because the row belongs to another lock, or because the table
+/// has a [declared lock](StrictTable::lock) and the fence names none.
 pub const WRONG_LOCK: &str = "45FP5";
 
-/// A table that rejects each `INSERT`, `UPDATE` and `DELETE` unless the transaction has run
-/// `CALL fencepost_add_fence(?, ?)` with its lock and a fence that is at least as new as the row's.
-/// [`FencedTable::strict`](super::FencedTable::strict) makes one.
+/// A table whose triggers reject every `INSERT`, `UPDATE` and `DELETE` that has a stale fence or none.
+///
+/// Get one from [`FencedTable::strict`](super::FencedTable::strict), and [`install`](Self::install) it. Every
+/// transaction must then pass its lock and fence to `fencepost_add_fence`, so update all writers first. They need the
+/// permission to execute Fencepost's procedures.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub mod store { pub use fencepost_core::url; }
+/// #     pub mod stores { pub use fencepost_mysql as mysql; } }
+/// use fencepost::{store::url::StoreUrl, stores::mysql::fenced::FencedTable};
+///
+/// let orders = FencedTable::new("orders")?.strict().lock("orders/{id}")?;
+/// orders.install(StoreUrl::parse("mysql://admin@10.0.0.5/shop")?).await?;
+/// # Ok(()) }
+/// ```
+///
+/// The holder of `orders/1001` then writes with the number from `lease.fence()`:
+///
+/// ```no_run
+/// # async fn example(db: &mut mysql_async::Conn, fence: i64) -> Result<(), Box<dyn std::error::Error>> {
+/// use mysql_async::{TxOpts, prelude::Queryable};
+///
+/// let mut work = db.start_transaction(TxOpts::default()).await?;
+/// work.exec_drop("CALL fencepost_add_fence(?, ?)", ("orders/1001", fence)).await?;
+/// work.query_drop("UPDATE orders SET state = 'shipped' WHERE id = 1001").await?;
+/// work.commit().await?;
+/// # Ok(()) }
+/// ```
+///
+/// If a write depends on what you read, first advance those rows in a transaction of their own, or an older holder can
+/// still change them in between. With `sqlx`, `fencepost::sqlx::fenced` does all of this for you. For other drivers,
+/// follow "Other drivers" in `docs/guides/fence-a-resource.md`.
+///
+/// A rejected write has the SQLSTATE [`STALE_FENCE`](super::STALE_FENCE), [`WRONG_LOCK`] or
+/// [`NO_FENCE`](super::NO_FENCE). Always roll back after one, or MariaDB keeps what it wrote to other tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrictTable {
     pub(super) table: String,
@@ -55,56 +91,63 @@ pub struct StrictTable {
 }
 
 impl StrictTable {
-    /// Names the columns of the primary key, in their order. By default, [`install`](Self::install) asks the server,
-    /// and [`install_statements`](Self::install_statements) assumes `id`.
+    /// Names the columns of the primary key, in their order. You need this for
+    /// [`install_statements`](Self::install_statements) unless the key is `id`, whereas [`install`](Self::install) can
+    /// ask the server.
     ///
     /// # Errors
-    /// `InvalidInput` if a name is not valid for a column.
+    /// Fails with [`ErrorKind::InvalidInput`] if a name is not valid for a column.
     pub fn key(self, columns: &[impl AsRef<str>]) -> Result<Self, Error> {
         let key = columns.iter().map(|name| named("column", name.as_ref())).collect::<Result<_, _>>()?;
         Ok(Self { key, ..self })
     }
 
-    /// Declares the lock of each row, as in `accounts/{id}`. The table then rejects updates and deletes under other
-    /// locks, and all writes whose fence names no lock. A binary column appears in the name as lower-case hexadecimal
-    /// digits.
+    /// Declares which lock protects each row, with column names in braces, as in `accounts/{id}`.
+    ///
+    /// Use it whenever a row's columns determine its lock, because the table can then catch a writer that took the
+    /// wrong one. It rejects updates and deletes under other locks, and all writes whose fence names no lock. A binary
+    /// column appears in the name as lower-case hexadecimal digits.
     ///
     /// # Errors
-    /// `InvalidInput` for braces that are empty or not in pairs.
+    /// Fails with [`ErrorKind::InvalidInput`] if the braces are empty or unpaired, or if the pattern is empty, is
+    /// longer than 512 bytes or has control characters.
     pub fn lock(self, pattern: &str) -> Result<Self, Error> {
         Ok(Self { lock: Some(LockPattern::new(pattern)?), ..self })
     }
 
-    /// The SQL that adds the columns, the triggers and what they need. Run it on one connection. It can be run again,
-    /// and upgrades an older table. Unlike [`install`](Self::install), it always replaces the triggers, and so waits for
-    /// the table's open transactions.
+    /// Returns the SQL that adds the columns, the triggers and what they need, for your own migration tool.
+    ///
+    /// Run all statements on one connection. They are safe to repeat, and upgrade an older installation. Unlike
+    /// [`install`](Self::install), they always replace the triggers, and so wait for the table's open transactions.
     pub fn install_statements(&self) -> Vec<String> {
         let script = self.script();
         [script.preparation(), script.replacement()].concat()
     }
 
-    /// The SQL that removes the triggers and the fences of deleted rows. The columns stay. It can be run again.
+    /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the columns.
     ///
-    /// The table then accepts stale writes: the basic trigger, which the installation has replaced, does not come back.
+    /// Run it before you drop or rename the table, or change its key. It is safe to repeat. The table then accepts
+    /// stale writes until you fence it again, even if it had the basic trigger before.
     pub fn removal_statements(&self) -> Vec<String> {
         self.script().removal()
     }
 
-    /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names. It logs a warning if
-    /// it removes a [declared lock](Self::lock).
+    /// Makes the table strict in the database that `url` names, as `fencepost fence-table --strict` does.
     ///
     /// A service can call this at every start, because it leaves a table that is up to date alone, and so waits for no
-    /// dump or transaction. It needs the `TRIGGER` permission to see that.
+    /// dump or transaction. It needs the `TRIGGER` permission to see that. It logs a warning if it removes a
+    /// [declared lock](Self::lock).
     ///
     /// The triggers run as the account that has created them, so writes fail once that account is dropped. This method
     /// then replaces them with its own, or fails if the procedures that all strict tables share are affected too.
     ///
     /// # Errors
-    /// As for [`MysqlStore::open`](crate::MysqlStore::open). The kind is `Misconfigured` if the table is missing, or if
-    /// triggers cannot check all writes to it.
+    /// Fails with [`ErrorKind::Misconfigured`] if the table is missing, or if triggers cannot check all writes to it,
+    /// as with a cascading foreign key. Connecting can fail as in [`MysqlStore::open`](crate::MysqlStore::open).
     ///
     /// # Cancel safety
-    /// The table may have old and new triggers, and checks its writes at least as before. Do it again.
+    /// If you drop the future, the table may have a mix of old and new triggers, which check at least as much as
+    /// before. Repeat the call to finish.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
         let config = &MysqlConfig::read(url.clone())?;
         let connection = Connection::new(config, BootClock::shared())?;
@@ -139,13 +182,14 @@ impl StrictTable {
         installed.await.map_err(|failure| url.redact(failure.error(Operation::Update, None)))
     }
 
-    /// Runs the [`removal_statements`](Self::removal_statements) in the database that `url` names.
+    /// Turns all checks off, by running the [`removal_statements`](Self::removal_statements) in the database at `url`.
     ///
     /// # Errors
-    /// As for [`MysqlStore::open`](crate::MysqlStore::open).
+    /// Fails if the server rejects a statement, or if connecting fails as in
+    /// [`MysqlStore::open`](crate::MysqlStore::open).
     ///
     /// # Cancel safety
-    /// The table may keep some of its triggers; doing it again is safe.
+    /// If you drop the future, the table may keep some of its triggers. It is safe to repeat the call.
     pub async fn remove(&self, url: StoreUrl) -> Result<(), Error> {
         let config = &MysqlConfig::read(url.clone())?;
         let connection = Connection::new(config, BootClock::shared())?;

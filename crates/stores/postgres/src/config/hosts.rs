@@ -14,12 +14,12 @@ use super::libpq::Settings;
 
 pub(super) const DEFAULT_PORT: u16 = 5432;
 
-/// Where one server listens.
+/// The address of one server in a [`PostgresConfig`](crate::PostgresConfig).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// A host's name or address, and a port.
+    /// A host name or IP address, and a port.
     Tcp(String, u16),
-    /// The directory of a local socket, and the port that its name ends with.
+    /// The directory of a Unix socket, such as `/run/postgresql`, and the port number in the socket's name.
     Socket(PathBuf, u16),
 }
 

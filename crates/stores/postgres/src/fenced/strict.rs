@@ -27,19 +27,48 @@ use tokio_postgres::Transaction;
 
 use crate::{config::PostgresConfig, connection::Connection, failure::Failure, session::Session};
 
-/// The SQLSTATE by which a strict table rejects a write of a transaction without a fence, and `TRUNCATE`.
+/// The SQLSTATE of a write or `TRUNCATE` that a strict table rejected because the transaction has set no fence.
 pub const NO_FENCE: &str = "FP010";
 
-/// The SQLSTATE by which a strict table rejects a write to a row of a lock that the transaction does not hold.
+/// The SQLSTATE of a write that a strict table rejected because the row belongs to another lock, or because the table
+/// has a [declared lock](StrictTable::lock) and the fence names none.
 pub const WRONG_LOCK: &str = "FP011";
 
-/// A table that rejects each `INSERT`, `UPDATE` and `DELETE` unless the transaction has run
-/// `SELECT fencepost_add_fence($1, $2)` with its lock and a fence that is at least as new as the row's.
-/// [`FencedTable::strict`](super::FencedTable::strict) makes one.
+/// A table whose triggers reject every `INSERT`, `UPDATE` and `DELETE` that has a stale fence or none.
 ///
-/// With `sqlx`, write to it through `fencepost::sqlx::fenced`. For other drivers, "Other drivers" in
-/// `docs/guides/fence-a-resource.md` has the statements. If your driver hides the SQLSTATE, as Diesel does, check the
-/// error's constraint name: `fencepost_stale`, `fencepost_wrong_lock` or `fencepost_no_fence`.
+/// Get one from [`FencedTable::strict`](super::FencedTable::strict), and [`install`](Self::install) it. Every
+/// transaction must then pass its lock and fence to `fencepost_add_fence`, so update all writers first.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub mod store { pub use fencepost_core::url; }
+/// #     pub mod stores { pub use fencepost_postgres as postgres; } }
+/// use fencepost::{store::url::StoreUrl, stores::postgres::fenced::FencedTable};
+///
+/// let orders = FencedTable::new("orders")?.strict().lock("orders/{id}")?;
+/// orders.install(StoreUrl::parse("postgres://admin@10.0.0.5/shop")?).await?;
+/// # Ok(()) }
+/// ```
+///
+/// The holder of `orders/1001` then writes with the number from `lease.fence()`:
+///
+/// ```no_run
+/// # async fn example(db: &mut tokio_postgres::Client, fence: i64) -> Result<(), Box<dyn std::error::Error>> {
+/// let work = db.transaction().await?;
+/// work.execute("SELECT fencepost_add_fence($1, $2)", &[&"orders/1001", &fence]).await?;
+/// work.execute("UPDATE orders SET state = 'shipped' WHERE id = 1001", &[]).await?;
+/// work.commit().await?;
+/// # Ok(()) }
+/// ```
+///
+/// If a write depends on what you read, first advance those rows in a transaction of their own, or an older holder can
+/// still change them in between. With `sqlx`, `fencepost::sqlx::fenced` does all of this for you. For other drivers,
+/// follow "Other drivers" in `docs/guides/fence-a-resource.md`.
+///
+/// A rejected write has the SQLSTATE [`STALE_FENCE`](super::STALE_FENCE), [`WRONG_LOCK`] or [`NO_FENCE`]. If your
+/// driver hides it, check the constraint name: `fencepost_stale`, `fencepost_wrong_lock` or `fencepost_no_fence`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrictTable {
     /// The quoted name, with its schema if the user has named one.
@@ -49,17 +78,20 @@ pub struct StrictTable {
 }
 
 impl StrictTable {
-    /// Declares the lock of each row, as in `accounts/{id}`. The table then rejects updates and deletes under other
-    /// locks, and all writes whose fence names no lock.
+    /// Declares which lock protects each row, with column names in braces, as in `accounts/{id}`.
+    ///
+    /// Use it whenever a row's columns determine its lock, because the table can then catch a writer that took the
+    /// wrong one. It rejects updates and deletes under other locks, and all writes whose fence names no lock.
     ///
     /// # Errors
-    /// `InvalidInput` for braces that are empty or not in pairs.
+    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the braces are empty or unpaired,
+    /// or if the pattern is empty, is longer than 512 bytes or has control characters.
     pub fn lock(self, pattern: &str) -> Result<Self, Error> {
         Ok(Self { lock: Some(LockPattern::new(pattern)?), ..self })
     }
 
-    /// The SQL that adds the column, the triggers and their tables. It can be run again, and upgrades an older table.
-    /// It takes no lock on a table that is up to date.
+    /// Returns the SQL that adds the column, the triggers and their side tables, for your own migration tool. It is
+    /// safe to repeat, since it upgrades an older installation and takes no lock on a table that is up to date.
     pub fn install_statements(&self) -> Vec<String> {
         vec![block(&format!(
             include_str!("../sql/strict_table.sql"),
@@ -78,25 +110,28 @@ impl StrictTable {
         ))]
     }
 
-    /// The SQL that removes the triggers and the fences of deleted rows. The column stays. It can be run again.
+    /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the column.
     ///
-    /// The table then accepts stale writes: the basic trigger, which the installation has replaced, does not come back.
+    /// Run it before you drop or rename the table, or change its key. It is safe to repeat. The table then accepts
+    /// stale writes until you fence it again, even if it had the basic trigger before.
     pub fn removal_statements(&self) -> Vec<String> {
         vec![block(&format!(include_str!("../sql/strict_table_removal.sql"), table = literal(&self.table)))]
     }
 
-    /// Runs the [`install_statements`](Self::install_statements) in the database that `url` names. It logs a warning if
-    /// the triggers cannot protect this kind of table completely, or if it removes a [declared lock](Self::lock).
+    /// Makes the table strict in the database that `url` names, as `fencepost fence-table --strict` does.
     ///
     /// A service can call this at every start, because it takes no lock on a table that is up to date. To change or
-    /// repair a table, it waits for the table's open transactions, and gives up within the URL's `timeout`.
+    /// repair a table, it waits for the table's open transactions, and gives up within the URL's `timeout`. It logs a
+    /// warning if the triggers cannot protect this kind of table completely, or if it removes a
+    /// [declared lock](Self::lock).
     ///
     /// # Errors
-    /// As for [`PostgresStore::open`](crate::PostgresStore::open). The kind is `Misconfigured` if the table is missing,
-    /// has no primary key, or has the column with another type than `bigint`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
+    /// key, or has a fence column that is not a `bigint`, and `Unavailable` if the table stays busy. Connecting can
+    /// fail as in [`PostgresStore::open`](crate::PostgresStore::open).
     ///
     /// # Cancel safety
-    /// Safe: the server does all of it or nothing.
+    /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
         let warnings = run(&url, |session| async move {
             let warnings = session.query_text(&self.find_warnings(), &[]).await?;
@@ -108,13 +143,13 @@ impl StrictTable {
         Ok(())
     }
 
-    /// Runs the [`removal_statements`](Self::removal_statements) in the database that `url` names.
+    /// Turns all checks off, by running the [`removal_statements`](Self::removal_statements) in the database at `url`.
     ///
     /// # Errors
-    /// As for [`PostgresStore::open`](crate::PostgresStore::open).
+    /// Like [`install`](Self::install), this fails if it cannot connect, or if the table stays busy.
     ///
     /// # Cancel safety
-    /// Safe: the server does all of it or nothing.
+    /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn remove(&self, url: StoreUrl) -> Result<(), Error> {
         run(&url, |session| async move { session.script(&self.removal_statements().join(";\n")).await }).await
     }
@@ -138,17 +173,17 @@ impl StrictTable {
     }
 }
 
-/// Sets the fence for all writes of this transaction to strict tables. It ends with the transaction.
+/// Sets the fence for all writes to strict tables until this transaction ends.
 ///
 /// This fence names no lock, so the table cannot distinguish it from another lock's fence, and a table with a
 /// [declared lock](StrictTable::lock) rejects it. Run `SELECT fencepost_add_fence($1, $2)` with the lock's name and the
 /// fence instead, which works with every strict table and every driver.
 ///
 /// # Errors
-/// If the connection or the transaction has failed. A stale fence is an error of the writes that follow.
+/// Fails if the connection or the transaction has failed. A stale fence is only reported by the writes that follow.
 ///
 /// # Cancel safety
-/// The fence may be set or not; doing it again is safe.
+/// If you drop the future, the fence may have been set. It is safe to repeat the call.
 #[deprecated(note = "a table with `--lock` rejects this fence; run `SELECT fencepost_add_fence($1, $2)` instead")]
 pub async fn set_fence(transaction: &Transaction<'_>, fence: Fence) -> Result<(), tokio_postgres::Error> {
     transaction

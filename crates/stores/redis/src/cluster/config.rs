@@ -12,21 +12,22 @@ use crate::config::{self, RedisConfig, SecuredConfig, database, options_of};
 
 const DEFAULT_PORT: u16 = 6379;
 
-/// How to reach a cluster. `Debug` shows no secret.
+/// The settings for a cluster, which you pass to [`RedisStore::open_cluster`](crate::RedisStore::open_cluster). `Debug`
+/// leaves out secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterConfig {
-    /// Some nodes of the cluster, with the login and the limits for every node. One reachable node is enough.
+    /// The nodes to contact at the start, of which one must be reachable. The settings of the first apply to all.
     pub nodes: Vec<RedisConfig>,
 }
 
 impl ClusterConfig {
-    /// Reads `redis+cluster://[USER:PASSWORD@]NODE[:PORT],…` or the same with `rediss+cluster:` for TLS, with the
-    /// options of [`RedisConfig::from_url`]. A path is the number of the database. In a cluster, Redis has only
-    /// database 0, and Valkey 9 may have more.
+    /// Reads the settings from `redis+cluster://[USER:PASSWORD@]NODE[:PORT],…`, or from `rediss+cluster:` for TLS.
+    ///
+    /// The options are those of [`RedisConfig::from_url`]. Only Valkey 9 supports a path that names a database other
+    /// than 0.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
-    /// option.
+    /// The same as for [`RedisConfig::from_url`]. It also fails if the URL names no node, or one twice.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Ok(Self { nodes: config::typed(Self::read(url)?)? })
     }

@@ -22,28 +22,31 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most servers in a URL. That is far more than make sense, since the client asks each of them for every lock.
 const MAX_SERVERS: usize = 32;
 
-/// The servers of a Redlock and its limits. `Debug` shows no secret.
+/// The settings for Redlock, which you pass to [`RedlockStore::open`](super::RedlockStore::open).
+///
+/// Start with [`from_url`](Self::from_url), and change the fields that you need. Its `Debug` output leaves out secrets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RedlockConfig {
-    /// How to reach each server.
+    /// The servers, which should be three or five independent masters.
     pub nodes: Vec<RedisConfig>,
-    /// Each server's limit for the answer to any operation.
+    /// How long to wait for each server's reply, 50 ms by default. A URL calls this `node_timeout`.
     pub node_limit: Duration,
-    /// The part of each TTL that the client gives up, since clocks run differently.
+    /// How much earlier the client gives up a lease, because clocks run at different rates. The default is 1% of the
+    /// TTL, and 2 ms are always added.
     pub drift: Drift,
-    /// For how long the client ignores the votes of a server that restarted.
+    /// How long a restarted server has no vote.
     pub restart_guard: RestartGuard,
 }
 
-/// For how long the client ignores the votes of a server that restarted. The server may have forgotten its promises.
+/// How long a restarted server has no vote, because it may have forgotten a lock that is still held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestartGuard {
-    /// For the TTL of the claim that wants its vote.
+    /// For the TTL of the request, which is enough if all clients use the same TTL for a lock.
     #[default]
     Ttl,
-    /// For this long, or for the claim's TTL if that is longer. For locks that are claimed with different TTLs.
+    /// For this long, or for the request's TTL if that is longer. If your clients' TTLs differ, pass the longest.
     AtLeast(Duration),
-    /// Not at all: the servers lose nothing when they restart (`appendfsync always`).
+    /// Not at all. This is safe only if the servers forget nothing, with `appendonly yes` and `appendfsync always`.
     Off,
 }
 
@@ -59,14 +62,13 @@ impl RestartGuard {
 }
 
 impl RedlockConfig {
-    /// Reads `redlock://[USER:PASSWORD@]HOST[:PORT],…[/DATABASE]`, or the same with `redlocks:` for TLS. One login
-    /// before all hosts is for all of them; where several hosts have one of their own, each has its own. Options:
-    /// `user`, `password_file`, `node_timeout`, `connect_timeout`, `drift`, `restart_guard`, and with TLS `ca`, `cert`,
-    /// `key`.
+    /// Reads the settings from `redlock://[USER:PASSWORD@]HOST[:PORT],…[/DATABASE]`, or from `redlocks:` for TLS.
+    ///
+    /// A single login before the first host applies to all servers, or you can give each host its own.
+    /// `docs/stores/redlock.md` lists the options.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL, an unknown
-    /// option, or a server that is named twice.
+    /// The same as for [`RedisConfig::from_url`]. It also fails unless the URL names 1 to 32 different servers.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         let (config, nodes) = Self::read(url)?;
         Ok(Self { nodes: config::typed(nodes)?, ..config })

@@ -12,14 +12,16 @@ use fencepost_core::{
 use super::store::{RedlockStore, capabilities};
 use crate::fenced::SCOPE;
 
-/// Locks by majority with a fence. [`RedlockStore::with_clock_fences`] makes one.
+/// A [`RedlockStore`] whose grants have fences, so that its locks can protect data.
 ///
-/// Of the class [`Correctness`], with the conditions of [`fencepost_core::fence::clock`].
+/// Get one from [`RedlockStore::with_clock_fences`]. A failure can still leave two holders, so the resource has to
+/// check the fence of every write. The fences come from [the clock](fencepost_core::fence::clock), and if a server's
+/// clock is wrong, the resource may reject a rightful holder for a while, but no data is damaged.
 #[derive(Debug)]
 pub struct FencedRedlockStore(RedlockStore);
 
 impl RedlockStore {
-    /// The same store, whose grants have a fence from the servers' clocks.
+    /// Adds fences from the servers' clocks, as `?fence=clock` in a URL does. Use it if your locks protect data.
     pub fn with_clock_fences(mut self) -> FencedRedlockStore {
         self.client.nodes.iter().for_each(|node| node.client.fenced.store(true, Relaxed));
         self.capabilities = fenced_capabilities();
@@ -37,7 +39,7 @@ impl TypedStore for FencedRedlockStore {
     type Serves = Correctness;
 }
 
-/// The capabilities of a majority of Redis servers with `?fence=clock`.
+/// Like [`capabilities`], but with `?fence=clock`.
 pub fn fenced_capabilities() -> Capabilities {
     Capabilities {
         url: "redlock://HOST1,HOST2,HOST3,…?fence=clock",

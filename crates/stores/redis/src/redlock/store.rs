@@ -36,10 +36,24 @@ use crate::{
     servers::Servers,
 };
 
-/// Locks by majority of several Redis servers. Of the class [`Efficiency`]: it issues no fence, unless you call
-/// [`with_clock_fences`](RedlockStore::with_clock_fences).
+/// A store that grants a lock once a majority of independent Redis servers agree. Its locks are for [`Efficiency`]
+/// only, unless you call [`with_clock_fences`](Self::with_clock_fences).
 ///
-/// Dropping it ends its background work; grants then end by their TTL.
+/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
+/// Dropping it stops its background work, so its locks expire after their TTL.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod store { pub use fencepost_core::url; }
+/// #     pub mod stores { pub use fencepost_redis as redis; } }
+/// use fencepost::{Namespace, store::url::StoreUrl, stores::redis::redlock::{RedlockConfig, RedlockStore}};
+///
+/// let config = RedlockConfig::from_url(StoreUrl::parse("redlock://10.0.0.5,10.0.0.6,10.0.0.7")?)?;
+/// let store = RedlockStore::open(&config, &Namespace::default()).await?;
+/// # Ok(()) }
+/// ```
 pub struct RedlockStore {
     pub(super) client: QuorumClient,
     pub(super) capabilities: Capabilities,
@@ -48,27 +62,26 @@ pub struct RedlockStore {
 }
 
 impl RedlockStore {
-    /// Connects to every server, and warns (by `tracing`) if a minority is out of reach or their number makes little
-    /// sense.
+    /// Connects to every server, and logs a warning if a minority is unreachable or their number is a poor choice.
     ///
     /// # Errors
-    /// Of the [kind](fencepost_core::error::ErrorKind) `Unavailable` if no quorum answers, with the name of each server
-    /// that does not. `PermissionDenied` or `Misconfigured` if a single server refuses the login, is a replica or a
-    /// node of a cluster, or is named twice. Within the limits of `config`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no majority replies in time, and the
+    /// message names the missing servers. It is `PermissionDenied` or `Misconfigured` if even one server rejects the
+    /// login, is a replica or a cluster node, or is listed twice.
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open(config: &RedlockConfig, namespace: &Namespace) -> Result<Self, Error> {
         Self::open_with_clock(config, namespace, BootClock::shared()).await
     }
 
-    /// As [`open`](RedlockStore::open), with leases counted on `clock`.
+    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
     ///
     /// # Errors
-    /// As for [`open`](RedlockStore::open).
+    /// The same as for [`open`](Self::open).
     ///
     /// # Cancel safety
-    /// Safe: nothing is claimed by opening.
+    /// This call is cancel safe, because opening takes no lock.
     pub async fn open_with_clock(
         config: &RedlockConfig,
         namespace: &Namespace,
@@ -182,7 +195,7 @@ impl fmt::Debug for RedlockStore {
     }
 }
 
-/// The capabilities of a majority of Redis servers.
+/// Returns what Redlock supports and guarantees, without connecting to a server.
 pub fn capabilities() -> Capabilities {
     Capabilities {
         store: STORE,

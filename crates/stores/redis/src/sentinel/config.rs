@@ -16,14 +16,15 @@ const DEFAULT_PORT: u16 = 26379;
 /// The limit for a sentinel's reply. It is shorter than for the master, since a sentinel has little other work.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// How to find a master by its sentinels. `Debug` shows no secret.
+/// The settings for a master behind sentinels, for [`RedisStore::open_watched`](crate::RedisStore::open_watched). Its
+/// `Debug` output leaves out secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentinelConfig {
-    /// The sentinels, each with the login and the limits for asking it. Name all of them.
+    /// The sentinels, each with its own login and timeouts. List all of them, since the client asks every one.
     pub sentinels: Vec<RedisConfig>,
     /// The name under which the sentinels monitor the master.
     pub service: String,
-    /// Login, database, TLS and limits for the master. Its host and port are not used: the sentinels name them.
+    /// The master's login, database, TLS and timeouts. Its host and port are ignored, since the sentinels supply them.
     pub master: RedisConfig,
 }
 
@@ -35,15 +36,14 @@ pub(crate) struct SecuredSentinels {
 }
 
 impl SentinelConfig {
-    /// Reads `redis+sentinel://[USER:PASSWORD@]SENTINEL[:PORT],…/SERVICE[/DATABASE]` or the same with
-    /// `rediss+sentinel:` for TLS, to the sentinels too. The login is the master's.
+    /// Reads the settings from `redis+sentinel://[USER:PASSWORD@]SENTINEL[:PORT],…/SERVICE[/DATABASE]`.
     ///
-    /// Options beyond those of [`RedisConfig::from_url`]: `sentinel_user`, `sentinel_password`,
-    /// `sentinel_password_file`, `sentinel_timeout`.
+    /// `rediss+sentinel:` uses TLS for both the master and the sentinels. The login and the options of
+    /// [`RedisConfig::from_url`] are for the master, while `sentinel_user`, `sentinel_password`,
+    /// `sentinel_password_file` and `sentinel_timeout` are for the sentinels.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) for a malformed URL or an unknown
-    /// option.
+    /// The same as for [`RedisConfig::from_url`]. It also fails if the URL names no sentinel or no service.
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         let SecuredSentinels { sentinels, service, master } = Self::read(url)?;
         Ok(Self { sentinels: config::typed(sentinels)?, service, master: master.into_config()? })

@@ -44,7 +44,8 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// A connection may be silent for the `usual` time. For a change, that time can grow up to `longest`.
+    /// A connection may be silent for the `usual` time. For a change, that time grows up to `longest` once several
+    /// changes have got no answer, so that the client doesn't fill the server with abandoned connections.
     pub fn new(usual: Duration, longest: Duration) -> Self {
         Self { usual, longest, abandoned: AtomicUsize::new(0) }
     }
@@ -76,8 +77,10 @@ impl Health {
         Self { awaits_write: Some(self.limit.can_grow().into()), ..self }
     }
 
-    /// Lets each request wait for `span` on the boot clock first, and then polls it again. With a timer of Tokio, the
-    /// kernel sets and cancels a timer whenever the runtime waits. The boot clock sets one at most once in this time.
+    /// Polls each request again after `span` without an answer, so that it can notice that its connection has ended.
+    ///
+    /// This first wait uses the boot clock, which sets a kernel timer at most once per `span`. With a timer of Tokio,
+    /// the kernel would set and cancel one whenever the runtime waits.
     pub fn with_first_wait(self, span: Duration) -> Self {
         Self { first_wait: span, ..self }
     }
@@ -129,7 +132,8 @@ impl Health {
         Some(result)
     }
 
-    /// Waits for a reply. `None` after a timeout.
+    /// Waits for a reply, or returns `None` after a timeout. On a pipelined connection, a request can bring an
+    /// `other_limit`, which then applies instead of the connection's.
     pub(super) async fn wait<T>(
         &self,
         other_limit: Option<&AnswerLimit>,

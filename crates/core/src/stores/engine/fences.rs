@@ -56,7 +56,8 @@ impl Lead {
         // The revision is the time of the last write, as its writer estimated it.
         let written = Duration::from_micros(stored.revision);
         let idle = Duration::from_millis(now.likely_ms()).saturating_sub(written);
-        // The growth counts from the stored fence, so that no fence is further ahead than that of a new value.
+        // The fence grows slowly while the lock is idle, but only for twice the lead: the clock is past it by then.
+        // It grows from the stored fence, not the one raised below, so that it gets no further ahead than a new value.
         let now = now.with_fences_after(record.fence, idle.min(2 * self.span) / SLOWER);
 
         // A writer's estimate is at most half of the lead behind the server, so a value that the server stored even

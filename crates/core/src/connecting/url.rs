@@ -1,7 +1,7 @@
 //! Parses store URLs, and prints them without their passwords.
 //!
 //! The parser splits the text at its separators, so an unencoded `/` or `?` in a password, or a wrong separator before
-//! an option, moves a secret into a part that messages show. The functions at the end of this file recognise such
+//! an option, can move a secret into a part that messages show. The functions at the end of this file recognise such
 //! mistakes. A clear one is refused, while a URL that may be right is accepted, but its doubtful parts are never shown.
 
 pub mod dialect;

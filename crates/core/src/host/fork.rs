@@ -54,7 +54,7 @@ pub struct PerProcess<T> {
 }
 
 /// A list with one slot per [`generation`]. A child uses the slot after its parent's, so it never has to replace the
-/// parent's value, or take a lock that a thread of the parent may have held during the fork.
+/// parent's value, or wait for one that a thread of the parent was creating during the fork.
 #[derive(Debug)]
 struct Generation<T> {
     value: OnceLock<T>,

@@ -198,7 +198,7 @@ async fn send<C: SendBatch>(connection: Arc<C>, entries: Vec<Entry<C>>, choice: 
     let is_sent = !requests.is_empty() && choice.acts_busy(requests.len() > 1);
     let answers = if is_sent { connection.send_batch(requests).await } else { Ok(Vec::new()) };
     let mut answers = answers.map(Vec::into_iter);
-    // The callers whose requests were not sent come last, when the answers have run out, and so get `LEFT_OUT`.
+    // Callers whose requests were not sent come after the last answer, so they get `LEFT_OUT` unless the batch failed.
     for caller in callers.into_iter().chain(left_out) {
         // The caller may have left meanwhile.
         let _ = caller.send(match &mut answers {

@@ -1,11 +1,14 @@
 //! Checks a server's certificate as a [`Policy`] says.
 //!
 //! rustls verifies the chain and the host name. Databases often have home-made certificates that fail this check, so
-//! the verifier also accepts a certificate in three other cases:
+//! the verifier makes three exceptions:
 //!
-//! - It is *pinned*, which means that the file `ca` contains this very certificate.
-//! - A CA from that file has signed it, and only its name is wrong (see [`Trust::excuses_wrong_name`]).
-//! - The user did not name that file, which was found at a default place, and one of the system's CAs has signed it.
+//! - A *pinned* certificate, which is itself in the file `ca`, needs no chain.
+//! - If a CA from that file has signed the certificate, the host's name can be its common name, or the policy can waive
+//!   the name (see [`Trust::excuses_wrong_name`]).
+//! - If the user did not name that file, which was found at a default place, the system's CAs count too.
+//!
+//! Revocation lists turn off the first and the last exception.
 
 use std::sync::{Arc, Once, OnceLock};
 
@@ -100,7 +103,7 @@ impl Trust {
     }
 
     /// Whether to accept a certificate with a sound chain in which rustls has not found the host's name. Either its
-    /// common name must match, or the policy must waive the name and the CA must be a private one.
+    /// common name must match, or the policy must waive the name and the certificate must not look like a public CA's.
     fn excuses_wrong_name(
         &self,
         certificate: &TbsCertificate,

@@ -113,7 +113,7 @@ fn own_success<B: Backend>(
 ) -> Result<Changed, Error> {
     match latest.cell {
         Some(cell) if cell.by == change.by => Ok(Changed::Done(cell.version)),
-        // The change has been overwritten since. If the server numbers the versions, ours can no longer be found out.
+        // Our value was overwritten or has expired. If the server numbers the versions, we can no longer learn ours.
         _ if change.value.is_some() && latest.condition.as_ref().and_then(B::revision).is_some() => Err(overwritten()),
         _ => Ok(Changed::Done(before.version_after(change, None))),
     }

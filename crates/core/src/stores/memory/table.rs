@@ -276,8 +276,7 @@ impl LockTable {
         holding.wants().iter().for_each(|want| self.settle(now, &want.name));
     }
 
-    /// Removes the expired holders of one lock and offers it to the next waiter. Every release ends here, and the first
-    /// client that asks finds an expired lease here.
+    /// Removes the expired holders of one lock and offers it to the next waiter.
     fn settle(&mut self, now: Moment, name: &LockName) {
         let expired = |hold: &&Hold| now >= hold.expires;
         let lapsed: Vec<Owner> = self.holders_of(name).filter(expired).map(|hold| hold.party.holding.owner).collect();

@@ -116,6 +116,7 @@ pub fn default_store() -> Result<Option<Resolved>, Error> {
         Ok(name) if file::is_name(name) => named(name).map(Some),
         Ok(url) => {
             let mut store = Resolved::from_url(url, Source::Variable)?;
+            // If the variable refers to a file's entry, the source is that file, and the namespace is already set.
             if store.source == Source::Variable {
                 store.namespace = namespace()?;
             }
@@ -191,7 +192,8 @@ impl Resolved {
         }
     }
 
-    /// Reads the entry if `url` is a reference from [`passed_on`](Self::passed_on).
+    /// Takes `url` as it is, unless [`passed_on`](Self::passed_on) has replaced a secret in it by a reference to a
+    /// file's entry. Then this reads the full URL from that entry, and checks that it is still the same store.
     fn from_url(url: &str, source: Source) -> Result<Self, Error> {
         if url.starts_with(WITHHELD)
             && let Some((expected, entry)) = url.split_once(BEFORE_NAME)
@@ -202,7 +204,8 @@ impl Resolved {
                 file::misconfigured(format!("`{name}` in {path} is no longer the store of the outer `fencepost`"))
                     .advise("start the outer `fencepost` again")
             })?;
-            // The outer program has read all files, and another one may have set its namespace.
+            // The outer program took its namespace from all its files, and not only from the one with the entry. So
+            // use our own files instead, unless that one is not among them and sets a namespace itself.
             let is_own_file = file::present(|_| ()).unwrap_or_default().contains(&PathBuf::from(path));
             if is_own_file || store.namespace.is_none() {
                 store.namespace = namespace()?;

@@ -377,6 +377,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         let is_repeat = mem::replace(&mut self.release_state, ReleaseState::Started) == ReleaseState::Started;
         let _pending = self.held.client.cleaner.begin(); // a client that closes waits for this
         self.held.client.watchdog.forget(self.owner());
+        // If this call fails or is dropped, the guard tells the watchdog to release the lock when the client closes.
         let unreleased = Presence::until(|| self.held.client.watchdog.note_unreleased(&self.held.state.claim));
         let was_lost = self.held.state.loss().is_some_and(|reason| reason != LossReason::Closed);
         self.held.state.report_loss(LossReason::Closed); // to its watchers
@@ -384,12 +385,12 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         let store = &*self.held.client.store;
         let clock = &*self.held.client.clock;
         let began = clock.now();
-        let most = began.after(RELEASE_TIMEOUT);
-        let until = self.deadline().map_or(most, |deadline| deadline.min(most));
+        let timeout_at = began.after(RELEASE_TIMEOUT);
+        let until = self.deadline().map_or(timeout_at, |deadline| deadline.min(timeout_at));
         let answer = tokio::select! {
             biased; // a store that answers at once needs no alarm
             answer = cleaner::release_with_retries(|| store.release(&self.held.state.claim.holding), clock, until) => answer,
-            () = clock.sleep_until(most) => {
+            () = clock.sleep_until(timeout_at) => {
                 Err(self.held.error(ErrorKind::Unavailable, Operation::Release, "the store did not answer in time"))
             }
         };
@@ -399,13 +400,14 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         }
 
         let (answer, unclear) = answer.map_err(|error| self.with_expiry(error))?;
-        unreleased.stay();
-        let unclear = unclear || is_repeat || self.held.state.claim.holding.has_unclear_release();
+        unreleased.stay(); // disarms the guard
+        let may_have_released_before = unclear || is_repeat || self.held.state.claim.holding.has_unclear_release();
+        let was_held = !was_lost && !was_done && began < until;
         let answer = match answer {
             // Releasing the remains of a lost lease, such as the lock in one of two stores, does not undo the loss.
             Release::Released if was_lost => Release::AlreadyExpired,
-            // The lease had not ended by itself, so the try whose reply was lost has released it.
-            _ if unclear && !was_lost && !was_done && began < until => Release::Released,
+            // The lease had not ended by itself, so if the lock is gone, a try whose reply was lost has released it.
+            _ if may_have_released_before && was_held => Release::Released,
             found => found,
         };
         (self.release_state, self.role) = (ReleaseState::Done, None);
@@ -503,7 +505,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
 
 impl<P, H> Drop for Lease<P, H> {
     fn drop(&mut self) {
-        // The watchdog releases a lost lease (L3), at the latest when it forgets it.
+        // A lost lease needs no release from here: the watchdog sends one, at the latest when it forgets it (L3).
         let lost = self.release_state == ReleaseState::NotStarted && self.held.state.loss().is_some();
         if self.release_state != ReleaseState::Done && !lost {
             self.held.client.watchdog.forget(self.held.state.claim.owner());

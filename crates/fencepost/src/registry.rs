@@ -124,9 +124,9 @@ pub async fn open_store(url: &str, namespace: Namespace, clock: Arc<dyn Clock>) 
     open_with(None, url, None, Some(namespace), clock).await
 }
 
-/// As [`open_store`], where `other`, the scheme of a store from another crate, is known too.
+/// Like [`open_store`], but also accepts the `custom` scheme of a store from another crate.
 pub(crate) async fn open_with(
-    other: Option<Scheme>,
+    custom: Option<Scheme>,
     url: &str,
     password: Option<Secret>,
     namespace: Option<Namespace>,
@@ -135,8 +135,8 @@ pub(crate) async fn open_with(
     let store = config::resolve(url)?;
     let namespace = namespace.unwrap_or_else(|| store.default_namespace());
     warn_of_stray_characters(namespace.as_str());
-    let mut url = match (StoreUrl::parse_verbatim(store.url()), other) {
-        (Ok(url), Some(other)) if other.names.contains(&url.scheme()) => url,
+    let mut url = match (StoreUrl::parse_verbatim(store.url()), custom) {
+        (Ok(url), Some(custom)) if custom.names.contains(&url.scheme()) => url,
         _ => StoreUrl::parse(store.url())?,
     };
     if let Some(password) = password {
@@ -144,9 +144,9 @@ pub(crate) async fn open_with(
     }
 
     let Some((step, second)) = moving::take_other(&mut url)? else {
-        return open_one(other, url, namespace, clock).await;
+        return open_one(custom, url, namespace, clock).await;
     };
-    let open = |url| open_one(other, url, namespace.clone(), clock.clone());
+    let open = |url| open_one(custom, url, namespace.clone(), clock.clone());
     let (main, second) = try_join(open(url), open(second)).await?;
     Ok(Arc::new(MovingStore::new(step, main, second, clock)))
 }
@@ -164,13 +164,13 @@ fn warn_of_stray_characters(namespace: &str) {
 }
 
 async fn open_one(
-    other: Option<Scheme>,
+    custom: Option<Scheme>,
     url: StoreUrl,
     namespace: Namespace,
     clock: Arc<dyn Clock>,
 ) -> Result<Arc<dyn Store>, Error> {
-    let scheme = other.iter().chain(SCHEMES).find(|scheme| scheme.names.contains(&url.scheme()));
-    let scheme = scheme.ok_or_else(|| unknown(url.scheme(), other.iter().chain(SCHEMES)))?;
+    let scheme = custom.iter().chain(SCHEMES).find(|scheme| scheme.names.contains(&url.scheme()));
+    let scheme = scheme.ok_or_else(|| unknown(url.scheme(), custom.iter().chain(SCHEMES)))?;
     (scheme.open)(Opening { url: url.clone(), namespace, clock }).await.map_err(|error| url.redact(error))
 }
 

@@ -1,4 +1,7 @@
 //! Releases locks in the background: those of dropped leases, cancelled claims and lost leases.
+//!
+//! Each release is a task of its own, which retries until the store answers or the lock has expired. It counts as
+//! pending work, for which a closing client waits.
 
 use std::{
     future::Future,
@@ -49,9 +52,9 @@ struct Inner {
     /// Retries have a limit of their own, so that one silent server of a cluster does not stop the releases at the
     /// others.
     retries: Semaphore,
-    /// It is in an `Arc`, since a task that has a place does not keep the client alive.
-    places_after_rejection: Arc<Semaphore>,
-    /// A release waits for the mutex of its lock.
+    /// Enforces [`MAX_REJECTED`]. It has its own `Arc`, so that holding a permit does not keep the client alive.
+    rejected_releases: Arc<Semaphore>,
+    /// [`Cleaner::before_release`] holds a lock's mutex during its work, which delays the release of that lock.
     delays: PerLock<Mutex<()>>,
     /// Has a receiver for each piece of pending work.
     pending: watch::Sender<()>,
@@ -74,7 +77,7 @@ impl Cleaner {
             runtime,
             first_tries: Semaphore::new(AT_ONCE),
             retries: Semaphore::new(AT_ONCE),
-            places_after_rejection: Arc::new(Semaphore::new(MAX_REJECTED)),
+            rejected_releases: Arc::new(Semaphore::new(MAX_REJECTED)),
             delays: PerLock::default(),
             pending: watch::Sender::new(()),
         }))
@@ -103,7 +106,7 @@ impl Cleaner {
 
             drop(pending);
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Misconfigured) {
-                let Ok(_place) = inner.places_after_rejection.clone().try_acquire_owned() else { return };
+                let Ok(_permit) = inner.rejected_releases.clone().try_acquire_owned() else { return };
                 let (cleaner, clock) = (Arc::downgrade(&inner), inner.clock.clone());
                 drop(inner);
                 release_after_rejection(cleaner, &*clock, &claim, until).await;
@@ -144,6 +147,7 @@ impl Inner {
         if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) }
     }
 
+    /// Releases the claim, and does so a second time after a pause if its last request may still have been on its way.
     async fn release(&self, claim: &Claim, mut last_request: LastRequest, until: Moment) -> Result<(), Error> {
         loop {
             let mut first_try = Some(&self.first_tries);

@@ -56,7 +56,10 @@ const MAX_WATCHED: usize = 16;
 /// Releases the grants that dead processes of this host have of the claim's lock. Returns whether there were any.
 pub(crate) async fn release_dead(client: &Client, claim: &Claim, busy: &Contention) -> bool {
     let held_by_dead = busy.holder.as_ref().is_some_and(|holder| has_ended(&holder.claimant));
-    held_by_dead && look(client, busy.lock.as_ref().unwrap_or(claim.name())).await.is_some_and(|(_, released)| released)
+    held_by_dead
+        && list_and_release_dead(client, busy.lock.as_ref().unwrap_or(claim.name()))
+            .await
+            .is_some_and(|listed| listed.has_released)
 }
 
 /// Like [`release_dead`], each time that a process ahead of the waiting claim ends.
@@ -81,82 +84,100 @@ async fn watch_holder(client: &Client, claim: &Claim, busy: &Contention) {
     let lock = busy.lock.as_ref().unwrap_or(claim.name());
     let must_list = match holder.owner {
         _ if !has_ended(&holder.claimant) => false,
-        // Its process may have had the next claims too.
-        Some(_) => release(client, lock, holder).await == Some(true),
+        // The dead process may also have been next in the queue, which only a listing shows.
+        Some(_) => release(client, lock, holder).await == Outcome::Released,
         // Some stores return the owner token only in a listing.
         None => place < CHEAP_TO_LIST,
     };
-    while must_list && look(client, lock).await.is_some_and(|(_, released)| released) {}
+    while must_list && list_and_release_dead(client, lock).await.is_some_and(|listed| listed.has_released) {}
 }
 
-/// Asks who is before a waiter, and asks again each time that one of them ends.
+/// Watches the processes ahead of a waiter. Each time that one of them ends, this lists the lock, releases its dead
+/// holders, and learns from the listing which processes to watch next.
 async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infallible {
     let lock = busy.lock.as_ref().unwrap_or(claim.name());
     let mut place = busy.ahead.unwrap_or_default();
+    // The store's answer names only one holder, so any other holders and waiters are unknown until the first listing.
     let mut knows_all = place == 0 && busy.holder.as_ref().is_some_and(|holder| holder.mode == Mode::Exclusive);
     let mut before: Vec<Process> = busy.holder.iter().filter_map(|holder| holder.claimant.process()).collect();
-    // After a release, the next in the queue can be dead too.
-    let mut has_released = true;
-    let _watches = match place {
+    // A dead process is worth an immediate listing at the start, and after a release, since the next in the queue can
+    // be dead too. If a listing has released nothing, repeating it at once would be a busy loop.
+    let mut may_list_at_once = true;
+    let _lookout = match place {
         FAR_BACK.. => Some(client.lookouts.get(lock).lock_owned().await),
         _ => None,
     };
 
     loop {
         let (ends, some_dead) = client.neighbours.ends_of(&before);
-        let ask = (some_dead || !knows_all)
-            .then(|| clock::sleep(&*client.clock, if some_dead && has_released { Duration::ZERO } else { ASK_AFTER }));
+        let listing_due = (some_dead || !knows_all).then(|| {
+            clock::sleep(&*client.clock, if some_dead && may_list_at_once { Duration::ZERO } else { ASK_AFTER })
+        });
         tokio::select! {
             biased;
             Some(_) = OptionFuture::from((!ends.is_empty()).then(|| select_all(ends))) => {}
-            Some(()) = OptionFuture::from(ask) => {}
+            Some(()) = OptionFuture::from(listing_due) => {}
             else => return pending().await,
         }
 
         clock::sleep(&*client.clock, SECOND_AFTER * saturated(place.saturating_mul(place))).await;
-        has_released = false;
-        if let Some((state, released)) = look(client, lock).await {
-            (has_released, knows_all) = (released, true);
+        may_list_at_once = false;
+        if let Some(Listed { state, has_released }) = list_and_release_dead(client, lock).await {
+            (may_list_at_once, knows_all) = (has_released, true);
             place = place_in(&state, claim).unwrap_or(place);
             before = right_before(&state, place);
         }
     }
 }
 
-/// Lists a lock and releases it for each holder that has ended. Returns the rest, and whether it released anything.
-async fn look(client: &Client, lock: &LockName) -> Option<(LockState, bool)> {
+/// A lock's listing, which still includes a dead holder only if its release has failed.
+struct Listed {
+    state: LockState,
+    has_released: bool,
+}
+
+/// Lists a lock and releases it for each holder that has ended. `None` if the listing fails or the lock is not in use.
+async fn list_and_release_dead(client: &Client, lock: &LockName) -> Option<Listed> {
     let mut state = client.store.inspect(Some(lock)).await.ok()?.pop()?;
     let (dead, alive): (Vec<_>, _) =
         std::mem::take(&mut state.holders).into_iter().partition(|holder| has_ended(&holder.claimant));
     state.holders = alive;
-    let mut released = false;
+    let mut has_released = false;
     for holder in dead {
         match release(client, lock, &holder).await {
-            Some(by_us) => released |= by_us,
-            None => state.holders.push(holder),
+            Outcome::Released => has_released = true,
+            Outcome::Skipped => {}
+            Outcome::Failed => state.holders.push(holder),
         }
     }
-    Some((state, released))
+    Some(Listed { state, has_released })
 }
 
-/// Releases the grant of a holder that has ended, if it ran on this machine. Returns whether this call released it;
-/// `None` if the release failed.
-async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Option<bool> {
-    let Some((owner, process)) = holder.owner.zip(holder.claimant.process()) else { return Some(false) };
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Released,
+    /// This client may not release the grant, or somebody else was faster.
+    Skipped,
+    Failed,
+}
+
+/// Releases the grant of a holder that has ended, if it ran on this machine.
+async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Outcome {
+    let Some((owner, process)) = holder.owner.zip(holder.claimant.process()) else { return Outcome::Skipped };
     if !claim_list::has_entry(&process, &owner) {
         tracing::debug!(lock = %lock.masked(), holder = %holder.claimant, "nothing proves that the holder ran on this machine");
-        return Some(false);
+        return Outcome::Skipped;
     }
     let holding = Holding::one(Want { name: lock.clone(), mode: holder.mode }, owner);
     match client.store.release(&holding).await {
         Ok(Release::Released) => {
             tracing::info!(lock = %lock.masked(), holder = %holder.claimant, "the client released a lock whose holder has ended");
-            Some(true)
+            Outcome::Released
         }
-        Ok(_) => Some(false), // somebody else was faster
+        Ok(_) => Outcome::Skipped,
         Err(error) => {
             tracing::debug!(lock = %lock.masked(), %error, "the client could not release a lock whose holder has ended");
-            None
+            Outcome::Failed
         }
     }
 }
@@ -204,20 +225,21 @@ impl Neighbours {
         let mut watched = self.0.lock();
 
         for process in processes.iter().filter(|process| Process::this() != Some(process)) {
-            let known = watched.get(process).and_then(WeakShared::upgrade).filter(|end| end.peek().is_none());
-            ends.extend(known.or_else(|| {
-                let end = match process.life() {
-                    Life::Runs(descriptor) => os::end_of(descriptor)?.shared(),
-                    Life::Ended => {
-                        some_dead = true;
-                        return None;
-                    }
-                    Life::Unknown => return None,
-                };
-                watched.retain(|_, end| end.upgrade().is_some());
-                watched.insert(process.clone(), end.downgrade()?);
-                Some(end)
-            }));
+            if let Some(end) = watched.get(process).and_then(WeakShared::upgrade).filter(|end| end.peek().is_none()) {
+                ends.push(end);
+                continue;
+            }
+            match process.life() {
+                Life::Runs(descriptor) => {
+                    let Some(end) = os::end_of(descriptor).map(FutureExt::shared) else { continue };
+                    watched.retain(|_, end| end.upgrade().is_some());
+                    let Some(weak) = end.downgrade() else { continue };
+                    watched.insert(process.clone(), weak);
+                    ends.push(end);
+                }
+                Life::Ended => some_dead = true,
+                Life::Unknown => {}
+            }
         }
 
         (ends, some_dead)

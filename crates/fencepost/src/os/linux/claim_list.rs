@@ -190,23 +190,26 @@ fn contains(path: &Path, owner: &Owner) -> bool {
     false
 }
 
-/// Once a generation of claim lists is dead, marks them as read-only, and removes those that were marked before.
+/// Removes this user's dead claim lists in two steps. Once [`GENERATION`] unmarked ones have piled up, it marks them by
+/// making them read-only, and removes those that an earlier sweep has marked.
 fn sweep(directory: &Path) {
     let user = rustix::process::geteuid().as_raw();
-    let (marked, mut unmarked): (Vec<_>, Vec<_>) = (fs::read_dir(directory).into_iter().flatten().flatten())
+    let (marked, unmarked): (Vec<_>, Vec<_>) = (fs::read_dir(directory).into_iter().flatten().flatten())
         .filter(|entry| entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()))
         .filter_map(|entry| Some((entry.path(), entry.metadata().ok()?)))
         .filter(|(_, file)| file.uid() == user && file.nlink() == 1)
         .partition(|(_, file)| file.permissions().readonly());
-    if unmarked.len() >= GENERATION {
-        let is_unlocked = |file: File| flock(file, FlockOperation::NonBlockingLockExclusive).is_ok();
-        unmarked.retain(|(path, _)| open(path).is_some_and(is_unlocked));
+    if unmarked.len() < GENERATION {
+        return;
     }
-    if unmarked.len() >= GENERATION {
+    let is_unlocked = |file: File| flock(file, FlockOperation::NonBlockingLockExclusive).is_ok();
+    let mut dead = unmarked;
+    dead.retain(|(path, _)| open(path).is_some_and(is_unlocked));
+    if dead.len() >= GENERATION {
         // Another process may sweep at the same time, so errors mean nothing.
         marked.iter().for_each(|(path, _)| _ = fs::remove_file(path));
-        let dead = unmarked.iter().filter_map(|(path, _)| open(path));
-        dead.for_each(|file| _ = file.set_permissions(Permissions::from_mode(0o444)));
+        let files = dead.iter().filter_map(|(path, _)| open(path));
+        files.for_each(|file| _ = file.set_permissions(Permissions::from_mode(0o444)));
     }
 }
 

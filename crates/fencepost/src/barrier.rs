@@ -25,6 +25,10 @@
 //
 // **Arrivals at a latch have names.** Rejected: the usual counter, because after a crash or an unknown outcome a
 // client cannot know whether to count down again.
+//
+// **A barrier's cell holds the random names of the waiting parties.** The last party to arrive empties that set, and
+// each of the others continues once its own name is gone. Rejected: waiting for a round number to change, since that
+// number would start again if the barrier were removed and created anew.
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
@@ -284,47 +288,45 @@ impl Barrier {
     /// # Cancel safety
     /// If you drop the future, this party leaves the barrier in the background.
     pub async fn wait(&self, wait: Wait) -> Result<Passage, Error> {
-        // If this future is dropped during the first update, the place may be taken already.
         let started = self.cell.clock().now();
-        let mut place = WaitingParty {
+        // The guard exists before the first update, which may add the party even if this future is dropped meanwhile.
+        let mut waiter = WaitingParty {
             barrier: self.clone(),
             party: Owner::random()?.to_string(),
             stage: Stage::Joining,
             _pending: self.cell.pending(),
         };
-        let mut last = Ok(false);
+        let mut is_last = Ok(false);
         let leaving = self.leaving();
 
         let update = self.cell.update(|found| {
             let mut round = found.unwrap_or_else(|| self.new_round());
-            // A caller that gave up and comes again must not meet itself.
+            // A caller that gave up and comes again must not count twice, so remove the parties that are still leaving.
             leaving.lock().iter().for_each(|party| _ = round.waiting.remove(party));
             if round.parties != self.parties && !round.waiting.is_empty() {
-                last = Err(other_number(round.parties));
+                is_last = Err(other_number(round.parties));
                 return Edit::Leave;
             }
 
             round.parties = self.parties;
-            round.waiting.insert(place.party.clone());
+            round.waiting.insert(waiter.party.clone());
             let all = round.waiting.len() >= self.parties as usize;
             if all {
                 round.waiting.clear();
             }
-            last = Ok(all);
+            is_last = Ok(all);
             Edit::Write(round)
         });
 
         update.await?.settled("it")?;
         drop(leaving);
-        place.stage = Stage::Waiting;
-        if last? {
-            place.stage = Stage::Left;
+        waiter.stage = Stage::Waiting;
+        if is_last? {
+            waiter.stage = Stage::Left;
             return Ok(Passage::Open { last: true });
         }
 
-        // The party looks for its own name. A round number would start again if the barrier were removed and made
-        // again.
-        let waits = |round: &Round| round.waiting.contains(&place.party);
+        let waits = |round: &Round| round.waiting.contains(&waiter.party);
         let left = wait.left_after(self.cell.clock().now().since(started));
         let open = tokio::select! {
             biased;
@@ -335,8 +337,8 @@ impl Barrier {
         // The party counts, so the barrier can open with it whatever has failed.
         let open = open.map_err(Error::outcome_unknown)?;
         // The barrier can open before this party has left.
-        let timed_out = !open && self.leave(&place.party, Stage::Waiting).await.map_err(Error::outcome_unknown)?;
-        place.stage = Stage::Left;
+        let timed_out = !open && self.leave(&waiter.party, Stage::Waiting).await.map_err(Error::outcome_unknown)?;
+        waiter.stage = Stage::Left;
         Ok(if timed_out { Passage::TimedOut } else { Passage::Open { last: false } })
     }
 
@@ -355,18 +357,19 @@ impl Barrier {
         self.cell.raw.client.shared::<LeavingParties>().0.get(&self.cell.raw.key)
     }
 
-    /// Writes the round again before it expires, since that would let all parties go on. One party's write serves all.
+    /// Keeps the cell from expiring, which would let all parties go on. This party writes the round again only if
+    /// nobody has written it since its previous look, so one party's write serves all.
     async fn keep_round(&self) -> Result<Infallible, Error> {
         let Some(lasts) = self.cell.lasts() else { return std::future::pending().await };
-        let mut seen = None;
+        let mut previous_version = None;
         loop {
             let found = self.cell.fetch().await?;
             let version = found.seen.version();
-            let unchanged = found.value.as_ref().filter(|_| version == seen);
-            seen = version;
+            let unchanged = found.value.as_ref().filter(|_| version == previous_version);
+            previous_version = version;
             if let Some(round) = unchanged {
                 match self.cell.write(&found, round).await {
-                    Ok(written) => seen = written.map_or_else(|newer| newer.seen.version(), Some),
+                    Ok(written) => previous_version = written.map_or_else(|newer| newer.seen.version(), Some),
                     Err(error) if self.cell.fetch().await?.seen.version() == version => return Err(error),
                     Err(_) => {} // only the answer was lost, or another party has written
                 }
@@ -385,7 +388,8 @@ impl Barrier {
         let left = self.cell.update(|found| {
             let mut round = found.unwrap_or_else(|| self.new_round());
             waited = round.waiting.remove(party);
-            // A change that is still on its way to the store fails after this one (C1).
+            // The change that adds a joining party may still be on its way. Writing the round anyway changes its
+            // version, which makes that late change fail (C1).
             if waited || stage == Stage::Joining { Edit::Write(round) } else { Edit::Leave }
         });
         left.await?.settled("it")?;

@@ -52,7 +52,8 @@ impl RawCell {
         Ok(self.with_retries(|| self.cells().read_to_change(&self.key)).await.map_err(Error::not_applied)?.1)
     }
 
-    /// A wait can last for hours, so each outage has its own limit: that of the read after it.
+    /// Waits until the cell may have another version than `seen`. That can take hours, so the outage limit doesn't
+    /// apply to the whole wait. Instead, each failure is followed by a read, which fails if that outage lasts too long.
     pub(super) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
         let changed = async {
             let mut backoff = Backoff::default();
@@ -76,19 +77,20 @@ impl RawCell {
     }
 
     pub(super) async fn apply(&self, change: Change) -> Result<Changed, Error> {
-        match (self.with_retries(|| self.cells().change(&change)).await?, change.expected) {
+        let (may_have_applied, answer) = self.with_retries(|| self.cells().change(&change)).await?;
+        match (answer, change.expected) {
             // The value is gone, as the caller wanted: an earlier try or another client has removed it.
-            ((true, Changed::Conflict(None)), Expected::Version(version)) if change.value.is_none() => {
+            (Changed::Conflict(None), Expected::Version(version)) if may_have_applied && change.value.is_none() => {
                 Ok(Changed::Done(version))
             }
             // An earlier try may have taken effect, and another client has overwritten it since.
-            ((true, Changed::Conflict(_)), _) => Err(self
+            (Changed::Conflict(_), _) if may_have_applied => Err(self
                 .error(
                     ErrorKind::Unavailable,
                     "the store did not answer a change, and another client has changed the value since",
                 )
                 .advise("read the value to see whether the change took effect")),
-            ((_, answer), _) => Ok(answer),
+            (answer, _) => Ok(answer),
         }
     }
 

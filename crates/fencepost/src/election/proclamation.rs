@@ -23,7 +23,8 @@ use crate::{
 pub(super) struct Proclamation {
     cell: Cell<Leader>,
     leader: Leader,
-    /// Whether the term is the fence. Without one, a deposed leader can count a higher term, so that proves no loss.
+    /// Whether the term is a fence. Only then does a higher term in the cell prove that this leader is replaced for
+    /// good, because a leader that has already lost its lease can still draw a higher term from the counter.
     is_fenced: bool,
     /// Whether the store has confirmed a write of the leader value.
     was_published: bool,
@@ -64,7 +65,7 @@ impl Proclamation {
         loop {
             let later = found.value.as_ref().is_some_and(|other| self.is_replaced_by(other));
             if self.ended || later {
-                self.ended |= self.is_fenced;
+                self.ended |= self.is_fenced; // without fences, the next call tries again
                 let reason = LossReason::TakenOver;
                 return Err(
                     Error::new(ErrorKind::Lost(reason), Operation::Update, "another candidate leads now").not_applied()
@@ -100,12 +101,12 @@ impl Proclamation {
     /// Removes the value, unless a later leader has replaced it.
     pub(super) async fn withdraw(&mut self) -> Result<(), Error> {
         let cell = self.cell.while_closing();
-        // A write that the client gave up can come between the read and the removal.
+        // A write that this client gave up on can arrive between the read and the removal, which then fails.
         loop {
             let found = cell.fetch().await?;
             let is_ours = found.value.is_some_and(|other| self.is_ours(&other));
             match found.seen.version().filter(|_| is_ours) {
-                Some(version) if !cell.remove(version).await? => {}
+                Some(version) if !cell.remove(version).await? => {} // read again
                 _ => break,
             }
         }
@@ -163,7 +164,8 @@ pub(super) async fn keep_published(
         return;
     }
 
-    // The removal would stop a late write that replaces our own value, but not the first one.
+    // A late write that replaces our value fails once that value is removed. The first write does not depend on our
+    // value, so if it is unconfirmed, it gets time to arrive before the removal.
     if !proclamation.was_published {
         clock::sleep(&*clock, LATE_REQUEST).await;
     }

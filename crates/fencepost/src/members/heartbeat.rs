@@ -74,6 +74,8 @@ impl Heartbeat {
         self.client.clock.now() >= *self.alive_until.borrow()
     }
 
+    /// Sends heartbeats, and updates the view after each of them and whenever another member changes the register.
+    /// Leaves the group when the `Member` is dropped or the client closes.
     async fn beat_until(&self, gone: oneshot::Receiver<()>) {
         let client = self.client.clone();
         let mut over = pin!(async move {
@@ -102,8 +104,8 @@ impl Heartbeat {
                     beat_at = self.client.clock.now().after(self.pause());
                     beats += 1;
                     match self.beat(beats).await {
-                        Beat::Shown if beats % LIST_AGAIN_EVERY == 0 => self.list_group_again(),
-                        Beat::Shown => {}
+                        Beat::Usual if beats % LIST_AGAIN_EVERY == 0 => self.list_group_again(),
+                        Beat::Usual => {}
                         // The others may have left meanwhile, and the last of them has taken the group off the list.
                         Beat::Back => self.list_group(),
                         // The heartbeats go on, so this member is back when the other process is gone.
@@ -128,8 +130,8 @@ impl Heartbeat {
                     let pause = PAUSE_FOR_EACH * register.members.len().saturating_sub(SMALL_GROUP) as u32;
                     read_at = self.client.clock.now().after(pause);
                 }
-                // A register that cannot be read, for instance one of a later version, counts as changed at once. So
-                // this waits for the next heartbeat.
+                // Without the version of an unreadable register, such as one in a newer format, `changed_since` would
+                // return at once. To avoid a busy loop, wait for the next heartbeat instead.
                 Err(_) => tokio::select! {
                     biased;
                     () = &mut over => break,
@@ -189,7 +191,7 @@ impl Heartbeat {
     /// Writes a heartbeat, and removes dead members in the same change.
     async fn beat(&self, beat: u64) -> Beat {
         let entry = Entry { beat, ..self.entry.clone() };
-        let mut outcome = Beat::Shown;
+        let mut outcome = Beat::Usual;
         let mut sent = self.client.clock.now();
 
         let beat = self.cell.update(|found| {
@@ -197,7 +199,7 @@ impl Heartbeat {
             let mut register = found.unwrap_or_default();
             self.remove_dead(&mut register);
             outcome = match register.members.get(&self.id) {
-                Some(there) if there.incarnation == self.entry.incarnation => Beat::Shown,
+                Some(there) if there.incarnation == self.entry.incarnation => Beat::Usual,
                 Some(_) => Beat::Replaced,
                 None => Beat::Back,
             };
@@ -247,7 +249,8 @@ impl Heartbeat {
 /// The outcome of a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Beat {
-    Shown,
+    /// This member was still in the register, or the register could not be read.
+    Usual,
     /// The others took this member for dead, for example during a pause. It has joined again.
     Back,
     /// Another process has joined under the same id, after the others took this member for dead.
@@ -277,8 +280,8 @@ impl FailureDetector {
 
     /// Removes dead members from the register.
     pub(super) fn remove_dead(&mut self, now: Moment, register: &mut Register) {
-        // If the store was unreachable, it was so for the others too. The first member that is back must not take all
-        // their shards.
+        // A long gap since the last look suggests an outage, in which the others could not send heartbeats either. So
+        // such a gap counts only as the usual third of a TTL, or the first member back would take all their shards.
         let gap = self.looked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at));
         if gap > self.ttl / 2 {
             self.last.values_mut().for_each(|last| last.seen_at = last.seen_at.after(gap - self.ttl / 3));

@@ -1,5 +1,9 @@
 //! Shards: the parts of a group's work. The member that owns a shard holds its lock.
 //!
+//! Whenever the member's view changes, [`Shards::next`] works out by hashing which shards belong to it. One background
+//! task requests the lock of each such shard, and another watches its lease once the program has it. Both report
+//! through channels, and `next` turns their reports into events.
+//!
 //! # Design
 //!
 //! **A lost lease is a `Leave`, and then a new request.** A program that only follows the events then stops the old
@@ -49,8 +53,8 @@ impl<P: Decided> Member<P> {
             return Err(Error::new(ErrorKind::InvalidInput, Operation::Claim, message).not_applied());
         }
 
-        let (has_answer, answered) = mpsc::unbounded_channel();
-        let (has_ended, ended) = mpsc::unbounded_channel();
+        let (answer_sender, answer_receiver) = mpsc::unbounded_channel();
+        let (end_sender, end_receiver) = mpsc::unbounded_channel();
         Ok(Shards {
             member: self,
             count,
@@ -58,10 +62,10 @@ impl<P: Decided> Member<P> {
             owned: BTreeSet::new(),
             leases: BTreeMap::new(),
             requested: BTreeMap::new(),
-            has_answer,
-            answered,
-            has_ended,
-            ended,
+            answer_sender,
+            answer_receiver,
+            end_sender,
+            end_receiver,
             recovered: BTreeSet::new(),
             seen: None,
             to_leave: Vec::new(),
@@ -90,17 +94,19 @@ pub struct Shards<'a, P> {
     /// Dropping a receiver cancels the request for that shard, or releases its lease.
     requested: BTreeMap<u32, oneshot::Receiver<Answer<P>>>,
     /// Each request sends the number of its shard here when it has a result.
-    has_answer: mpsc::UnboundedSender<u32>,
-    answered: mpsc::UnboundedReceiver<u32>,
+    answer_sender: mpsc::UnboundedSender<u32>,
+    answer_receiver: mpsc::UnboundedReceiver<u32>,
     /// The watcher of each lease reports its end here.
-    has_ended: mpsc::UnboundedSender<(u32, Owner, Ending)>,
-    ended: mpsc::UnboundedReceiver<(u32, Owner, Ending)>,
-    /// The shards that `next` has asked for again by itself. Only these can be back before the program calls `lost`.
+    end_sender: mpsc::UnboundedSender<(u32, Owner, Ending)>,
+    end_receiver: mpsc::UnboundedReceiver<(u32, Owner, Ending)>,
+    /// The shards that `next` has asked for again by itself, after a loss or a panic. Only these can have a new lease
+    /// before the program calls `lost` for the old one.
     recovered: BTreeSet<u32>,
+    /// The view by which all shards were last divided.
     seen: Option<BTreeSet<String>>,
     to_leave: Vec<u32>,
-    /// The shards that were lost, or whose request has failed. To divide all shards anew for each would take quadratic
-    /// time.
+    /// The shards that were lost, or whose request has failed. While the view stays the same, `next` divides only
+    /// these, since going through all shards for each of them would take quadratic time.
     to_ask_for: Vec<u32>,
 }
 
@@ -179,11 +185,11 @@ impl<P: Purpose> Shards<'_, P> {
 
             let error = tokio::select! {
                 biased;
-                Some((shard, owner, ending)) = self.ended.recv() => {
+                Some((shard, owner, ending)) = self.end_receiver.recv() => {
                     self.note_end(shard, owner, ending);
                     continue;
                 }
-                Some(shard) = self.answered.recv() => {
+                Some(shard) = self.answer_receiver.recv() => {
                     let Some(Ok(answer)) = self.requested.get_mut(&shard).map(|receiver| receiver.try_recv()) else { continue };
                     self.requested.remove(&shard);
                     match answer {
@@ -204,6 +210,7 @@ impl<P: Purpose> Shards<'_, P> {
 
             match error {
                 Some(error) if error.kind() != ErrorKind::Closed || self.owned.is_empty() => return Err(error),
+                // The client is closed, but the program must first be told to leave its shards.
                 Some(_) => self.to_leave.extend(std::mem::take(&mut self.owned)),
                 None => {}
             }
@@ -217,7 +224,8 @@ impl<P: Purpose> Shards<'_, P> {
     /// after one TTL. You don't need to call it for a lease that was lost, although that does no harm.
     pub fn lost(&mut self, shard: u32) {
         if let Some(granted) = self.leases.get_mut(&shard) {
-            // The call can be about the lease before this one. A request would then wait behind our own lease for ever.
+            // The program may mean the previous lease of a recovered shard. A request would wait behind the new lease
+            // for ever, so it is put off until that one ends.
             if self.recovered.contains(&shard) && granted.lasts() {
                 granted.is_wanted_again = true;
                 return;
@@ -239,8 +247,8 @@ impl<P: Purpose> Shards<'_, P> {
             Granted { owner, state: Arc::downgrade(&state), is_wanted_again: false, watching: Some(watching) };
         self.leases.insert(shard, granted);
 
-        let has_ended = self.has_ended.clone();
-        let report = move |ending| _ = has_ended.send((shard, owner, ending)); // the `Shards` may be gone
+        let end_sender = self.end_sender.clone();
+        let report = move |ending| _ = end_sender.send((shard, owner, ending)); // the `Shards` may be gone
         let client = self.member.members.locks.client().clone();
         self.member.members.locks.client().cleaner.run(async move {
             tokio::select! {
@@ -252,6 +260,7 @@ impl<P: Purpose> Shards<'_, P> {
         });
     }
 
+    /// Handles a watcher's report: asks for the shard again, unless the program has given it up on purpose.
     fn note_end(&mut self, shard: u32, owner: Owner, ending: Ending) {
         let is_watched = |granted: &&mut Granted| granted.owner == owner && granted.watching.is_some();
         let Some(granted) = self.leases.get_mut(&shard).filter(is_watched) else { return };
@@ -287,16 +296,17 @@ impl<P: Purpose> Shards<'_, P> {
         let request = LockRequest::new(locks.client().clone(), &format!("{name}/shard/{shard}"), Mode::Exclusive);
         let request = request.ttl(self.ttl).label("shard", shard.to_string());
         let (mut sender, receiver) = oneshot::channel();
-        let has_answer = self.has_answer.clone();
+        let answer_sender = self.answer_sender.clone();
         self.requested.insert(shard, receiver);
-        // A request that stood still between two calls of `next` could keep a connection from the renewals.
+        // The request needs a task, because nobody polls it between two calls of `next`, and it could then block a
+        // connection that the renewals need.
         locks.client().cleaner.run(async move {
             tokio::select! {
                 biased;
                 () = sender.closed() => {}
                 answer = request.attempt() => {
                     // The member may not want it any more.
-                    let _ = sender.send(answer).map(|()| has_answer.send(shard));
+                    let _ = sender.send(answer).map(|()| answer_sender.send(shard));
                 }
             }
         });

@@ -111,6 +111,7 @@ impl MovingStore {
     async fn claim_old(&self, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
         match self.old.claim(claim, patience).await {
             Ok(Claimed::Granted(grant)) => Ok(Claimed::Granted(grant)),
+            // The claim had this lock and may have lost it, so it must begin again under a new owner token.
             answer if self.half_way.lock().contains(claim.owner()) => {
                 Err(answer.err().unwrap_or_else(|| self.lost_old(claim)).outcome_unknown().spending_owner())
             }
@@ -126,19 +127,19 @@ impl MovingStore {
 
     async fn claim_both(&self, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
         self.check_support(claim)?;
-        let first = match self.claim_old(claim, patience).await? {
-            Claimed::Granted(first) => first,
-            waits => return Ok(waits),
+        let in_old = match self.claim_old(claim, patience).await? {
+            Claimed::Granted(in_old) => in_old,
+            not_granted => return Ok(not_granted),
         };
         self.half_way.lock().insert(*claim.owner());
 
         // From here on, an error leaves the lock in the old store.
         let claimed = async {
-            self.prepare(first.fence).await?;
+            self.prepare_fences(in_old.fence).await?;
             loop {
                 match self.new.claim(claim, patience).await? {
-                    Claimed::Granted(second) => {
-                        if let Some(grant) = self.unite(claim, &first, second).await? {
+                    Claimed::Granted(in_new) => {
+                        if let Some(grant) = self.combine_grants(claim, &in_old, in_new).await? {
                             return Ok(Claimed::Granted(grant));
                         }
                     }
@@ -156,21 +157,21 @@ impl MovingStore {
 
     async fn turn_in_both(&self, claim: &Claim) -> Result<Grant, Error> {
         loop {
-            let first = Mutex::new(turn_in(&*self.old, claim, self.claim_old(claim, Patience::Queue).await?).await?);
+            let in_old = Mutex::new(turn_in(&*self.old, claim, self.claim_old(claim, Patience::Queue).await?).await?);
             self.half_way.lock().insert(*claim.owner());
-            let fence = first.lock().fence;
-            let second = async {
-                self.prepare(fence).await?;
+            let fence = in_old.lock().fence;
+            let in_new = async {
+                self.prepare_fences(fence).await?;
                 turn_in(&*self.new, claim, self.new.claim(claim, Patience::Queue).await?).await
             };
-            let second = tokio::select! {
+            let in_new = tokio::select! {
                 biased;
-                lost = self.keep_old(claim, &first) => return Err(lost),
-                second = second => second?,
+                lost = self.keep_old(claim, &in_old) => return Err(lost),
+                in_new = in_new => in_new?,
             };
 
-            let first = first.lock().clone();
-            if let Some(grant) = self.unite(claim, &first, second).await? {
+            let in_old = in_old.lock().clone();
+            if let Some(grant) = self.combine_grants(claim, &in_old, in_new).await? {
                 return Ok(grant);
             }
         }
@@ -279,6 +280,7 @@ impl Store for MovingStore {
                 [&main, &other].iter().all(|answer| matches!(answer, Err(error) if error.applied() == Applied::No));
             let failed = |error: Error| error.after_unclear(!is_untouched);
             Ok(match (main.map_err(failed)?, other.map_err(failed)?) {
+                // A waiter may not have reached the main store yet.
                 (_, Release::Released) if waited => Release::Released,
                 (main, _) => main,
             })

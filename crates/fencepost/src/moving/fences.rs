@@ -45,10 +45,16 @@ impl MovingStore {
         matches!(self.capabilities.fence, FenceSource::Issued(_))
     }
 
-    /// The grant of a client that has the lock in both stores. If the result is `None`, the client must take it in the
-    /// new store again.
-    pub(super) async fn unite(&self, claim: &Claim, first: &Grant, second: Grant) -> Result<Option<Grant>, Error> {
-        let too_low = match (first.fence, second.fence) {
+    /// Combines the grants of both stores into one, which has the fence that counts now and ends with the earlier one.
+    /// Returns `None` if the new store's fence was too low, in which case the caller must take the lock there again.
+    pub(super) async fn combine_grants(
+        &self,
+        claim: &Claim,
+        in_old: &Grant,
+        in_new: Grant,
+    ) -> Result<Option<Grant>, Error> {
+        // A writer's fence in the new store must be above its fence in the old one.
+        let too_low = match (in_old.fence, in_new.fence) {
             (Some(old), Some(new)) if new <= old && claim.holding.wants()[0].mode != Mode::Shared => Some((old, new)),
             _ => None,
         };
@@ -56,37 +62,40 @@ impl MovingStore {
         let fence = if !self.is_fenced() {
             None
         } else if self.step == Step::Two && !self.switched.load(Relaxed) {
-            if let Some((old, new)) = too_low.filter(|(old, new)| lag(*old, *new).is_none()) {
-                tracing::warn!("step 3 of the move would fail: {}", self.too_low(claim, old, new));
+            // The old store's fences still count, so a low fence in the new store only deserves a warning.
+            if let Some((old, new)) = too_low.filter(|(old, new)| time_to_catch_up(*old, *new).is_none()) {
+                tracing::warn!("step 3 of the move would fail: {}", self.too_low_error(claim, old, new));
             }
-            first.fence
+            in_old.fence
         } else if let Some((old, new)) = too_low {
+            // Give the lock back, and wait until the new store's clock is past the old fence, if waiting can help.
             self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
-            clock::sleep(&*self.clock, lag(old, new).ok_or_else(|| self.too_low(claim, old, new))?).await;
+            clock::sleep(&*self.clock, time_to_catch_up(old, new).ok_or_else(|| self.too_low_error(claim, old, new))?)
+                .await;
             return Ok(None);
-        } else if first.fence.is_none() && !self.fences_come_from_new().await? {
+        } else if in_old.fence.is_none() && !self.fences_come_from_new().await? {
             None // a reader of a lock without a last writer cannot tell whether the new store's fences are high enough
         } else {
-            // A reader carries the last writer's fence, which can come from the old store. If the new store's fence is
-            // not higher, a mark would make step 2 fail too.
-            if second.fence > first.fence {
-                self.switch().await?;
-            } else if let Some(old) = first.fence.filter(|old| Some(*old) > second.fence) {
-                // The next writer may use only the new store, and a clock that is behind this fence (F3).
+            // A writer's new fence is higher here. A reader carries the last writer's fence, so its old one can be the
+            // higher one, and it must then not announce the switch, which would make the writers of step 2 fail too.
+            if in_new.fence > in_old.fence {
+                self.announce_switch().await?;
+            } else if let Some(old) = in_old.fence.filter(|old| Some(*old) > in_new.fence) {
+                // The next writer may use only the new store, whose clock can be behind this reader's fence (F3).
                 self.new.raise_last_fence(claim.name(), old).await?;
             }
-            first.fence.max(second.fence)
+            in_old.fence.max(in_new.fence)
         };
 
-        let first_end = end_of(first.counted_from, first.ttl);
-        let second_end = end_of(second.counted_from, second.ttl);
-        let lasting = if first_end < second_end { first.clone() } else { second };
-        Ok(Some(Grant { fence, ..lasting }))
+        let old_end = end_of(in_old.counted_from, in_old.ttl);
+        let new_end = end_of(in_new.counted_from, in_new.ttl);
+        let ends_first = if old_end < new_end { in_old.clone() } else { in_new };
+        Ok(Some(Grant { fence, ..ends_first }))
     }
 
     /// Announces to the clients of step 2 that fences come from the new store, while this client still has the lock in
     /// the old one.
-    async fn switch(&self) -> Result<(), Error> {
+    async fn announce_switch(&self) -> Result<(), Error> {
         if self.step == Step::Three && !self.has_marked.load(Relaxed) {
             mark(&*self.old, true).await?;
             // An earlier move in the other direction may have left a mark.
@@ -99,7 +108,7 @@ impl MovingStore {
 
     /// Before the client takes the lock in the new store: finds out whose fences count, and raises those of the new
     /// store above `fence`, which the old one has issued.
-    pub(super) async fn prepare(&self, fence: Option<Fence>) -> Result<(), Error> {
+    pub(super) async fn prepare_fences(&self, fence: Option<Fence>) -> Result<(), Error> {
         // A pair without fences raises them too, for step 4.
         if self.is_fenced() && self.step == Step::Two {
             self.fences_come_from_new().await?;
@@ -124,7 +133,7 @@ impl MovingStore {
         };
         match self.new.raise_fences(minimum_fence).await {
             Ok(()) => self.minimum_fence.store(minimum_fence.get(), Relaxed),
-            // The store has numbers of its own, which `unite` compares at each grant.
+            // The store has numbers of its own, which `combine_grants` compares at each grant.
             Err(error) if error.kind() == ErrorKind::Unsupported => self.minimum_fence.store(u64::MAX, Relaxed),
             Err(error) => return Err(error),
         }
@@ -146,7 +155,7 @@ impl MovingStore {
         Ok(self.switched.load(Relaxed))
     }
 
-    fn too_low(&self, claim: &Claim, old: Fence, new: Fence) -> Error {
+    fn too_low_error(&self, claim: &Claim, old: Fence, new: Fence) -> Error {
         let old_store = self.old.capabilities().store;
         let new_store = self.new.capabilities().store;
         let message =
@@ -176,7 +185,7 @@ async fn mark(store: &dyn Store, set: bool) -> Result<(), Error> {
 }
 
 /// How long to wait until the clock of the new store has passed the fence of the old one. `None` if that does not help.
-fn lag(old: Fence, new: Fence) -> Option<Duration> {
+fn time_to_catch_up(old: Fence, new: Fence) -> Option<Duration> {
     let behind = Duration::from_micros(issued_at(old)?.checked_sub(issued_at(new)?)?);
     (behind <= CLOCKS_APART).then(|| behind + Duration::from_millis(1))
 }

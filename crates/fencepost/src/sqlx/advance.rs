@@ -23,7 +23,8 @@ use super::{
     row::{self, Version},
 };
 
-const CONFLICT_TRIES: u32 = 5;
+/// How often the advance is repeated after a deadlock or a serialization failure.
+const CONFLICT_RETRIES: u32 = 4;
 const FIRST_WAIT: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 /// Short enough for callers that give up after a second.
@@ -54,7 +55,7 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
                 "`fenced` was called with no rows; name at least the one that the lock protects".to_owned(),
             ));
         };
-        Ok(Self { rows, current, conflicts: 1, wait: FIRST_WAIT, first_timeout: None, has_warned: false })
+        Ok(Self { rows, current, conflicts: 0, wait: FIRST_WAIT, first_timeout: None, has_warned: false })
     }
 
     pub(super) async fn advance<'c>(&mut self, checkout: &'c mut Checkout<DB>) -> Result<Begun<'c, DB>, Error> {
@@ -82,10 +83,11 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
         Ok(Begun { transaction, versions })
     }
 
-    /// Returns when the next try is due, or fails if `error` allows none.
+    /// Waits until the next try is due: not at all after a conflict, and for a pause after a try that has timed out on
+    /// a locked row. Any other `error` is final, and so is the end of the user's own timeout.
     pub(super) async fn pause_after(&mut self, error: Error, pool: &Pool<DB>) -> Result<(), Error> {
         // The last writes of an older holder must not make the present one fail.
-        if error.is_conflict() && self.conflicts < CONFLICT_TRIES {
+        if error.is_conflict() && self.conflicts < CONFLICT_RETRIES {
             self.conflicts += 1;
             return Ok(());
         }
@@ -112,11 +114,14 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
     }
 }
 
-/// The tries grow without a limit, so that one of them outlasts any queue for the row, and on MySQL a slow lookup.
-/// Beyond the pause, they stay within half of the time so far. They only double, which keeps MySQL's texts few.
+/// How long the next try may wait for the row. This grows without a limit, so that some try outlasts any queue for the
+/// row, or a slow lookup on MySQL. It only ever doubles, because MySQL needs a separate statement text for each value.
 fn next_wait(wait: Duration, waited: Duration, left: Duration) -> Duration {
-    let next = if wait * 2 <= LONGEST_PAUSE.max(waited / 2) { wait * 2 } else { wait };
-    if wait.min(LONGEST_PAUSE) + next <= left { next } else { FIRST_WAIT }
+    let may_double = wait * 2 <= LONGEST_PAUSE.max(waited / 2);
+    let next = if may_double { wait * 2 } else { wait };
+    let pause = wait.min(LONGEST_PAUSE);
+    let ends_before_timeout = pause + next <= left;
+    if ends_before_timeout { next } else { FIRST_WAIT }
 }
 
 /// The time until the first of the user's own timeouts. Fails as the server would if that is over.

@@ -1,4 +1,8 @@
 //! What differs between the databases. Statements go through `QueryBuilder`, which both versions of `sqlx` accept.
+//!
+//! A transaction *states* its leases by putting their names and fences into session settings, where the triggers of a
+//! strict table read them. The dialects write those settings themselves rather than call `fencepost_advance` and
+//! `fencepost_add_fence`, because a database that Fencepost 0.1.2 has prepared lacks those routines.
 
 #![allow(unreachable_pub)] // the sealed trait and its arguments must be `pub`
 
@@ -46,13 +50,13 @@ pub trait Dialect: sqlx::Database {
         false
     }
 
-    /// Does what `fencepost_advance` does, also where only 0.1.2 has installed its routines, and describes the table.
+    /// States one row's lease for its advance, as `fencepost_advance` does, and describes the row's table.
     fn prepare_advance(db: &mut Self::Connection, advance: Advance) -> BoxFuture<'_, Result<Shape, Error>>;
 
     /// The start of a query with a time limit, if [`prepare_advance`](Dialect::prepare_advance) cannot limit the wait.
     fn select_within(wait: Duration) -> Option<String>;
 
-    /// Whether the limit of one of these two has ended a statement.
+    /// Whether a statement has run into the time limit that `prepare_advance` or `select_within` has set.
     fn is_end_of_wait(reply: &dyn DatabaseError) -> bool;
 
     /// Whether a statement has named a column or a procedure that does not exist.
@@ -61,10 +65,11 @@ pub trait Dialect: sqlx::Database {
     /// Commits the advance, begins the transaction of the work, and states its leases.
     fn begin_work(db: &mut Self::Connection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// Allows the commit, and states the leases again, since the work may have bypassed them.
+    /// Finds out whether the work's transaction is still open, and lifts any ban on committing it. It also states the
+    /// leases again, since the work may have bypassed them.
     fn end_work(db: &mut Self::Connection, leases: Leases) -> BoxFuture<'_, Result<State, Error>>;
 
-    /// Does what `fencepost_add_fence` does, also where only 0.1.2 has installed its routines.
+    /// States the leases for ordinary writes, as `fencepost_add_fence` does.
     fn state_leases(db: &mut Self::Connection, leases: Leases) -> BoxFuture<'_, Result<(), Error>>;
 
     /// An expression that is 1 if no other holder has written the row since it had `version`. `column` is quoted.

@@ -4,6 +4,9 @@
 //!
 //! **A query with a time limit locks each row before its advance.** MySQL limits only queries in that way. Rejected:
 //! `innodb_lock_wait_timeout`, which counts whole seconds, and which a dropped future would leave changed.
+//!
+//! **The transaction's number shows whether the work has committed,** which MySQL cannot forbid. `fencepost_set_fence`
+//! puts that number into `@fencepost_transaction`, so the client calls it before and after the work, and compares.
 
 use std::time::Duration;
 
@@ -87,8 +90,9 @@ impl Dialect for MySql {
     fn begin_work(db: &mut MySqlConnection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             Self::run_text(db, "COMMIT AND CHAIN").await?;
-            // On MariaDB, the routines of 0.1.2 count each failed statement as a new transaction. Only a database whose
-            // tables are all of 0.1.2 has them, and those tables show no writer.
+            // On MariaDB, the routines of 0.1.2 count each failed statement as a new transaction, so `end_work` needs
+            // a savepoint as a second proof that this one is still open. A database has those routines only if all its
+            // tables are of 0.1.2, and such tables show no writer.
             if !shapes.iter().any(|shape| shape.shows_writer) {
                 Self::run_text(db, "SAVEPOINT fencepost_work").await?;
             }
@@ -134,7 +138,7 @@ impl Dialect for MySql {
     }
 }
 
-/// A table of 0.1.2 lacks the column too.
+/// Whether the column `fencepost_lock` is readable. A view or a grant can hide it, and a table of 0.1.2 has none.
 async fn shows_writer(db: &mut MySqlConnection, table: &str) -> Result<bool, Error> {
     match MySql::run(db, vec![Part::Sql(format!("SELECT fencepost_lock FROM {table} LIMIT 0"))]).await {
         Err(Error::Database(_)) => Ok(false),
@@ -157,8 +161,9 @@ async fn set_fence(db: &mut MySqlConnection, leases: &Leases) -> Result<(), Erro
     MySql::run(db, vec![sql("CALL fencepost_set_fence("), first, sql(")")]).await.map(drop)
 }
 
-/// Must follow [`set_fence`]. It keeps the transaction's number in the session for [`state_again`], which saves a
-/// round trip. With several leases, it hides that number from the tables of 0.1.2.
+/// Writes the leases into `@fencepost_leases`, and must follow [`set_fence`]. To save a round trip, it also copies the
+/// transaction's number into `@fencepost_stated_in` for [`state_again`]. With several leases, it then clears
+/// `@fencepost_transaction`, so that the tables of 0.1.2, which understand only one lease, reject all writes.
 async fn name_locks(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Result<(), Error> {
     let start =
         sql("SELECT CAST(@fencepost_transaction AS SIGNED), CONCAT(CAST(@fencepost_transaction AS SIGNED), CAST(");

@@ -144,13 +144,13 @@ impl<'a, DB: Database> Row<'a, DB> {
         );
     }
 
-    /// Checks that no other holder has reached the row, which stays locked until the transaction ends. New rows have
-    /// the lease of `first`.
+    /// Checks that no other holder has reached the row, which stays locked until the transaction ends. Where the row
+    /// cannot prove that, the store must confirm the lease. A row that the work has inserted has the lease of `first`.
     pub(super) async fn recheck(&self, db: &mut DB::Connection, version: Version, first: &Self) -> Result<(), Error> {
         let leases = self.named_fence().into_iter().chain(first.named_fence()).collect::<Leases>();
-        let is_own = version.map(|version| DB::is_own(&quoted::<DB>(&self.column), version, &leases));
+        let is_own_sql = version.map(|version| DB::is_own(&quoted::<DB>(&self.column), version, &leases));
         // Only the store knows whether a newer holder has deleted the row, or has inserted it under another lock.
-        let Some((fence, is_own)) = self.read_fence(db, is_own).await? else { return self.confirm_lease().await };
+        let Some((fence, is_own)) = self.read_fence(db, is_own_sql).await? else { return self.confirm_lease().await };
         let is_own = is_own == TRUE;
         if self.missing_ok && fence == NO_FENCE {
             return Err(self.not_strict());
@@ -159,10 +159,14 @@ impl<'a, DB: Database> Row<'a, DB> {
         if is_own && !self.missing_ok {
             return Ok(());
         }
-        if is_own || version.is_none() && leases.iter().any(|(_, own)| *own == fence) {
+        // A row that may be new had no fence during the work, so being ours now proves nothing. Nor does our fence in
+        // a table that hides who wrote the row, since another lock can have the same number.
+        let seems_own = version.is_none() && leases.iter().any(|(_, own)| *own == fence);
+        if is_own || seems_own {
             return self.confirm_lease().await;
         }
 
+        // Another holder seems to have written the row. If so, the trigger rejects an update and names the reason.
         match self.touch(db).await {
             Ok(()) if self.missing_ok => self.confirm_lease().await,
             // A trigger of the user can fail before ours runs.
@@ -182,7 +186,7 @@ impl<'a, DB: Database> Row<'a, DB> {
         }
     }
 
-    /// The trigger sets the column.
+    /// Updates the row without changing a value, so that the table's trigger checks and sets its fence.
     pub(super) async fn touch(&self, db: &mut DB::Connection) -> Result<(), Error> {
         self.update(db, "").await.map(drop)
     }

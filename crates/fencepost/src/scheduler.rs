@@ -34,7 +34,7 @@
 //! # }
 //! ```
 
-// Rustdoc lists the methods of `Scheduled` in the order of their modules, and most readers want these.
+// These two come first, because rustdoc lists the methods of `Scheduled` in the order of their modules.
 mod running;
 mod scheduled;
 

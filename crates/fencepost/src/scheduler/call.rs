@@ -185,6 +185,7 @@ impl ScheduledCall {
                 Err(error) if is_worth_another_try(&error) && !is_last_try => pending.abandon().await?,
                 Err(error) => return Err(error),
             }
+            // Even after the wait timeout, a call that has lost its lease or its connection gets one more try.
             is_last_try = limit.left_after(clock.now().since(began)) == Wait::Once;
         }
     }
@@ -224,7 +225,7 @@ impl ScheduledCall {
         }
     }
 
-    /// Writes the next attempt into the tick log after the retry pause, and returns its number.
+    /// Writes the next attempt into the tick log after the retry pause. Returns its number, or why the tick needs none.
     async fn claim<P: Purpose, H: Hold>(
         &self,
         pending: &PendingTurn<'_, P, H>,
@@ -308,6 +309,7 @@ impl ScheduledCall {
         }
     }
 
+    /// Applies [`TickLog::admit`] to this call's tick, and warns once if some host has another schedule or clock.
     fn admit<'a>(&self, found: &'a Versioned<TickLog>) -> Result<Option<&'a Entry>, Skipped> {
         let Some(tick_log) = &found.value else { return Ok(None) };
         if self.warning.get().is_none()

@@ -43,6 +43,7 @@ pub(super) enum Arrival {
 /// What the store says about a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TickState {
+    /// The store has not answered, or was not asked.
     Unknown,
     /// It has not begun, and came before any host had the job with this schedule.
     Unexpected,
@@ -71,6 +72,7 @@ pub(super) fn decide(arrival: Arrival, state: TickState, age: Duration, until_ne
         (_, AttemptsLeft) => Decision::StandBy,
         (Arrival::Before, _) | (Arrival::InTime, Expected) => Decision::Run,
         (_, Unknown) => wait(MIN_RECHECK * 2),
+        // `LastAttempt` and `ManualRun` can reopen the tick however old it is, so only the other states time out.
         (_, Unexpected | Expected | DoneByHand | OnlyAttempt) if age >= UNDECIDED_FOR => Decision::Skip,
         (_, Unexpected | Expected | DoneByHand | OnlyAttempt | LastAttempt | ManualRun) => {
             wait((age / 2).clamp(MIN_RECHECK, MAX_RECHECK))

@@ -1,4 +1,7 @@
-//! Reads the facts about the latest tick, for the decision.
+//! Works out the [`TickState`] of the latest tick, from which [`decide`] tells a host what to do.
+//!
+//! The tick log gives the state, and the job's record refines it, because only the record knows about manual runs and
+//! about a schedule that was loaded but has not run yet. Both reads have a time limit, so a slow store blocks no timer.
 
 use std::time::Duration;
 
@@ -71,6 +74,7 @@ impl<P: Purpose> Scheduled<P> {
         let ticks @ (latest, next) = settings.ticks_around(now)?;
         let (state, ask_again) = settings.load_and_read_state(latest, None).await;
         let ask_again = ask_again.filter(|pause| *pause < Duration::from_millis(next - now));
+        // A client with a new schedule must ask again in time, even if the tick needs no further look.
         let decision = match (settings.decide(Arrival::Again, state, ticks), ask_again) {
             (Decision::Wait(pause), Some(limit)) => Decision::Wait(pause.min(limit)),
             (Decision::Skip, Some(pause)) => Decision::Wait(pause),
@@ -81,7 +85,7 @@ impl<P: Purpose> Scheduled<P> {
         Ok(Outlook {
             latest: LatestTick::of(decision),
             catch_up: settings.decide(arrival, state, ticks) == Decision::Run,
-            missed: settings.miss(arrival, state, latest),
+            missed: settings.missed_tick_warning(arrival, state, latest),
         })
     }
 
@@ -124,7 +128,7 @@ impl Settings {
     }
 
     /// The warning of a host that has started too late for a tick that no other host has begun.
-    pub(super) fn miss(&self, arrival: Arrival, state: TickState, tick_unix_ms: u64) -> Option<String> {
+    pub(super) fn missed_tick_warning(&self, arrival: Arrival, state: TickState, tick_unix_ms: u64) -> Option<String> {
         (arrival == Arrival::TooLate && state == TickState::Expected).then(|| {
             format!(
                 "{:?} has missed the tick {}, because no host ran it and this one started after the allowed delay of \
@@ -136,9 +140,9 @@ impl Settings {
         })
     }
 
-    /// Also records that a timer has the job. Its schedule can be new even if the latest tick needs no run.
-    ///
-    /// The second result tells a client of the service when it has to ask again.
+    /// Reads the tick's state, and notes this host's schedule in the job's record, since it can be new even if the tick
+    /// needs no run. A client of the service has no `started_unix_ms`, and the second result tells it how soon it must
+    /// ask again so that its schedule keeps counting.
     pub(super) async fn load_and_read_state(
         &self,
         tick_unix_ms: u64,
@@ -154,22 +158,22 @@ impl Settings {
             let jobs = Jobs { client: self.client.clone() };
             let job = jobs.note_loaded(&self.name, &self.schedule, self.allowed_delay, started_unix_ms).await?;
             let ask_again = job.ask_again_after(&self.schedule, wall_unix_ms(clock));
-            Ok::<_, Error>((self.correct(state, tick_unix_ms, &jobs, job).await?, ask_again))
+            Ok::<_, Error>((self.refine_by_record(state, tick_unix_ms, &jobs, job).await?, ask_again))
         };
         let state = match clock::within(clock, LOOK_WITHIN, boxed(load)).await {
             Some(Ok(loaded)) => return loaded,
-            // A slow record must not hold up a run.
+            // Without the record, the tick log's state stands if it calls for a run, which must not be held up.
             _ if matches!(state, TickState::Expected | TickState::AttemptsLeft) => state,
             Some(Err(error)) if error.is_worth_waiting_out() => TickState::Unknown,
             None => TickState::Unknown,
-            // The record of the first run reports an error.
+            // Waiting cannot fix this error. The first run reports it, when it tries to write the record.
             Some(_) => state,
         };
         (state, None)
     }
 
-    /// Corrects `state`, which comes from the tick log, by the job's record.
-    async fn correct(
+    /// Adds what the record knows about a tick that has not begun: whether a timer expected it, and any manual runs.
+    async fn refine_by_record(
         &self,
         state: TickState,
         tick_unix_ms: u64,
@@ -196,7 +200,8 @@ impl Settings {
         })
     }
 
-    /// Manual runs are not in the tick log. They use up no attempt, but the work has begun, as after a stop.
+    /// Numbers the attempt after `previous`. Manual runs are not in the tick log, so the first attempt looks for them
+    /// in the record. They count like stopped runs, which use up no attempt but show that the work has begun.
     pub(super) async fn next_attempt(&self, tick_unix_ms: u64, previous: Option<&Entry>) -> AttemptNumber {
         let clock = &*self.client.clock;
         let mut attempt = AttemptNumber::after(previous);
@@ -220,7 +225,7 @@ impl Settings {
         let clock = &*self.client.clock;
         let tick_log = match clock::within(clock, LOOK_WITHIN, self.tick_log.patient_for(Duration::ZERO).read()).await {
             Some(Ok(tick_log)) => tick_log.unwrap_or_default(),
-            // The next tick reports this error.
+            // Waiting cannot fix this error, so skip the tick. The call for the next one reports the error.
             Some(Err(error)) if !error.is_worth_waiting_out() => return TickState::Settled,
             _ => return TickState::Unknown,
         };

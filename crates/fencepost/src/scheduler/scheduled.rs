@@ -173,8 +173,10 @@ impl<P: Purpose> Scheduled<P> {
         let entry =
             self.settings.entry(tick_unix_ms, AttemptNumber::FIRST, (*client.claimant).clone(), lease.grant_id());
         let mut settle = |tick_log: &mut TickLog| {
-            let may_run = !lease.is_exclusive() && tick_log.find(tick_unix_ms).is_some_and(|known| known.end.is_none());
-            !may_run && tick_log.settle(entry.clone(), wall_unix_ms(&*client.clock))
+            // If runs can overlap, an attempt without an end may be running beside this one, and will store its own.
+            let may_be_running =
+                !lease.is_exclusive() && tick_log.find(tick_unix_ms).is_some_and(|known| known.end.is_none());
+            !may_be_running && tick_log.settle(entry.clone(), wall_unix_ms(&*client.clock))
         };
         TickLog::edit(tick_log, &mut settle).await
     }

@@ -130,7 +130,7 @@ impl Timer {
 
             let begun = match ScheduledCall::new(settings.clone(), tick).begin(&mut acquire).await {
                 Ok(begun) => begun,
-                Err(error) if is_passing(&error) => {
+                Err(error) if is_temporary(&error) => {
                     let backoff = outage.get_or_insert_with(|| {
                         tracing::warn!("{error}; the timer of {:?} will try again", settings.name);
                         Backoff::new(Duration::from_millis(250), Duration::from_secs(2))
@@ -142,7 +142,7 @@ impl Timer {
             };
 
             outage = None;
-            self.pass(&settings, tick);
+            self.move_past(&settings, tick);
 
             match begun {
                 TickBegun::Ours { lease, turn, acquired_at } => {
@@ -178,9 +178,9 @@ impl Timer {
                 _ => settings.load_and_read_state(latest, Some(self.started_unix_ms)).await.0,
             };
             self.has_loaded |= state != TickState::Unknown;
-            if let Some(warning) = settings.miss(arrival, state, latest) {
+            if let Some(warning) = settings.missed_tick_warning(arrival, state, latest) {
                 tracing::warn!("{warning}");
-                self.is_starting = false;
+                self.is_starting = false; // so that the next look does not warn again
             }
 
             let until = match settings.decide(arrival, state, ticks) {
@@ -192,6 +192,7 @@ impl Timer {
                 Decision::Skip => next,
             };
 
+            // The sleep also ends if somebody sets the clock back to before `now`.
             while let Some(time) = Some(wall_unix_ms(clock)).filter(|time| (now..until).contains(time)) {
                 clock::sleep(clock, Duration::from_millis(until - time).min(READ_CLOCK_EVERY)).await;
             }
@@ -216,7 +217,7 @@ impl Timer {
         }
     }
 
-    fn pass(&mut self, settings: &Settings, tick_unix_ms: u64) {
+    fn move_past(&mut self, settings: &Settings, tick_unix_ms: u64) {
         if let Some(first) = settings.schedule.next_tick(self.passed_unix_ms).filter(|first| *first < tick_unix_ms) {
             tracing::warn!(
                 "this host has left out the ticks of {:?} from {} and continues with {}, because a run, an outage or a \
@@ -232,7 +233,7 @@ impl Timer {
     }
 }
 
-fn is_passing(error: &Error) -> bool {
+fn is_temporary(error: &Error) -> bool {
     match error.kind() {
         ErrorKind::Closed => false,
         ErrorKind::LateGrant => true,

@@ -124,11 +124,13 @@ pub struct Job {
     pub runs: Vec<Run>,
     /// The last run that succeeded, however long ago.
     pub last_success: Option<Run>,
+    /// The schedule that a timer has loaded last, which a run on an old host does not overwrite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded: Option<Loaded>,
     /// The change before `loaded`, if its hosts may be the newer ones. Only the service of 0.1.6 stores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded_before: Option<Loaded>,
+    /// Other schedules that clients of the service have asked about.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     asked: Vec<Asked>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -255,7 +257,7 @@ impl Jobs {
             job = self.read(&name).await?;
             job.mark_vanished(&gone, wall_unix_ms(&*self.client.clock));
         }
-        self.complete(&name, &mut job).await?;
+        self.add_from_tick_log(&name, &mut job).await?;
         self.follow_successors(&mut job).await?;
         job.choose_schedule(wall_unix_ms(&*self.client.clock));
 
@@ -302,9 +304,9 @@ impl Jobs {
         };
         self.record(name)?.while_closing().update(add).await?.settled("the record of the job")?;
 
-        // After an error below, the next run tries again.
+        // The rest tidies the entries of earlier runs. It ignores errors, because the next run tries again.
         if run.outcome != Outcome::Running {
-            // Not at the start, whose save a quick run cancels.
+            // This happens at the end of a run, because a quick run cancels the save of its start.
             if saved.runs.iter().any(|other| other.outcome == Outcome::Running && other.is_overlapping_tick()) {
                 let _ = self.store_vanished(name, &saved.runs, run.last_seen()).await;
             }
@@ -312,7 +314,7 @@ impl Jobs {
         } else if let Some(old_runs) = saved.runs.get(MAX_RUNS..)
             && old_runs.iter().any(Run::should_hold_lock)
         {
-            // Not at the end, where the caller waits for this function.
+            // This happens at the start of a run, because the caller waits for the save of its end.
             let _ = self.store_vanished(name, old_runs, run.started_unix_ms).await;
         }
         Ok(())

@@ -1,4 +1,7 @@
-//! The schedules that clients of the service ask about. The request of a timer looks exactly like a preview.
+//! Decides when a new schedule counts if it comes from a client of the HTTP service.
+//!
+//! Such a client's timer asks for its next tick with the same request as a person who only previews a schedule. To tell
+//! them apart, the job's record notes how long the series of requests for each new schedule has lasted.
 //!
 //! # Design
 //!
@@ -31,7 +34,7 @@ pub(super) struct Asked {
     /// The first and the last of the latest series of requests.
     first_unix_ms: u64,
     last_unix_ms: u64,
-    /// Whether a client has ever asked again when it was told to.
+    /// Whether this series or an earlier one has lasted long enough to prove that a timer has the schedule.
     is_confirmed: bool,
 }
 
@@ -46,7 +49,7 @@ impl Job {
     pub(super) fn must_keep_asking(&self, schedule: &Schedule, now_unix_ms: u64) -> bool {
         let mut unasked = Job { asked: Vec::new(), ..self.clone() };
         unasked.choose_schedule(now_unix_ms);
-        // After a rollback, the ticks since the last run were those of the withdrawn schedule.
+        // After a rollback, even the job's own schedule needs requests, or the withdrawn one could raise an alarm.
         let is_rival = |asked: &Asked| self.awaits_run(asked) && !asked.loaded.is(schedule, now_unix_ms);
         unasked.has_other_timing(schedule, now_unix_ms) || self.asked.iter().any(is_rival)
     }
@@ -54,18 +57,18 @@ impl Job {
     /// Notes a request. `change` is what the record says if this schedule is new.
     pub(super) fn ask(&mut self, schedule: &Schedule, change: Loaded, now_unix_ms: u64) {
         let mut others = std::mem::take(&mut self.asked);
-        others.retain(|asked| asked.goes_on_at(now_unix_ms) || self.awaits_run(asked));
+        others.retain(|asked| asked.is_still_asked_at(now_unix_ms) || self.awaits_run(asked));
         let known = others.extract_if(.., |asked| asked.loaded.is(schedule, now_unix_ms)).next();
 
         let first =
             Asked { loaded: change, first_unix_ms: now_unix_ms, last_unix_ms: now_unix_ms, is_confirmed: false };
         let mut asked = match known {
-            Some(known) if known.goes_on_at(now_unix_ms) => Asked { last_unix_ms: now_unix_ms, ..known },
+            Some(known) if known.is_still_asked_at(now_unix_ms) => Asked { last_unix_ms: now_unix_ms, ..known },
             // The client was cut off, but its schedule is as old as before.
             Some(known) => Asked { loaded: known.loaded, is_confirmed: true, ..first },
             None => first,
         };
-        asked.is_confirmed |= asked.is_repeated();
+        asked.is_confirmed |= asked.is_long_series();
 
         others.sort_by_key(|other| !other.is_confirmed);
         self.asked = [asked].into_iter().chain(others).take(MAX_ASKED).collect();
@@ -76,11 +79,12 @@ impl Job {
         self.asked.iter().filter(|asked| self.awaits_run(asked)).map(|asked| &asked.loaded)
     }
 
-    /// The schedule that decides instead of the job's own, if any.
+    /// The schedule that decides instead of the job's own, if any. Among those that timers are still asking about, it
+    /// is the one that is due last.
     pub(super) fn asked_schedule(&self, now_unix_ms: u64) -> Option<Loaded> {
         let last_start = self.last_scheduled_start();
         let next_tick = |loaded: &&Loaded| loaded.next_tick(last_start);
-        let live = self.asked.iter().filter(|asked| asked.is_repeated() && asked.goes_on_at(now_unix_ms));
+        let live = self.asked.iter().filter(|asked| asked.is_long_series() && asked.is_still_asked_at(now_unix_ms));
         if let Some(loaded) = live.map(|asked| &asked.loaded).max_by_key(next_tick) {
             return Some(loaded.clone());
         }
@@ -90,7 +94,7 @@ impl Job {
         self.confirmed_schedules().min_by_key(next_tick).filter(|loaded| next_tick(loaded) < own_tick).cloned()
     }
 
-    /// Whether a timer had this schedule after the job's last run, and after its last change by another kind of timer.
+    /// Whether a timer has asked about this schedule since the job's last run, and since a schedule was last loaded.
     fn awaits_run(&self, asked: &Asked) -> bool {
         let changed = self.loaded.as_ref().map_or(0, |loaded| loaded.since_unix_ms);
         asked.is_confirmed && asked.last_unix_ms > self.last_scheduled_start().max(changed)
@@ -98,12 +102,12 @@ impl Job {
 }
 
 impl Asked {
-    fn is_repeated(&self) -> bool {
+    fn is_long_series(&self) -> bool {
         self.series_ms() >= MIN_SERIES_MS
     }
 
-    /// A request far in the future comes from a wrong clock, and must not count until then.
-    fn goes_on_at(&self, unix_ms: u64) -> bool {
+    /// Whether the last request is recent. One far in the future comes from a wrong clock, so it does not count either.
+    fn is_still_asked_at(&self, unix_ms: u64) -> bool {
         unix_ms.abs_diff(self.last_unix_ms) <= 2 * self.pause_ms() + SLACK_MS
     }
 

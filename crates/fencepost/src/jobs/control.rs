@@ -57,7 +57,7 @@ impl Jobs {
     /// The same as for [`forget`](Jobs::forget).
     ///
     /// # Cancel safety
-    /// If you drop the future, the job may or may not have been paused.
+    /// If you drop the future, the pause may or may not have ended.
     pub async fn resume(&self, name: &str) -> Result<bool, Error> {
         let cell = TickLog::cell(&self.client, &LockName::new(name)?)?;
         TickLog::edit(&cell, &mut |tick_log| tick_log.end_pause(wall_unix_ms(cell.clock()))).await

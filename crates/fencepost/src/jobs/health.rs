@@ -50,7 +50,8 @@ pub enum Problem<'a> {
 impl Job {
     /// Works out whether the job needs attention at `now_unix_ms`, in milliseconds since 1970.
     pub fn health(&self, now_unix_ms: u64) -> Health<'_> {
-        let (next_due_unix_ms, overdue_unix_ms) = self.due(now_unix_ms).unzip();
+        let due = self.due(now_unix_ms);
+        let next_due_unix_ms = due.map(|due| due.unix_ms);
         let pause = self.pause.as_ref().filter(|pause| now_unix_ms < pause.until_unix_ms);
         if pause.is_some() {
             return Health { next_due_unix_ms, problems: Vec::new(), pause };
@@ -59,9 +60,9 @@ impl Job {
         let future_tick = self.highest_tick_unix_ms.filter(|tick| tick.saturating_sub(now_unix_ms) > USUAL_SKEW_MS);
         let mut running = self.runs.iter().rev().filter(|run| run.outcome == Outcome::Running);
         let too_long = running.find(|run| run.duration_ms(now_unix_ms) > Some(self.time_limit_ms(run)));
-        // A run that hangs is the reason why the next one does not start.
-        let is_overdue = too_long.is_none_or(|run| self.overlaps(run))
-            && overdue_unix_ms.is_some_and(|overdue| now_unix_ms > overdue);
+        // If a run that hangs keeps the next one from starting, only that cause is reported.
+        let is_blocked = too_long.is_some_and(|run| !self.overlaps(run));
+        let is_overdue = !is_blocked && due.is_some_and(|due| now_unix_ms > due.overdue_unix_ms);
         let problems = [
             self.failure().or_else(|| self.interruption(now_unix_ms)).map(Problem::Failed),
             is_overdue.then_some(Problem::Overdue),
@@ -73,7 +74,7 @@ impl Job {
 
     fn failure(&self) -> Option<&Run> {
         let counts = |run: &Run| run.outcome != Outcome::Succeeded && !self.is_trial(run) && !self.is_redone(run);
-        let last = self.last_over(|_| true).filter(|run| counts(run))?;
+        let last = self.last_ended(|_| true).filter(|run| counts(run))?;
         let repeats = |run: &Run| run.outcome == Outcome::Running && run.tick_unix_ms == last.tick_unix_ms;
         if last.tick_unix_ms.is_none() || !self.runs.iter().any(repeats) {
             return Some(last);
@@ -81,11 +82,12 @@ impl Job {
 
         // Only a first failure is excused while it is repeated. Otherwise each attempt would interrupt the alarm, and a
         // monitor that waits for some minutes would never fire. Many attempts can push the earlier tick out.
-        let before = self.last_over(|run| run.tick_unix_ms != last.tick_unix_ms);
+        let before = self.last_ended(|run| run.tick_unix_ms != last.tick_unix_ms);
         before.map_or(self.runs.len() >= MAX_RUNS, counts).then_some(last)
     }
 
-    fn last_over(&self, is_wanted: impl Fn(&Run) -> bool) -> Option<&Run> {
+    /// The run that ended last. That is the newest one, unless an older run that overlaps it has outlasted it.
+    fn last_ended(&self, is_wanted: impl Fn(&Run) -> bool) -> Option<&Run> {
         let over = self.runs.iter().filter(|run| run.outcome != Outcome::Running && is_wanted(run));
         over.reduce(
             |last, older| if self.overlaps(older) && older.last_seen() > last.last_seen() { older } else { last },
@@ -94,7 +96,7 @@ impl Job {
 
     /// An overlapping run that was recently interrupted. Later ticks do not repeat its work, but a manual run may have.
     fn interruption(&self, now_unix_ms: u64) -> Option<&Run> {
-        // No later run of a replaced job stores when a run has vanished, so each read finds that anew.
+        // A replaced job has no later run to store when a run vanished, so every read would take that for recent.
         if self.was_rolled_out_by(now_unix_ms.saturating_sub(INTERRUPTION_MS)) {
             return None;
         }

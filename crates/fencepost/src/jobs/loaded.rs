@@ -1,4 +1,8 @@
-//! The schedule that a timer has loaded. It decides which ticks are due, also before its first run.
+//! Decides by which schedule a job is due, while hosts disagree about it or before its first run.
+//!
+//! A job's record can hold three kinds of schedule. Each run overwrites the *stored* one, `Job::schedule`. A timer that
+//! starts writes the *loaded* one, and clients of the service leave *asked* ones (see `asked.rs`). Whoever reads the
+//! record calls [`Job::choose_schedule`] to pick among them.
 //!
 //! # Design
 //!
@@ -66,6 +70,7 @@ impl Jobs {
         }
     }
 
+    /// Notes the schedule of one of Fencepost's own timers, which counts at once.
     async fn load(
         &self,
         name: &LockName,
@@ -81,7 +86,7 @@ impl Jobs {
         }
 
         if other.is_some() || job.has_other_timing(schedule, now) {
-            self.complete(name, job).await?; // a tick within a pause was not missed
+            self.add_from_tick_log(name, job).await?; // a tick within a pause was not missed
             job.reschedule(schedule, allowed_delay, now);
         } else if job.is_new() {
             job.set_schedule(schedule, allowed_delay);
@@ -91,6 +96,7 @@ impl Jobs {
         Ok(())
     }
 
+    /// Notes the schedule of a client of the service, which counts at once only for a new job.
     async fn ask(
         &self,
         name: &LockName,
@@ -101,7 +107,7 @@ impl Jobs {
         let now = wall_unix_ms(&*self.client.clock);
         if job.must_keep_asking(schedule, now) {
             let mut present = job.clone();
-            self.complete(name, &mut present).await?; // a tick within a pause was not missed
+            self.add_from_tick_log(name, &mut present).await?; // a tick within a pause was not missed
             present.choose_schedule(now);
             job.ask(schedule, present.change_to(schedule, allowed_delay, now), now);
         } else if job.is_new() {
@@ -141,6 +147,7 @@ impl Job {
         }
     }
 
+    /// Prefers the loaded schedule to a different stored one, unless that has run after the rollout should have ended.
     fn choose_loaded_schedule(&mut self, now_unix_ms: u64) {
         let Some((stored, mut loaded)) = self.parsed_schedule().zip(self.loaded.clone()) else { return };
         if loaded.since_unix_ms > now_unix_ms + USUAL_SKEW_MS {
@@ -150,7 +157,7 @@ impl Job {
         let last_start = self.last_scheduled_start();
         if !loaded.is(&stored, now_unix_ms) {
             if last_start <= loaded.since_unix_ms {
-                // A host of 0.1.5 has not stored the change.
+                // If a host of 0.1.5 has loaded the schedule, it has stored no `Change`, so work that out now.
                 loaded.change.get_or_insert_with(|| Change {
                     allowed_delay_ms: self.allowed_delay_ms,
                     missed_unix_ms: self.missed_tick(loaded.since_unix_ms),
@@ -162,6 +169,7 @@ impl Job {
             }
         }
 
+        // If the record cannot tell which of two changes is the newer one, the schedule that is due later decides.
         let since = last_start.max(loaded.since_unix_ms);
         if let Some(before) = self.loaded_before.clone().filter(|before| before.is_rolling_out_at(last_start))
             && before.next_tick(since) > self.parsed_schedule().and_then(|schedule| schedule.next_tick(since))
@@ -170,6 +178,7 @@ impl Job {
         }
     }
 
+    /// Records a change to `schedule`. If another host of the same rollout has done so, its earlier entry stays.
     fn reschedule(&mut self, schedule: &Schedule, allowed_delay: Option<Duration>, now_unix_ms: u64) {
         self.choose_schedule(now_unix_ms);
         let last_start = self.last_scheduled_start();
@@ -210,12 +219,13 @@ impl Job {
         }
     }
 
-    /// If manual runs have pushed that run out of the record, the oldest of them stands for it.
+    /// When the last run for a tick started. If manual runs have pushed it out of the record, the oldest stands for it.
     pub(super) fn last_scheduled_start(&self) -> u64 {
         let last = self.runs.iter().find(|run| run.tick_unix_ms.is_some()).or(self.runs.last());
         last.map_or(0, |run| run.started_unix_ms)
     }
 
+    /// Whether the job has run neither on a schedule nor with a period.
     fn is_new(&self) -> bool {
         self.period_ms.is_none() && self.runs.iter().all(|run| run.tick_unix_ms.is_none())
     }

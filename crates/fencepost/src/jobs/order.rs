@@ -37,8 +37,8 @@ impl Job {
         }
     }
 
-    /// Filters the runs behind the newest [`MAX_RUNS`]. As many recent failures of overlapping ticks stay too, since a
-    /// long run is already behind those when it fails.
+    /// Drops the runs behind the newest [`MAX_RUNS`], unless `keep` accepts them. Up to [`MAX_RUNS`] recent failures of
+    /// overlapping runs stay too, because later ticks may have pushed a long run that far back before it fails.
     pub(super) fn retain_old(&mut self, keep: impl Fn(&Run) -> bool) {
         let old = self.runs.split_off(MAX_RUNS.min(self.runs.len()));
         let newest = self.runs.first().map_or(0, |run| run.started_unix_ms);

@@ -70,7 +70,7 @@ pub struct Recording {
     start_saved: oneshot::Receiver<()>,
     /// Closes when the task that writes has ended.
     saved: oneshot::Receiver<()>,
-    notes: Notes,
+    details: Details,
     note: RunNote,
 }
 
@@ -85,7 +85,7 @@ pub struct RunNote {
 
 /// What the end of a run says beside its outcome.
 #[derive(Debug, Default)]
-struct Notes {
+struct Details {
     exit_code: Option<u8>,
     reason: Option<String>,
     stderr: Option<String>,
@@ -93,7 +93,7 @@ struct Notes {
     is_stopped: bool,
 }
 
-type End = (Outcome, Notes);
+type End = (Outcome, Details);
 
 /// When a job is meant to run.
 #[derive(Debug)]
@@ -186,13 +186,13 @@ impl Recording {
             }
             drop(saving);
         });
-        Self { end, start_saved, saved, notes: Notes::default(), note }
+        Self { end, start_saved, saved, details: Details::default(), note }
     }
 
     /// Says that processes keep the lock after [`finish`](Self::finish). Replace the note before the release.
     #[doc(hidden)]
     pub fn note_background_work(&mut self) -> RunNote {
-        self.notes.has_background_work = true;
+        self.details.has_background_work = true;
         self.note.clone()
     }
 
@@ -206,7 +206,7 @@ impl Recording {
     ///
     /// The first 1,000 characters are kept. For a lost lease, the default is the cause of the loss.
     pub fn because(mut self, reason: Option<&str>) -> Self {
-        self.notes.reason = reason.map(str::to_owned);
+        self.details.reason = reason.map(str::to_owned);
         self
     }
 
@@ -215,13 +215,13 @@ impl Recording {
     /// The last 20 lines are kept, up to 2 KiB in total, for five runs of each job. Every client of the store can read
     /// them, so leave this out if they may contain secrets.
     pub fn with_stderr(mut self, stderr: &str) -> Self {
-        self.notes.stderr = last_lines(stderr);
+        self.details.stderr = last_lines(stderr);
         self
     }
 
     /// Says that the run's own host has stopped it.
     pub(crate) fn stopped(mut self) -> Self {
-        self.notes.is_stopped = true;
+        self.details.is_stopped = true;
         self
     }
 
@@ -237,7 +237,7 @@ impl Recording {
     /// # Cancel safety
     /// This call is cancel safe. Once the future has been polled, the client writes the record in the background.
     pub async fn finish(self, outcome: Outcome, exit_code: Option<u8>) {
-        let _ = self.end.send((outcome, Notes { exit_code, ..self.notes })); // the client may be closed
+        let _ = self.end.send((outcome, Details { exit_code, ..self.details })); // the client may be closed
         let _ = self.saved.await;
     }
 }
@@ -284,6 +284,7 @@ fn last_lines(text: &str) -> Option<String> {
     (text.len().saturating_sub(MAX_STDERR_BYTES)..text.len()).find_map(|start| text.get(start..)).map(str::to_owned)
 }
 
+/// The task behind a [`Recording`]. It saves the start, and saves the end as soon as that arrives through `ended`.
 async fn record(
     jobs: &Jobs,
     name: &LockName,
@@ -303,11 +304,11 @@ async fn record(
         std::future::pending().await
     };
 
-    let (outcome, Notes { exit_code, reason, stderr, has_background_work, is_stopped }) = tokio::select! {
+    let (outcome, Details { exit_code, reason, stderr, has_background_work, is_stopped }) = tokio::select! {
         biased;
-        end = ended => end.unwrap_or((Outcome::Failed, Notes::default())),
+        end = ended => end.unwrap_or((Outcome::Failed, Details::default())),
         _ = jobs.client.closed() => {
-            (Outcome::LeaseLost, Notes { reason: Some("the program closed its client".into()), ..Notes::default() })
+            (Outcome::LeaseLost, Details { reason: Some("the program closed its client".into()), ..Details::default() })
         }
         never = save_start => never,
     };

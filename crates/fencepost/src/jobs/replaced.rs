@@ -1,5 +1,8 @@
 //! Jobs that go on under another name, since somebody has edited a crontab's line.
 //!
+//! [`Jobs::replace`] marks the old job with the name of its *successor*, and copies any pause to that successor. After
+//! a rollback, [`Jobs::restore`] removes the mark.
+//!
 //! # Design
 //!
 //! **The old record gets a mark, and keeps its runs.** Its later ticks are not due, and a success of its successor ends
@@ -42,18 +45,19 @@ impl Jobs {
         let job = self.get(old.as_str()).await?;
         let Some((schedule, time_zone)) = job.schedule.as_ref().zip(job.time_zone.as_ref()) else { return Ok(()) };
 
-        // A host that reloads late must not undo a `resume-job` of the successor.
-        let passed = job.replaced.as_ref().and_then(|mark| mark.paused_until_unix_ms);
-        let pause = job.pause.filter(|pause| pause.until_unix_ms > at_unix_ms && Some(pause.until_unix_ms) != passed);
+        // Each pause is copied only once, or a host that reloads late would undo a `resume-job` of the successor.
+        let copied_until = job.replaced.as_ref().and_then(|mark| mark.paused_until_unix_ms);
+        let pause =
+            job.pause.filter(|pause| pause.until_unix_ms > at_unix_ms && Some(pause.until_unix_ms) != copied_until);
         if let Some(pause) = &pause {
             let pause = Pause { inherited_from: Some(old.to_string()), missed_unix_ms: None, ..pause.clone() };
-            let mut pass = |tick_log: &mut TickLog| extend_pause(tick_log, &pause, schedule, time_zone);
-            TickLog::edit(&TickLog::cell(&self.client, new)?, &mut pass).await?;
+            let mut copy = |tick_log: &mut TickLog| extend_pause(tick_log, &pause, schedule, time_zone);
+            TickLog::edit(&TickLog::cell(&self.client, new)?, &mut copy).await?;
         }
 
         // Otherwise monitoring would report that the store has lost the job.
         self.note_forgotten(old).await?;
-        let paused_until_unix_ms = pause.map(|pause| pause.until_unix_ms).or(passed);
+        let paused_until_unix_ms = pause.map(|pause| pause.until_unix_ms).or(copied_until);
         self.mark(
             old,
             Some(Replaced { by: new.to_string(), at_unix_ms, paused_until_unix_ms, succeeded_unix_ms: None }),
@@ -94,13 +98,14 @@ impl Jobs {
         let job = self.read_intact(name).await?;
         let Some(mark) = &job.replaced else { return Ok(()) };
 
-        if let Some(schedule) = job.replacement().and_then(|_| job.parsed_schedule()) {
+        if let Some(schedule) = job.valid_mark().and_then(|_| job.parsed_schedule()) {
             let successor = self.successors(&mark.by).await?.pop().map_or_else(|| mark.by.clone(), |last| last.name);
             let successors_pause = self.tick_log(&LockName::new(successor)?).await?.pause();
             // An operator may have ended or shortened the pause under the successor's name.
             let resume_at = successors_pause.map_or(at_unix_ms, |pause| pause.until_unix_ms.max(at_unix_ms));
 
-            // The ticks in between were the successor's. With a pause that is over, no host expects or repeats them.
+            // The ticks since the replacement were the successor's. A pause that ends just after the latest of them
+            // keeps the hosts from expecting or repeating them.
             let skipped = schedule.latest_tick(at_unix_ms).filter(|tick| *tick > mark.at_unix_ms).map(|tick| Pause {
                 by: (*self.client.claimant).clone(),
                 reason: None,
@@ -164,41 +169,43 @@ impl Job {
     /// For the command: the job that has replaced this one.
     #[doc(hidden)]
     pub fn successor(&self) -> Option<&str> {
-        self.replacement().map(|mark| mark.by.as_str())
+        self.valid_mark().map(|mark| mark.by.as_str())
     }
 
     /// For `fencepost cron`: whether it is replaced, has no problem left, and no old host runs it any more.
     #[doc(hidden)]
     pub fn is_retired(&self, now_unix_ms: u64) -> bool {
-        let Some(mark) = self.replacement() else { return false };
-        let old_host_runs_by = || {
+        let Some(mark) = self.valid_mark() else { return false };
+        // If an old host has run a tick since the replacement, it counts as gone once it has missed the next one.
+        let old_host_gone_at = || {
             let tick = self.last_tick().filter(|tick| *tick > mark.at_unix_ms)?;
             let schedule = self.parsed_schedule()?;
             schedule.next_tick(tick).map(|next| next + schedule.usual_delay_ms(next))
         };
-        old_host_runs_by() < Some(now_unix_ms)
+        old_host_gone_at() < Some(now_unix_ms)
             && !self.runs.iter().any(Run::should_hold_lock)
             && self.health(now_unix_ms).problems.is_empty()
     }
 
     /// Whether a successor is responsible for this tick, or has succeeded after it.
     pub(super) fn leaves_to_successor(&self, tick_unix_ms: u64) -> bool {
-        self.replacement()
+        self.valid_mark()
             .is_some_and(|mark| tick_unix_ms > mark.at_unix_ms || mark.succeeded_unix_ms >= Some(tick_unix_ms))
     }
 
     /// Whether a successor has done the work of this run.
     pub(super) fn is_redone(&self, run: &Run) -> bool {
         let due_unix_ms = run.tick_unix_ms.unwrap_or(run.started_unix_ms);
-        self.replacement().is_some_and(|mark| mark.succeeded_unix_ms >= Some(due_unix_ms))
+        self.valid_mark().is_some_and(|mark| mark.succeeded_unix_ms >= Some(due_unix_ms))
     }
 
     /// Whether the job was replaced, and the time for that rollout was over at this time.
     pub(super) fn was_rolled_out_by(&self, unix_ms: u64) -> bool {
-        self.replacement().is_some_and(|mark| unix_ms.saturating_sub(mark.at_unix_ms) > ROLLOUT_MS)
+        self.valid_mark().is_some_and(|mark| unix_ms.saturating_sub(mark.at_unix_ms) > ROLLOUT_MS)
     }
 
-    fn replacement(&self) -> Option<&Replaced> {
+    /// The mark, unless the job has still run after the rollout should have ended.
+    fn valid_mark(&self) -> Option<&Replaced> {
         self.replaced.as_ref().filter(|mark| self.last_tick() <= Some(mark.at_unix_ms.saturating_add(ROLLOUT_MS)))
     }
 

@@ -16,7 +16,7 @@ use crate::cell::Edit;
 
 impl Jobs {
     /// Adds what only the tick log has: the successes of vanished runs, the pause and the highest tick.
-    pub(super) async fn complete(&self, name: &LockName, job: &mut Job) -> Result<(), Error> {
+    pub(super) async fn add_from_tick_log(&self, name: &LockName, job: &mut Job) -> Result<(), Error> {
         let has_vanished = |run: &Run| run.outcome == Outcome::Vanished && run.tick_unix_ms.is_some();
         if job.schedule.is_none() && !job.runs.iter().any(has_vanished) {
             return Ok(());

@@ -51,7 +51,7 @@ pub(super) const USUAL_SKEW_MS: u64 = 60_000;
 #[serde(from = "Stored", into = "Stored")]
 pub(crate) struct TickLog {
     ticks: Vec<Entry>,
-    /// Its tick is the end of the last pause.
+    /// The last pause, as an entry whose tick is the time at which the pause ends.
     pause: Option<Entry>,
 }
 
@@ -134,17 +134,17 @@ impl TickLog {
         succeeded: bool,
     ) -> Result<(), Error> {
         let end = End { succeeded, at_unix_ms: wall_unix_ms(cell.clock()), given_back: false };
-        let mut counts = false;
+        let mut is_accepted = false;
         let mut finish = |tick_log: &mut Self| {
             let entry = tick_log.ticks.iter_mut().find(|entry| entry.grant == grant);
-            counts = entry.as_ref().is_some_and(|entry| entry.end.is_none_or(|end| end.succeeded == succeeded));
+            is_accepted = entry.as_ref().is_some_and(|entry| entry.end.is_none_or(|end| end.succeeded == succeeded));
             let Some(entry) = entry.filter(|entry| entry.end.is_none()) else { return false };
             entry.end = Some(end);
             true
         };
 
         Self::edit(cell, &mut finish).await?;
-        if counts {
+        if is_accepted {
             return Ok(());
         }
 
@@ -197,6 +197,7 @@ impl TickLog {
         self.ticks.sort_by_key(|entry| Reverse(entry.tick_unix_ms));
         self.ticks.truncate(KEPT_TICKS);
         let lowest = self.ticks.get(KEPT_TICKS - 1);
+        // Once a full log has only later ticks, `admit` skips the paused ones without the pause.
         self.pause.take_if(|pause| lowest.is_some_and(|lowest| lowest.tick_unix_ms > pause.tick_unix_ms));
     }
 
@@ -297,6 +298,7 @@ impl TickLog {
         })
     }
 
+    /// The highest tick that has begun and is not in the future.
     fn latest(&self, now_unix_ms: u64) -> Option<&Entry> {
         self.ticks.iter().find(|entry| entry.tick_unix_ms <= now_unix_ms)
     }

@@ -2,10 +2,10 @@
 //!
 //! # Design
 //!
-//! **A pause is the eighth entry, with the end of the pause as its tick.** Each release skips the ticks before that
-//! entry, since a full log may have dropped them. So hosts of 0.1.4 obey the pause, and keep it when they write.
-//! Rejected: a new field, which they ignore and erase; holding the job's lock, which must wait for a running job, ends
-//! with its process on some stores, and starts the missed tick at its end.
+//! **A pause is the eighth entry, with the end of the pause as its tick.** Every version of Fencepost skips the ticks
+//! before that entry, since a full log may have dropped them. So even hosts of 0.1.4, which know no pauses, obey it and
+//! keep it when they write. Rejected: a new field, which they ignore and erase; holding the job's lock, which must wait
+//! for a running job, ends with its process on some stores, and starts the missed tick at its end.
 
 use std::iter::repeat_n;
 

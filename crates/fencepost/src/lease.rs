@@ -95,7 +95,7 @@ enum ReleaseState {
     NotStarted,
     /// The client may have sent a release, and has no answer yet.
     Started,
-    /// The store has applied no release so far.
+    /// The store has applied no release so far, so if the next call finds the lock gone, this client did not free it.
     Refused,
     Done,
 }
@@ -377,7 +377,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         let is_repeat = mem::replace(&mut self.release_state, ReleaseState::Started) == ReleaseState::Started;
         let _pending = self.held.client.cleaner.begin(); // a client that closes waits for this
         self.held.client.watchdog.forget(self.owner());
-        // If this call fails or is dropped, the guard tells the watchdog to release the lock when the client closes.
+        // If this call fails or is dropped, `unreleased` has the watchdog release the lock when the client closes.
         let unreleased = Presence::until(|| self.held.client.watchdog.note_unreleased(&self.held.state.claim));
         let was_lost = self.held.state.loss().is_some_and(|reason| reason != LossReason::Closed);
         self.held.state.report_loss(LossReason::Closed); // to its watchers
@@ -400,7 +400,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
         }
 
         let (answer, unclear) = answer.map_err(|error| self.with_expiry(error))?;
-        unreleased.stay(); // disarms the guard
+        unreleased.stay(); // disarms it, since the store has answered
         let may_have_released_before = unclear || is_repeat || self.held.state.claim.holding.has_unclear_release();
         let was_held = !was_lost && !was_done && began < until;
         let answer = match answer {

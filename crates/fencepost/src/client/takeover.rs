@@ -103,6 +103,7 @@ async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infal
     // A dead process is worth an immediate listing at the start, and after a release, since the next in the queue can
     // be dead too. If a listing has released nothing, repeating it at once would be a busy loop.
     let mut may_list_at_once = true;
+    // Of this client's waiters far back, only the one that holds this mutex goes on.
     let _lookout = match place {
         FAR_BACK.. => Some(client.lookouts.get(lock).lock_owned().await),
         _ => None,

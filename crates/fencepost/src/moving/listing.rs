@@ -53,8 +53,8 @@ impl MovingStore {
             state.waiters.extend(waiters);
         }
 
-        // A grant that the main store has lost keeps no client of the neighbouring step out. So it is listed without
-        // its owner token, or a holder that looks for its token would conclude that it still has the lock.
+        // A grant that the main store lacks keeps no client of the neighbouring step out. So it is listed without its
+        // owner token, or a holder that looks for its token would conclude that it still has the lock.
         for holder in all.values_mut().flat_map(|state| &mut state.holders) {
             holder.owner = holder.owner.filter(|_| in_main.contains(&holder.owner));
         }

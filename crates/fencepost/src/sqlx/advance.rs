@@ -115,7 +115,8 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
 }
 
 /// How long the next try may wait for the row. This grows without a limit, so that some try outlasts any queue for the
-/// row, or a slow lookup on MySQL. It only ever doubles, because MySQL needs a separate statement text for each value.
+/// row, or a slow lookup on MySQL. It grows only by doubling, because MySQL needs a separate statement text for each
+/// value, and starts again from [`FIRST_WAIT`] if the try would outlast the user's timeout.
 fn next_wait(wait: Duration, waited: Duration, left: Duration) -> Duration {
     let may_double = wait * 2 <= LONGEST_PAUSE.max(waited / 2);
     let next = if may_double { wait * 2 } else { wait };

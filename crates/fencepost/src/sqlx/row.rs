@@ -159,8 +159,8 @@ impl<'a, DB: Database> Row<'a, DB> {
         if is_own && !self.missing_ok {
             return Ok(());
         }
-        // A row that may be new had no fence during the work, so being ours now proves nothing. Nor does our fence in
-        // a table that hides who wrote the row, since another lock can have the same number.
+        // With `missing_ok`, the row may have had no fence during the work, so being ours now proves nothing. Nor does
+        // our fence in a table that hides who wrote the row, since another lock can have the same number.
         let seems_own = version.is_none() && leases.iter().any(|(_, own)| *own == fence);
         if is_own || seems_own {
             return self.confirm_lease().await;

@@ -1,13 +1,15 @@
 """The statements of `transaction_lock`, whichever library sends them. It takes PostgreSQL's advisory locks.
 
+A `Request` usually begins with one plain query, which waits for all locks if the call has no wait timeout, and
+otherwise tries them, all or none. If that doesn't settle it, or the names are too many for a try, it sends a DO block
+that waits with a limit. The block comes second because the server compiles it for each call.
+
+The block waits in a subtransaction. When `lock_timeout` ends the wait, the rollback restores that setting, and releases
+the earlier locks of the call and a lock that was granted at the last moment, while the transaction goes on. Rejected: a
+savepoint, which needs another round trip or logs each timeout as an error.
+
 The server waits, so waiters are served in order and wake at once. Python's drivers cancel the statement of a cancelled
 caller. sqlx does not, so the same wait in Rust (`lock_wait.sql`) is short and repeated. Rejected: polling.
-
-A wait with a limit runs in a subtransaction. When `lock_timeout` ends it, the rollback restores that setting, and
-releases the earlier locks of the call and a lock that was granted at the last moment. The transaction goes on.
-Rejected: a savepoint, which needs another round trip or logs each timeout as an error.
-
-The server compiles that block for each call, so a plain query first tries a few locks, all or none.
 
 The statements have a fixed set of texts. `pg_stat_statements` ignores the literals of a SELECT, but not those of a DO
 block. So settings carry the block's arguments and its answer.
@@ -128,7 +130,11 @@ class Request:
         return [_ARGUMENTS.format(*map(self._marker.format, (1, 2))), _WAIT_WITH_LIMIT, _ANSWER], values
 
     def note(self, answer: str) -> None:
-        """Raise if the server has refused the locks, or if the wait timeout has expired."""
+        """Raise if the server has refused the locks, or if the wait timeout has expired.
+
+        Three answers lead to another round: the key of a busy lock, "later" if the first query has found its one lock
+        busy or must not wait, and "denied" if this role lacks the permissions for `_try_all_or_none`.
+        """
         if answer == "taken":
             self.goes_on = False
         elif answer == "standby":

@@ -209,13 +209,17 @@ class Block:
         return True
 
     def _examine(self, flush: Callable[[], object] | None) -> None:
+        """Check the transaction and each table in turn, and ask the store about the locks whose rows leave a doubt."""
         for database in dict.fromkeys(self._databases):
             self.has_committed |= database.check_transaction()
             if flush:
                 database.set_fences("write", self.fences)  # the block may have bypassed them
         if flush:
             flush()
-        changed, unfenced, unproven = [], [], []
+
+        changed = []  # locks whose rows somebody may have deleted or changed
+        unfenced = []  # locks whose rows may have got no fence from the advance
+        unproven = []  # locks whose rows have the right fence, but don't show who wrote it
         for part, database in zip(self.parts, self._databases):
             for keys in part.keys:
                 if not self._recheck(part, keys, database):
@@ -229,11 +233,12 @@ class Block:
             # A newer holder of several locks may have inserted the row with the fence of another one.
             if database.is_sqlite or self._missing_ok:
                 unfenced.append(part.lock)
+
         # If the store still has the lease, no newer holder has deleted or changed the rows.
         if lock := self._ended(changed):
             raise _changed(lock)
         self._check_leases()
-        # Unproven rows have the right fence, which is enough while the store is unreachable.
+        # For unproven rows, the right fence is enough while the store is unreachable.
         if lock := self._ended(unfenced) or self._known_to_be_lost(unproven):
             raise Lost(f"the store has ended the lease of {lock}; {_REPEAT}", lock=lock)
 
@@ -247,13 +252,16 @@ class Block:
         own = self._count_own(part, rows)
         if own >= size:
             return keys.shape.is_lockable
-        if own < len(rows) and not self._is_accepted(keys, database):
+        has_other_writer = own < len(rows)
+        if has_other_writer and not self._is_accepted(keys, database):
+            # The table has given no verdict, so compare the fences here.
             if any((seen or 0) > self.fences[part.lock] and seen not in self.fences.values() for seen, _ in rows):
                 raise Stale(f"a named row of {keys.table} has a newer fence; {_REPEAT}", lock=part.lock)
             return False
         return len(rows) >= size and keys.shape.shows_writer
 
     def _count_own(self, part: Part, rows: Sequence[Sequence[Any]]) -> int:
+        """Count the rows that have this block's fence and, where the table shows it, this block as their writer."""
         return sum(seen == self.fences[part.lock] and (proof is None or bool(proof)) for seen, proof in rows)
 
     def _is_accepted(self, keys: Keys, database: Database) -> bool:
@@ -327,6 +335,7 @@ class Block:
         return None
 
     def _known_to_be_lost(self, locks: Sequence[str]) -> str | None:
+        """Like `_ended`, but return None if the store cannot be asked."""
         with contextlib.suppress(Error):
             return self._ended(locks)
         return None

@@ -4,6 +4,9 @@ Python cannot replace the `commit()` of psycopg2, and a program can send COMMIT 
 the query of a cursor WITH HOLD during the commit, and an error there rolls the transaction back:
 https://www.postgresql.org/docs/current/sql-declare.html
 
+The cursor's query passes a list of statements to the SQL function `fencepost_recheck`, which runs each one, and raises
+if it finds fewer rows than expected. Those statements lock the named rows and let the table's triggers judge them.
+
 Rejected: a deferred trigger, which needs a write to another table; locking the rows at the start of the block, which
 lets a paused holder block the next one.
 """
@@ -51,20 +54,19 @@ class CommitGuard:
             self._is_open = False
 
     def _steps(self, part: Part, keys: LiteralKeys) -> Iterator[tuple[str, str]]:
-        """Yield expressions for statements, and for the number of rows that each must find."""
+        """Yield pairs of SQL expressions, which compute a statement's text and the number of rows that it must find."""
         rows = f"FROM {keys.target} WHERE {keys.where}"
         locking = locking_clause(self._database) if keys.shape.is_lockable else ""
         is_own = f"{keys.fence} = {self._block.fences[part.lock]:d}"
         if keys.shape.shows_writer:
             # The block itself may have deleted a row. The cursor's snapshot still has that row, with its deleter.
             # Locking it would find nothing and fail the commit. So leave out the rows that this transaction changed.
-            written = f"{rows} AND age(xmax) = 0"
+            changed_here = f"{rows} AND age(xmax) = 0"
             listed = f"string_agg({keys.literal}, ', ')"
-            others = f"{_text(f' AND ({keys.names}) NOT IN (')} || {listed} || ')'"
-            statement = (
-                f"{_text(f'SELECT {rows}')} || {_at_commit(f'coalesce({others}, chr(32))', written)} || ' {locking}'"
-            )
-            yield statement, f"{len(keys.fences):d} - CAST({_at_commit('count(*)', written)} AS bigint)"
+            not_in_list = f"{_text(f' AND ({keys.names}) NOT IN (')} || {listed} || ')'"
+            exclusion = _at_commit(f"coalesce({not_in_list}, chr(32))", changed_here)  # a space if the list is empty
+            statement = f"{_text(f'SELECT {rows}')} || {exclusion} || ' {locking}'"
+            yield statement, f"{len(keys.fences):d} - CAST({_at_commit('count(*)', changed_here)} AS bigint)"
             is_own += f" AND {part.proof(self._database)}"
         else:
             yield _text(f"SELECT {rows} {locking}"), f"{len(keys.fences):d}"

@@ -33,6 +33,7 @@ class LiteralKeys(TextKeys):
     def __init__(self, named: TextKeys, key: Sequence[str], literals: Sequence[str]) -> None:
         self.names = ", ".join(key)
         self.literal = _literal(key)
+        """An SQL expression that writes a row's key in the form of `literals`."""
         where = f"({self.names}) IN ({', '.join(literals).replace('%', '%%')})"
         super().__init__(named.table, named.target, named.fence, where, ())
 
@@ -43,9 +44,9 @@ class Connected(Database):
     def __init__(self, connection: Any) -> None:
         super().__init__(dialect_of(connection), self)  # psycopg2 takes no attributes
         self._connection = connection
-        # With autocommit, `commit()` of psycopg2 does nothing.
-        self._is_explicit = self.is_mysql or connection.autocommit
-        self._ends = {"COMMIT": connection.commit, "ROLLBACK": connection.rollback}
+        # With autocommit, `commit()` of psycopg2 does nothing, so BEGIN and COMMIT have to be sent as statements.
+        self._sends_begin_and_end = self.is_mysql or connection.autocommit
+        self._driver_methods = {"COMMIT": connection.commit, "ROLLBACK": connection.rollback}
         self._later: list[str] = []
         self.has_begun = False
 
@@ -79,8 +80,10 @@ class Connected(Database):
         named = TextKeys(rows._table, self.quoted_table(rows._table), self.quoted(column), where, values)
         shape = self.prepare(named.target, mode, fences, with_key=True)
         found = self._touch_mysql(named, column, shape) if self.is_mysql else self._touch_postgres(named, rows, shape)
-        if len(values) == len(rows._where) or not found:
+        has_lists = len(values) > len(rows._where)
+        if not (has_lists and found):
             return found, bool(found)
+        # The rows may match only some values of a list, so count the different values in each column.
         complete = " AND ".join(
             f"COUNT(DISTINCT {self.quoted(name)}) >= {len(set(map(str, values)))}"
             for name, values in rows._where.items()
@@ -138,7 +141,7 @@ class Connected(Database):
         if self.is_postgres:
             _sync(self._connection)
         # MySQL's status is out of date after an error, and a second BEGIN would commit.
-        if self._is_explicit and not (self.has_begun if self.is_mysql else self.in_transaction()):
+        if self._sends_begin_and_end and not (self.has_begun if self.is_mysql else self.in_transaction()):
             self.execute("BEGIN")
         self.has_begun = True
 
@@ -146,10 +149,10 @@ class Connected(Database):
         """End the transaction by COMMIT or ROLLBACK."""
         self.has_begun = False
         self._later = []
-        if self._is_explicit:
+        if self._sends_begin_and_end:
             self.execute(statement)
         else:
-            self._ends[statement]()
+            self._driver_methods[statement]()
 
     def commit_before_next(self) -> None:
         """Commit, at the latest before the next statement. The caller begins another transaction."""

@@ -1,4 +1,8 @@
-"""The named rows of a `fenced` block, and how a query shows that nobody else has written them."""
+"""The named rows of a `fenced` block, and how a query shows that nobody else has written them.
+
+The block first updates the rows (`touch`), so that the table's trigger gives them its fence. Before the commit, it
+locks them and reads each fence again, along with a *proof*: an SQL condition that holds if the block wrote last.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,8 @@ class Keys(abc.ABC):
         self.shape = shape
         rows = self.update(database, returning=shape.updates_each_row)
         if not shape.updates_each_row:
-            rows = self.select(database, "NULL", "1 = 1", locking=database.is_mysql)  # its snapshot is older
+            # Without a lock, MySQL could read the rows from an older snapshot.
+            rows = self.select(database, "NULL", "1 = 1", locking=database.is_mysql)
         self.fences = [row[0] for row in rows]
 
     def lock(self, database: Database, proof: str, condition: str = "1 = 1") -> Sequence[Sequence[Any]]:
@@ -101,5 +106,6 @@ def proof_of_writer(database: Database, lock: str, transactions: Sequence[int]) 
     if database.is_mysql:
         return f"fencepost_lock <=> X'{lock.encode().hex()}'"
     ended = ", ".join(f"'{transaction % 2**32:d}'" for transaction in transactions)
-    # A query sees no uncommitted row of others. Savepoints have ids of their own, so the transaction's is not enough.
+    # `xmin` is the writer's 32-bit id, and the subtraction widens it for `txid_status`. A writer that is in progress
+    # must be this transaction or one of its savepoints, which have their own ids: a query sees no other's open writes.
     return f"(CAST(xmin AS text) IN ({ended}) OR txid_status(txid_current() - age(xmin)) = 'in progress') IS TRUE"

@@ -1,8 +1,9 @@
-"""Announces an object of a session just before its row fills it, so that a query takes no time for the other objects.
+"""Calls a function for an object of a session just before a query's row fills it, which we call *announcing* it.
 
-SQLAlchemy has no such event. It calls `identity_map.get` for each row, but does not promise that. So this announces
-all objects of the session until it has seen those calls. Without them, queries are slower and still right.
-A refresh makes no such call. If its options do not name its object, this announces all objects, too.
+SQLAlchemy has no such event, but it calls `identity_map.get` for each row, so this module wraps that method. Since
+SQLAlchemy does not promise those calls, we announce all objects of the session until we have seen a query make them.
+That is still right, but each query then takes time for every object. A refresh makes no such call either, so we also
+announce all objects if its options do not name the one that it fills.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _has_seen_lookups = False
 
 @contextlib.contextmanager
 def announcing(session: Session, announce: Callable[[Any], None], refreshed: Iterable[Any] = ()) -> Iterator[bool]:
-    """Call `announce` once for each earlier object that the block's rows fill. Yield False if it announces others."""
+    """Call `announce` once for each known object that the block's rows fill. Yield whether it calls it for no other."""
     global _has_seen_lookups
     objects: Any = session.identity_map
     if _has_seen_lookups:
@@ -38,6 +39,7 @@ def announcing(session: Session, announce: Callable[[Any], None], refreshed: Ite
             yield len(asked) <= 1  # a refresh has one object
         return
 
+    # Announce everything, and find out whether SQLAlchemy looks up each object that gains attributes in the block.
     for each in objects.values():
         announce(each)
     sizes = {key: len(vars(each)) for key, each in objects.items()}

@@ -39,7 +39,8 @@ def _execute(execution: ORMExecuteState) -> sa.Result[Any] | None:
         return None
 
     kept: dict[Any, Attributes] = {}  # by execution context, since a sharded query has several
-    # SQLAlchemy tests this option after `before_rows`, so the list stays empty unless the rows have to be read at once.
+    # The value of the option `prebuffer_rows`, which makes SQLAlchemy read all rows at once. It is a list so that
+    # `before_rows` can still make it true by appending to it, since SQLAlchemy tests the option only afterwards.
     prebuffer: list[Any] = []
 
     def before_rows(context: Any, sql: str) -> None:

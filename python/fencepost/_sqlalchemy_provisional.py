@@ -76,6 +76,10 @@ class _Provisional:
         return rows()
 
     def _query(self, execution: ORMExecuteState) -> sa.Result[Any] | None:
+        """Run a query with each object's replaceable values hidden from its row. Return None to let it run as usual.
+
+        After a locking query, also load what it has left out, and warn of the kept values that differ from their rows.
+        """
         session = execution.session
         options: dict[str, Any] = {"prebuffer_rows": True}
         if execution.execution_options.get("stream_results") or execution.execution_options.get("yield_per"):
@@ -86,11 +90,13 @@ class _Provisional:
             options.update(stream_results=False, yield_per=None)
 
         hidden: Attributes = []
-        locked: dict[Any, Attributes] = {}  # by the execution context of each statement
-        compared: dict[Any, Attributes] = {}
-        kept: dict[int, set[str]] = {}
-        visible: dict[int, set[str]] = {}
-        is_exact: dict[Any, bool] = {}
+        # By the execution context of each statement, since a sharded query has several:
+        locked: dict[Any, Attributes] = {}  # what was hidden from a locking statement
+        compared: dict[Any, Attributes] = {}  # what it has not renewed, so that we compare it with the database
+        is_exact: dict[Any, bool] = {}  # whether only the objects of its rows were announced
+        # By the id of each object:
+        kept: dict[int, set[str]] = {}  # the columns that must match the locked row, but could not be hidden
+        visible: dict[int, set[str]] = {}  # the attributes that stayed loaded, so any further one is from its row
         earlier_loads = self._link_loads.copy()
         undo, reading = contextlib.ExitStack(), contextlib.ExitStack()
 
@@ -179,7 +185,8 @@ class _Provisional:
             names |= columns.intersection(loaded if locking and self._is_locked() else provisional)
         elif locking and not state.modified:  # otherwise a newer version would conceal a conflict
             names |= columns.intersection(provisional)
-        names -= {name for name, text in _fingerprints(state, provisional).items() if text != provisional[name]}
+        mutated = {name for name, text in _fingerprints(state, provisional).items() if text != provisional[name]}
+        names -= mutated
         return names & state.unmodified if state.modified else names
 
     def _hide(self, attributes: Attributes, undo: contextlib.ExitStack) -> None:
@@ -228,6 +235,8 @@ def _hidden(instance: Any, names: set[str], provisional: dict[str, str | None]) 
     """Unload the attributes. Afterwards, put back each value that the block has not replaced."""
     state, loaded = sa.inspect(instance), vars(instance)
     entries = {name: provisional.pop(name) for name in provisional.keys() & names}
+    # Only provisional values have an earlier fingerprint. The program may have changed any other mutable value in
+    # place, so that value comes back, with a warning, if the row has a different one.
     unwatched = _fingerprints(state, names.difference(entries))
     # `expire` would cut off a collection for good, and so `order.items.append(await …)` would lose the item.
     links = state.mapper.relationships

@@ -1,4 +1,8 @@
-"""The statements for strict tables, whichever library sends them."""
+"""The statements for strict tables, whichever library sends them.
+
+A transaction declares its fences in a setting of PostgreSQL, or in user variables of MySQL, where the tables' triggers
+read them. `Database` builds those statements, and each library has a subclass that runs them and finds the named rows.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +25,12 @@ Mode = Literal["advance", "write"]
 _MYSQL_ROLLBACKS = (1213, 1205, 1020)
 # Drivers limit the parameters of a statement, and SQLite the depth of a condition.
 _KEYS_AT_ONCE = 500
-# The attributes of a connection: the statements that have set its fences, and whether one of `_MYSQL_ROLLBACKS` came.
-_STATED = "_fencepost_stated"
+# Two attributes that we add to a connection, since it can outlive a `Database`: the statements that have declared its
+# present fences, and whether it has got one of `_MYSQL_ROLLBACKS`.
+_DECLARED = "_fencepost_stated"
 _ROLLED_BACK = "_fencepost_rolled_back"
-# Sets the fences, and returns the transaction's id and the table's `Shape`. 19 means BEFORE UPDATE FOR EACH ROW.
+# Sets the fences, and returns the transaction's id and the table's `Shape`. The two `{}` stand for the fences and the
+# table, and `{more}` for further columns. The trigger type 19 means BEFORE UPDATE FOR EACH ROW.
 _PREPARE = """
 SELECT set_config('fencepost.fence', txid_current() || {}, true) AS setting, txid_current() AS id,
     relkind IN ('r', 'p') AND has_table_privilege(c.oid, 'SELECT') AS shows_writer,
@@ -56,7 +62,7 @@ class Database(abc.ABC):
         self.is_sqlite = dialect == "sqlite"
         self.is_mysql = not self.is_sqlite and is_mysql(dialect)
         self.is_postgres = not (self.is_sqlite or self.is_mysql)
-        self._notes = vars(connection)
+        self._connection_attributes = vars(connection)
 
     @abc.abstractmethod
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
@@ -95,20 +101,21 @@ class Database(abc.ABC):
     def set_fences(self, mode: Mode, fences: Mapping[str, int]) -> None:
         """Set the fences of these locks until the end of the transaction. New rows get the first one."""
         if not self.is_mysql:
-            return self._state(postgres_fences(mode, fences))
+            return self._declare(postgres_fences(mode, fences))
         text = _setting(mode, fences)
         setting = f"CONCAT(@fencepost_transaction, X'{text.encode().hex()}')"  # names are the user's text
         # Without the transaction's number, a table of 0.1.2 rejects the writes. It would use only the first fence.
         several = f"SELECT {setting}, NULL INTO @fencepost_leases, @fencepost_transaction"
         one = f"SELECT {setting} INTO @fencepost_leases"
-        self._state(f"CALL fencepost_set_fence({next(iter(fences.values())):d})", one if len(fences) == 1 else several)
+        first_fence = next(iter(fences.values()))
+        self._declare(f"CALL fencepost_set_fence({first_fence:d})", one if len(fences) == 1 else several)
 
     def bypass(self) -> None:
         """Let the transaction write without a fence."""
         if not self.is_mysql:
-            return self._state(_set_config("txid_current() || ':bypass'"))
+            return self._declare(_set_config("txid_current() || ':bypass'"))
         try:
-            self._state("CALL fencepost_bypass_fence()")
+            self._declare("CALL fencepost_bypass_fence()")
         except Exception as error:
             if not has_code(error, MYSQL_DOES_NOT_EXIST):  # no table is fenced yet
                 raise
@@ -116,7 +123,7 @@ class Database(abc.ABC):
     @contextlib.contextmanager
     def restoring(self, goes_on: Callable[[], bool]) -> Iterator[None]:
         """Return to the present fences after the block, if the transaction `goes_on`."""
-        outer = self._notes.get(_STATED)
+        outer = self._connection_attributes.get(_DECLARED)
         none = (
             "SELECT NULL, NULL INTO @fencepost_transaction, @fencepost_leases" if self.is_mysql else _set_config("''")
         )
@@ -125,19 +132,22 @@ class Database(abc.ABC):
         except BaseException:
             with contextlib.suppress(Exception):  # the error has aborted the transaction, and must not be hidden
                 if goes_on():
-                    self._state(*outer or [none])
+                    self._declare(*outer or [none])
             raise
         else:
             if goes_on():
-                self._state(*outer or [none])
+                self._declare(*outer or [none])
         finally:
-            self._notes[_STATED] = outer
+            self._connection_attributes[_DECLARED] = outer
 
     def mark_transaction(self) -> None:
-        """Prepare for `check_transaction`. The caller has just set the fences."""
+        """Remember the transaction that has just set the fences, so that `check_transaction` can tell if it has ended.
+
+        PostgreSQL identifies it by its id. On MySQL, a savepoint serves as the mark, since it ends with it.
+        """
         self.marked = self.transaction
         if self.is_mysql:
-            self._notes[_ROLLED_BACK] = False
+            self._connection_attributes[_ROLLED_BACK] = False
             self.execute("SAVEPOINT fencepost")
 
     def check_transaction(self) -> bool:
@@ -176,7 +186,7 @@ class Database(abc.ABC):
         except Exception as error:
             if not has_code(error, MYSQL_DOES_NOT_EXIST):
                 raise
-            return "deadlock" if self._notes[_ROLLED_BACK] else "ended"
+            return "deadlock" if self._connection_attributes[_ROLLED_BACK] else "ended"
         return "in progress"
 
     def by_keys(self, table: str, key: Sequence[str], keys: Sequence[Sequence[object]], column: str) -> list[Keys]:
@@ -202,12 +212,13 @@ class Database(abc.ABC):
         """The same for `TABLE` or `SCHEMA.TABLE`."""
         return ".".join(map(self.quoted, table.split(".", 1)))
 
-    def _state(self, *statements: str) -> None:
+    def _declare(self, *statements: str) -> None:
+        """Run statements that set the fences, and keep them so that `restoring` can repeat them."""
         for statement in () if self.is_sqlite else statements:
             rows = self.execute(statement)
             if self.is_postgres:
                 self.transaction = rows[0][1]
-        self._notes[_STATED] = statements
+        self._connection_attributes[_DECLARED] = statements
 
 
 def note_error(connection: object, error: BaseException) -> None:

@@ -1,6 +1,8 @@
 """Finds the open transactions of Django and SQLAlchemy. It imports neither, since the program may not use them.
 
-A lock that ends before such a transaction commits protects nothing: the next holder reads the old rows.
+A lock that ends before such a transaction commits protects nothing: the next holder reads the old rows. So a
+lease asks `open_transactions` when it begins, and warns at its release if one of them is still open. Django lists its
+open `atomic` blocks, whereas for SQLAlchemy, listeners record the transactions and the writes as they happen.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ is_in_test = False
 
 _is_watching = False
 # A context variable, since FastAPI runs a blocking endpoint in another thread than the dependency with the lock.
-_watches: ContextVar[tuple[ref[Work], ...]] = ContextVar("fencepost_work", default=())
+_work_under_leases: ContextVar[tuple[ref[Work], ...]] = ContextVar("fencepost_work", default=())
 _sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
 """The session of each connection."""
 _of_tests: WeakSet[Any] = WeakSet()
@@ -43,13 +45,13 @@ class Transaction(NamedTuple):
 
 
 class Work:
-    """What SQLAlchemy does under one lease. It collects that for as long as the lease refers to it."""
+    """The sessions and writes of SQLAlchemy under one lease. The listeners fill it while the lease keeps it alive."""
 
     def __init__(self) -> None:
         self.sessions: WeakSet[Any] = WeakSet()
         self.writers: WeakSet[Any] = WeakSet()
         """The transactions that have sent a write."""
-        _watches.set((*(work for work in _watches.get() if work()), ref(self)))
+        _work_under_leases.set((*(work for work in _work_under_leases.get() if work()), ref(self)))
 
     def is_uncommitted(self) -> bool:
         """Return whether a write is sent and not committed, or not even sent."""
@@ -142,7 +144,7 @@ def session_of(connection: Any) -> Any:
 
 
 def _current_work() -> Iterator[Work]:
-    return filter(None, (work() for work in _watches.get()))
+    return filter(None, (work() for work in _work_under_leases.get()))
 
 
 def _of_sqlalchemy(caller: Caller) -> Iterator[Transaction]:

@@ -110,7 +110,7 @@ class PostgresRates:
             raise Invalid("all other clients would wait for this connection's commit; connect with `autocommit=True`")
         self._connection = connection
         *statements, self._cleanup = _native.rate_statements(table)
-        self._create, self._count, self._look = map(_for_psycopg, statements)
+        self._create, self._count_request, self._read_backlog = map(_for_psycopg, statements)
         self._cleans_up = cleanup
 
     def create_table(self) -> None:
@@ -121,14 +121,16 @@ class PostgresRates:
     def ask(self, key: str, rate: Rate, count: int = 1) -> Decision:
         """Decide whether `count` more requests are allowed under `key` now, and if so, count them all."""
         interval, burst = rate._native.micros
+        # All in microseconds. Each allowed request adds its cost to the key's backlog, which drains as time passes.
+        # The first statement returns no row if the backlog would exceed the burst, which denies the request.
         cost = interval * rate._checked(count)
-        ahead = self._micros_ahead(self._count, {"1": key, "2": cost, "3": burst})
-        if ahead is not None:
-            if ahead <= cost:  # the key was new or had expired
+        backlog = self._query_backlog(self._count_request, {"1": key, "2": cost, "3": burst})
+        if backlog is not None:
+            if backlog <= cost:  # the key was new or had expired
                 self._clean_up_now_and_then()
-            return rate._decide(True, max(burst - ahead, 0))
-        ahead = self._micros_ahead(self._look, {"1": key, "2": burst}) or 0
-        return rate._decide(False, max(min(ahead, burst) + cost - burst, 1), is_clamped=ahead > burst)
+            return rate._decide(True, max(burst - backlog, 0))
+        backlog = self._query_backlog(self._read_backlog, {"1": key, "2": burst}) or 0
+        return rate._decide(False, max(min(backlog, burst) + cost - burst, 1), is_clamped=backlog > burst)
 
     def _clean_up_now_and_then(self) -> None:
         """Remove some expired keys in one call of 64. In a transaction, their rows would stay locked."""
@@ -137,7 +139,7 @@ class PostgresRates:
             with contextlib.suppress(self._connection.Error), self._connection.cursor() as cursor:
                 cursor.execute(self._cleanup)
 
-    def _micros_ahead(self, statement: str, values: dict[str, object]) -> int | None:
+    def _query_backlog(self, statement: str, values: dict[str, object]) -> int | None:
         with self._connection.cursor() as cursor:
             cursor.execute(statement, values)
             row = cursor.fetchone()

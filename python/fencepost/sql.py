@@ -54,7 +54,9 @@ async def transaction_lock_async(
     while request.goes_on:
         (*earlier, last), values = request.statements()
         is_in_pipeline = not is_asyncpg and connection.pgconn.pipeline_status  # it takes statements one by one
-        for statement in earlier if is_in_pipeline or not earlier else ["; ".join(earlier)]:
+        if earlier and not is_in_pipeline:
+            earlier = ["; ".join(earlier)]
+        for statement in earlier:
             await (connection.execute(statement) if is_asyncpg else connection.execute(statement, prepare=False))
         if is_asyncpg:
             request.note(await connection.fetchval(last, *values or ()))
@@ -123,26 +125,10 @@ def fenced(
         block.has_committed = True
         begin()
 
+    # The block may end the transaction by itself. These methods then check it, and set the fences in the next one.
     methods: dict[str, Callable[..., object]] = {"commit": commit, "rollback": rollback}
     if database.is_mysql:
-        send_query = connection.query  # each cursor of PyMySQL calls it
-        set_autocommit = connection.autocommit
-
-        def query(sql: object, *rest: object, **named: object) -> object:
-            if database.has_begun:  # otherwise `commit` is sending its own statement
-                block.check_before(sql)
-            try:
-                return send_query(sql, *rest, **named)
-            except Exception as error:
-                note_error(database, error)
-                raise
-
-        def autocommit(value: bool) -> None:
-            if value:  # MySQL commits the open transaction
-                block.check_before("COMMIT")
-            set_autocommit(value)
-
-        methods.update(query=query, autocommit=autocommit, begin=commit)  # a second BEGIN commits too
+        methods.update(_mysql_methods(connection, database, block), begin=commit)  # a second BEGIN commits too
 
     with block.explaining(), database.without_autocommit():
         block.advance(advancing)
@@ -184,6 +170,28 @@ def _statements(dialect: str, table: str, column: str, key: Sequence[str], lock:
     if feature == "mysql":
         return _native.strict_mysql_table(table, column, key, lock)
     return _native.strict_postgres_table(table, column, lock)
+
+
+def _mysql_methods(connection: Any, database: Connected, block: Block) -> dict[str, Callable[..., object]]:
+    """Return replacements for the other methods of PyMySQL that can commit. They check the block first."""
+    send_query = connection.query  # each cursor of PyMySQL calls it
+    set_autocommit = connection.autocommit
+
+    def query(sql: object, *rest: object, **named: object) -> object:
+        if database.has_begun:  # otherwise `commit` is sending its own statement
+            block.check_before(sql)
+        try:
+            return send_query(sql, *rest, **named)
+        except Exception as error:
+            note_error(database, error)
+            raise
+
+    def autocommit(value: bool) -> None:
+        if value:  # MySQL commits the open transaction
+            block.check_before("COMMIT")
+        set_autocommit(value)
+
+    return {"query": query, "autocommit": autocommit}
 
 
 @contextlib.contextmanager

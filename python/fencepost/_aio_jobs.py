@@ -167,10 +167,11 @@ class Jobs(BaseLocks[Request]):
                 await asyncio.sleep(PAUSE)
 
     async def _lease_for(self, job: Scheduled, name: str, native: _native.Lease, attempt: _native.TickRun) -> Lease:
+        """Wrap the lease. If it is lost already, give the unused attempt back; entering the lease raises `Lost`."""
         lease = self._lease(native, self.lock(name, max_hold=job.options.max_hold), current_caller())
         if lease._loss():
             with logging_errors():
-                await run(attempt.finish(succeeded=False))  # gives it back; the block raises `Lost`
+                await run(attempt.finish(succeeded=False))
         return lease
 
 

@@ -1,4 +1,9 @@
-"""How a thread, a greenlet or a task waits for a call to the native part."""
+"""How a thread, a greenlet or a task waits for a call to the native part.
+
+A thread simply blocks in the call. A caller that must not block starts the call through a native `Mailbox`, and gets a
+numbered `Ticket` unless the result is ready at once. The reply arrives in the mailbox under that number, and makes its
+descriptor readable, which wakes the event loop.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What leases and their requests have in common for threads and for asyncio."""
+"""What leases and their requests have in common for threads and for asyncio.
+
+The native lease holds the lock. These classes add the rules of `with` blocks, and the bookkeeping behind three
+warnings: of a deadlock, of a dropped lease, and of a lock that ends inside a database transaction.
+"""
 
 from __future__ import annotations
 
@@ -208,7 +212,9 @@ class BaseLease:
     def _is_own_loss(self, error: BaseException) -> bool:
         return isinstance(error, Lost) and error.lock in self.names
 
-    def _left(self, loss: Lost | None, released: bool, error: BaseException | None, broken_by: str | None) -> None:
+    def _report_loss(
+        self, loss: Lost | None, released: bool, error: BaseException | None, broken_by: str | None
+    ) -> None:
         """Report that the lease ended before its `with` block. An exception of the block comes first."""
         if loss is None and not released:
             loss = Lost("the lease ended during the work: another client may have held the lock", lock=self.name)
@@ -289,8 +295,9 @@ class BaseLock(Generic[Held]):
     def _pop(self) -> list[Held]:
         """Note that a block has ended, and return the leases to release now.
 
-        A framework may end a block in another thread than the one that entered it. Then any of the leases can be that
-        block's, so one more stays held until all blocks have ended.
+        That is usually the caller's latest lease. But a framework may end a block in another thread than the one that
+        entered it, and then we cannot tell which lease is that block's. So we only count such exits, and release the
+        remaining leases once the count shows that all their blocks have ended.
         """
         with self._guard:
             if len(self._in_blocks) == 1:

@@ -1,4 +1,8 @@
-"""Does the work of a key that this process has claimed, and stores its result."""
+"""Does the work of a key that this process has claimed, and stores its result.
+
+If the lease ends during the work, another client can overtake this one and store its result first. The call then
+returns that result, so that all callers get the same one.
+"""
 
 from __future__ import annotations
 
@@ -66,8 +70,9 @@ class Once:
         try:
             text = self._encode(result)
         finally:  # the work is done, also after an interrupt
-            is_second = self._report(*run(claim.keep(text)))
-        if not is_second:
+            is_overtaken, problem = run(claim.keep(text))
+            self._log(problem)
+        if not is_overtaken:
             return self._own_result(text, result)
 
         with self._reading_first_result():
@@ -94,8 +99,9 @@ class Once:
         try:
             text = self._encode(result)
         finally:  # the work is done, also after an interrupt
-            is_second = self._report(*await run_async(claim.keep(text)))
-        if not is_second:
+            is_overtaken, problem = await run_async(claim.keep(text))
+            self._log(problem)
+        if not is_overtaken:
             return self._own_result(text, result)
 
         with self._reading_first_result():
@@ -142,10 +148,9 @@ class Once:
             logger.warning(message, self._key, error)
             return result
 
-    def _report(self, is_second: bool, problem: str | None) -> bool:
+    def _log(self, problem: str | None) -> None:
         if problem is not None:
             logger.warning("%s: %s", self._key, problem)
-        return is_second
 
     @contextlib.contextmanager
     def _reading_first_result(self) -> Iterator[None]:

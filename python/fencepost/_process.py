@@ -1,4 +1,11 @@
-"""What happens to locks and log records when this process forks or ends."""
+"""What happens to locks and log records when this process forks or ends.
+
+- A thread passes the Rust runtime's log records and metrics on to Python. The first call to a store starts it.
+- The child of a fork closes the lock files that it has inherited, and later starts its own thread. Python's hook
+  reports the fork, or else a changed process id does.
+- At the end, `_finish` releases all locks. It runs after the handlers of `atexit`, or as a finalizer in a forked child
+  of `multiprocessing`, which skips those handlers.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +24,12 @@ from fencepost import _metrics, _native, _os
 from fencepost._masking import masked
 from fencepost._transactions import watch_sqlalchemy
 
-_process = os.getpid()
-_noticing: dict[int, threading.RLock] = {}
-_has_called = False
+_process_id = os.getpid()
+_fork_guards_by_process: dict[int, threading.RLock] = {}
+_has_called_store = False
 _forwarder: threading.Thread | None = None
-_ends_children = False
-_directories: set[str] = set()
+_has_multiprocessing_hook = False
+_lock_directories: set[str] = set()
 
 
 def opens(client: _native.Client) -> None:
@@ -33,15 +40,15 @@ def opens(client: _native.Client) -> None:
             "mod_wsgi runs this application in a sub-interpreter, where a reload or a stop may leave its locks held "
             "until they expire; set `WSGIApplicationGroup %{GLOBAL}`"
         )
-    _directories.update(os.path.realpath(directory) for directory in client.directories())
+    _lock_directories.update(os.path.realpath(directory) for directory in client.directories())
 
 
 def forward_log() -> None:
     """Pass on the log records and metrics of the Rust runtime, which cannot call Python without the GIL."""
-    global _forwarder, _has_called
-    if os.getpid() != _process:
+    global _forwarder, _has_called_store
+    if os.getpid() != _process_id:
         _notice_fork()
-    _has_called = True
+    _has_called_store = True
     if _forwarder is not None:
         return
     # gevent and eventlet make a greenlet of each thread, and one that waited for records would block all others.
@@ -75,7 +82,7 @@ def _nearest_logger(name: str) -> logging.Logger:
 def _finish() -> None:
     """Release everything that this process holds."""
     _notice_fork()
-    if not _has_called:
+    if not _has_called_store:
         return  # nothing was opened
     _native.close_all().wait()
     _native.end_log()
@@ -115,11 +122,11 @@ def _finish_with_child(finish: Callable[[], None]) -> None:
 
 
 def _before_fork() -> None:
-    global _ends_children
+    global _has_multiprocessing_hook
     # `multiprocessing` ends its children without `atexit`, and has its own list of finalizers.
     util = sys.modules.get("multiprocessing.util")
-    if util is not None and not _ends_children:
-        _ends_children = True
+    if util is not None and not _has_multiprocessing_hook:
+        _has_multiprocessing_hook = True
         util.register_after_fork(_finish_after_threads, _finish_with_child)
 
 
@@ -137,21 +144,21 @@ def _in_child() -> None:
 
 def _notice_fork() -> None:
     """Detect a fork that has not run Python's hooks, as in uWSGI, and forget the parent's state."""
-    if os.getpid() != _process:
+    if os.getpid() != _process_id:
         # No other thread may open a lock file while this one closes those of the parent.
-        with _noticing.setdefault(os.getpid(), threading.RLock()):
-            if os.getpid() != _process:
+        with _fork_guards_by_process.setdefault(os.getpid(), threading.RLock()):
+            if os.getpid() != _process_id:
                 _forget_parent()
 
 
 def _forget_parent() -> None:
-    global _process, _forwarder, _has_called
-    _forwarder, _has_called = None, False
+    global _process_id, _forwarder, _has_called_store
+    _forwarder, _has_called_store = None, False
     # Otherwise the kernel would keep the parent's locks for this process, too.
-    for descriptor in _os.descriptors_below(_directories):
+    for descriptor in _os.descriptors_below(_lock_directories):
         with contextlib.suppress(OSError):
             os.close(descriptor)
-    _process = os.getpid()
+    _process_id = os.getpid()
 
 
 atexit.register(_LastHandler())

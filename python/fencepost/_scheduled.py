@@ -88,7 +88,10 @@ class Scheduled:
         return self._native.timer(client, name, self.options)
 
     def begin(self, client: _native.Client, name: str) -> _native.Call:
-        """Return the call that waits for the lock, and claims an attempt."""
+        """Return the call that waits for the lock, and claims an attempt. Pass its pair of results to `is_due`.
+
+        The pair is a lease and a `TickRun`, or, if the tick needs no run, whether it has succeeded and the reason.
+        """
         return self._native.begin(client, name, self.options)
 
     @staticmethod

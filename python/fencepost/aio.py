@@ -117,7 +117,7 @@ class Lease(BaseLease):
         if (loss or not released) and (error is None or self._is_own_loss(error)):
             with contextlib.suppress(Error):
                 broken_by = await run(self._native.broken_by())
-        self._left(loss, released, error, broken_by)
+        self._report_loss(loss, released, error, broken_by)
 
     async def proclaim(self, word: str) -> None:
         """As the leader of an election, change the value that observers see, such as your address."""
@@ -362,6 +362,7 @@ class Locks(Jobs[Lock]):
                     return None
                 async with lease:
                     turn = await _turn(lease, _native.once_per(self._client, title, period))
+                    # A Celery retry needs no turn if its own failed attempt has used up the period.
                     if turn is None and (retry_failed or not _celery.is_undone(title)):
                         return None
                     _celery.note_begun(title)

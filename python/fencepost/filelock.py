@@ -1,6 +1,8 @@
 """A replacement for `filelock.FileLock`, with a fair queue, fences, and a store that can span hosts.
 
-It takes a lock of Fencepost and then locks the file, so it also excludes processes that still use filelock.
+It takes a lock of Fencepost and then locks the file, so it also excludes processes that still use filelock. If the
+user has set `locks`, that lease matters, and its loss is an error. Otherwise it comes from a directory beside the file
+and only puts the waiters in order, so the lock also works without it.
 """
 
 from __future__ import annotations
@@ -52,10 +54,12 @@ class _Queued(filelock.BaseFileLock):
 
     def acquire(self, timeout: float | None = None, *args: Any, **options: Any) -> Any:
         """Take the lock. Raise `Timeout` if another client holds it until the wait timeout expires."""
-        getattr(self, "_raise_if_inherited", bool)()  # the child of a fork would first wait for its parent's lease
+        # Run filelock's check now, if this version has it, or the child of a fork would wait for its parent's lease.
+        getattr(self, "_raise_if_inherited", lambda: None)()
         hold = self._hold
         with hold.guard:
-            if self.is_locked and (hold.lease or not self.locks):
+            is_reentry = self.is_locked and (hold.lease or not self.locks)
+            if is_reentry:
                 return self._lock_file(timeout, *args, **options)
         wait = self.timeout if timeout is None else timeout
         if not (self.blocking if options.get("blocking") is None else options["blocking"]):
@@ -68,7 +72,8 @@ class _Queued(filelock.BaseFileLock):
                 left = deadline.left()
                 proxy = self._lock_file(-1 if left is None else left, *args, **options)
                 # The lease may have ended during the wait for an old process's file.
-                if not (self.locks and lease and lease.lost.is_set()):
+                is_lost = self.locks and lease and lease.lost.is_set()
+                if not is_lost:
                     with hold.guard:
                         if self.is_locked:  # another thread may have released it already
                             hold.lease = lease

@@ -90,7 +90,7 @@ class Lease(BaseLease):
         if (loss or not released) and (error is None or self._is_own_loss(error)):
             with contextlib.suppress(Error):
                 broken_by = run(self._native.broken_by())
-        self._left(loss, released, error, broken_by)
+        self._report_loss(loss, released, error, broken_by)
 
     def proclaim(self, word: str) -> None:
         """As the leader of an election, change the value that observers see, such as your address."""
@@ -320,7 +320,7 @@ class Locks(Jobs[Lock]):
             @functools.wraps(function)
             def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
                 title = naming.of_call(*args, **given)
-                # Under the lock, so that no other call finds it due while this one works.
+                # The call claims its turn under the lock, so no other call can start while this one works.
                 try:
                     lease = self.lock(title, wait=0).acquire()
                 except Busy:
@@ -329,6 +329,7 @@ class Locks(Jobs[Lock]):
                     return None
                 with lease, as_current(lease):
                     turn = _turn(lease, _native.once_per(self._client, title, period))
+                    # A Celery retry needs no turn if its own failed attempt has used up the period.
                     if turn is None and (retry_failed or not _celery.is_undone(title)):
                         return None
                     _celery.note_begun(title)

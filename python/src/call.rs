@@ -1,4 +1,7 @@
 //! Calls to a store, which Python waits for in a thread or awaits on an event loop.
+//!
+//! A [`Call`] is a future whose output is a [`Reply`]: a closure that builds the Python value later, on a thread that
+//! has the GIL. A thread blocks in [`Call::wait`], whereas an event loop starts its calls through a [`Mailbox`].
 
 use std::{
     future::Future,
@@ -78,13 +81,13 @@ impl Call {
         // Most calls end in this time. A longer one moves to the runtime, which must confirm an offered lock even if
         // other threads keep the GIL.
         let begun = detached(py, || match blocking::wait(async { timeout(SIGNAL_DELAY, &mut work).await })? {
-            Ok(reply) => Ok(Ok(reply)),
-            Err(_) => blocking::spawn(work).map(|handle| Err(Task { handle, finishes: self.finishes })),
+            Ok(reply) => Ok(Progress::Replied(reply)),
+            Err(_) => blocking::spawn(work).map(|handle| Progress::Running(Task { handle, finishes: self.finishes })),
         })?;
 
         let mut task = match begun.map_err(|error| errors::raised(py, &error))? {
-            Ok(reply) => return delivered(py, reply),
-            Err(task) => task,
+            Progress::Replied(reply) => return delivered(py, reply),
+            Progress::Running(task) => task,
         };
 
         let pause = if is_main_thread(py)? { SIGNAL_DELAY } else { Duration::MAX };
@@ -94,10 +97,16 @@ impl Call {
             match done.map_err(|error| errors::raised(py, &error))? {
                 Ok(Ok(reply)) => return delivered(py, reply),
                 Ok(Err(ended)) => return Err(PyRuntimeError::new_err(format!("the call ended early: {ended}"))),
-                Err(_) => {}
+                Err(_timed_out) => {}
             }
         }
     }
+}
+
+/// How far a call has got after its first [`SIGNAL_DELAY`].
+enum Progress {
+    Replied(Reply),
+    Running(Task<Reply>),
 }
 
 /// Runs a step that enters the runtime, without the GIL.
@@ -166,14 +175,15 @@ impl<T> Drop for Task<T> {
 /// The replies for one event loop. Its descriptor becomes readable when one has arrived.
 #[pyclass(frozen, module = "fencepost._native")]
 pub(crate) struct Mailbox {
-    /// A child must not even close the socket: a daemon has done that, and may have reused its number.
+    /// The runtime's end, and the socket that the event loop watches. The child of a fork must not even close these,
+    /// because a daemon closes all descriptors that it inherits, and may have reused their numbers.
     ends: Own<(Arc<Arrived>, os::Socket)>,
     last: AtomicU64,
 }
 
 struct Arrived {
     replies: Mutex<Vec<(u64, Reply)>>,
-    wake: os::Socket,
+    writer: os::Socket,
 }
 
 /// A call that runs.
@@ -204,7 +214,7 @@ impl Arrived {
         replies.push((number, reply));
         if replies.len() == 1 {
             // It fails only if the buffer is full, and then the loop wakes anyway.
-            let _ = (&self.wake).write(&[1]);
+            let _ = (&self.writer).write(&[1]);
         }
     }
 }
@@ -219,15 +229,15 @@ impl Mailbox {
 impl Mailbox {
     #[new]
     fn new() -> PyResult<Self> {
-        let (wake, wakes) = os::socket_pair()?;
-        wake.set_nonblocking(true)?;
-        wakes.set_nonblocking(true)?;
-        let arrived = Arc::new(Arrived { replies: Mutex::default(), wake });
-        Ok(Self { ends: Own::new((arrived, wakes)), last: AtomicU64::new(0) })
+        let (writer, reader) = os::socket_pair()?;
+        writer.set_nonblocking(true)?;
+        reader.set_nonblocking(true)?;
+        let arrived = Arc::new(Arrived { replies: Mutex::default(), writer });
+        Ok(Self { ends: Own::new((arrived, reader)), last: AtomicU64::new(0) })
     }
 
     fn fileno(&self) -> PyResult<os::RawSocket> {
-        self.ends().map(|(_, wakes)| os::fileno(wakes))
+        self.ends().map(|(_, reader)| os::fileno(reader))
     }
 
     /// Runs `call`. Returns a `Ticket`, or the result itself if the call did not have to wait.
@@ -252,8 +262,8 @@ impl Mailbox {
     /// Returns the replies that have arrived: for each call its number, whether it succeeded, and the result or the
     /// exception.
     fn take(&self, py: Python<'_>) -> PyResult<Vec<(u64, bool, Py<PyAny>)>> {
-        let (arrived, wakes) = self.ends()?;
-        let _ = (&*wakes).read(&mut [0; 64]);
+        let (arrived, reader) = self.ends()?;
+        let _ = (&*reader).read(&mut [0; 64]);
         let replies = std::mem::take(&mut *arrived.replies());
         let translated = replies.into_iter().map(|(number, reply)| match reply(py) {
             Ok(value) => (number, true, value),

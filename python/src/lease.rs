@@ -47,9 +47,9 @@ struct LeaseState {
 
 /// The guards of the library.
 pub(crate) enum Guard {
-    Lock(Rust<Exclusive>),
-    Reader(Rust<Shared>),
-    Permits(Rust<Counted>),
+    Lock(LibraryLease<Exclusive>),
+    Reader(LibraryLease<Shared>),
+    Permits(LibraryLease<Counted>),
     Several(Several<Efficiency>),
     Leader(Leadership<Efficiency>),
     Entry(Entry<Efficiency>),
@@ -57,7 +57,7 @@ pub(crate) enum Guard {
     Ended,
 }
 
-type Rust<H> = fencepost::Lease<Efficiency, H>;
+type LibraryLease<H> = fencepost::Lease<Efficiency, H>;
 
 macro_rules! guards {
     ($($guard:ident: $held:ty),*) => {
@@ -68,8 +68,8 @@ macro_rules! guards {
         })*
     };
 }
-guards!(Lock: Rust<Exclusive>, Reader: Rust<Shared>, Permits: Rust<Counted>, Several: Several<Efficiency>, Leader: Leadership<Efficiency>);
-guards!(Entry: Entry<Efficiency>);
+guards!(Lock: LibraryLease<Exclusive>, Reader: LibraryLease<Shared>, Permits: LibraryLease<Counted>);
+guards!(Several: Several<Efficiency>, Leader: Leadership<Efficiency>, Entry: Entry<Efficiency>);
 
 impl Guard {
     /// Returns whether the store still had all its grants.
@@ -95,7 +95,7 @@ impl Guard {
 
 /// The watchers of a guard's leases, and the fence of each lock.
 fn watchers_and_fences<'a, H: Hold>(
-    leases: impl IntoIterator<Item = &'a Rust<H>>,
+    leases: impl IntoIterator<Item = &'a LibraryLease<H>>,
 ) -> (Vec<LeaseWatcher>, HashMap<String, Option<u64>>) {
     let mut watchers = Vec::new();
     let mut fences = HashMap::new();

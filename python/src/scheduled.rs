@@ -1,4 +1,7 @@
 //! The runs of a function under `on_schedule` or `schedule`.
+//!
+//! [`Schedule::begin`] claims an attempt for one call of a decorated function, and [`Timer::next`] sleeps until it can
+//! claim one. Both give Python the lease and a [`TickRun`], through which it reports the start and the end of its work.
 
 use std::{
     sync::{Arc, Mutex},
@@ -140,6 +143,7 @@ impl Timer {
         Call::new(async move {
             let TimedJob { schedule, store, name, options, created, timer } = &*this;
             let locks = &store.locks_within(&mut None).await?;
+            // The timer is responsible for the ticks since its creation, however long it has taken to connect.
             let started =
                 wall_unix_ms(&**locks.clock()).saturating_sub(BootClock.now().since(*created).as_millis() as u64);
             let mut timer = timer.lock().await;

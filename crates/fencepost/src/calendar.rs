@@ -1,4 +1,7 @@
 //! The calendar of a job: a cron expression in a time zone. It knows no store.
+//!
+//! The crate `croner` parses the expression and finds its ticks. `dialect` rewrites the spellings of other timers for
+//! it, and `zone` supplies the rules of the time zone.
 
 mod dialect;
 mod zone;
@@ -199,7 +202,8 @@ impl Schedule {
     }
 }
 
-/// Reads one expression, and returns it in a form that all releases read.
+/// Parses one expression as it stands, or else after translating it from another dialect. Also returns its text in a
+/// form that all releases can read.
 fn read(expression: &str) -> Result<(String, Cron), Error> {
     let fields: Vec<_> = expression.split_whitespace().collect();
     let standard = |fields: &[&str]| Ok((dialect::change_weekdays(fields, dialect::spell_out_last), parse(fields)?));
@@ -215,7 +219,11 @@ fn read(expression: &str) -> Result<(String, Cron), Error> {
     })
 }
 
-/// Vixie cron takes each field that begins with `*` for a wildcard, also `*/2`: see `DOM_STAR` in its `entry.c`.
+/// Parses the fields with the two rules of Vixie cron that depend on wildcards.
+///
+/// With a wildcard in the minute or hour, the job is an interval, which follows the clock when daylight saving time
+/// changes. With one in a day field, both day fields must match rather than either. Any field that begins with `*`
+/// counts as a wildcard, even `*/2`: see `DOM_STAR` in Vixie cron's `entry.c`.
 fn parse(fields: &[&str]) -> Result<Cron, String> {
     let (is_interval, needs_both_days) = match fields {
         [nickname] if nickname.starts_with('@') => (nickname.eq_ignore_ascii_case("@hourly"), true),

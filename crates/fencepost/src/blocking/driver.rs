@@ -37,14 +37,16 @@ pub(super) struct Driver {
 struct State {
     /// Threads that wait for an answer. One of them drives.
     callers: usize,
-    /// All calls so far.
+    /// Counts all calls, so that the background thread can tell whether one has begun during its pause.
     calls: u64,
-    /// When callers must next let the tasks run first; `None` while that run is pending. Otherwise a series of calls
-    /// that end at once would stop all renewals.
+    /// When the runtime's tasks are next due for a turn. A call that is ready at once runs no task, so a series of such
+    /// calls would stop all renewals. The first caller after this time therefore clears it, and spawns a task that sets
+    /// it again. Until that task has run, each caller yields to the tasks before it begins its call.
     tasks_due_at: Option<Moment>,
     background: Background,
 }
 
+/// What the background thread is doing.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Background {
     #[default]
@@ -126,6 +128,7 @@ impl Driver {
     fn drive_in_background(&self) {
         let mut state = self.state();
         loop {
+            // Stay out of the way until a whole pause passes without a new call, or `spawn` asks this thread to drive.
             let calls = state.calls;
             if state.background != Background::Drives {
                 state.background = Background::Pauses;
@@ -142,6 +145,7 @@ impl Driver {
                 }
             }
 
+            // Drive until a caller wants to take over.
             state.background = Background::Drives;
             drop(state);
             self.runtime.block_on(async {

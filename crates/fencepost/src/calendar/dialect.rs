@@ -1,4 +1,7 @@
-//! Schedules as other timers write them: what has one meaning, what needs a cure, and what they read differently.
+//! Handles schedules that were written for other timers, such as Quartz, Spring, AWS or systemd.
+//!
+//! [`translate`] rewrites a foreign spelling if its meaning is certain, and otherwise explains what to write instead.
+//! [`difference`] warns of an expression that is valid here, but has other ticks in Quartz or Spring.
 
 /// A field of an expression.
 pub(super) struct Field {
@@ -49,7 +52,7 @@ pub(super) fn split_zone(expression: &str) -> (Option<&str>, &str) {
 }
 
 /// Rewrites an expression that the parser has refused into one that every release reads. The error names the dialect
-/// and the cure.
+/// and the fix.
 pub(super) fn translate(fields: &[&str]) -> Result<Vec<String>, String> {
     let is_systemd = |field: &&str| field.contains(':') || ["hourly", "daily", "weekly", "monthly"].contains(field);
     let fields = match fields {

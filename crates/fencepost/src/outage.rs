@@ -89,7 +89,7 @@ where
     let last_warning = LastWarning::default();
     let mut outage = Outage::since(began);
     let mut last_error = None;
-    let mut slowness = Duration::ZERO;
+    let mut scaled_average = Duration::ZERO;
 
     loop {
         let sent = clock.now();
@@ -108,10 +108,11 @@ where
             return Err(error);
         }
 
-        // This tends to eight times the length of a try. Half of the wait timeout stays for the next one.
-        slowness = slowness * 3 / 4 + clock.now().since(sent) * 2;
-        let relief = slowness.min(MAX_PAUSE).min(left / 2).mul_f64(jitter());
-        clock::sleep(clock, outage.backoff.pause().max(relief).min(left)).await;
+        // Eight times the moving average of the tries' lengths, which starts at zero and gives the latest try a weight
+        // of a quarter. The pause that follows from it leaves half of the remaining wait timeout for the next try.
+        scaled_average = scaled_average * 3 / 4 + clock.now().since(sent) * 2;
+        let proportional_pause = scaled_average.min(MAX_PAUSE).min(left / 2).mul_f64(jitter());
+        clock::sleep(clock, outage.backoff.pause().max(proportional_pause).min(left)).await;
         last_error = Some(error);
     }
 }

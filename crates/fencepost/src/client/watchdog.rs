@@ -15,6 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashSet, VecDeque},
     hash::BuildHasherDefault,
     sync::{Arc, Once, OnceLock},
+    time::Duration,
 };
 
 use fencepost_core::{
@@ -203,9 +204,9 @@ impl Inner {
                     return;
                 }
                 let batches = self.collect_due(&mut schedule);
-                // A lease that was released at once leaves its alarm, so that the next one needs none.
-                let left = schedule.alarm.filter(|at| *at > self.clock.now());
-                schedule.alarm = schedule.due.first().map(|(at, _)| *at).or(left);
+                // Keep the alarm even if its lease has been released, so that the next lease need not wake this task.
+                let pending_alarm = schedule.alarm.filter(|at| *at > self.clock.now());
+                schedule.alarm = schedule.due.first().map(|(at, _)| *at).or(pending_alarm);
                 (batches, schedule.alarm)
             };
 
@@ -230,12 +231,12 @@ impl Inner {
         let now = self.clock.now();
         let Some((_, ByOwner(first))) = schedule.due.first().filter(|(at, _)| *at <= now) else { return Vec::new() };
         // Leases that are due soon may share a request with the first one. The search skips all that are due later.
-        let slack = first.claim.ttl.get() / 30;
+        let slack = renewal_slack(first.claim.ttl);
         let soon: Vec<_> = schedule.due.iter().take_while(|(at, _)| *at <= now.after(slack)).cloned().collect();
         let mut wanted: BTreeMap<Ttl, Vec<Arc<Claim>>> = BTreeMap::new();
         for (at, ByOwner(state)) in soon {
             let claim = state.claim.clone();
-            let ahead = claim.ttl.get() / 30;
+            let ahead = renewal_slack(claim.ttl);
             if at > now.after(ahead) {
                 continue;
             }
@@ -303,8 +304,9 @@ impl Inner {
         action
     }
 
-    /// Releases the remains of a lost lease (L3). During a move, that can be the whole lock in one store. It keeps
-    /// others out while the work may still run: until the lease is forgotten or would have ended.
+    /// Releases the remains of a lost lease (L3). During a move between two stores, one of them may still have the
+    /// lock, which keeps others out while the work runs on. So that release waits until the lease is forgotten or would
+    /// have ended.
     fn release_lost(&self, schedule: &mut Schedule, claim: Arc<Claim>, deadline: Option<Moment>) {
         if schedule.closed || !self.has_partial_losses {
             return self.cleaner.release(claim, LastRequest::Answered);
@@ -319,6 +321,11 @@ impl Inner {
             cleaner.release(claim, LastRequest::Answered);
         });
     }
+}
+
+/// How early a lease may be renewed, so that it can share a request with others: a tenth of the time between renewals.
+fn renewal_slack(ttl: Ttl) -> Duration {
+    ttl.get() / 30
 }
 
 impl Schedule {

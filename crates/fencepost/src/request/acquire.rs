@@ -1,4 +1,7 @@
 //! Acquires a lock: claims it, waits in the queue, and tries again while the store is unreachable.
+//!
+//! [`Acquire::run`] races that loop against the wait timeout and the closing of the client. Since the loop can be
+//! dropped at any point, it notes in [`Progress`] what to report at the timeout, and whether a release is needed.
 
 use std::{convert::Infallible, future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
@@ -66,6 +69,7 @@ pub(crate) async fn acquire_lease<P: Purpose, H: Hold>(
 /// One claim on its way to a grant. If it is dropped before the grant, the client releases it in the background (C1).
 struct Acquire {
     client: Arc<Client>,
+    /// It has a mutex because `change_owner` replaces it, while the futures in `run` share this struct.
     claim: Mutex<Arc<Claim>>,
     upkeep: Upkeep,
     progress: Mutex<Progress>,
@@ -128,7 +132,7 @@ impl Acquire {
     /// Claims once, and waits for the turn if the store has queued the claim.
     async fn claim_once(&self, patience: Patience, outage: &mut Outage) -> Result<Attempt<Grant>, Error> {
         let claim = self.claim();
-        let before = self.with_progress(|progress| progress.last_request.replace(LastRequest::Unanswered));
+        let earlier_request = self.with_progress(|progress| progress.last_request.replace(LastRequest::Unanswered));
         // The whole call counts as one request too, since some stores do not report their single requests.
         let request = claim.holding.trail().begin();
         let claimed = self.client.store.claim(&claim, patience).await;
@@ -143,8 +147,8 @@ impl Acquire {
                 boxed(self.wait_for_turn(&claim, busy))
             }
             Err(error) if error.applied() == Applied::No => {
-                self.with_progress(|progress| progress.last_request = before);
-                return Err(error.after_unclear(before.is_some()));
+                self.with_progress(|progress| progress.last_request = earlier_request);
+                return Err(error.after_unclear(earlier_request.is_some()));
             }
             Err(error) => return Err(error),
         };
@@ -213,6 +217,7 @@ impl Acquire {
         }
     }
 
+    /// Asks the client to keep releasing this claim if one of its requests got no answer, since that may still arrive.
     fn follow_late_requests(&self, stage: Stage) {
         if self.claim.lock().holding.trail().take_pending() {
             self.client.late_claims.follow(self.claim(), stage);
@@ -248,6 +253,9 @@ impl Acquire {
     }
 
     /// Completes at the end of the wait timeout, and returns its length.
+    ///
+    /// Shortly before the end, it asks again who holds the lock, so that "busy" names the present holder. It also
+    /// extends a very short timeout until the store's first answer, up to [`FIRST_ANSWER_WITHIN`].
     async fn waiting_time_over(&self, wait: Wait) -> Duration {
         let Wait::AtMost(span) = wait else { return std::future::pending().await };
         let clock = &*self.client.clock;

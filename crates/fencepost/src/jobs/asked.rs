@@ -94,7 +94,7 @@ impl Job {
         self.confirmed_schedules().min_by_key(next_tick).filter(|loaded| next_tick(loaded) < own_tick).cloned()
     }
 
-    /// Whether a timer has asked about this schedule since the job's last run, and since a schedule was last loaded.
+    /// Whether a timer has asked about this schedule since the last scheduled run, and since the loaded one changed.
     fn awaits_run(&self, asked: &Asked) -> bool {
         let changed = self.loaded.as_ref().map_or(0, |loaded| loaded.since_unix_ms);
         asked.is_confirmed && asked.last_unix_ms > self.last_scheduled_start().max(changed)

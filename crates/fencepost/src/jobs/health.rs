@@ -96,7 +96,8 @@ impl Job {
 
     /// An overlapping run that was recently interrupted. Later ticks do not repeat its work, but a manual run may have.
     fn interruption(&self, now_unix_ms: u64) -> Option<&Run> {
-        // A replaced job has no later run to store when a run vanished, so every read would take that for recent.
+        // Only a later run stores the time at which a run vanished. A replaced job has none, so every read would take
+        // the interruption for a recent one.
         if self.was_rolled_out_by(now_unix_ms.saturating_sub(INTERRUPTION_MS)) {
             return None;
         }

@@ -1,8 +1,8 @@
 //! Decides by which schedule a job is due, while hosts disagree about it or before its first run.
 //!
-//! A job's record can hold three kinds of schedule. Each run overwrites the *stored* one, `Job::schedule`. A timer that
-//! starts writes the *loaded* one, and clients of the service leave *asked* ones (see `asked.rs`). Whoever reads the
-//! record calls [`Job::choose_schedule`] to pick among them.
+//! A job's record can hold three kinds of schedule. Each scheduled run overwrites the *stored* one, `Job::schedule`. A
+//! timer that starts writes the *loaded* one, and clients of the service leave *asked* ones (see `asked.rs`). Whoever
+//! reads the record calls [`Job::choose_schedule`] to pick among them.
 //!
 //! # Design
 //!

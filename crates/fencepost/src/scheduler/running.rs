@@ -224,7 +224,7 @@ impl<P: Purpose> Scheduled<P> {
             if let Some(failure) = ended.as_ref().and_then(Ended::failure) {
                 tracing::warn!("a run of {name:?} has failed: {failure}");
             }
-            // After the stop signal, the run counts as stopped if it has failed or had no time to finish.
+            // After the stop signal, a run counts as stopped unless it succeeds or loses its lease in `stop_timeout`.
             match ended.map(|ended| (ended.outcome(), ended.reason())) {
                 Some((outcome, reason)) if stopped.is_none() || may_finish && outcome != Outcome::Failed => {
                     if let Err(error) = turn.finish_with_record(outcome, None, recording.because(reason)).await {

@@ -251,7 +251,7 @@ class Block:
         rows = keys.lock(database, part.proof(database))
         own = self._count_own(part, rows)
         if own >= size:
-            return keys.shape.is_lockable
+            return keys.shape.is_lockable  # without a lock, the rows can still change before the commit
         has_other_writer = own < len(rows)
         if has_other_writer and not self._is_accepted(keys, database):
             # The table has given no verdict, so compare the fences here.

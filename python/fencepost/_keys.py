@@ -106,6 +106,6 @@ def proof_of_writer(database: Database, lock: str, transactions: Sequence[int]) 
     if database.is_mysql:
         return f"fencepost_lock <=> X'{lock.encode().hex()}'"
     ended = ", ".join(f"'{transaction % 2**32:d}'" for transaction in transactions)
-    # `xmin` is the writer's 32-bit id, and the subtraction widens it for `txid_status`. A writer that is in progress
-    # must be this transaction or one of its savepoints, which have their own ids: a query sees no other's open writes.
+    # `xmin` is the writer's 32-bit id, and the subtraction widens it for `txid_status`. A query sees no uncommitted
+    # rows of others, so a writer in progress is this transaction or one of its savepoints, which have their own ids.
     return f"(CAST(xmin AS text) IN ({ended}) OR txid_status(txid_current() - age(xmin)) = 'in progress') IS TRUE"

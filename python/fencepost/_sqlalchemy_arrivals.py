@@ -28,7 +28,7 @@ _has_seen_lookups = False
 
 @contextlib.contextmanager
 def announcing(session: Session, announce: Callable[[Any], None], refreshed: Iterable[Any] = ()) -> Iterator[bool]:
-    """Call `announce` once for each known object that the block's rows fill. Yield whether it calls it for no other."""
+    """Call `announce` once for each known object that the block's rows fill. Yield False if it may get others too."""
     global _has_seen_lookups
     objects: Any = session.identity_map
     if _has_seen_lookups:

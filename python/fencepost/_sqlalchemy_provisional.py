@@ -3,6 +3,9 @@
 A query never overwrites a loaded attribute, not even with FOR UPDATE, and so an update could be lost. The lock's values
 are therefore *provisional*: they expire while SQLAlchemy reads a query's rows, and come back unless it has filled them.
 
+A listener wraps each query of the session, and `_hidden` does the expiring, which this module calls *hiding*. A *link*
+is a relationship, and a *fingerprint* is a text that shows whether the program has changed a value in place.
+
 Rejected: `populate_existing`, which discards pending changes, and on MySQL lets a plain query replace a locked row with
 its snapshot; repeating the query, which can have effects or lock other rows.
 """
@@ -41,11 +44,12 @@ class _Provisional:
     def __init__(self, session: Session) -> None:
         self._session: Any = ref(session)
         self._transaction: Any = lambda: None
+        """A weak reference to the transaction of the latest lock."""
         self._is_loading = False
         self._values: WeakKeyDictionary[InstanceState[Any], dict[str, str | None]] = WeakKeyDictionary()
         """The names of each object's provisional attributes, with their fingerprints."""
         self._link_loads: Counter[Any] = Counter()
-        """How many queries have loaded each relationship."""
+        """How many queries have loaded each relationship, which tells a really empty one from a placeholder."""
         sa.event.listen(session, "do_orm_execute", self._execute)
         session.get = self._get  # type: ignore[method-assign]  # no event tells of a `get` without a query
 
@@ -98,7 +102,8 @@ class _Provisional:
         kept: dict[int, set[str]] = {}  # the columns that must match the locked row, but could not be hidden
         visible: dict[int, set[str]] = {}  # the attributes that stayed loaded, so any further one is from its row
         earlier_loads = self._link_loads.copy()
-        undo, reading = contextlib.ExitStack(), contextlib.ExitStack()
+        undo = contextlib.ExitStack()  # puts back the hidden values that nothing has replaced
+        reading = contextlib.ExitStack()  # stops the hiding of further objects
 
         def before_rows(context: Any, sql: str) -> None:
             is_locking = bool(LOCKING.search(sql))

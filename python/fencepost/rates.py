@@ -122,7 +122,7 @@ class PostgresRates:
         """Decide whether `count` more requests are allowed under `key` now, and if so, count them all."""
         interval, burst = rate._native.micros
         # All in microseconds. Each allowed request adds its cost to the key's backlog, which drains as time passes.
-        # The first statement returns no row if the backlog would exceed the burst, which denies the request.
+        # `_count_request` returns no row if the backlog would exceed the burst, which denies the request.
         cost = interval * rate._checked(count)
         backlog = self._query_backlog(self._count_request, {"1": key, "2": cost, "3": burst})
         if backlog is not None:

@@ -18,9 +18,10 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claim, Claimant},
+    claim::{Claim, Claimant, Holding},
     clock::{self, Clock},
     error::{Error, ErrorKind, Operation},
+    limits::Ttl,
     mutex::Mutex,
     per_lock::PerLock,
     process::Process,
@@ -30,8 +31,13 @@ use fencepost_core::{
 use tokio::{runtime::Handle, sync::SetOnce};
 
 use self::{
-    cleaner::Cleaner, ignored::IgnoredOptions, late_claims::LateClaims, spawned::Spawned,
-    stored_passwords::StoredPasswords, takeover::Neighbours, watchdog::Watchdog,
+    cleaner::{Cleaner, LastRequest},
+    ignored::IgnoredOptions,
+    late_claims::LateClaims,
+    spawned::Spawned,
+    stored_passwords::StoredPasswords,
+    takeover::Neighbours,
+    watchdog::Watchdog,
 };
 use crate::{os::claim_list, outage::LastWarning};
 
@@ -150,6 +156,13 @@ impl Client {
         {
             claim_list.enter(claim);
         }
+    }
+
+    /// Passes a lease that has no guard to the cleaner, which tries for at least its `remaining` time.
+    pub(crate) fn release_detached(&self, holding: Holding, remaining: Duration) {
+        let ttl = Ttl::new(remaining).unwrap_or(Ttl::DEFAULT);
+        let claim = Claim { holding, ttl, claimant: self.claimant.clone() };
+        self.cleaner.release(Arc::new(claim), LastRequest::Answered);
     }
 
     /// Completes when the client is closed. Cancel safe.

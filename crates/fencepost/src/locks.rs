@@ -10,7 +10,7 @@ use std::{
 
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource},
-    claim::Mode,
+    claim::{Holding, Mode},
     clock::Clock,
     error::{Error, ErrorKind, Operation},
     listing::PageRequest,
@@ -198,6 +198,13 @@ impl<P: Purpose> Locks<P> {
     #[doc(hidden)]
     pub fn precision(&self) -> Duration {
         self.client.precision
+    }
+
+    /// For the service: releases a detached lease in the background, as if its guard had been dropped. Call it only if
+    /// nobody will renew that lease, which ends by itself after `remaining`.
+    #[doc(hidden)]
+    pub fn release_in_background(&self, holding: Holding, remaining: Duration) {
+        self.client.release_detached(holding, remaining);
     }
 
     /// For the service: the counter of its clients' lost leases.

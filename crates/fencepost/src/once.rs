@@ -73,7 +73,7 @@ pub use crate::scheduler::{
 use self::{
     guard::release,
     reading::read_within,
-    record::{Record, ResultCell, keep_detached, release_detached},
+    record::{Record, ResultCell, keep_detached},
 };
 use crate::{
     cell::Cell,
@@ -346,7 +346,10 @@ impl<P: Purpose> Once<P> {
             return Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied());
         }
         let key = LockName::called("key", &self.key)?;
-        Ok((LockName::new(format!("{KIND}/{key}"))?, Cell::new(self.locks.client().clone(), KIND, &key)?))
+        let lock = LockName::new(format!("{KIND}/{key}"))?;
+        let mut cell = Cell::new(self.locks.client().clone(), KIND, &key)?;
+        cell.raw.logs_outage = true;
+        Ok((lock, cell))
     }
 
     fn options(&self) -> LeaseOptions {
@@ -375,15 +378,6 @@ impl<P: Purpose> Once<P> {
             holder.claimant.labels.retain(|(key, _)| key != PAYLOAD); // a hash means nothing to people
         }
         Refusal::InProgress(Box::new(busy))
-    }
-}
-
-impl<P: Purpose> Locks<P> {
-    /// For the service: releases a detached lease in the background, as if its guard had been dropped. Call it only if
-    /// nobody will renew that lease, which ends by itself after `remaining`.
-    #[doc(hidden)]
-    pub fn release_in_background(&self, holding: Holding, remaining: Duration) {
-        release_detached(self.client(), holding, remaining);
     }
 }
 

@@ -47,22 +47,27 @@ impl Outage {
 
     /// Decides whether the wait goes on after `error`, and logs why. The caller ends a wait that has a limit.
     pub(crate) fn tolerate(&mut self, error: &Error, wait: Wait, now: Moment, last_warning: &LastWarning) -> bool {
-        let is_first = self.first_failure.is_none();
-        let first_failure = *self.first_failure.get_or_insert(now);
         let has_time = match wait {
             Wait::Once => false,
             Wait::AtMost(_) => true,
-            Wait::Forever => now.since(first_failure) < OUTAGE_TIMEOUT,
+            Wait::Forever => now.since(self.first_failure.unwrap_or(now)) < OUTAGE_TIMEOUT,
         };
-        if !has_time || !error.is_worth_waiting_out() {
-            return false;
+        let goes_on = has_time && error.is_worth_waiting_out();
+        if goes_on {
+            self.log(error, now, last_warning);
         }
+        goes_on
+    }
+
+    /// Records a failure after which the wait goes on, and warns once the outage has lasted a while.
+    pub(crate) fn log(&mut self, error: &Error, now: Moment, last_warning: &LastWarning) {
+        let is_first = self.first_failure.is_none();
+        let first_failure = *self.first_failure.get_or_insert(now);
         if now.since(self.first_try.unwrap_or(first_failure)) >= WARN_AFTER && last_warning.renew(now) {
             tracing::warn!("still waiting for the store: {error}");
         } else if is_first {
             tracing::info!("{error}; the client tries again");
         }
-        true
     }
 }
 

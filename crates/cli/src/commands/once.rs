@@ -38,7 +38,6 @@ use crate::{
     },
     running::{
         guardian::LockedCommand,
-        slow_record::SlowRecord,
         supervisor::{End, Outcome, Supervisor},
     },
 };
@@ -215,7 +214,7 @@ impl Invocation<'_> {
     async fn run(&self, guard: OnceGuard<Efficiency>) -> Ending {
         let began = BootClock.now();
         let mut output = Output::new(&self.reader);
-        let outcome = tokio::select! {
+        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, .. } = tokio::select! {
             outcome = self.supervisor.run(guard.lease(), None) => outcome,
             error = output.copy() => {
                 // If the command still runs, the guardian ends it when this process ends.
@@ -227,13 +226,10 @@ impl Invocation<'_> {
         let held = BootClock.now().since(began);
         let fences = guard.lease().grant_info().fences;
         let (stdout, printing) = output.finish();
-        let slow_record = SlowRecord::new(self.supervisor.locked.global, None, &outcome);
-        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, .. } = outcome;
 
         let ending = match end {
             End::Code(exit_code) if !cut_short && (exit_code == 0 || !self.args.retry_failed) => {
-                let printed = Printed { exit_code, stdout: Stdout::of(stdout) };
-                slow_record.beside(self.keep(guard, &printed, ending, &mut must_end)).await
+                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, ending, &mut must_end).await
             }
             _ => {
                 let found = Lease::release(&mut guard.into_lease()).await.ok(); // after an error, the drop repeats the release

@@ -98,7 +98,8 @@ fn a_result_that_has_to_wait_for_the_store_is_reported_first() {
     jobs.iter_mut().for_each(|job| assert_eq!(job.line(), "started"));
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     std::fs::write(done, "").unwrap();
-    jobs.iter_mut().for_each(|job| drop(job.error_with("the run ended with exit code 3, but")));
+    jobs[0].error_with("the run ended with exit code 3, but");
+    jobs[1].error_with("still waiting for the store");
 
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     assert_eq!(jobs.map(|job| job.ended().code), [3, 3]);

@@ -11,7 +11,7 @@ use fencepost_core::{
     store::BoxFuture,
 };
 
-use crate::client::Client;
+use crate::{client::Client, outage::Outage};
 
 const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -24,6 +24,8 @@ pub(crate) struct RawCell {
     pub(super) while_closing: bool,
     /// How long a call is tried again if the store does not answer.
     pub(crate) outage_limit: Duration,
+    /// Whether such a wait is logged, as it is for a lock. The other primitives report an outage in their own words.
+    pub(crate) logs_outage: bool,
 }
 
 impl RawCell {
@@ -41,7 +43,13 @@ impl RawCell {
             .in_store(store)
             .advise("use a store that can, as listed in docs/reference/primitives.md"));
         }
-        Ok(Self { client, key: name.of_kind(kind), while_closing: false, outage_limit: OUTAGE_LIMIT })
+        Ok(Self {
+            client,
+            key: name.of_kind(kind),
+            while_closing: false,
+            outage_limit: OUTAGE_LIMIT,
+            logs_outage: false,
+        })
     }
 
     pub(super) async fn read(&self) -> Result<Option<Cell>, Error> {
@@ -99,8 +107,9 @@ impl RawCell {
         &self,
         mut call: impl FnMut() -> BoxFuture<'a, Result<A, Error>>,
     ) -> Result<(bool, A), Error> {
-        let until = self.client.clock.now().after(self.outage_limit);
-        let mut backoff = Backoff::default();
+        let began = self.client.clock.now();
+        let until = began.after(self.outage_limit);
+        let mut outage = Outage::since(began);
         let mut unclear = false;
 
         loop {
@@ -114,7 +123,10 @@ impl RawCell {
                 Ok(answer) => return Ok((unclear, answer)),
                 Err(error) if error.retry() == Retry::Later && self.client.clock.now() < until => {
                     unclear |= error.applied() != Applied::No;
-                    let next_try = self.client.clock.now().after(backoff.pause()).min(until);
+                    if self.logs_outage {
+                        outage.log(&error, self.client.clock.now(), &self.client.outage_warning);
+                    }
+                    let next_try = self.client.clock.now().after(outage.backoff.pause()).min(until);
                     tokio::select! {
                         biased;
                         error = self.client.closed(), if !self.while_closing => {

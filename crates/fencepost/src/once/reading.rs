@@ -1,11 +1,11 @@
-//! Reads the record of a key through an outage of the store, and logs that wait as a request for a lock does.
+//! Reads the record of a key through an outage of the store. Unlike a cell's own retries, it also ends a try that hangs,
+//! so that the call keeps its wait timeout.
 
 use std::time::Duration;
 
 use fencepost_core::{
     clock,
     error::{Error, Retry},
-    limits::Wait,
 };
 
 use crate::{client::Client, outage::Outage, request::FIRST_ANSWER_WITHIN};
@@ -29,8 +29,7 @@ pub(super) async fn read_within<T, F: Future<Output = Result<T, Error>>>(
             answer => return answer,
         };
 
-        // Only for its warning: unlike a claim, a read also waits for a store that is at a limit.
-        outage.tolerate(&error, Wait::AtMost(limit), clock.now(), &client.outage_warning);
+        outage.log(&error, clock.now(), &client.outage_warning);
         let left = || until.since(clock.now());
         tokio::select! {
             biased;

@@ -1,13 +1,12 @@
 //! The record in a key's cell, and how the client writes a result there.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencepost_core::{
     cells::Expected,
-    claim::{Claim, Claimant, Holder, Holding, LossReason},
+    claim::{Claimant, Holder, Holding, LossReason},
     clock::wall_unix_ms,
     error::{Error, ErrorKind, Operation},
-    limits::Ttl,
     name::LockName,
     owner::Owner,
     url::parse_span,
@@ -17,10 +16,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{DEFAULT_RETENTION, KEEP_FOR, Kept, NotKept, Once, PAYLOAD, Refusal};
 use crate::{
     cell::{Cell, MAX_CELL_BYTES, Versioned},
-    client::{
-        Client,
-        cleaner::{LastRequest, release_with_retries},
-    },
+    client::{Client, cleaner::release_with_retries},
     lease::RELEASE_TIMEOUT,
 };
 
@@ -142,17 +138,10 @@ pub(super) async fn keep_detached(
         let until = client.clock.now().after(RELEASE_TIMEOUT);
         if let Err(error) = release_with_retries(|| client.store.release(holding), &*client.clock, until).await {
             tracing::debug!(lock = %lock.masked(), %error, "the client releases the key in the background");
-            release_detached(client, holding.clone(), expires_in.unwrap_or_default());
+            client.release_detached(holding.clone(), expires_in.unwrap_or_default());
         }
     }
     Ok(kept)
-}
-
-/// Passes a lease that has no guard to the cleaner, which tries for at least its `remaining` time.
-pub(super) fn release_detached(client: &Client, holding: Holding, remaining: Duration) {
-    let ttl = Ttl::new(remaining).unwrap_or(Ttl::DEFAULT);
-    let claim = Claim { holding, ttl, claimant: client.claimant.clone() };
-    client.cleaner.release(Arc::new(claim), LastRequest::Answered);
 }
 
 impl ResultCell {

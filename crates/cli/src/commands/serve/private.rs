@@ -33,7 +33,7 @@ use super::refused;
 use crate::{
     acquiring::connection,
     arguments::Global,
-    os::parent::Parent,
+    os::{self, parent::Parent},
     output::{exit::Ending, stdout},
 };
 
@@ -56,6 +56,8 @@ enum Instruction {
 
 /// Prints the address on stdout, and serves until stdin closes. The caller has blocked the signals.
 pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending, Ending> {
+    // Java starts the program of its jar through a file descriptor, whose number would be the name in `top`.
+    let _ = os::set_process_name(c"fencepost");
     let parent = Parent::find();
     let mut parent_ends =
         pin!(async { tokio::task::spawn_blocking(read_until_end).await.unwrap_or(Instruction::Keep) });

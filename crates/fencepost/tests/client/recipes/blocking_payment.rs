@@ -1,4 +1,5 @@
 use fencepost::{Efficiency, Error, blocking::Locks, once::Begun};
+use std::time::Duration;
 
 /// Returns the HTTP status and the receipt.
 fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result<(u16, String), Error> {
@@ -7,7 +8,8 @@ fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result
     }
     let key = format!("payments/{account}/{key}"); // two customers can choose the same key
 
-    match locks.wait(locks.once(&key).fingerprint(body).begin::<String>())? {
+    let once = locks.once(&key).fingerprint(body).wait(Duration::from_secs(10));
+    match locks.wait(once.begin::<String>())? {
         Begun::Ours(guard) => {
             let receipt = charge(&key, body);
             if let Err(why) = locks.wait(guard.keep(&receipt)) {

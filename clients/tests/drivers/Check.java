@@ -1,10 +1,11 @@
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.Objects;
-import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
 
 /** Assertions for the checks that only Java has. ../src/java.test.ts runs those, and expects the exit code 0. */
 final class Check {
@@ -37,21 +38,37 @@ final class Check {
         throw new AssertionError("expected " + type);
     }
 
-    static void eventually(Callable<Boolean> condition) throws Exception {
-        for (long began = System.nanoTime(); !condition.call(); Thread.sleep(20)) {
+    static void eventually(BooleanSupplier condition) {
+        for (long began = System.nanoTime(); !condition.getAsBoolean(); LockSupport.parkNanos(20_000_000)) {
             that(System.nanoTime() - began < TimeUnit.SECONDS.toNanos(60), "not within 60 s");
         }
     }
 
+    static void awaitWaiter(String name) {
+        eventually(() -> !cli("--json who " + name).replaceAll("\\s", "").contains("\"waiters\":[]"));
+    }
+
+    /** The thread is a virtual one if the property {@code virtual} is true. */
     static FutureTask<Void> onAnotherThread(Step step) {
         FutureTask<Void> task = new FutureTask<>(() -> {
             step.run();
             return null;
         });
-        Thread thread = new Thread(task);
+        Thread thread = Boolean.getBoolean("virtual") ? newVirtualThread(task) : new Thread(task);
         thread.setDaemon(true);
         thread.start();
         return task;
+    }
+
+    /** The checks are compiled for Java 17, which has no such threads. */
+    private static Thread newVirtualThread(Runnable task) {
+        try {
+            Object builder = Thread.class.getMethod("ofVirtual").invoke(null);
+            return (Thread) Class.forName("java.lang.Thread$Builder").getMethod("unstarted", Runnable.class)
+                    .invoke(builder, task);
+        } catch (ReflectiveOperationException tooOld) {
+            throw new AssertionError("this Java has no virtual threads", tooOld);
+        }
     }
 
     static void signal(String name, ProcessHandle process) throws IOException, InterruptedException {

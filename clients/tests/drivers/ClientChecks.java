@@ -11,6 +11,7 @@ import fencepost.Lease;
 import fencepost.LeaseLostException;
 import fencepost.Options;
 import fencepost.Several;
+import fencepost.Task;
 import fencepost.UnavailableException;
 import java.nio.channels.spi.AbstractInterruptibleChannel;
 import java.nio.file.Path;
@@ -51,6 +52,7 @@ final class ClientChecks {
         Check.equal(locks.reentrant("a").lease().fence(), lock.lease().fence());
         lock.unlock();
         Check.onAnotherThread(() -> {
+            Check.that(lock.isLocked() && !locks.reentrant("b").isLocked(), "others see which lock is held");
             Check.that(!lock.tryLock() && !lock.tryLock(1, TimeUnit.SECONDS), "one hold is left");
             Check.fails(BusyException.class, locks.reentrant("a", Options.tryOnce())::lock);
             Check.fails(IllegalMonitorStateException.class, lock::unlock);
@@ -62,7 +64,7 @@ final class ClientChecks {
             lock.unlock();
         });
         waiter.start();
-        awaitWaiter("a");
+        Check.awaitWaiter("a");
         waiter.interrupt();
         lock.unlock();
         waiter.join();
@@ -100,6 +102,63 @@ final class ClientChecks {
         Check.that(!lock.isHeldByCurrentThread() && !Thread.interrupted(), "the thread is as good as new");
     }
 
+    void reentrantInJob() throws Exception {
+        for (String name : List.of("scheduled", "leading")) {
+            FencepostLock lock = locks.reentrant(name);
+            CompletableFuture<Lease> started = new CompletableFuture<>();
+            FutureTask<Void> checks = new FutureTask<>(() -> {
+                Check.that(lock.tryLock() && lock.lease() == started.get(), "the task enters its job's lock");
+                lock.unlock();
+                Check.that(!lock.isHeldByCurrentThread(), "no unlock is due");
+                Check.fails(IllegalMonitorStateException.class, lock::unlock);
+                Check.onAnotherThread(() -> Check.that(!lock.tryLock(), "the job still has its lock")).get();
+                Check.fails(BusyException.class, () -> locks.lock(name, Options.waitAtMost(Duration.ofSeconds(1))));
+                lock.lock(); // the task's end releases this hold too
+                return null;
+            });
+            Task<Lease> task = lease -> {
+                started.complete(lease);
+                checks.run();
+            };
+            try (Job job = name.equals("leading")
+                    ? locks.lead(name, "", FOREVER, task)
+                    : locks.schedule(name, "* * * * * *", task)) {
+                checks.get();
+            }
+            Check.eventually(() -> !lock.isLocked());
+        }
+    }
+
+    void checkManually() throws Exception {
+        Options manual = SHORT_TTL.checkManually();
+        FencepostLock lock = locks.reentrant("a", manual);
+        lock.lock();
+        lock.lock();
+        Several several = locks.several(List.of("b", "c"), manual);
+        FutureTask<String> future = locks.withLock("d", manual, lease -> new FutureTask<>(() -> "done"));
+        CountDownLatch isLost = new CountDownLatch(1);
+        Check.equal(locks.withLock("e", manual.onLoss(loss -> isLost.countDown()), lease -> {
+            List.of("a", "b", "d", "e").forEach(name -> Check.cli("break " + name));
+            isLost.await();
+            Thread.sleep(2500); // all four have been renewed since, and an interrupt would end this
+            return "committed";
+        }), "committed");
+
+        Check.that(!future.isCancelled(), "the loss has cancelled a future");
+        Check.fails(LeaseLostException.class, lock.lease()::check);
+        Check.fails(LeaseLostException.class, several::check);
+        lock.unlock();
+        lock.unlock();
+        several.close();
+
+        // Only the release finds this loss, and the work's own exception must get through.
+        Check.fails(ArithmeticException.class, () -> locks.withLock("f", FOREVER.checkManually(), lease -> {
+            Check.cli("break f");
+            throw new ArithmeticException();
+        }));
+        Check.fails(InvalidRequestException.class, () -> locks.lead("g", "", manual, leadership -> {}));
+    }
+
     void close() throws Exception {
         Fencepost other = Fencepost.builder(STORE).takeover(true).open();
         other.lock("busy", FOREVER);
@@ -123,7 +182,7 @@ final class ClientChecks {
         CompletableFuture<LeaseLostException> loss = new CompletableFuture<>();
         locks.lock("endless", FOREVER.ttl(Duration.ofMinutes(10)).onLoss(loss::complete));
         working.await();
-        awaitWaiter("busy");
+        Check.awaitWaiter("busy");
 
         long began = System.nanoTime();
         locks.close();
@@ -147,7 +206,7 @@ final class ClientChecks {
         List<Future<?>> waiters = new ArrayList<>();
         for (String name : names.subList(0, 3)) {
             waiters.add(Check.onAnotherThread(() -> locks.lock(name, FOREVER).close()));
-            awaitWaiter(name);
+            Check.awaitWaiter(name);
         }
 
         locks.close();
@@ -284,9 +343,5 @@ final class ClientChecks {
         } catch (BusyException busy) {
             return false;
         }
-    }
-
-    private static void awaitWaiter(String name) throws Exception {
-        Check.eventually(() -> !Check.cli("--json who " + name).replaceAll("\\s", "").contains("\"waiters\":[]"));
     }
 }

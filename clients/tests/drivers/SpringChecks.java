@@ -1,12 +1,23 @@
 import com.zaxxer.hikari.HikariDataSource;
+import fencepost.BusyException;
 import fencepost.Fencepost;
 import fencepost.LeaseLostException;
 import fencepost.Options;
+import java.sql.Connection;
+import java.time.LocalTime;
+import java.time.format.DateTimeFormatter;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
-import java.util.concurrent.locks.LockSupport;
+import java.util.concurrent.atomic.AtomicInteger;
+import javax.persistence.Entity;
+import javax.persistence.EntityManager;
+import javax.persistence.EntityManagerFactory;
+import javax.persistence.Id;
+import javax.persistence.PersistenceContext;
 import javax.sql.DataSource;
 import org.springframework.aop.framework.autoproxy.DefaultAdvisorAutoProxyCreator;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -15,14 +26,18 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.mock.web.MockHttpServletResponse;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.vendor.EclipseLinkJpaVendorAdapter;
 import org.springframework.test.web.servlet.request.MockMvcRequestBuilders;
 import org.springframework.test.web.servlet.setup.MockMvcBuilders;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionAttributeSourceAdvisor;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
-import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.web.util.NestedServletException;
 
 /** Runs the manual's classes for Spring. The arguments are the name of a method, and further classes to load. */
 final class SpringChecks {
@@ -31,9 +46,8 @@ final class SpringChecks {
     public static void main(String[] args) throws ReflectiveOperationException {
         SpringChecks checks = new SpringChecks();
         try (AnnotationConfigApplicationContext context = checks.context) {
-            context.register(Database.class, Accounts.class, InsideTransfers.class, Provider.class, SlowCleaner.class);
-            context.register(LockConfiguration.class, TransfersBean.class, LedgerBean.class);
-            context.register(TransactionLocksBean.class, Payments.class);
+            context.register(Database.class, InsideTransfers.class, Provider.class, Orders.class);
+            context.register(LockConfiguration.class, TransfersBean.class, TransactionLocksBean.class, Payments.class);
             for (String name : List.of(args).subList(1, args.length)) {
                 context.register(Class.forName(name));
             }
@@ -62,27 +76,38 @@ final class SpringChecks {
         Check.fails(IllegalTransactionStateException.class, () -> {
             context.getBean(TransactionLocks.class).lockUntilCommit("accounts/1");
         });
-        new TransactionTemplate(context.getBean(DataSourceTransactionManager.class)).execute(status -> {
+        context.getBean(TransactionTemplate.class).executeWithoutResult(transaction -> {
             Check.fails(IllegalTransactionStateException.class, () -> around.transfer(1, 2, 1));
-            return null;
         });
-
-        // The locks are lost halfway, while the work sleeps, or while it ignores the interrupt.
-        Future<?> aroundSleeping = Check.onAnotherThread(() -> around.transfer(3, 4, Accounts.SLEEPS));
-        Future<?> aroundIgnoring = Check.onAnotherThread(() -> around.transfer(5, 6, Accounts.IGNORES));
-        Future<?> insideSleeping = Check.onAnotherThread(() -> inside.transfer(7, 8, Accounts.SLEEPS));
-        Check.fails(InterruptedException.class, aroundSleeping::get);
-        Check.fails(LeaseLostException.class, aroundIgnoring::get);
-        Check.fails(LeaseLostException.class, insideSleeping::get);
-        Check.equal(balances(3, 8), List.of(100, 100, 100, 100, 100, 100));
-        Check.that(!Check.cli("ls").contains("accounts/"), "a lock has stayed behind");
     }
 
-    /** The loss is found only by the release, and an exception would make the caller repeat the transfer. */
-    void lateLoss() throws Exception {
-        context.getBean("transfersBean", Transfers.class).transfer(9, 10, Accounts.HURRIES);
-        context.getBean("insideTransfers", Transfers.class).transfer(9, 10, Accounts.HURRIES);
-        Check.equal(balances(9, 10), List.of(100 - 2 * Accounts.HURRIES, 100 + 2 * Accounts.HURRIES));
+    /** Each recipe loses its locks twice: while a write waits for a row, and while the commit waits for a trigger. */
+    void losses() throws Exception {
+        Transfers around = context.getBean("transfersBean", Transfers.class);
+        Transfers inside = context.getBean("insideTransfers", Transfers.class);
+        Connection blocker = context.getBean(DataSource.class).getConnection();
+        blocker.setAutoCommit(false);
+        blocker.createStatement().execute("SELECT pg_advisory_xact_lock(1) FROM accounts WHERE id <= 6 FOR UPDATE");
+        Future<?> aroundWriting = Check.onAnotherThread(() -> around.transfer(3, 4, 10));
+        Future<?> insideWriting = Check.onAnotherThread(() -> inside.transfer(5, 6, 10));
+        Future<?> aroundCommitting = Check.onAnotherThread(() -> around.transfer(7, 8, 10));
+        Future<?> insideCommitting = Check.onAnotherThread(() -> inside.transfer(9, 10, 10));
+        Check.eventually(() -> numbers("SELECT pid FROM pg_locks WHERE NOT granted").size() == 4);
+
+        // This lock is renewed after the others, so its loss shows that the client knows of theirs.
+        List.of(3, 5, 7, 9).forEach(id -> Check.cli("break accounts/" + id));
+        CompletableFuture<LeaseLostException> lastLoss = new CompletableFuture<>();
+        context.getBean(Fencepost.class).lock("last", Options.tryOnce().onLoss(lastLoss::complete));
+        Check.cli("break last");
+        lastLoss.get();
+        blocker.close();
+
+        aroundCommitting.get();
+        insideCommitting.get();
+        Check.fails(LeaseLostException.class, aroundWriting::get);
+        Check.fails(LeaseLostException.class, insideWriting::get);
+        Check.equal(balances(3, 10), List.of(100, 100, 100, 100, 90, 110, 90, 110));
+        Check.that(!Check.cli("ls").contains("accounts/"), "a lock has stayed behind");
     }
 
     void crashAfterPayment() throws Exception {
@@ -104,10 +129,45 @@ final class SpringChecks {
         Check.equal(numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"), List.of(4, 4));
     }
 
-    /** The context closes during a run, and then the JVM must exit by itself. */
-    void job() throws Exception {
-        SlowCleaner.IS_HALFWAY.await();
-        Check.equal(numbers("SELECT count(*) FROM cleaned"), List.of(0));
+    void paymentsUnderFaults() throws Exception {
+        Fencepost locks = context.getBean(Fencepost.class);
+        locks.lock("busy", Options.tryOnce());
+        Provider.duringCharge = locks.reentrant("busy", Options.tryOnce())::lock;
+        Throwable uncaught = Check.fails(NestedServletException.class, () -> pay("ann", "1", "book")).getCause();
+        Check.equal(uncaught.getClass(), BusyException.class);
+
+        List<Future<?>> retries = new ArrayList<>();
+        Provider.duringCharge = () -> {
+            retries.add(Check.onAnotherThread(() -> Check.equal(pay("ann", "1", "book"), "200 book for ann")));
+            Check.awaitWaiter("once/payment/ann/1");
+        };
+        Check.equal(pay("ann", "1", "book"), "200 book for ann");
+        retries.get(0).get();
+        Check.equal(retries.size(), 1);
+
+        new ProcessBuilder("redis-cli", "-u", System.getenv("REDIS_URL"), "shutdown").start().waitFor();
+        Check.equal(pay("ann", "2", "pen"), "503 ");
+        Check.equal(numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"), List.of(1, 1));
+    }
+
+    /** The job runs each second, and a cleanup takes longer. */
+    void directCall() throws Exception {
+        Check.eventually(() -> Orders.RUNNING.get() > 0);
+        context.getBean(Cleaner.class).cleanUp();
+        Check.eventually(() -> numbers("SELECT running FROM cleaned").size() >= 3);
+        Check.equal(numbers("SELECT max(running) FROM cleaned"), List.of(1));
+    }
+
+    void stoppedRun() throws Exception {
+        context.registerShutdownHook();
+        Check.eventually(() -> Orders.RUNNING.get() > 0);
+        Check.signal("TERM", ProcessHandle.current());
+        new CountDownLatch(1).await();
+    }
+
+    /** Afterwards the context closes, and the JVM must exit by itself. */
+    void repeatedRun() throws Exception {
+        Check.eventually(() -> !numbers("SELECT running FROM cleaned").isEmpty());
     }
 
     private String pay(String user, String key, String order) throws Exception {
@@ -133,11 +193,13 @@ class Database {
 
     @Bean
     static DefaultAdvisorAutoProxyCreator proxies() {
-        return new DefaultAdvisorAutoProxyCreator();
+        DefaultAdvisorAutoProxyCreator proxies = new DefaultAdvisorAutoProxyCreator();
+        proxies.setOrder(Integer.MIN_VALUE); // before the processor of @Async
+        return proxies;
     }
 
     @Bean
-    TransactionAttributeSourceAdvisor transactions(DataSourceTransactionManager manager) {
+    TransactionAttributeSourceAdvisor advisor(PlatformTransactionManager manager) {
         return new TransactionAttributeSourceAdvisor(
                 new TransactionInterceptor(manager, new AnnotationTransactionAttributeSource()));
     }
@@ -146,13 +208,25 @@ class Database {
     HikariDataSource dataSource() {
         HikariDataSource pool = new HikariDataSource();
         pool.setJdbcUrl("jdbc:" + System.getenv("DATABASE_URL"));
-        pool.setMaximumPoolSize(5);
+        pool.setMaximumPoolSize(6);
         return pool;
     }
 
     @Bean
     DataSourceTransactionManager transactionManager(DataSource pool) {
         return new DataSourceTransactionManager(pool);
+    }
+
+    @Bean
+    TransactionTemplate transactions(PlatformTransactionManager manager) {
+        TransactionTemplate transactions = new TransactionTemplate();
+        transactions.setTransactionManager(manager);
+        return transactions;
+    }
+
+    @Bean
+    Accounts accounts() {
+        return new Accounts();
     }
 
     @Bean
@@ -170,12 +244,45 @@ class Database {
     }
 }
 
-/** It reads and then writes, so two holders lose updates. With three amounts, it breaks its lock halfway. */
-class Accounts {
-    static final int SLEEPS = 10;
-    static final int IGNORES = 20;
-    static final int HURRIES = 30;
+/** Replaces two beans of {@link Database}, so that the transfers write only when JPA flushes. */
+class Jpa {
+    @Entity(name = "accounts")
+    public static class Account {
+        @Id long id;
+        int balance;
+    }
 
+    @Bean
+    LocalContainerEntityManagerFactoryBean entities(DataSource pool) {
+        LocalContainerEntityManagerFactoryBean entities = new LocalContainerEntityManagerFactoryBean();
+        entities.setDataSource(pool);
+        entities.setJpaVendorAdapter(new EclipseLinkJpaVendorAdapter());
+        entities.setPackagesToScan("none"); // or Spring would ask for a persistence.xml
+        entities.setPersistenceUnitPostProcessors(unit -> unit.addManagedClassName(Account.class.getName()));
+        entities.setJpaPropertyMap(Map.of("eclipselink.weaving", "false", "eclipselink.cache.shared.default", "false"));
+        return entities;
+    }
+
+    @Bean
+    JpaTransactionManager transactionManager(EntityManagerFactory entities) {
+        return new JpaTransactionManager(entities);
+    }
+
+    @Bean
+    Accounts accounts() {
+        return new Accounts() {
+            @PersistenceContext EntityManager entities;
+
+            @Override
+            void debit(long id, int amount) {
+                entities.find(Account.class, id).balance -= amount;
+            }
+        };
+    }
+}
+
+/** It reads and then writes, so two holders lose updates. */
+class Accounts {
     @Autowired JdbcTemplate db;
 
     void debit(long id, int amount) {
@@ -183,27 +290,18 @@ class Accounts {
         db.update("UPDATE accounts SET balance = ? WHERE id = ?", balance - amount, id);
     }
 
-    void credit(long id, int amount) throws InterruptedException {
-        if (amount >= SLEEPS) {
-            Check.cli("break accounts/" + id);
-        }
-        if (amount == SLEEPS) {
-            Thread.sleep(Long.MAX_VALUE);
-        }
-        while (amount == IGNORES && !Thread.currentThread().isInterrupted()) {
-            LockSupport.park();
-        }
+    void credit(long id, int amount) {
         debit(id, -amount);
     }
 }
 
-/** It has no {@code rollbackFor}, and takes one lock twice, as nested methods would. */
+/** It takes one lock twice, as nested methods would. */
 class InsideTransfers implements Transfers {
     @Autowired TransactionLocks locks;
     @Autowired Accounts accounts;
 
     @Transactional
-    public void transfer(long from, long to, int amount) throws InterruptedException {
+    public void transfer(long from, long to, int amount) {
         List.of(from, to, from).forEach(id -> locks.lockUntilCommit("accounts/" + id));
         accounts.debit(from, amount);
         accounts.credit(to, amount);
@@ -212,23 +310,34 @@ class InsideTransfers implements Transfers {
 
 /** Like a real one, it charges once for each key. */
 class Provider {
+    static volatile Runnable duringCharge = () -> {};
+
     @Autowired JdbcTemplate db;
 
     String charge(String account, String order, String key) {
+        duringCharge.run();
         db.update("INSERT INTO charges VALUES (?, ?) ON CONFLICT DO NOTHING", key, order + " for " + account);
         return db.queryForObject("SELECT receipt FROM charges WHERE key = ?", String.class, key);
     }
 }
 
-class SlowCleaner implements Cleaner {
-    static final CountDownLatch IS_HALFWAY = new CountDownLatch(1);
+/** The work of the scheduled job. Its row says how many cleanups were running, and stays only after a commit. */
+class Orders {
+    static final AtomicInteger RUNNING = new AtomicInteger();
 
     @Autowired JdbcTemplate db;
 
-    @Transactional(rollbackFor = Exception.class)
-    public void cleanUp() throws InterruptedException {
-        db.update("INSERT INTO cleaned VALUES (1)");
-        IS_HALFWAY.countDown();
-        Thread.sleep(Long.MAX_VALUE);
+    /** Unless the test names a schedule, this chooses one with a single tick within the hour, and prints it. */
+    static String schedule() {
+        String soon = LocalTime.now().plusSeconds(4).format(DateTimeFormatter.ofPattern("s m * * * *"));
+        System.out.println(soon);
+        return System.getenv().getOrDefault("SCHEDULE", soon);
+    }
+
+    void deleteExpired() throws InterruptedException {
+        db.update("INSERT INTO cleaned VALUES (?)", RUNNING.get() + 1);
+        RUNNING.incrementAndGet();
+        Thread.sleep(Long.parseLong(System.getenv().getOrDefault("CLEANUP_MS", "1200")));
+        RUNNING.decrementAndGet();
     }
 }

@@ -38,24 +38,47 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     });
   }
 
-  it("java: the manual's transfers in Spring lose no update, and a loss rolls them back", async (test) => {
-    const { spring } = await setUpSpring(test);
-    await spring("transfers");
-    await spring("lateLoss");
-  });
+  for (const [layer, classes] of Object.entries({ JDBC: [], JPA: ["Jpa"] })) {
+    for (const threads of ["platform", "virtual"]) {
+      const skip = threads === "virtual" && !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
+      const promise = "lose no update, and report what happened after a loss";
+      it(`java: the manual's transfers with ${layer} on ${threads} threads ${promise}`, { skip }, async (test) => {
+        const { spring } = await setUpSpring(test, threads === "virtual" ? process.env.NEW_JAVA : "java");
+        const variables = { JDK_JAVA_OPTIONS: `-Dvirtual=${threads === "virtual"}` };
+        for (const check of ["transfers", "losses"]) await spring([check, ...classes], variables);
+      });
+    }
+  }
 
   it("java: the manual's payment charges once for each customer and key, also after a crash", async (test) => {
     const { servers, store, spring } = await setUpSpring(test);
-    await assert.rejects(spring("crashAfterPayment"), { code: 9 });
+    await assert.rejects(spring(["crashAfterPayment"]), { code: 9 });
     await ask(await servers.service(store), "/break", "once/payment/ann/1", {}); // in place of up to 30 s
-    await spring("payments");
+    await spring(["payments"]);
   });
 
-  it("java: the manual's jobs in Spring have their transaction, and end with the context", async (test) => {
-    const { spring, query } = await setUpSpring(test);
-    for (const configuration of ["Jobs", "MigratedJobs"]) await spring("job", configuration);
-    assert.equal((await query("SELECT * FROM cleaned")).rowCount, 0);
+  it("java: the manual's payment tells a retry, an outage and a busy lock in its work apart", async (test) => {
+    const { store, spring } = await setUpSpring(test);
+    await spring(["paymentsUnderFaults"], { REDIS_URL: store.replace(/\?.*/, "") });
   });
+
+  for (const cleaner of ["CleanerBean", "MigratedCleaner"]) {
+    it(`java: the manual's ${cleaner} rolls back at SIGTERM, and the next instance repeats the tick`, async (test) => {
+      const { spring, query } = await setUpSpring(test);
+      const stopped = await spring(["stoppedRun", "Jobs", cleaner], { CLEANUP_MS: "600000" }).catch((error) => error);
+      assert.equal(stopped.code, 143, stopped.stderr);
+      assert.equal((await query("SELECT * FROM cleaned")).rowCount, 0);
+      await spring(["repeatedRun", "Jobs", cleaner], { SCHEDULE: stopped.stdout.trim() });
+    });
+
+    it(`java: the manual's ${cleaner} overlaps neither with a direct call nor under @Async`, async (test) => {
+      const { spring, query } = await setUpSpring(test);
+      for (const more of [[], ["org.springframework.scheduling.annotation.AsyncAnnotationBeanPostProcessor"]]) {
+        await spring(["directCall", "Jobs", cleaner, ...more], { SCHEDULE: "* * * * * *" });
+        await query("DELETE FROM cleaned");
+      }
+    });
+  }
 
   const checks = {
     stuckThread: "a thread that cannot be interrupted costs no other lease",
@@ -72,6 +95,16 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
       await (await setUp(test)).java(["ClientChecks", check]);
     });
   }
+
+  it("java: a job's task enters its own lock through reentrant, and is warned if it waits for it", async (test) => {
+    const { stderr } = await (await setUp(test)).java(["ClientChecks", "reentrantInJob"]);
+    assert.match(stderr, /a call waits for scheduled, which the same thread holds/);
+  });
+
+  it("java: with checkManually, only check reports a loss, and each release logs it", async (test) => {
+    const { stderr } = await (await setUp(test)).java(["ClientChecks", "checkManually"]);
+    assert.equal(stderr.match(/a lock was lost before its release/g)?.length, 4, stderr);
+  });
 
   it("java: a client of a shared service goes on after close, and warns of its jobs", async (test) => {
     const { servers, store, java } = await setUp(test);
@@ -106,13 +139,13 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
   });
 });
 
-async function setUp(test: TestContext) {
+async function setUp(test: TestContext, program = "java") {
   const servers = new Servers(test);
   const store = `${(await servers.redis()).url}?fence=clock`;
   symlinkSync(`${process.env.FENCEPOST}`, `${servers.folder}/fencepost`);
   const env = { ...process.env, FENCEPOST_STORE: store, PATH: `${servers.folder}:${process.env.PATH}` };
   const java = (args: string[], variables = {}) =>
-    run("java", [...FLAGS, ...args], { env: { ...env, ...variables }, timeout: 180_000, killSignal: "SIGKILL" });
+    run(program, [...FLAGS, ...args], { env: { ...env, ...variables }, timeout: 180_000, killSignal: "SIGKILL" });
   return { servers, store, java };
 }
 
@@ -131,8 +164,8 @@ async function bridge(test: TestContext, url: string): Promise<string> {
   return folder;
 }
 
-async function setUpSpring(test: TestContext) {
-  const { servers, store, java } = await setUp(test);
+async function setUpSpring(test: TestContext, program = "java") {
+  const { servers, store, java } = await setUp(test, program);
   const { url } = await servers.postgres();
   const query = async (sql: string) => {
     const database = new pg.Client(url);
@@ -140,8 +173,13 @@ async function setUpSpring(test: TestContext) {
     return database.query(sql).finally(() => database.end());
   };
   await query(`CREATE TABLE accounts AS SELECT generate_series(1, 10) AS id, 100 AS balance;
+    CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql
+      AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END';
+    CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON accounts INITIALLY DEFERRED
+      FOR EACH ROW EXECUTE FUNCTION stall();
     CREATE TABLE charges (key text PRIMARY KEY, receipt text);
     CREATE TABLE payments (key text PRIMARY KEY, receipt text);
-    CREATE TABLE cleaned (number int)`);
-  return { servers, store, query, spring: (...args: string[]) => java([...SPRING, ...args], { DATABASE_URL: url }) };
+    CREATE TABLE cleaned (running int)`);
+  const spring = (args: string[], variables = {}) => java([...SPRING, ...args], { DATABASE_URL: url, ...variables });
+  return { servers, store, query, spring };
 }

@@ -98,7 +98,7 @@ record Acquisition<L extends Lease>(
             Reply reply = endpoint.send(request);
             L lease = leaseOf.apply(reply);
             if (lease != null) {
-                lease.start(options.lossCallback());
+                lease.start(options);
             }
             return new Result<>(reply, lease);
         } catch (Service.Abandoned abandoned) {

@@ -64,8 +64,9 @@ public final class Fencepost implements AutoCloseable {
 
     /**
      * Opens a store, such as {@code redis://10.0.0.5}, or {@code memory:tests} for a unit test. This starts the
-     * {@code fencepost} program from the {@code PATH} as a private service, which talks to the store on the client's
-     * behalf, and ends with the client or the JVM. For other settings, use {@link Builder#open}.
+     * {@code fencepost} program, from the platform's jar or else the {@code PATH}, as a private service. That talks to
+     * the store on the client's behalf, and ends with the client or the JVM. For other settings, use
+     * {@link Builder#open}.
      *
      * @throws UnavailableException if the program is missing, or the store stays unreachable for 3 s
      * @throws AccessDeniedException if the store rejects the credentials in the URL
@@ -120,7 +121,8 @@ public final class Fencepost implements AutoCloseable {
      * {@code CompletionStage}, the call returns at once, and the lock stays held until the future is done.
      *
      * @throws BusyException if the wait timeout has expired
-     * @throws LeaseLostException if the lease was lost before the work ended; what the work threw is its cause
+     * @throws LeaseLostException if the lease was lost before the work ended, unless you have set
+     *     {@link Options#checkManually}; what the work threw is its cause
      */
     public <T, E extends Exception> T withLock(String name, Options options, Work<T, E> work)
             throws E, InterruptedException {
@@ -142,11 +144,12 @@ public final class Fencepost implements AutoCloseable {
      * the {@code value}, which is usually its address. To campaign again after a loss, use {@link #lead} instead.
      */
     public Leadership campaign(String name, String value, Options options) throws InterruptedException {
+        options.refuseManualCheck("campaign");
         Endpoint endpoint = new Endpoint(transport, "elections", name);
         JsonObject fields = fields(options.with("word", new JsonPrimitive(value)));
         Function<Reply, Leadership> leaseOf =
                 reply -> new Leadership(endpoint, readGrant(reply), reply.body().get("term_str").getAsLong(), value);
-        return new Acquisition<>(endpoint, "campaign", fields, 0, leaseOf).await(options).lease();
+        return nesting.remember(new Acquisition<>(endpoint, "campaign", fields, 0, leaseOf).await(options).lease());
     }
 
     /**
@@ -155,6 +158,7 @@ public final class Fencepost implements AutoCloseable {
      * resigns and ends when the task returns, or when you close it.
      */
     public Job lead(String name, String value, Options options, Task<? super Leadership> task) {
+        options.refuseManualCheck("lead");
         Endpoint election = new Endpoint(transport, "elections", name);
         return Job.start(name, transport.activities, election::get, new Job.Rounds<Leadership>() {
             @Override
@@ -165,7 +169,7 @@ public final class Fencepost implements AutoCloseable {
             @Override
             public boolean run(Leadership leadership, BooleanSupplier isStopped) throws Exception {
                 return leadership.run(lease -> {
-                    task.run(leadership);
+                    FencepostLock.runAsHolder(holds, leadership, task);
                     return false;
                 });
             }
@@ -197,6 +201,7 @@ public final class Fencepost implements AutoCloseable {
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
+        options.refuseManualCheck("once");
         gson.getAdapter(type); // refuses a type that Gson cannot write, before the work has had its effect
         if (type == Future.class || type == CompletionStage.class) {
             // Otherwise the key would count as done, even if the future fails later.
@@ -242,13 +247,15 @@ public final class Fencepost implements AutoCloseable {
      * timeout says how long a run waits for an earlier one that has not ended yet, before it is skipped.
      */
     public Job schedule(String name, String cron, Options options, Task<? super Run> task) {
+        options.refuseManualCheck("schedule");
         Options zoned = options.toFields().has("time_zone") ? options : options.timeZone(ZoneId.systemDefault());
         Options terms = zoned.with("schedule", new JsonPrimitive(cron));
         Endpoint endpoint = new Endpoint(transport, "jobs", name);
         Function<Reply, Run> leaseOf =
                 reply -> reply.body().has("owner") ? new Run(endpoint, readGrant(reply), reply.body()) : null;
         long delayMs = TICK_DELAY_MS + terms.millis("retry_pause").orElse(TICK_DELAY_MS);
-        Ticks ticks = new Ticks(new Acquisition<>(endpoint, "begin", fields(terms), delayMs, leaseOf), terms, task);
+        Task<Run> asHolder = run -> FencepostLock.runAsHolder(holds, nesting.remember(run), task);
+        Ticks ticks = new Ticks(new Acquisition<>(endpoint, "begin", fields(terms), delayMs, leaseOf), terms, asHolder);
         return Job.start(name, transport.activities, ticks::askForNext, ticks);
     }
 
@@ -276,6 +283,10 @@ public final class Fencepost implements AutoCloseable {
             Log.warn("closing a client of a shared service does not end its jobs, so they go on until the JVM exits; "
                     + "to end one earlier, close its Job, or make that Job a bean in Spring");
         }
+    }
+
+    boolean isLocked(String name) throws InterruptedException {
+        return !new Endpoint(transport, "locks", name).get().body().getAsJsonArray("holders").isEmpty();
     }
 
     private Acquisition.Result<Lease> beginOnce(String key, Options options) throws InterruptedException {
@@ -346,7 +357,7 @@ public final class Fencepost implements AutoCloseable {
             return this;
         }
 
-        /** Sets the {@code fencepost} program that {@link #open} starts, if it is not on the {@code PATH}. */
+        /** Sets the program that {@link #open} starts instead of that in the platform's jar or on the {@code PATH}. */
         public Builder program(Path program) {
             this.program = program.toAbsolutePath();
             return this;

@@ -22,11 +22,14 @@ import java.util.concurrent.locks.Lock;
  * }</pre>
  *
  * <p>The client counts holds by thread and name, so it doesn't matter whether you keep this object or ask
- * {@link Fencepost#reentrant} for it each time. The options of the outermost hold apply until that hold ends.
+ * {@link Fencepost#reentrant} for it each time. The options of the outermost hold apply until that hold ends. The task
+ * of {@link Fencepost#schedule} or {@link Fencepost#lead} can enter the lock that has its job's name. The job is then
+ * the outermost holder, so only the task's end releases that lock.
  *
  * <p>Unlike a lock inside one JVM, this lock can be lost, for example when the store stays unreachable. The client then
  * interrupts the thread, unless you have set {@link Options#onLoss}. From then on, {@link #unlock} and any attempt to
- * re-enter throw a {@link LeaseLostException}, until the thread has given up all its holds.
+ * re-enter throw a {@link LeaseLostException}, until the thread has given up all its holds. With
+ * {@link Options#checkManually}, there is no interrupt, and {@code unlock} doesn't report the loss by an exception.
  */
 public final class FencepostLock implements Lock {
     // The modes of a hold, in the words of the error message.
@@ -44,7 +47,10 @@ public final class FencepostLock implements Lock {
     static final class Hold {
         private final Lease lease;
         private final String mode;
-        private int count = 1;
+        /** The calls of {@code unlock} that are due. */
+        private int count;
+        /** Whether the lease is a run or a lead, which its job releases. */
+        private boolean belongsToJob;
 
         private Hold(Lease lease, String mode) {
             this.lease = lease;
@@ -57,6 +63,19 @@ public final class FencepostLock implements Lock {
         this.holds = holds;
         this.name = Objects.requireNonNull(name);
         this.options = Objects.requireNonNull(options);
+    }
+
+    /** Runs a job's task, which can enter the lock of {@code lease} meanwhile. */
+    static <L extends Lease> void runAsHolder(Map<Key, Hold> holds, L lease, Task<? super L> task) throws Exception {
+        Key key = new Key(Thread.currentThread(), lease.name());
+        Hold hold = new Hold(lease, EXCLUSIVE);
+        hold.belongsToJob = true;
+        holds.put(key, hold);
+        try {
+            task.run(lease);
+        } finally {
+            holds.remove(key);
+        }
     }
 
     /**
@@ -111,17 +130,18 @@ public final class FencepostLock implements Lock {
      * Gives up one hold, and releases the lock if that was the last one.
      *
      * @throws LeaseLostException if the lease was lost; the hold has ended all the same
-     * @throws IllegalMonitorStateException if this thread does not hold the lock
+     * @throws IllegalMonitorStateException if this thread has no hold of its own left
      */
     @Override
     public void unlock() {
         Hold hold = ownHold();
-        if (--hold.count > 0) {
+        hold.count--;
+        if (hold.count == 0 && !hold.belongsToJob) {
+            holds.remove(key());
+            hold.lease.close();
+        } else if (!hold.lease.isCheckedManually()) {
             hold.lease.check();
-            return;
         }
-        holds.remove(key());
-        hold.lease.close();
     }
 
     /**
@@ -139,7 +159,18 @@ public final class FencepostLock implements Lock {
      * {@code lease().check()} to learn whether the lock still protects you.
      */
     public boolean isHeldByCurrentThread() {
-        return holds.containsKey(key());
+        Hold hold = holds.get(key());
+        return hold != null && hold.count > 0;
+    }
+
+    /**
+     * Asks the store whether anybody holds the lock, on any host. Use it only for display, such as on a status page,
+     * because the answer can be out of date when it arrives. To decide whether to work, call {@link #tryLock()}.
+     *
+     * @throws UnavailableException if the store is unreachable
+     */
+    public boolean isLocked() {
+        return Uninterruptibly.call(() -> locks.isLocked(name));
     }
 
     /** Always throws an {@link UnsupportedOperationException}, because Fencepost has no distributed conditions. */
@@ -173,13 +204,14 @@ public final class FencepostLock implements Lock {
         if (hold == null) {
             hold = new Hold(locks.lock(name, options.withWaitMs(Math.max(0, waitMs))), mode);
             holds.put(key(), hold);
-        } else if (hold.mode.equals(mode) || hold.mode.equals(EXCLUSIVE) && mode.equals(SHARED)) {
-            hold.count++;
-        } else {
+        }
+        boolean coversMode = hold.mode.equals(mode) || hold.mode.equals(EXCLUSIVE) && mode.equals(SHARED);
+        if (!coversMode) {
             // Counting this hold would let a writer in beside other readers, and waiting would never end.
             throw new InvalidRequestException("this thread holds " + name + " " + hold.mode
                     + ", so it cannot also take it " + mode + "; unlock it first");
         }
+        hold.count++;
         return hold;
     }
 
@@ -195,6 +227,10 @@ public final class FencepostLock implements Lock {
         Hold hold = holds.get(key());
         if (hold == null) {
             throw new IllegalMonitorStateException(Masking.masked("this thread does not hold " + name));
+        }
+        if (hold.count == 0) {
+            throw new IllegalMonitorStateException(
+                    Masking.masked("this thread holds " + name + " only through its job; call lock first"));
         }
         return hold;
     }

@@ -38,7 +38,7 @@ final class Futures {
         lease.stopWorkBy(() -> {});
         CompletableFuture<Object> released = new CompletableFuture<>();
         work.whenComplete((value, error) -> Background.execute(() -> {
-            LeaseLostException loss = lease.end();
+            LeaseLostException loss = lease.endWork();
             if (loss != null) {
                 released.completeExceptionally(error == null ? loss : new LeaseLostException(loss.getMessage(), error));
             } else if (error != null) {

@@ -15,8 +15,8 @@ import java.util.function.Consumer;
  * statement. Any thread may use or close it.
  *
  * <p>A lease can be lost, for example if the store stays unreachable. The client then interrupts the thread that took
- * the lock, unless you have set {@link Options#onLoss}. Since a paused process notices that too late, send the
- * {@link #fence} with every write that must not come from a former holder.
+ * the lock, unless you have set {@link Options#onLoss} or {@link Options#checkManually}. Since a paused process notices
+ * that too late, send the {@link #fence} with every write that must not come from a former holder.
  */
 public class Lease implements AutoCloseable {
     /** Completes when the thread that took the lock no longer holds it: at the end, or when a future takes over. */
@@ -32,6 +32,7 @@ public class Lease implements AutoCloseable {
     /** What a loss triggers if there is no callback. */
     private volatile Runnable stopWork = interrupt::request;
     private volatile boolean hasCallback;
+    private volatile boolean isCheckedManually;
 
     /** Requests about the lease have {@code fields} beside the owner token. */
     Lease(Endpoint endpoint, Grant grant, String releaseOperation, JsonObject fields) {
@@ -70,8 +71,8 @@ public class Lease implements AutoCloseable {
     }
 
     /**
-     * Throws if the lock is no longer held. Call it between steps that ignore interrupts, such as JDBC calls, and
-     * before a commit. It is cheap, because it only reads the clock and sends no request.
+     * Throws if the lock is no longer held. Call it between steps that ignore interrupts, and before a commit. It is
+     * cheap, because it only reads the clock and sends no request.
      *
      * @throws LeaseLostException if the lease is lost or closed
      */
@@ -91,18 +92,21 @@ public class Lease implements AutoCloseable {
      * unreachable for 5 s, this logs a warning and returns, and the client keeps trying in the background. Further
      * calls do nothing.
      *
-     * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock
+     * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock; with
+     *     {@link Options#checkManually}, that is only logged
      */
     @Override
     public void close() {
-        LeaseLostException loss = end();
+        LeaseLostException loss = endWork();
         if (loss != null) {
             throw loss;
         }
     }
 
-    void start(Consumer<LeaseLostException> callback) throws InterruptedException {
+    void start(Options options) throws InterruptedException {
+        Consumer<LeaseLostException> callback = options.lossCallback();
         hasCallback = callback != null;
+        isCheckedManually = options.checksManually();
         endpoint.transport.activities.leases.add(this);
         try {
             endpoint.transport.activities.check(); // the releases of `close` pass locks on to those that still wait
@@ -111,7 +115,7 @@ public class Lease implements AutoCloseable {
                 leftThread.complete(null);
                 if (callback != null) {
                     Background.execute(() -> callback.accept(loss));
-                } else {
+                } else if (!isCheckedManually) {
                     stopWork.run();
                 }
             });
@@ -127,14 +131,14 @@ public class Lease implements AutoCloseable {
 
     /**
      * Runs the work, and releases the lock only when it has ended, or when a future that it returns is done. A loss
-     * takes precedence over the work's outcome.
+     * takes precedence over the work's outcome, unless the work checks manually.
      */
     <T, E extends Exception> T run(Work<T, E> work) throws E, InterruptedException {
         T result;
         try {
             result = work.run(this);
         } catch (Exception error) {
-            LeaseLostException loss = end();
+            LeaseLostException loss = endWork();
             if (loss != null) {
                 throw new LeaseLostException(loss.getMessage(), error);
             }
@@ -157,7 +161,7 @@ public class Lease implements AutoCloseable {
             boolean isLost = watchdog.poll() != null;
             stopWork = () -> Background.execute(stop);
             interrupt.withdraw();
-            if (isLost && !hasCallback) {
+            if (isLost && !hasCallback && !isCheckedManually) {
                 stopWork.run();
             }
         }
@@ -204,6 +208,25 @@ public class Lease implements AutoCloseable {
     /** Tells the service that the lease has ended. A scheduled run adds its outcome. */
     void release(boolean isLost) {
         sendRelease(new JsonObject(), isLost);
+    }
+
+    boolean isCheckedManually() {
+        return isCheckedManually;
+    }
+
+    /** Releases the lock, and returns the loss that the work's caller gets, or null. */
+    LeaseLostException endWork() {
+        LeaseLostException loss = end();
+        if (loss != null && isCheckedManually) {
+            warnOfLoss(loss);
+            return null;
+        }
+        return loss;
+    }
+
+    static void warnOfLoss(LeaseLostException loss) {
+        Log.warn("a lock was lost before its release, so whatever the work did after its last check may have "
+                + "overlapped with the next holder", loss);
     }
 
     /** Releases the lock, and returns the loss or null. */

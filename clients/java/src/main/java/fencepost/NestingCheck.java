@@ -27,7 +27,15 @@ final class NestingCheck {
                     + "this lock is not re-entrant, so pass the lease to that call, or use Fencepost.reentrant");
         }
 
-        Lease lease = acquisition.await(options).lease();
+        return remember(hold, acquisition.await(options).lease());
+    }
+
+    /** Remembers that this thread holds the lock of a run or an election. */
+    <L extends Lease> L remember(L lease) {
+        return remember(new Hold(Thread.currentThread(), lease.name(), false), lease);
+    }
+
+    private <L extends Lease> L remember(Hold hold, L lease) {
         holds.add(hold);
         lease.leftThread.thenRun(() -> holds.remove(hold));
         return lease;

@@ -5,8 +5,10 @@ import com.google.gson.JsonPrimitive;
 import java.time.Duration;
 import java.time.ZoneId;
 import java.time.ZoneOffset;
+import java.util.EnumSet;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 
@@ -25,24 +27,26 @@ public final class Options {
     private final JsonObject fields;
     private final long waitMs;
     private final Consumer<LeaseLostException> lossCallback;
-    private final boolean succeedsAfterStop;
+    private final Set<Flag> flags;
 
-    private Options(
-            JsonObject fields, long waitMs, Consumer<LeaseLostException> lossCallback, boolean succeedsAfterStop) {
+    /** The options that only the client reads. */
+    private enum Flag { CHECK_MANUALLY, SUCCEED_AFTER_STOP }
+
+    private Options(JsonObject fields, long waitMs, Consumer<LeaseLostException> lossCallback, Set<Flag> flags) {
         this.fields = fields;
         this.waitMs = waitMs;
         this.lossCallback = lossCallback;
-        this.succeedsAfterStop = succeedsAfterStop;
+        this.flags = flags;
     }
 
     /** Returns options that wait for as long as it takes, even through an outage of the store. */
     public static Options waitForever() {
-        return new Options(new JsonObject(), Long.MAX_VALUE, null, false);
+        return new Options(new JsonObject(), Long.MAX_VALUE, null, Set.of());
     }
 
     /** Returns options that wait for at most this time, after which the call throws a {@link BusyException}. */
     public static Options waitAtMost(Duration limit) {
-        return new Options(new JsonObject(), Math.max(0, TimeUnit.MILLISECONDS.convert(limit)), null, false);
+        return new Options(new JsonObject(), Math.max(0, TimeUnit.MILLISECONDS.convert(limit)), null, Set.of());
     }
 
     /** Returns options that don't wait, so the call throws a {@link BusyException} if the lock is held. */
@@ -59,8 +63,9 @@ public final class Options {
     }
 
     /**
-     * Limits how long the lock is held, so that work which hangs cannot block others for ever. When the time is up,
-     * the lease is lost. By default there is no limit.
+     * Limits how long the lock is held, so that work which hangs cannot block others for ever. The lease counts as
+     * lost up to 2 s before the time is up, so that the work can stop while it still has the lock. A limit of 5 s
+     * interrupts it after 4 s, for example. By default there is no limit.
      */
     public Options maxHold(Duration limit) {
         return with("max_hold", span(limit));
@@ -71,7 +76,21 @@ public final class Options {
      * if the work runs on another thread, or needs some other way to stop. It is called on a thread of the client.
      */
     public Options onLoss(Consumer<LeaseLostException> callback) {
-        return new Options(fields, waitMs, Objects.requireNonNull(callback), succeedsAfterStop);
+        return new Options(fields, waitMs, Objects.requireNonNull(callback), flags);
+    }
+
+    /**
+     * Leaves it to your work to notice a loss, by calling {@link Lease#check} just before its commit. Use it for a
+     * transaction, so that the caller gets the outcome of the commit whatever happens to the lease after that check.
+     *
+     * <p>A loss then neither interrupts the thread nor cancels a future, and the release logs it as a warning instead
+     * of throwing. <b>So work that neither checks nor sends a fence goes on without the lock, and seems to succeed.</b>
+     * A callback of {@link #onLoss} is still called.
+     *
+     * <p>This option is for {@code lock}, {@code withLock}, {@code several} and {@code reentrant}.
+     */
+    public Options checkManually() {
+        return with(Flag.CHECK_MANUALLY);
     }
 
     /** Takes the lock as a reader. Any number of readers can hold it together, and a writer waits for all of them. */
@@ -142,21 +161,33 @@ public final class Options {
      * as failed, because the interrupt may have cut it short. Set this only if your task throws when it stops early.
      */
     public Options succeedAfterStop() {
-        return new Options(fields, waitMs, lossCallback, true);
+        return with(Flag.SUCCEED_AFTER_STOP);
     }
 
     boolean succeedsAfterStop() {
-        return succeedsAfterStop;
+        return flags.contains(Flag.SUCCEED_AFTER_STOP);
+    }
+
+    boolean checksManually() {
+        return flags.contains(Flag.CHECK_MANUALLY);
+    }
+
+    /** For the calls that act on a loss themselves: they repeat the work, or campaign again. */
+    void refuseManualCheck(String call) {
+        if (checksManually()) {
+            throw new InvalidRequestException(call + " does not take the option checkManually; leave it out, "
+                    + "or use onLoss to replace the interrupt");
+        }
     }
 
     Options withWaitMs(long limitMs) {
-        return new Options(fields, limitMs, lossCallback, succeedsAfterStop);
+        return new Options(fields, limitMs, lossCallback, flags);
     }
 
     Options with(String field, JsonPrimitive value) {
         JsonObject changed = toFields();
         changed.add(field, value);
-        return new Options(changed, waitMs, lossCallback, succeedsAfterStop);
+        return new Options(changed, waitMs, lossCallback, flags);
     }
 
     JsonObject toFields() {
@@ -172,9 +203,15 @@ public final class Options {
         return waitMs;
     }
 
-    /** Returns null if a loss interrupts the holder. */
+    /** Returns null if there is none. */
     Consumer<LeaseLostException> lossCallback() {
         return lossCallback;
+    }
+
+    private Options with(Flag flag) {
+        Set<Flag> changed = EnumSet.of(flag);
+        changed.addAll(flags);
+        return new Options(fields, waitMs, lossCallback, changed);
     }
 
     private static JsonPrimitive span(Duration time) {

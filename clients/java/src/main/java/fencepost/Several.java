@@ -16,7 +16,7 @@ import java.util.function.Consumer;
  * Several locks that you hold together, and release together by closing this object. Any thread may use or close it.
  *
  * <p>If one of the locks is lost, all count as lost. The client then interrupts the thread that took them, unless you
- * have set {@link Options#onLoss}.
+ * have set {@link Options#onLoss} or {@link Options#checkManually}.
  */
 public final class Several implements AutoCloseable {
     /** As in the other languages. */
@@ -28,16 +28,17 @@ public final class Several implements AutoCloseable {
             Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
 
     private final List<String> names;
+    private final Options options;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
     private final Thread holder = Thread.currentThread();
 
     // The monitor guards these.
-    /** Null while the client takes the locks: a loss must then end the wait. */
-    private Consumer<LeaseLostException> callback;
+    /** Until then, a loss must end the wait, whatever the options say. */
+    private boolean hasAllLocks;
     private boolean reportsLoss = true;
     private boolean hasInterrupted;
 
-    private Several(Collection<String> names) {
+    private Several(Collection<String> names, Options options) {
         if (names.isEmpty() || names.size() > MAX_NAMES) {
             throw new InvalidRequestException("several takes 1 to " + MAX_NAMES + " names, but got " + names.size());
         }
@@ -45,10 +46,11 @@ public final class Several implements AutoCloseable {
             throw new InvalidRequestException("the list names a lock twice; name each lock once");
         }
         this.names = names.stream().sorted(BY_BYTES).toList();
+        this.options = options;
     }
 
     static Several take(Fencepost locks, Collection<String> names, Options options) throws InterruptedException {
-        Several several = new Several(names);
+        Several several = new Several(names, options);
         Options each = options.onLoss(several::reportLoss);
         Stopwatch began = new Stopwatch();
         try {
@@ -60,7 +62,7 @@ public final class Several implements AutoCloseable {
                 }
             }
             synchronized (several) {
-                several.callback = options.lossCallback();
+                several.hasAllLocks = true;
             }
             if (options.lossCallback() == null) {
                 several.leases.forEach(Lease::workStaysOnThread);
@@ -102,30 +104,33 @@ public final class Several implements AutoCloseable {
         leases.forEach(Lease::check);
     }
 
-    /** Releases all the locks, and then throws a {@link LeaseLostException} if any of them was lost earlier. */
+    /** Releases all the locks, and then reports an earlier loss of any of them as {@link Lease#close} does. */
     @Override
     public void close() {
         LeaseLostException loss = end();
-        if (loss != null) {
+        if (loss != null && options.checksManually()) {
+            Lease.warnOfLoss(loss);
+        } else if (loss != null) {
             throw loss;
         }
     }
 
     private void reportLoss(LeaseLostException loss) {
-        Consumer<LeaseLostException> chosen;
+        Consumer<LeaseLostException> callback = options.lossCallback();
         synchronized (this) {
             if (!reportsLoss) {
                 return;
             }
             reportsLoss = false;
-            chosen = callback;
-            if (chosen == null) {
+            if (!hasAllLocks || callback == null && !options.checksManually()) {
                 hasInterrupted = true;
                 holder.interrupt();
                 return;
             }
         }
-        chosen.accept(loss);
+        if (callback != null) {
+            callback.accept(loss);
+        }
     }
 
     private synchronized boolean hasInterrupted() {

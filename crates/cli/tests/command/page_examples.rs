@@ -74,6 +74,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("Fencepost.builder(", CLIENTS),
     ("Lock lock = locks.reentrant(", CLIENTS),
     ("@Bean", CLIENTS),
+    ("@Transactional", CLIENTS),
     (" bench --", "measures for minutes; the tests of crates/laboratory/bench make each measurement once"),
     ("lab run", "plays scenarios; the tests of crates/laboratory/lab play all of them"),
     ("lab storm", "plays storms for minutes; storm.rs plays short ones"),

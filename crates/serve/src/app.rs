@@ -21,8 +21,8 @@ pub(crate) struct App {
     pub(crate) config: Config,
     pub(crate) stopping: Stopping,
     pub(crate) tokens: Option<Files<Tokens>>,
-    pub(crate) kept: SessionLeases,
-    pub(crate) of_parent: ParentLeases,
+    pub(crate) session_leases: SessionLeases,
+    pub(crate) parent_leases: ParentLeases,
     pub(crate) streams: Streams,
     pub(crate) cancellable: Cancellable,
     pub(crate) usage: Usage,
@@ -45,8 +45,8 @@ impl App {
             config,
             stopping,
             tokens,
-            kept: SessionLeases::default(),
-            of_parent: ParentLeases::default(),
+            session_leases: SessionLeases::default(),
+            parent_leases: ParentLeases::default(),
             streams: Streams::default(),
             cancellable: Cancellable::default(),
             usage: Usage::default(),
@@ -56,9 +56,12 @@ impl App {
         }
     }
 
-    /// Whether there are leases that would end with this process, which their clients can still release.
+    /// Whether a stopping service must go on, because it has leases that would end with this process and that their
+    /// clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
-        self.kept.count() > 0 && self.locks.store().grants_end_with_process() && !self.of_parent.are_released_at_end()
+        self.session_leases.count() > 0
+            && self.locks.store().grants_end_with_process()
+            && !self.parent_leases.are_released_at_end()
     }
 
     /// Shortens `remaining` to the stop of the service, if leases end with this process.
@@ -71,11 +74,11 @@ impl App {
     /// TTLs.
     pub(crate) async fn leave(&self) {
         self.release_leases_of_parent().await;
-        let left = self.kept.take_all();
+        let left = self.session_leases.take_all();
         if !left.is_empty() && !self.locks.capabilities().expires {
             let count = left.len();
             tracing::warn!(target: "fencepost", "the service releases the leases that their clients still hold: {count}");
-            return;
+            return; // dropping the leases releases them
         }
         for lease in left {
             if let Err(error) = lease.detach().await {
@@ -86,7 +89,7 @@ impl App {
 
     async fn release_leases_of_parent(&self) {
         let mut running = FuturesUnordered::new();
-        for (owner, lease) in self.of_parent.take_those_to_release() {
+        for (owner, lease) in self.parent_leases.take_those_to_release() {
             if running.len() == RELEASES_AT_ONCE {
                 running.next().await;
             }

@@ -103,9 +103,10 @@ fn entry(line: &str) -> Result<(&str, Access), &'static str> {
         _ => return Err("write NAME TOKEN read, or NAME TOKEN write, and perhaps a prefix for names"),
     };
 
-    let is_no_name = |word| ["read", "write", "#"].contains(&word);
+    let is_keyword = |word| ["read", "write", "#"].contains(&word);
+    let has_other_fields = rest.contains(char::is_whitespace) && rest.split_whitespace().any(is_keyword);
     // Errors show a client its prefix, so the prefix must not contain the next line with its token.
-    if rest.contains('\r') || rest.contains(char::is_whitespace) && rest.split_whitespace().any(is_no_name) {
+    if rest.contains('\r') || has_other_fields {
         return Err("the prefix seems to contain another line or a comment; give each a line of its own");
     }
     if token.len() < MIN_TOKEN_BYTES {

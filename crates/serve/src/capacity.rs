@@ -29,8 +29,8 @@ use crate::{
 const MAX_LEASES: usize = 100_000;
 /// How often the log says that the service is full.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// The operations on a name that a full service still serves. None of them waits or takes a lock. The empty one shows
-/// an operator who holds the lock that all wait for.
+/// The operations on a name that a full service still serves. None of them waits or takes a lock. The empty one is
+/// a `GET` of the name itself, with which an operator finds the holder that everybody waits for.
 const SERVED_OPERATIONS: [&str; 10] =
     ["", "/renew", "/check", "/release", "/resign", "/keep", "/leave", "/finish", "/break", "/leader"];
 /// The other paths that it serves. A failed probe would restart the service, and end its locks.
@@ -58,7 +58,7 @@ impl App {
     /// Fails if the service cannot hold another lease.
     pub(crate) fn has_room(&self) -> Result<(), Problem> {
         let most = self.max_leases();
-        if self.kept.count() < most {
+        if self.session_leases.count() < most {
             return Ok(());
         }
         let detail = format!("the limit is {most} leases; release some, or start another service");
@@ -67,7 +67,8 @@ impl App {
 
     /// Whether the service refuses to take further locks. The connection of the request that asks does not count.
     pub(crate) fn is_full(&self) -> bool {
-        self.usage.connections.load(Relaxed) > self.max_connections() || self.kept.count() >= self.max_leases()
+        self.usage.connections.load(Relaxed) > self.max_connections()
+            || self.session_leases.count() >= self.max_leases()
     }
 
     pub(crate) fn max_connections(&self) -> usize {
@@ -88,7 +89,12 @@ impl App {
         };
 
         [
-            gauge("fencepost_service_used", "How many are in use", connections.load(Relaxed), self.kept.count()),
+            gauge(
+                "fencepost_service_used",
+                "How many are in use",
+                connections.load(Relaxed),
+                self.session_leases.count(),
+            ),
             gauge("fencepost_service_limit", "How many the service allows", self.max_connections(), self.max_leases()),
             family(
                 "fencepost_service_refused_total",
@@ -102,7 +108,8 @@ impl App {
     }
 
     fn max_leases(&self) -> usize {
-        // This also covers a directory that is one of the two stores of a move.
+        // The directory store keeps a file open for each lease. It has this capability even during a move between
+        // two stores, which is why we don't go by the store's name.
         let may_have_files = self.locks.capabilities().freed_on_death == FreedOnDeath::AtOnce;
         if may_have_files { within_file_limit(MAX_LEASES) } else { MAX_LEASES }
     }

@@ -1,4 +1,7 @@
 //! Responses that are streams of events (`text/event-stream`).
+//!
+//! There is no task and no channel. The response's stream polls the handler's future itself, and after each poll it
+//! takes the event that the future has left in a shared slot.
 
 use std::{
     convert::Infallible,
@@ -22,7 +25,7 @@ struct Events {
     work: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-/// Sends events to the client.
+/// The slot for the next event, through which the work sends to the client.
 #[derive(Clone, Default)]
 pub(crate) struct EventSender(Arc<Mutex<Option<Event>>>);
 
@@ -54,7 +57,7 @@ impl EventSender {
         // Strings, numbers and lists of them always have a form in JSON.
         let data = serde_json::to_string(data).unwrap_or_default();
         *self.0.lock() = Some(Event::default().event(name).data(data));
-        // The stream takes the event, and polls again at the next call.
+        // This needs no waker: the stream returns the event, so the connection polls it again for the next one.
         std::future::poll_fn(|_| if self.0.lock().is_none() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 

@@ -184,8 +184,8 @@ pub(crate) async fn first_try<L>(
     let took = clock.now().since(began);
     match (first, wait.left_after(took)) {
         (Attempt::Busy(busy), _) if wait == Wait::Once => Err(Problem::busy(name.as_str(), &busy)),
-        // The store could not answer in the rest of the time, and a busy lock would look like an outage. A single try
-        // is not cut short.
+        // A wait this short could time out before the store answers, and a busy lock would then look like an outage.
+        // So the client gets one more try instead, which the wait timeout does not cut short.
         (first, Wait::AtMost(left)) if left < SLOW_ANSWER.min(2 * took) => Ok((first, Wait::Once)),
         (first, left) => Ok((first, left)),
     }
@@ -230,6 +230,10 @@ fn heartbeat_interval(ttl: Duration) -> Duration {
 
 /// Holds the lease until it is lost or the service stops, and sends its events to the client. If the client closes the
 /// connection, this future is dropped.
+///
+/// The library renews the lease, so this function only watches how much of it is left. `warn` sends `losing` when that
+/// falls to `warn_at`, and `held` again once it exceeds `recovered_at`. When the service begins to stop, `stop`
+/// replaces `warn` with `warn_of_stop`, and completes at the end of the grace. `heartbeats` runs beside them all along.
 pub(crate) async fn keep<H: Hold>(
     app: &App,
     lease: &Lease<Efficiency, H>,
@@ -270,7 +274,7 @@ pub(crate) async fn keep<H: Hold>(
             let mut left = lasts_at_most(app, lease, warn_at).await;
             // A late renewal can add so little that the client is still losing the lock, only later.
             while left <= recovered_at {
-                // Both ends are near only if the store does not answer just before the longest time is over.
+                // If `max_hold` is nearly over, it is the likely reason, although the store may be silent as well.
                 let too_long = hold_until.since(clock.now()) <= ttl / 2;
                 let why =
                     if too_long { "the longest time to hold it is nearly over" } else { "the store does not answer" };
@@ -331,7 +335,8 @@ pub(crate) async fn keep<H: Hold>(
     };
     client.send("lost", &Lost { name: held.name.clone(), reason }).await;
 
-    // An event of its own, since `lost` must not wait for the store. A break with `if_holders` can be a release.
+    // `broken` is a separate event, since `lost` must not wait for the store. It can also follow a release, because a
+    // break with `if_holders` may release the holders by their owner tokens.
     let entry = if was_released { app.locks.breaks().wait_for(lease.owner()).await } else { lease.broken_by().await };
     if let Some(entry) = entry {
         client.send("broken", &BreakRecord::from(entry)).await;

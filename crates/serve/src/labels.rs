@@ -1,4 +1,4 @@
-//! The terms of a lease, as labels in the store. So every service knows them, whichever one granted the lease.
+//! Stores a lease's TTL and `max_hold` in its labels, so that any service can renew it, whichever one granted it.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ const MAX_HOLD: &str = "fencepost.max_hold";
 pub(crate) fn detached(store: &dyn Store, ttl: Duration) -> Vec<(&'static str, String)> {
     let mut labels = vec![(SERVICE_TTL_LABEL, format!("{ttl:?}"))];
     if store.capabilities().expires && !store.any_client_renews() {
-        // During a move, clients of the neighbouring step cannot see in their own store that the service renews this
-        // lease.
+        // Only this service can renew the lease. The label says so, because during a move between two stores, another
+        // client may use just one of them, on which the lease looks renewable.
         labels.push((SERVICE_KEEPS_LABEL, "yes".to_owned()));
     }
     labels

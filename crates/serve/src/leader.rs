@@ -188,6 +188,8 @@ impl LeaderPage {
     }
 }
 
+/// Keeps `known.seen` up to date. Each round starts a new observer, whose first `next` returns the current leader. The
+/// second `next` only ends the pause early if the leader changes.
 async fn observe(known: Arc<Known>, locks: Locks<Efficiency>, election: Election<Efficiency>) {
     loop {
         let looked = async {

@@ -160,7 +160,7 @@ impl App {
             lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl)
         } else {
             self.has_room()?; // again, since many requests can have waited at once
-            self.kept.insert(lease, ttl, self.now())
+            self.session_leases.insert(lease, ttl, self.now())
         };
         Ok(self.granted(&name, &owner, fence, &slots, remaining))
     }
@@ -171,7 +171,7 @@ impl App {
         let Some(holder) = self.locks.store().holder(name, owner).await? else {
             return Err(self.lost(name, owner, NOT_HELD).await.0);
         };
-        let remaining = match self.kept.remaining(owner, self.now()) {
+        let remaining = match self.session_leases.remaining(owner, self.now()) {
             Some(Duration::ZERO) => return Err(Problem::lost(name.as_str(), "it has expired")),
             Some(remaining) => remaining,
             None => self.left_in_store(name, &holder, asked_at)?,
@@ -183,9 +183,10 @@ impl App {
         // End the holder's stream also if the caller disconnects or the reply is lost: the store may have released the
         // lock.
         let _stream = Presence::until(|| self.streams.released(name, owner));
+        // A repeated release is bound to find nothing, so only the first one can count as a loss in the metrics.
         let is_first = self.losses.note_release(owner);
         let unfinished = self.clean_up_on_drop(name, owner);
-        let released = match self.kept.remove(name, owner) {
+        let released = match self.session_leases.remove(name, owner) {
             Some(mut lease) => lease.release().await,
             // The owner token decides, whatever the mode.
             None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await,
@@ -195,15 +196,16 @@ impl App {
                 self.losses.note_failed_release(owner);
             }
         })?;
-        unfinished.stay();
+        unfinished.stay(); // the store has answered, so the cleaner is not needed
 
-        let was_cleaned_up = self.of_parent.remove(owner).is_some_and(|lease| lease.was_cleaned_up(self.now()));
+        let was_cleaned_up = self.parent_leases.remove(owner).is_some_and(|lease| lease.was_cleaned_up(self.now()));
         let (why, reason) = match released {
             Release::Released => return Ok(()),
             Release::AlreadyExpired => ("it had expired, or was released before", LossReason::Expired),
             Release::HeldByOther => ("another client holds the lock now", LossReason::TakenOver),
         };
         let (problem, broken) = self.lost(name, owner, why).await;
+        // The lease was not lost if our own cleaner has released it, after an earlier request had failed.
         if was_cleaned_up && broken.is_none() {
             return Ok(());
         }
@@ -217,7 +219,7 @@ impl App {
     /// the release to the library's cleaner.
     pub(crate) fn clean_up_on_drop(&self, name: &LockName, owner: &Owner) -> Presence<impl FnOnce()> {
         Presence::until(move || {
-            if let Some(remaining) = self.of_parent.pass_to_cleaner(name, owner, self.now()) {
+            if let Some(remaining) = self.parent_leases.pass_to_cleaner(name, owner, self.now()) {
                 self.locks.release_in_background(Holding::exclusive(name.clone(), *owner), remaining);
             }
         })
@@ -225,7 +227,7 @@ impl App {
 
     fn granted(&self, name: &LockName, owner: &Owner, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {
         let now = self.now();
-        self.of_parent.insert(name, owner, now, now.after(left));
+        self.parent_leases.insert(name, owner, now, now.after(left));
         Granted {
             name: name.to_string(),
             owner: owner.to_string(),

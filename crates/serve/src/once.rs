@@ -185,6 +185,7 @@ pub(crate) async fn keep(
         return Err(Problem::field("without_result", "leave out `result`"));
     }
 
+    // `keep` releases the lease too, so it counts a loss for the metrics as `App::release` does: only the first time.
     let is_first = app.losses.note_release(&owner);
     let once = app.locks.once(key.as_str());
     let kept = match without_result {
@@ -205,11 +206,11 @@ pub(crate) async fn keep(
     }
     if !matches!(kept, Err(NotKept::Unknown(_))) {
         // The release in `keep` can have failed. A dropped lease is released in the background.
-        drop(app.kept.remove(&lock(&key)?, &owner));
+        drop(app.session_leases.remove(&lock(&key)?, &owner));
     }
     match kept {
         Ok(()) => {
-            app.of_parent.remove(&owner);
+            app.parent_leases.remove(&owner);
             Ok(StatusCode::NO_CONTENT)
         }
         Err(why) => Err(app.not_kept(&key, why).await?),

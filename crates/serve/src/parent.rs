@@ -53,7 +53,7 @@ impl ParentLease {
         Self { name: name.clone(), term: None, ends, renewable: None, is_with_cleaner: false }
     }
 
-    /// Whether a release that finds the lock free has the cleaner to thank, rather than the end of the lease.
+    /// For a release that finds the lease gone: whether the cleaner has released it, since it cannot have expired yet.
     pub(crate) fn was_cleaned_up(&self, now: Moment) -> bool {
         self.is_with_cleaner && now < self.ends
     }

@@ -106,14 +106,14 @@ impl Service {
     /// Like [`run`](Service::run). If `at_once` completes after `stop`, the grace is over. It is not polled before.
     pub async fn run_until(self, stop: impl Future<Output = ()>, at_once: impl Future<Output = ()>) {
         let app = self.app.clone();
-        let stopping = self.stop.clone();
+        let announce_end = self.stop.clone();
         let clock = &**app.locks.clock();
         let set_the_end = async {
             stop.await;
             let end = clock.now().after(app.config.grace);
-            stopping.send_replace(Some(end));
+            announce_end.send_replace(Some(end));
             at_once.await;
-            stopping.send_replace(Some(end.min(clock.now())));
+            announce_end.send_replace(Some(end.min(clock.now())));
             std::future::pending().await
         };
         tokio::select! {
@@ -127,15 +127,15 @@ impl Service {
     #[doc(hidden)]
     pub async fn run_for_parent(self, stop: impl Future<Output = AtEnd>) {
         let app = self.app.clone();
-        app.of_parent.start_tracking();
-        self.run(async { app.of_parent.decide(stop.await) }).await;
+        app.parent_leases.start_tracking();
+        self.run(async { app.parent_leases.decide(stop.await) }).await;
     }
 
     /// For [`run_for_parent`](Service::run_for_parent): returns a function that tells whether the parent has a lease.
     #[doc(hidden)]
     pub fn parent_has_leases(&self) -> impl Fn() -> bool + use<> {
         let app = self.app.clone();
-        move || app.of_parent.any_lasts(app.locks.clock().now())
+        move || app.parent_leases.any_lasts(app.locks.clock().now())
     }
 
     /// In a box, so that this crate compiles the server, and not the program that awaits it.
@@ -151,7 +151,7 @@ impl Service {
         let when_full =
             router.clone().layer(middleware::from_fn_with_state(app.clone(), capacity::on_spare_connection));
         let most = app.max_connections();
-        let spare = within_file_limit(2 * SPARE_CONNECTIONS) / 2;
+        let spare = within_file_limit(2 * SPARE_CONNECTIONS) / 2; // at most an eighth of the open files
         let mut connections = JoinSet::new();
         let _upkeep = upkeep(app.clone(), tls.clone());
         let mut ends = stop.subscribe();
@@ -167,7 +167,7 @@ impl Service {
                 Ok(()) = ends.changed() => {}
                 () = clock.sleep_until(end.map_or(Moment::END, |end| end.after(NOTIFY_WITHIN))) => break,
                 Some(_) = connections.join_next() => {}
-                () = app.kept.changed(), if end.is_some() => {}
+                () = app.session_leases.changed(), if end.is_some() => {}
                 accepted = listener.accept(), if connections.len() < most + spare => match accepted {
                     Ok((stream, peer)) => {
                         let tls = tls.as_ref().map(|files| files.last());
@@ -211,10 +211,11 @@ fn upkeep(app: Arc<App>, tls: Option<Arc<Files<ServerConfig>>>) -> JoinSet<()> {
         let follow_files = async {
             loop {
                 clock::sleep(clock, LOOK_AT_FILES_EVERY).await;
+                // `newest` reloads a file that has changed. Requests only call `last`, which never touches the disk.
                 let _ = (app.tokens.as_ref().map(Files::newest), tls.as_deref().map(Files::newest));
             }
         };
-        tokio::join!(app.kept.end_those_due(clock), follow_files, health::sum_up(clock));
+        tokio::join!(app.session_leases.end_those_due(clock), follow_files, health::sum_up(clock));
     });
     tasks
 }
@@ -264,19 +265,19 @@ async fn answer(app: &App, router: Router, stream: Box<dyn Io>, peer: Peer) {
         })
     });
 
-    let stopping = app.stopping.at().is_some();
+    let was_stopping = app.stopping.at().is_some();
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_LIMIT)
         .max_buf_size(MAX_HEAD)
-        .keep_alive(!stopping)
+        .keep_alive(!was_stopping)
         .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
 
     let ended = tokio::select! {
         ended = &mut connection => ended,
         () = stays_unused => return,
-        _ = app.stopping.begun(), if !stopping => {
+        _ = app.stopping.begun(), if !was_stopping => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -1,5 +1,7 @@
-//! The detached leases that end with this service's client of the store. The service renews them in the store, and ends
-//! them when their clients do not renew.
+//! Keeps the detached leases on stores that tie a grant to the connection or session that took it.
+//!
+//! The table holds each `Lease`, so the library renews it in the store. A renewal by the HTTP client only moves the
+//! lease's end in the table. When that end passes, the table drops the `Lease`, which releases the lock.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -18,7 +20,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct SessionLeases {
     table: Mutex<Table>,
-    /// Notified when the earliest end of a lease has moved forward.
+    /// Wakes `end_those_due` when a lease has become the first to end.
     sooner: Notify,
     /// Notified when a lease has left the table.
     fewer: Notify,

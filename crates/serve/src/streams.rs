@@ -1,4 +1,8 @@
-//! The leases that streams hold. A store need not report the loss of a lease that its own client releases.
+//! Ends a holder's stream when another request releases its lease. The service has to do that itself, because a store
+//! need not report the loss of a lease that its own client releases.
+//!
+//! Each stream has a sender in this table, and awaits the receiver. Nothing is ever sent: dropping the sender is the
+//! signal.
 
 use std::collections::HashMap;
 
@@ -9,9 +13,10 @@ use tokio::sync::oneshot;
 pub(crate) struct Streams(Mutex<HashMap<(LockName, Owner), oneshot::Sender<()>>>);
 
 impl Streams {
+    /// Lists a stream from this call until the future is dropped. The future completes when the lease is released.
     pub(crate) fn until_released(&self, name: LockName, owner: Owner) -> impl Future<Output = ()> {
-        let (stream, released) = oneshot::channel();
-        self.0.lock().insert((name.clone(), owner), stream);
+        let (sender, released) = oneshot::channel();
+        self.0.lock().insert((name.clone(), owner), sender);
         let listed = Presence::until(move || self.released(&name, &owner));
         async move {
             let _ = released.await;
@@ -19,7 +24,7 @@ impl Streams {
         }
     }
 
-    /// Ends the stream that holds this lease, if there is one.
+    /// Ends the stream that holds this lease, if there is one, by dropping its sender.
     pub(crate) fn released(&self, name: &LockName, owner: &Owner) {
         self.0.lock().remove(&(name.clone(), *owner));
     }

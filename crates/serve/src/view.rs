@@ -113,8 +113,10 @@ pub(crate) fn id(holder: &Holder) -> String {
     hex::encode(&Sha256::digest(grant)[..8])
 }
 
-/// The id under which a client can have seen a listed holder. `seen` is sorted. PostgreSQL can leave the owner token
-/// out when it reports "busy". Without it, two readers can look the same.
+/// Returns the id of a listed holder, for a comparison with the sorted ids that a client has `seen`.
+///
+/// A holder can have a second id, because PostgreSQL may leave out the owner token when it reports "busy". That id
+/// counts too, except for readers, since two of them can look the same without their owner tokens.
 pub(crate) fn id_among(holder: &Holder, seen: &[String]) -> String {
     let in_busy = id(&Holder { owner: None, ..holder.clone() });
     if holder.mode != Mode::Shared && seen.binary_search(&in_busy).is_ok() { in_busy } else { id(holder) }

@@ -47,7 +47,7 @@ pub(crate) async fn events(State(app): State<Arc<App>>, access: Access) -> Resul
 
     Ok(events::stream_kept_alive(move |client| async move {
         tokio::select! {
-            () = app.watcher.is_up_to_date(app.locks.clock().now()) => {}
+            () = app.watcher.until_up_to_date(app.locks.clock().now()) => {}
             _ = app.stopping.begun() => return,
         }
 

@@ -1,5 +1,8 @@
 //! Polls the list of locks, and turns the differences into events.
 //!
+//! Somebody *watches* while the channel of changes has a receiver, and the service then lists all locks. Otherwise it
+//! polls only to remember recent changes, so it pauses for longer, and gives up on a listing that is long or slow.
+//!
 //! # Design
 //!
 //! **One task polls the store for all clients.** So the store's load does not grow with the number of people who watch.
@@ -103,6 +106,7 @@ pub(crate) struct Watcher {
 /// The result of a listing. While somebody watches, it has all locks.
 enum Listing {
     All(Vec<LockState>),
+    /// The store has more than [`MAX_UNWATCHED`] locks, or needs more than one page for them.
     CutShort,
     TimedOut,
     /// The store did not even answer for one lock.
@@ -145,7 +149,7 @@ impl Watcher {
     /// Fails with the reason why the service cannot list the locks. The caller causes no listing of its own, so pages
     /// that reconnect do not shorten the pause after a failure.
     pub(crate) async fn can_list(&self, now: Moment) -> Result<(), Problem> {
-        let _watching = self.changes.subscribe();
+        let _watching = self.changes.subscribe(); // so that the polling task lists all locks
         self.new_subscriber.notify_one();
         let is_known = |polled: &Polled| match polled {
             Polled::Unknown => false,
@@ -159,11 +163,11 @@ impl Watcher {
     }
 
     /// Completes when the last poll began at most [`MAX_AGE`] before `now`.
-    pub(crate) async fn is_up_to_date(&self, now: Moment) {
+    pub(crate) async fn until_up_to_date(&self, now: Moment) {
         let _watching = self.changes.subscribe();
         self.new_subscriber.notify_one();
         let is_recent = |polled: &Polled| matches!(polled, Polled::Listed { began } if now.since(*began) <= MAX_AGE);
-        let _ = self.polled.subscribe().wait_for(is_recent).await; // the sender is here
+        let _ = self.polled.subscribe().wait_for(is_recent).await; // cannot fail, since `self` has the sender
     }
 
     pub(crate) fn subscribe(

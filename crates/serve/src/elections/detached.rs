@@ -81,7 +81,7 @@ pub(crate) async fn campaign(
     let lease = leadership.into_lease().await.in_any_mode();
     let owner = *lease.owner();
     let lease = app.hand_over(lease, ttl).await?;
-    app.of_parent.set_term(&owner, term);
+    app.parent_leases.set_term(&owner, term);
     app.leaderships.note_win(&request.name, owner, tenure(&app, &lease), &**app.locks.clock());
     Ok((StatusCode::CREATED, Json(Elected { lease, term, term_str: term.to_string() })))
 }
@@ -101,7 +101,7 @@ pub(crate) async fn renew_leadership(
     let word = checked_value(Some(word))?;
     let holder = app.holder_to_renew(&name, &owner).await?;
     let granted = app.renew(&name, &owner).await?;
-    app.of_parent.set_term(&owner, term.get());
+    app.parent_leases.set_term(&owner, term.get());
     app.leaderships.note_renewal(&name, owner, tenure(&app, &granted), &**app.locks.clock());
 
     let ttl = labels::ttl_of(&holder).min(app.may_be_held(&holder));
@@ -109,6 +109,7 @@ pub(crate) async fn renew_leadership(
     let republish = async {
         let term = match holder.fence {
             Some(fence) => fence.get(),
+            // The term comes from the client, and one that is too high would hide the values of later leaders.
             None => election.limit_term(term.get()).await?,
         };
         election.republish(Leader { term, claimant: holder.claimant.without_process(), word }, ttl).await
@@ -149,9 +150,9 @@ impl App {
 
         let unfinished = self.clean_up_on_drop(name, owner);
         let is_withdrawn = publish(self, withdraw()).await;
-        unfinished.stay();
+        unfinished.stay(); // disarms the guard, since `release` has its own
         self.release(name, owner).await?;
-        // The store is back, and would show the former leader until its value expires.
+        // The release shows that the store answers again. Without a second try, it would go on showing this leader.
         if !is_withdrawn {
             publish(self, withdraw()).await;
         }

@@ -1,4 +1,5 @@
-//! Scheduled jobs: a client's timer asks whether to run, and reports how the run ended.
+//! Scheduled jobs for clients that have their own timer. A client asks `next` how long to sleep, and then calls
+//! `begin`, which grants a detached lease if the tick needs a run. `finish` records the outcome and releases the lease.
 
 use std::{sync::Arc, time::Duration};
 
@@ -259,6 +260,7 @@ async fn hand_over(
     let handing_over = tokio::spawn(async move {
         turn.detach().await;
         let granted = app.hand_over(lease, ttl).await;
+        // Dropping this guard gives the attempt back. If the request is gone, it is dropped with the task's result.
         let undelivered =
             Presence::until(move || drop(tokio::spawn(end_run(app, name, owner, Ended::NotStarted, None))));
         (granted, undelivered)
@@ -307,7 +309,7 @@ async fn end_run(
 
     // After any other error, the client repeats the request, and must keep its lock until then.
     if recorded.as_ref().err().is_none_or(|error| matches!(error.kind(), ErrorKind::Lost(_))) {
-        // The end counts, also if the lease is over or ends only with its TTL. The release counts a loss.
+        // The outcome stands even if the release fails or finds the lease gone. `release` adds a loss to the metrics.
         let _ = app.release(&name, &owner).await;
     }
     recorded

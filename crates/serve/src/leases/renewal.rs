@@ -2,9 +2,9 @@
 //!
 //! # Design
 //!
-//! **A private service reads a lease from the store only for its first renewal.** It then remembers what it has read, so that
-//! later renewals are one request, as in the library. The store still decides, since it renews only the owner's grant
-//! (O2). Rejected: the same for a shared service, whose leases other programs may extend or release meanwhile.
+//! **A private service reads a lease from the store only for its first renewal.** It then remembers what it has read,
+//! so that later renewals are one request, as in the library. The store still decides, since it renews only the owner's
+//! grant (O2). Rejected: the same for a shared service, whose leases other programs may extend or release meanwhile.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ use crate::{
 impl App {
     /// Gives the client of a lease its TTL again.
     pub(crate) async fn renew(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
-        if let Some(Renewable { claim, fence, slots }) = self.of_parent.renewable(name, owner) {
+        if let Some(Renewable { claim, fence, slots }) = self.parent_leases.renewable(name, owner) {
             return match self.extend(claim).await? {
                 Ok(remaining) => Ok(self.granted(name, owner, fence, &slots, remaining)),
                 Err(_) => Err(self.not_renewed(name, owner).await),
@@ -38,7 +38,7 @@ impl App {
         if labels::max_hold_of(&holder).is_some() {
             self.losses.note_limit(owner, asked_at.after(self.may_be_held(&holder)));
         }
-        let remaining = match self.kept.renew(owner, self.now()) {
+        let remaining = match self.session_leases.renew(owner, self.now()) {
             Some(remaining) => remaining?,
             None => self.renew_in_store(name, owner, &holder, asked_at).await?,
         };
@@ -74,7 +74,8 @@ impl App {
         let left = self.left_in_store(name, holder, asked_at)?;
         let most = self.may_be_held(holder);
         let expires_in = holder.expires_in.unwrap_or_default();
-        // A renewal must not shorten the lease, since the client relies on the time that it got before.
+        // A renewal must not shorten the lease, since the client relies on the time that it got before. If `max_hold`
+        // allows only a shorter TTL, or no valid one, the lease stays as it is.
         let ttl = labels::ttl_of(holder).max(expires_in).min(most);
         let Some(ttl) = Ttl::new(ttl).ok().filter(|ttl| ttl.get() >= expires_in) else { return Ok(left) };
         let claimant = Arc::new(holder.claimant.clone());
@@ -85,9 +86,9 @@ impl App {
             Problem::lost(name.as_str(), reason)
         })?;
 
-        // Otherwise the next renewal needs another TTL.
+        // A private service can reuse this claim only if all later renewals have the same TTL.
         if labels::max_hold_of(holder).is_none() && ttl.get() == labels::ttl_of(holder) {
-            self.of_parent.set_renewable(Renewable { claim, fence: holder.fence, slots: holder.slots.clone() });
+            self.parent_leases.set_renewable(Renewable { claim, fence: holder.fence, slots: holder.slots.clone() });
         }
         // etcd renews to the TTL of the grant, which can reach beyond `max_hold`.
         Ok(remaining.min(most))

@@ -27,7 +27,7 @@ const screenWatch = new IntersectionObserver((entries) => {
   for (const { target, isIntersecting } of entries) onScreen[isIntersecting ? "add" : "delete"](target);
 });
 
-/** A leader's value outlasts a break of its lock. */
+/** Whether the published leader is this holder. It may be an earlier one, whose value has outlasted a break. */
 function leads(leader, holder) {
   const isSameProcess = leader.host === holder.host && leader.pid === holder.pid;
   return isSameProcess && (holder.fence_str ?? leader.term_str) === leader.term_str;

@@ -1,4 +1,7 @@
-// Shows the service's list of locks and its stream of changes. What users wrote goes into the page as text nodes only.
+// Shows the service's list of locks and its stream of changes. `followLocks` reads the whole list again and again. An
+// event from `followChanges` never edits that list, but only ends the pause before the next reading. Then `draw` runs,
+// whose parts skip their work if their `looks`, a summary of what they show, are the same as last time.
+// What users wrote goes into the page as text nodes only.
 const $ = (id) => document.getElementById(id);
 
 /** The most locks, changes, and waiters of one lock that are drawn. The filter looks at all of them. */

@@ -28,6 +28,7 @@ class Records {
       } catch (problem) {
         this.failure = problem.status === 401 ? "" : `Cannot read the ${name}. ${problem.message}`;
       }
+      // A slow answer lengthens the pause, to spare the store. `wake` can shorten it, but not below a second.
       const pause = sleep(Math.min(LOOK_EVERY_MS + (performance.now() - began) * 9, 30_000));
       draw();
       await sleep(1000);

@@ -1,3 +1,6 @@
+// Waits for a lease. The service does the waiting, within one long request, and `waitFor` repeats that request after a
+// failure. An abort sends a second request to cancel the first, whose reply still tells whether the lock was granted.
+
 import { randomUUID } from "node:crypto";
 import type { Activities } from "./activities.js";
 import { FencepostError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
@@ -28,10 +31,10 @@ export interface Acquisition<T> {
 }
 
 /** Waits for a lease. An abort rejects at once; the client then releases a late grant in the background. */
-export function acquire<T>(acquisition: Acquisition<T>, waitMs = Infinity, callers?: AbortSignal): Promise<T> {
+export function acquire<T>(acquisition: Acquisition<T>, waitMs = Infinity, callerSignal?: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
-    callers?.throwIfAborted();
-    const { signal, end } = acquisition.activities.begin(callers);
+    callerSignal?.throwIfAborted();
+    const { signal, end } = acquisition.activities.begin(callerSignal);
     signal.addEventListener("abort", () => reject(signal.reason));
     waitFor(acquisition, waitMs, signal)
       .then((result) => (signal.aborted ? acquisition.discard(result) : resolve(result)))
@@ -51,7 +54,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
   const { transport } = endpoint;
   const hasTimeout = waitMs !== Infinity;
   const deadline = performance.now() + waitMs;
-  let pausedMs = 0;
+  let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
   const remainingMs = () => Math.max(0, Math.min(deadline - performance.now(), waitMs - pausedMs));
   let wasQueued = false;
   let outage = { failures: 0, pauses: 0 };
@@ -115,6 +118,6 @@ async function request(acquisition: Acquisition<unknown>, waitMs: number, signal
     return await endpoint.post(operation, fields, { timeoutMs, id, onSent: (closeRequest) => (close = closeRequest) });
   } finally {
     signal.removeEventListener("abort", cancel);
-    if (signal.aborted) answered.abort();
+    if (signal.aborted) answered.abort(); // ends the loop in `cancel`
   }
 }

@@ -14,12 +14,12 @@ export class Alarm {
   static readonly #all = new Set<Alarm>();
   static #nextCheck: NodeJS.Timeout | undefined;
 
-  readonly #set = new Stopwatch();
+  readonly #sinceSet = new Stopwatch();
   readonly #delayMs: number;
   readonly #callback: () => void;
   readonly #timer: NodeJS.Timeout;
 
-  /** It keeps the process alive. Like any timer it can ring a little early, and it does so after 24 days. */
+  /** The alarm keeps the process alive. It can ring a little early, and rings after 24 days at the latest. */
   constructor(delayMs: number, callback: () => void) {
     this.#delayMs = Math.min(Math.max(1, Math.ceil(delayMs)), MAX_TIMER_MS);
     this.#callback = callback;
@@ -46,7 +46,7 @@ export class Alarm {
   static #check(): void {
     Alarm.#nextCheck = undefined;
     for (const alarm of Alarm.#all) {
-      if (alarm.#set.elapsedMs >= alarm.#delayMs) alarm.#ring();
+      if (alarm.#sinceSet.elapsedMs >= alarm.#delayMs) alarm.#ring();
     }
     if (Alarm.#all.size > 0) Alarm.#scheduleCheck();
   }

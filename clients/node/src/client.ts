@@ -70,7 +70,8 @@ export class Fencepost implements AsyncDisposable {
     warnUnlessObject(options);
     const service = await privateServiceWithin(store, options);
     const locks = new Fencepost("http://localhost", { client: options.client });
-    // A request that meets a dying service fails over to its successor.
+    // The URL was only a placeholder. The service is listed twice, so that a request which meets it as it dies fails
+    // over to its successor.
     locks.#transport = new Transport([service, service]);
     locks.#transport.hasConnected = locks.#transport.isPrivate = true;
     return locks;
@@ -203,6 +204,7 @@ export class Fencepost implements AsyncDisposable {
     );
     if (!(begun instanceof RenewedLease)) return begun.body.result as Jsonified<T>;
     const holder = this.#nesting.holding([`once/${key}`], work);
+    // Only errors about the key or the store get an `httpStatus`, so the last `catch` must recognize that of the work.
     let errorOfWork: unknown;
     const noteError = (error: unknown) => {
       errorOfWork = error;
@@ -318,6 +320,7 @@ export class Fencepost implements AsyncDisposable {
     const activities = this.#activities;
     const wait = acquire({ activities, endpoint, operation, fields, delayMs, accept, discard }, waitMs, signal);
     const { permits = Infinity, of = 0 }: LockOptions = others as object;
+    // A nested call is no deadlock if it doesn't wait, or if the semaphore has room for its permits a second time.
     const fitsTwice = 2 * permits <= of;
     return waitMs === 0 || fitsTwice ? wait : this.#nesting.watch(endpoint.lock, wait);
   }

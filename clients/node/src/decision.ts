@@ -81,7 +81,10 @@ export function arrivalOf(next: Next, host: Host): Arrival {
   return ageMs > host.sinceStartMs ? "after" : "before";
 }
 
-/** Whether a tick came during an outage, or during this host's own run and within the wait timeout of its end. */
+/**
+ * Whether a tick that this host has missed, for example in an outage, still gets a run. It does, unless it came during
+ * the host's own run, and had to wait longer than `waitMs` for the end of that run.
+ */
 function isStillDue(ageMs: number, { sinceRunMs, waitMs }: Host): boolean {
   const waitedMs = sinceRunMs === undefined ? 0 : ageMs - sinceRunMs;
   return waitedMs <= waitMs;

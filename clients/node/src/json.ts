@@ -22,8 +22,10 @@ type Value<T> = T extends Json
           ? { [Index in keyof T]: Jsonified<T[Index]> }
           : { [Key in keyof T as KeptKey<Key, T[Key]>]: Member<T[Key]> };
 
+/** `never` for a property that JSON leaves out. In this file, `unknown extends T` tests for `any` and `unknown`. */
 type KeptKey<Key, T> = Key extends symbol ? never : unknown extends T ? Key : [T] extends [Omitted] ? never : Key;
 
+/** Like `Jsonified`, for a property. If JSON omits its value, it reads as `undefined` rather than `null`. */
 type Member<T> = unknown extends T ? T : T extends Omitted ? undefined : Value<T>;
 
 export function throughJson<T>(value: T): Jsonified<T> {

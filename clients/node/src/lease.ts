@@ -61,6 +61,10 @@ export interface Run extends Lease {
 /** How a scheduled run has ended. A run that has not started uses up no attempt. */
 type Outcome = "succeeded" | "failed" | "not_started" | "stopped" | "returned_after_stop";
 
+/**
+ * The lease behind locks, leaderships, runs and keys of `once`. Its `Watchdog` renews it and detects a loss, while this
+ * class runs the work, and releases the lease once: when the holder asks, when the work ends, or at `close`.
+ */
 export class RenewedLease implements Lease {
   readonly name: string;
   readonly issuedFence: bigint | undefined;
@@ -69,6 +73,7 @@ export class RenewedLease implements Lease {
   readonly #identity: object;
   readonly #releaseOperation: ReleaseOperation;
   readonly #watchdog: Watchdog;
+  /** Under `runUntil`, the signal that aborts at a loss and also with `#stop`. */
   #signal: AbortSignal | undefined;
   #outcome: Outcome = "not_started";
   #stop: AbortSignal | undefined;
@@ -127,7 +132,7 @@ export class RenewedLease implements Lease {
       await this.#watchdog.start();
       this.#unlist = activities.add({ stop: () => this.#close(), abandon: () => this.#abandon() });
       // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
-      this.#watchdog.onLoss = () => this.#outcome === "not_started" && !this.#released && this.#unlist?.();
+      this.#watchdog.onLoss = () => this.#isHeldWithoutWork() && this.#unlist?.();
       return this;
     } catch (error) {
       await this.#end();
@@ -181,10 +186,15 @@ export class RenewedLease implements Lease {
     }
   }
 
+  /** Whether the caller holds the lease by itself, as after `lock`, so that no `run` is going to release it. */
+  #isHeldWithoutWork(): boolean {
+    return this.#outcome === "not_started" && !this.#released;
+  }
+
   /** The client closes. Running work is told to stop, and its lease is renewed for as long as `close` waits for it. */
   #close(): void {
     this.#watchdog.announceLoss("its client was closed");
-    if (this.#outcome === "not_started" && !this.#released) this.#closing = this.#end();
+    if (this.#isHeldWithoutWork()) this.#closing = this.#end();
   }
 
   #abandon(): void {

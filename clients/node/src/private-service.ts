@@ -1,3 +1,6 @@
+// Runs `fencepost serve --private`, which prints the path of its socket and serves until its stdin closes. The last
+// line that it has read by then says what to do with the leases: `keep`, `release` or `release-after-children`.
+
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { existsSync, rmdirSync, rmSync } from "node:fs";
 import { Agent, type RequestOptions } from "node:http";
@@ -45,7 +48,7 @@ export class PrivateService {
   #keepsLeasesAtEnd: boolean;
 
   constructor({ program, variables, cwd, takeover }: Settings) {
-    this.#keepsLeasesAtEnd = !(takeover === undefined || takeover);
+    this.#keepsLeasesAtEnd = takeover !== undefined && !takeover;
     // In a process group of its own, the service outlives a kill of ours, and can release the locks.
     const options = { env: { ...process.env, ...variables }, cwd, detached: true };
     this.#spawn = () => {

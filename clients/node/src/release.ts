@@ -11,8 +11,8 @@ import type { Watchdog } from "./watchdog.js";
 /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
 const RELEASE_TIMEOUT_MS = 5000;
 /**
- * A release that follows a vain one within `FOLLOWS_MS` makes one short attempt, or the waits of nested blocks would add
- * up to more than Docker allows for a stop.
+ * If another release has given up within the last `FOLLOWS_MS`, this one makes a single short attempt. Otherwise the
+ * waits of nested blocks would add up to more than Docker allows for a stop.
  */
 const SHORT_TIMEOUT_MS = 500;
 const FOLLOWS_MS = 2000;
@@ -64,8 +64,9 @@ export async function sendRelease(release: Release): Promise<void> {
 
       const isOver = remainingMs() <= 0;
       if (isOver) transport.sinceVainRelease = new Stopwatch();
-      // The service tries to end a run for longer than the caller waits, so its reason comes later.
-      if (isOver && isWorthRepeating) repeatInBackground(release, !isRun || hasCode(error, "unavailable"));
+      // The service tries to end a run for longer than the caller waits, so the store's error may only come later.
+      const isReasonKnown = !isRun || hasCode(error, "unavailable");
+      if (isOver && isWorthRepeating) repeatInBackground(release, isReasonKnown);
       if (isOver || !isWorthRepeating) throw error;
       pausedMs += await backOff(pauses);
     }

@@ -9,7 +9,10 @@ export class RenewalQueue {
   readonly #waiting = new Set<() => void>();
   #running = 0;
 
-  /** Returns whether the renewal has to wait. `start` is then called at its turn, unless it has begun by then. */
+  /**
+   * Returns whether the renewal has to wait, in which case `start` is called at its turn. A renewal that asks again
+   * while it is in the queue has waited for long enough, and may begin at once.
+   */
   enqueueIfFull(start: () => void): boolean {
     if (this.#running < MAX_RUNNING || this.#waiting.has(start)) return false;
     this.#waiting.add(start);

@@ -19,6 +19,7 @@ const FATAL = new Set([
 
 type Next = "again" | "done";
 
+/** Waits for the lease, and returns the work to run under it, or nothing if there is none to do this time. */
 type Acquire = (stop: AbortSignal) => Promise<(() => Promise<Next>) | undefined>;
 
 /** Calls `acquire` and then the work that it returns, until that work is done, the signal aborts or the client closes. */
@@ -43,10 +44,13 @@ async function repeatUntil(signal: AbortSignal, onError: (error: unknown) => voi
       if ((await work?.()) === "done") return;
     } catch (error) {
       if (signal.aborted && isCausedByStop(error, signal.reason)) return;
-      if (!work && error instanceof FencepostError && FATAL.has(error.code)) throw error;
-      const isUsual = !work && (error instanceof BusyError || (error instanceof UnavailableError && isInOutage));
-      isInOutage = !work && error instanceof UnavailableError;
-      if (!isUsual) onError(error);
+      const isFromAcquire = !work;
+      if (isFromAcquire && error instanceof FencepostError && FATAL.has(error.code)) throw error;
+      const isBusy = isFromAcquire && error instanceof BusyError;
+      const isOutage = isFromAcquire && error instanceof UnavailableError;
+      const isAlreadyReported = isOutage && isInOutage;
+      isInOutage = isOutage;
+      if (!isBusy && !isAlreadyReported) onError(error);
       await pause(PAUSE_MS, signal);
     }
   }

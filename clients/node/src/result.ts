@@ -31,15 +31,17 @@ export async function storeResult<T>(key: HeldKey, value: T): Promise<Jsonified<
   return result;
 }
 
-/** Returns what later calls will find. */
+/** Records the work as done without its result. Returns what later calls will find, as text for the warning. */
 async function giveUpResult(key: HeldKey, cause: unknown): Promise<string> {
   // The service has already tried to record the work without its result, if that could help.
   if (hasCode(cause, "unavailable")) return UNCONFIRMED;
   try {
     await markDone(key);
   } catch (error) {
-    // After an outage, the lease has outlasted the work, and a stored result can be our own.
+    // If the first request failed in an outage, these codes prove no loss: the lease may have ended after the work,
+    // and the stored result may be our own.
     if (hasCode(error, "lost", "repeated") && !(cause instanceof UnavailableError)) throw error;
+    // With these codes, the service has refused the result, but has recorded that the work is done.
     const isMarked = hasCode(error, "too-large", "not-kept");
     if (!isMarked) return UNCONFIRMED;
   }

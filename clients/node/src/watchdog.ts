@@ -9,7 +9,11 @@ const MAX_NOTICE_MS = 2000;
 /** Near `maxHoldMs` each renewal grants less, and the pauses would shrink to nothing. */
 const MIN_PAUSE_MS = 10;
 
-/** Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. */
+/**
+ * Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. A single alarm calls
+ * `#tick` at the next renewal or at the deadline, whichever comes first. `#tick` never awaits a renewal, so a request
+ * that hangs cannot delay the report.
+ */
 export class Watchdog {
   /** Called at the loss, before the signal aborts. */
   onLoss: (() => void) | undefined;

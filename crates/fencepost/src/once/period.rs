@@ -1,4 +1,6 @@
 //! Work that a timer starts on many hosts: the first host in each period does it.
+//!
+//! A host takes the turn by writing a cell that expires after one period. While that cell exists, nobody else is due.
 
 use std::{sync::Arc, time::Duration};
 
@@ -60,6 +62,7 @@ const USUAL_DELAY: Duration = Duration::from_millis(250);
 pub struct OncePer {
     pub(super) client: Arc<Client>,
     pub(super) name: LockName,
+    /// The turn of the current period. It expires with that period.
     cell: Cell<Taken>,
     /// The last turn that a [`Tick`](super::Tick) took. It outlasts its period.
     pub(super) last_turn: Cell<Taken>,
@@ -171,8 +174,9 @@ impl OncePer {
         Ok(found.value.as_ref() != Some(turn) || self.has_passed_since(turn, found.seen).await?)
     }
 
-    /// Whether this client's period has passed since a turn with a longer one, by the store's clock. It adds a second,
-    /// since etcd rounds the time that is left down.
+    /// Whether this client's period has passed since a turn whose cell still exists, because it was taken with a longer
+    /// period. That is so once the cell has no more time left than the difference between the two periods. The client
+    /// waits for one more second, since etcd rounds the time that is left down.
     async fn has_passed_since(&self, taken: &Taken, seen: Expected) -> Result<bool, Error> {
         let longer_by = Duration::from_millis(taken.period_ms).saturating_sub(self.period);
         let Some(most_left) = longer_by.checked_sub(Duration::from_secs(1)) else { return Ok(false) };

@@ -60,8 +60,8 @@ impl Record {
         call.fingerprint.is_none() || call.fingerprint == self.fingerprint
     }
 
-    /// The outcome for a client that finds a record when it brings its result. An earlier call of that client may have
-    /// written it.
+    /// The outcome for a client that brings its result, but finds this record. If the record is what `value` would have
+    /// led to, it counts as written by an earlier call of the same client, and otherwise as another client's.
     fn compare(&self, value: &serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
         match (&self.outcome, value) {
             (Outcome::Result(kept), Ok(value)) if kept == value => Ok(()),
@@ -97,6 +97,8 @@ impl Record {
     }
 }
 
+/// Stores the result for a lease that has no guard, and releases that lease unless the write's outcome is unknown. The
+/// options of `begin` come from the lease's labels. The caller reports the outer error as [`NotKept::Unknown`].
 pub(super) async fn keep_detached(
     client: &Client,
     holding: &Holding,
@@ -108,6 +110,7 @@ pub(super) async fn keep_detached(
     let (_, states) = cell.raw.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
     let holder = states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == owner);
     let Some(Holder { claimant: by, expires_in, .. }) = holder else {
+        // An earlier call may have stored the result and released the lease.
         if let Some(record) = cell.read().await? {
             return Ok(record.compare(&value));
         }

@@ -74,6 +74,7 @@ impl Tick {
     /// If you drop the future, the turn may have been used up.
     pub async fn claim(self) -> Result<Due, Error> {
         let mut last = self.work.last_turn.fetch().await?;
+        // Any turn other than `previous` was still current at the tick, or was taken after it.
         if let Some(turn) = last.value.take().filter(|turn| self.previous.as_ref() != Some(turn)) {
             return Ok(turn.into_later());
         }

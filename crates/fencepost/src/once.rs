@@ -46,7 +46,7 @@ mod tick;
 use std::time::Duration;
 
 use fencepost_core::{
-    claim::{Attempt::Acquired, Attempt::Busy as Taken, Contention, Holding},
+    claim::{Attempt, Contention, Holding},
     error::{Error, ErrorKind, Operation},
     future::boxed,
     limits::Wait,
@@ -230,22 +230,26 @@ impl<P: Purpose> Once<P> {
         self.claim().await
     }
 
+    /// Returns the stored result if there is one, and otherwise takes the lock for the work. It reads the cell before
+    /// it takes the lock and again afterwards, and the work is ours only if the cell is empty then.
     async fn claim<T: DeserializeOwned>(&self) -> Result<Begun<P, T>, Error> {
         let (lock, cell) = self.lock_and_cell()?;
         let client = self.locks.client();
         let cell = cell.expiring(self.keep_for)?;
         let started = client.clock.now();
 
-        // Read first without the lock, so that repeated calls do not wait for each other.
-        let impatient = cell.patient_for(Duration::ZERO);
+        // Read first without the lock, so that repeated calls do not wait for each other. `read_within` retries during
+        // an outage, so the cell itself must not.
+        let single_try = cell.patient_for(Duration::ZERO);
         let limit = match self.options.wait {
             Wait::AtMost(span) => span,
             Wait::Once | Wait::Forever => cell.raw.outage_limit,
         };
-        let kept = read_within(client, limit, || boxed(impatient.fetch())).await?;
-        let to_forget = kept.seen.version().filter(|_| self.again);
-        if let Some(record) = kept.value.filter(|record| to_forget.is_none() || !record.is_for(self)) {
-            return record.outcome_for(self).map(Begun::after);
+        let kept = read_within(client, limit, || boxed(single_try.fetch())).await?;
+        // `again` discards only the version that this read has seen, and never the result of another payload.
+        let to_discard = kept.seen.version().filter(|_| self.again);
+        if let Some(record) = kept.value.filter(|record| to_discard.is_none() || !record.is_for(self)) {
+            return record.outcome_for(self).map(Begun::already_done);
         }
 
         let holding = |owner| Holding::exclusive(lock.clone(), owner);
@@ -253,17 +257,18 @@ impl<P: Purpose> Once<P> {
         options.wait = options.wait.left_after(client.clock.now().since(started));
 
         let lease = match acquire_lease(client.clone(), options, holding).await? {
-            Acquired(lease) => lease,
-            Taken(mut busy) => {
+            Attempt::Acquired(lease) => lease,
+            Attempt::Busy(mut busy) => {
                 if self.has_other_payload(&busy) {
-                    // That refusal is final. But the holder may have changed during the wait.
+                    // Callers don't retry after `OtherPayload`, so make sure of it. `busy` can name a holder that has
+                    // left during the wait.
                     let states = client.store.inspect(Some(&lock)).await.unwrap_or_default();
                     busy.holder = states.into_iter().flat_map(|state| state.holders).next();
-                    // Or the work is done by now, and the holder with the other payload only reads the result.
-                    if to_forget.is_none()
+                    // If the work is done by now, the holder is only reading the result, so the record decides.
+                    if to_discard.is_none()
                         && let Some(record) = cell.fetch().await?.value
                     {
-                        return record.outcome_for(self).map(Begun::after);
+                        return record.outcome_for(self).map(Begun::already_done);
                     }
                 }
                 return Ok(Begun::Refused(self.refusal(busy)));
@@ -272,8 +277,10 @@ impl<P: Purpose> Once<P> {
 
         // The lock's previous holder may have done the work. This read also fails if the client has no permission to
         // store a result, before the work begins.
-        let mut found = read_within(client, cell.raw.outage_limit, || boxed(impatient.fetch_to_change())).await?;
-        if let Some(version) = to_forget.filter(|_| found.seen.version() == to_forget) {
+        let mut found = read_within(client, cell.raw.outage_limit, || boxed(single_try.fetch_to_change())).await?;
+        if let Some(version) = to_discard
+            && found.seen.version() == Some(version)
+        {
             cell.remove(version).await?;
             found = cell.fetch_to_change().await?;
         }
@@ -282,7 +289,7 @@ impl<P: Purpose> Once<P> {
         match done {
             Some(record) => {
                 release(lease).await;
-                record.outcome_for(self).map(Begun::after)
+                record.outcome_for(self).map(Begun::already_done)
             }
             None => {
                 lease.check()?; // the read may have taken long
@@ -383,7 +390,7 @@ impl<P: Purpose> Once<P> {
 
 impl<P, T> Begun<P, T> {
     /// The outcome for work that an earlier call has done.
-    fn after(done: Result<Kept<T>, Refusal>) -> Self {
+    fn already_done(done: Result<Kept<T>, Refusal>) -> Self {
         done.map_or_else(Self::Refused, Self::Repeated)
     }
 }

@@ -57,20 +57,22 @@ impl<P: Purpose> OnceGuard<P> {
         self.store(json).await.0
     }
 
+    /// Runs `store_and_release` in the caller's task, and lets it finish in the background if the caller is dropped.
     async fn store(self, json: serde_json::Result<serde_json::Value>) -> Stored {
         let cleaner = self.result_cell.cell.raw.client.cleaner.clone();
-        let mut storing = Storing { cleaner, rest: None };
-        let kept = storing.rest.insert(boxed(self.store_and_leave(json))).await;
-        storing.rest = None;
-        kept
+        let mut storing = FinishOnDrop { cleaner, unfinished: None };
+        let stored = storing.unfinished.insert(boxed(self.store_and_release(json))).await;
+        storing.unfinished = None;
+        stored
     }
 
-    async fn store_and_leave(mut self, json: serde_json::Result<serde_json::Value>) -> Stored {
-        // While the lease lasts, nobody does the work again.
+    async fn store_and_release(mut self, json: serde_json::Result<serde_json::Value>) -> Stored {
+        // Nobody repeats the work while the lease lasts, so the write is worth retrying for that long.
         let lasts = self.lease.remaining().unwrap_or(MAX_OUTAGE).min(MAX_OUTAGE);
         self.result_cell.cell.raw.outage_limit = self.result_cell.cell.raw.outage_limit.max(lasts);
 
-        // Also if the client closes meanwhile: a waiter that found no result would do the work again.
+        // If the client closes meanwhile, its cleaner releases the lock. That release must wait for the write, or a
+        // waiter would find no result and do the work again.
         let cleaner = &self.result_cell.cell.raw.client.cleaner;
         let kept = cleaner.before_release(self.lease.name(), self.result_cell.keep(json)).await;
 
@@ -89,17 +91,18 @@ impl<P: Purpose> OnceGuard<P> {
 /// Whether the result was kept, and what the release has found.
 type Stored = (Result<(), NotKept>, Option<Release>);
 
-/// A result on its way to the store. If its caller is dropped, the cleaner takes over.
-struct Storing {
+/// Owns the future that stores a result, while the caller awaits it by reference. If the caller is dropped halfway, the
+/// cleaner polls the same future to its end, and a failure is logged because nobody is left to receive it.
+struct FinishOnDrop {
     cleaner: Cleaner,
-    rest: Option<BoxFuture<'static, Stored>>,
+    unfinished: Option<BoxFuture<'static, Stored>>,
 }
 
-impl Drop for Storing {
+impl Drop for FinishOnDrop {
     fn drop(&mut self) {
-        let Some(rest) = self.rest.take() else { return };
+        let Some(unfinished) = self.unfinished.take() else { return };
         self.cleaner.run(async move {
-            if let (Err(why), _) = rest.await {
+            if let (Err(why), _) = unfinished.await {
                 why.warn();
             }
         });

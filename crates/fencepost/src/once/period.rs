@@ -1,6 +1,7 @@
 //! Work that a timer starts on many hosts: the first host in each period does it.
 //!
-//! A host takes the turn by writing a cell that expires after one period. While that cell exists, nobody else is due.
+//! A host takes the turn by writing a cell that expires after one period. While that cell exists, nobody else is due,
+//! except a host whose own period is shorter and has passed.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Reads the record of a key through an outage of the store. Unlike a cell's own retries, it also ends a try that hangs,
-//! so that the call keeps its wait timeout.
+//! Reads the record of a key through an outage of the store. Unlike a cell's own retries, it also ends a retry that
+//! hangs, so that the call keeps its wait timeout.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ export async function sendRelease(release: Release): Promise<void> {
   const isShort = !isRun && (transport.sinceVainRelease?.elapsedMs ?? Infinity) < FOLLOWS_MS;
 
   const began = new Stopwatch();
-  let pausedMs = 0;
+  let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
   const remainingMs = () => (isShort ? 0 : RELEASE_TIMEOUT_MS - Math.floor(Math.max(began.elapsedMs, pausedMs)));
   let attempts = 0;
   let mayHaveReleased = false;
@@ -77,7 +77,10 @@ export function warnOfFailedRelease(name: string, error: unknown): void {
   warn(`${name} may stay locked until its TTL is over: ${messageOf(error)}`);
 }
 
-/** Goes on while the lease lasts, unless the process ends first. It logs the store's reason if that is still unknown. */
+/**
+ * Repeats the release while the lease lasts, unless the process ends first. `isReasonKnown` is false for a run whose
+ * caller has not seen the store's own error. The first attempt that gets that error then logs it.
+ */
 function repeatInBackground(release: Release, isReasonKnown: boolean): void {
   const { endpoint, operation, fields, watchdog } = release;
   const timeoutMs = operation === "finish" ? STORE_RETRY_MS + TIMEOUT_MS : RELEASE_TIMEOUT_MS;

@@ -13,22 +13,25 @@ import java.util.function.Function;
 import java.util.function.LongSupplier;
 
 /**
- * The wait for a lease.
+ * Waits for a lease, by a request that the service keeps open until it can grant one. After a failure, {@link Retry}
+ * decides whether to send another. Each request has a random id by which an interrupt or the client's {@code close}
+ * cancels it, because just closing its connection could lose a grant that is on its way.
  *
- * @param delayMs how much longer than its wait timeout the service may take, beyond the usual
+ * @param extraTimeMs how much longer than the wait timeout and {@link Transport#TIMEOUT_MS} the reply may take
  * @param leaseOf makes the lease of a reply, or returns null if the reply grants nothing
  */
 record Acquisition<L extends Lease>(
-        Endpoint endpoint, String operation, JsonObject fields, long delayMs, Function<Reply, L> leaseOf) {
+        Endpoint endpoint, String operation, JsonObject fields, long extraTimeMs, Function<Reply, L> leaseOf) {
 
     /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
     private static final long MAX_WAIT_MS = 600_000;
-    /** A request that fails after this time was waiting, and a proxy may have cut it for that. */
+    /** A request that fails after this time was in the queue, and a proxy may have cut it for being idle. */
     private static final long WAITED_MS = 1000;
+    private static final long CANCEL_REQUEST_TIMEOUT_MS = 1000;
     /** After an interrupt, the client awaits the reply for this long, to release a grant. */
     private static final long CANCEL_TIMEOUT_MS = 5000;
 
-    /** The lease is started, or null. */
+    /** {@code lease} is already being renewed, or is null if the reply grants nothing. */
     record Result<L>(Reply reply, L lease) {}
 
     /** Repeats the request for as long as {@link Retry#decide} says. */
@@ -52,17 +55,17 @@ record Acquisition<L extends Lease>(
                 wasQueued |= hasWaited && transport.hasConnected;
                 failures++;
 
+                boolean hasTimeLeft = remainingMs.getAsLong() > 0;
+                boolean isCandidate = operation.equals("campaign");
+                boolean hasUntriedService = failures < transport.servicesToTry(error);
+                boolean hasConnected = transport.hasConnected;
+                boolean hasFoundService = transport.hasReplied || wasQueued;
                 Retry retry = Retry.decide(failure, new Retry.Wait(
-                        hasTimeout,
-                        remainingMs.getAsLong() > 0,
-                        operation.equals("campaign"),
-                        failures < transport.servicesToTry(error),
-                        transport.hasConnected,
-                        transport.hasReplied || wasQueued));
+                        hasTimeout, hasTimeLeft, isCandidate, hasUntriedService, hasConnected, hasFoundService));
                 if (retry == Retry.GIVE_UP) {
                     throw error;
                 }
-                // A call with a wait timeout reports a lasting outage by its exception.
+                // Only a call without a wait timeout logs an outage, since the others report it by their exception.
                 boolean hasWaitedForStore = retry == Retry.REJOIN && error.code().equals("unavailable");
                 if (!hasTimeout && (hasWaitedForStore || retry == Retry.PAUSE && pauses == 0)) {
                     Log.warn("the wait for " + endpoint.name() + " goes on: " + error.getMessage());
@@ -88,13 +91,13 @@ record Acquisition<L extends Lease>(
         }
         fields.addProperty("wait", waitMs + "ms");
         Service service = endpoint.service();
-        long timeoutMs = waitMs + delayMs + Transport.TIMEOUT_MS;
+        long timeoutMs = waitMs + extraTimeMs + Transport.TIMEOUT_MS;
         Request request = endpoint.request(operation, fields, timeoutMs, UUID.randomUUID().toString());
         Activities activities = endpoint.transport.activities;
-        Runnable wait = () -> Uninterruptibly.call(() -> askToCancel(service, request));
-        activities.waits.add(wait);
+        Runnable cancelWait = () -> Uninterruptibly.call(() -> askToCancel(service, request));
+        activities.waits.add(cancelWait);
         try {
-            activities.check();
+            activities.checkOpen();
             Reply reply = endpoint.send(request);
             L lease = leaseOf.apply(reply);
             if (lease != null) {
@@ -105,10 +108,10 @@ record Acquisition<L extends Lease>(
             Background.submitCancellation(() -> cancel(service, request, abandoned.response));
             throw new InterruptedException();
         } catch (FencepostException error) {
-            activities.check(); // `close` has cancelled the request
+            activities.checkOpen(); // if `close` has cancelled the request, report that instead
             throw error;
         } finally {
-            activities.waits.remove(wait);
+            activities.waits.remove(cancelWait);
         }
     }
 
@@ -117,7 +120,7 @@ record Acquisition<L extends Lease>(
         JsonObject id = new JsonObject();
         id.addProperty("request", request.id());
         try {
-            endpoint.transport.send(service, new Request("cancel", id, WAITED_MS, null));
+            endpoint.transport.send(service, new Request("cancel", id, CANCEL_REQUEST_TIMEOUT_MS, null));
             return true;
         } catch (FencepostException notThere) {
             return false;

@@ -21,8 +21,8 @@ final class Activities {
         return FencepostException.of("closed", "the client is closed; open another one");
     }
 
-    /** Throws if the client is closed. List an activity first, so that {@link #close} cannot miss it. */
-    void check() {
+    /** Throws if the client is closed. Call it after adding to one of the sets, so that {@link #close} misses none. */
+    void checkOpen() {
         if (isClosed) {
             throw closed();
         }

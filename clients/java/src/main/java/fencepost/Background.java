@@ -36,7 +36,7 @@ final class Background {
         return VIRTUAL_WORKERS == null && isVirtual();
     }
 
-    /** Like {@link #submitForCaller}, for the end of a cancelled wait. */
+    /** Runs a task that cancels a wait and releases its late grant. {@link #awaitCancellations} waits for it. */
     static void submitCancellation(Callable<?> task) {
         CANCELLATIONS.removeIf(Future::isDone);
         CANCELLATIONS.add(submitForCaller(task));
@@ -60,7 +60,10 @@ final class Background {
         return TIMER.schedule(task, delayMs, TimeUnit.MILLISECONDS);
     }
 
-    /** Runs a step of a renewal that has left the queue. It may open a connection, but waits for no reply. */
+    /**
+     * Runs a step of a renewal that overtakes the {@link RenewalQueue} because all of its threads are busy. The step
+     * waits for no reply, but it may open a connection, so it stays off the timer's thread.
+     */
     static void overtake(long delayMs, Runnable step) {
         OVERTAKER.schedule(step, delayMs, TimeUnit.MILLISECONDS);
     }

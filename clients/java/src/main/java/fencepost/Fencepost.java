@@ -39,26 +39,27 @@ import java.util.function.Function;
  * that somebody else runs, pass its URL to {@link #builder(String)} instead.
  */
 public final class Fencepost implements AutoCloseable {
-    /** {@code begin} of a job can wait for a tick that is this near. It is also the default pause between attempts. */
+    // Beyond its wait timeout, `begin` of a job can wait for a tick that is this near, and for the retry pause.
     private static final long TICK_DELAY_MS = 10_000;
+    private static final long DEFAULT_RETRY_PAUSE_MS = 10_000;
 
     private final Transport transport;
     /** Null for a client of shared services. */
     private final PrivateService ownService;
-    private final String client;
+    private final String label;
     private final Gson gson;
     private final NestingCheck nesting = new NestingCheck();
     private final Map<FencepostLock.Key, FencepostLock.Hold> holds = new ConcurrentHashMap<>();
-    private final AtomicBoolean hasWarned = new AtomicBoolean();
+    private final AtomicBoolean hasWarnedOfServiceDeath = new AtomicBoolean();
     private final AtomicBoolean isClosed = new AtomicBoolean();
 
-    private Fencepost(Transport transport, PrivateService ownService, String client, Gson gson) {
+    private Fencepost(Transport transport, PrivateService ownService, String label, Gson gson) {
         this.transport = transport;
         this.ownService = ownService;
-        this.client = client;
+        this.label = label;
         this.gson = gson;
-        if (client != null) {
-            Log.warnOfPassword("label", client);
+        if (label != null) {
+            Log.warnOfPassword("label", label);
         }
     }
 
@@ -170,7 +171,7 @@ public final class Fencepost implements AutoCloseable {
             public boolean run(Leadership leadership, BooleanSupplier isStopped) throws Exception {
                 return leadership.run(lease -> {
                     FencepostLock.runAsHolder(holds, leadership, task);
-                    return false;
+                    return false; // a task that returns ends the job
                 });
             }
         });
@@ -213,6 +214,7 @@ public final class Fencepost implements AutoCloseable {
             return gson.fromJson(begun.reply().body().get("result"), type);
         }
 
+        // Only the failures of this `once` get an HTTP status, so we have to tell them from those of its work.
         AtomicReference<Exception> errorOfWork = new AtomicReference<>();
         Work<T, E> watched = lease -> {
             try {
@@ -253,9 +255,10 @@ public final class Fencepost implements AutoCloseable {
         Endpoint endpoint = new Endpoint(transport, "jobs", name);
         Function<Reply, Run> leaseOf =
                 reply -> reply.body().has("owner") ? new Run(endpoint, readGrant(reply), reply.body()) : null;
-        long delayMs = TICK_DELAY_MS + terms.millis("retry_pause").orElse(TICK_DELAY_MS);
+        long extraTimeMs = TICK_DELAY_MS + terms.millis("retry_pause").orElse(DEFAULT_RETRY_PAUSE_MS);
         Task<Run> asHolder = run -> FencepostLock.runAsHolder(holds, nesting.remember(run), task);
-        Ticks ticks = new Ticks(new Acquisition<>(endpoint, "begin", fields(terms), delayMs, leaseOf), terms, asHolder);
+        Acquisition<Run> acquisition = new Acquisition<>(endpoint, "begin", fields(terms), extraTimeMs, leaseOf);
+        Ticks ticks = new Ticks(acquisition, terms, asHolder);
         return Job.start(name, transport.activities, ticks::askForNext, ticks);
     }
 
@@ -293,11 +296,11 @@ public final class Fencepost implements AutoCloseable {
         try {
             Endpoint endpoint = new Endpoint(transport, "once", key);
             Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
-                    ? null
+                    ? null // the work is already done, and the reply has its result
                     : new Lease(endpoint, readGrant(reply), "leave", new JsonObject());
             // Even a call that does not wait for the key waits for the store.
-            long delayMs = options.waitMs() == 0 ? Transport.STORE_RETRY_MS : 0;
-            return new Acquisition<>(endpoint, "begin", fields(options), delayMs, leaseOf).await(options);
+            long extraTimeMs = options.waitMs() == 0 ? Transport.STORE_RETRY_MS : 0;
+            return new Acquisition<>(endpoint, "begin", fields(options), extraTimeMs, leaseOf).await(options);
         } catch (FencepostException error) {
             throw error.withHttpStatus();
         }
@@ -305,13 +308,13 @@ public final class Fencepost implements AutoCloseable {
 
     private JsonObject fields(Options options) {
         JsonObject fields = options.toFields();
-        fields.addProperty("client", client);
+        fields.addProperty("client", label);
         return fields;
     }
 
     private Grant readGrant(Reply reply) {
         Grant grant = Grant.parse(reply);
-        if (grant.endsWithService() && !hasWarned.getAndSet(true)) {
+        if (grant.endsWithService() && !hasWarnedOfServiceDeath.getAndSet(true)) {
             Log.warn("if the service dies, its store frees all locks before their holders notice; "
                     + "check fences at the resource, or use a store with TTLs");
         }
@@ -407,7 +410,8 @@ public final class Fencepost implements AutoCloseable {
             transport.hasConnected = true;
             transport.hasReplied = true;
             Fencepost locks = new Fencepost(transport, service, label(), gson);
-            locks.hasWarned.set(store.startsWith("memory:")); // nobody expects that store to outlive its service
+            // Nobody expects a store in memory to outlive its service, so it needs no warning.
+            locks.hasWarnedOfServiceDeath.set(store.startsWith("memory:"));
             return locks;
         }
 

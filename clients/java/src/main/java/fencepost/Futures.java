@@ -10,7 +10,11 @@ import java.util.concurrent.Future;
 final class Futures {
     private Futures() {}
 
-    /** {@code result} is a {@link Future} or a {@link CompletionStage}. Returns what the caller gets in its place. */
+    /**
+     * Returns what the caller gets for {@code result}, which is a {@link Future} or a {@link CompletionStage}. A plain
+     * {@link CompletableFuture} is replaced by one that completes after the release, and fails after a loss. We cannot
+     * replace other classes, so the caller gets the original, and a loss cancels it and is logged.
+     */
     @SuppressWarnings("unchecked") // the replacement has the same class
     static <T> T holdUntilDone(Lease lease, T result) {
         if (result.getClass() == CompletableFuture.class) {
@@ -33,7 +37,7 @@ final class Futures {
         return result;
     }
 
-    /** To cancel a {@link CompletableFuture} stops no work, so neither a loss nor the caller cancels the original. */
+    /** Cancelling a {@link CompletableFuture} stops no work, so neither a loss nor the caller cancels the original. */
     private static CompletableFuture<Object> afterRelease(Lease lease, CompletableFuture<?> work) {
         lease.stopWorkBy(() -> {});
         CompletableFuture<Object> released = new CompletableFuture<>();

@@ -24,8 +24,9 @@ public final class Job implements AutoCloseable {
     private final Activities activities;
     private final Thread thread;
     private final Thread shutdownHook = new Thread(this::close);
+    /** Whether the job is to start no further round. */
     private volatile boolean isClosed;
-    /** Whether another thread has closed the job. A task that closes its own job is not cut short. */
+    /** Whether closing the job also interrupts its task. It doesn't if the task closes its own job. */
     private volatile boolean isStopped;
 
     /** What a job repeats. */
@@ -59,7 +60,7 @@ public final class Job implements AutoCloseable {
         Job job = new Job(name, activities, rounds);
         activities.jobs.add(job);
         try {
-            activities.check();
+            activities.checkOpen();
             Runtime.getRuntime().addShutdownHook(job.shutdownHook);
         } catch (RuntimeException tooLate) {
             activities.jobs.remove(job);
@@ -134,6 +135,7 @@ public final class Job implements AutoCloseable {
                     return;
                 }
 
+                // A busy lock is not worth a warning, and an outage is worth only one.
                 boolean isUnavailable = error instanceof UnavailableException;
                 boolean isUsual = isFromAcquire && (error instanceof BusyException || isUnavailable && isInOutage);
                 isInOutage = isFromAcquire && isUnavailable;

@@ -19,8 +19,8 @@ import java.util.function.Consumer;
  * that too late, send the {@link #fence} with every write that must not come from a former holder.
  */
 public class Lease implements AutoCloseable {
-    /** Completes when the thread that took the lock no longer holds it: at the end, or when a future takes over. */
-    final CompletableFuture<Void> leftThread = new CompletableFuture<>();
+    /** Completes when the thread that took the lock releases it, loses it, or hands it over to a future. */
+    final CompletableFuture<Void> endOfThreadHold = new CompletableFuture<>();
 
     private final Endpoint endpoint;
     private final Grant grant;
@@ -34,7 +34,7 @@ public class Lease implements AutoCloseable {
     private volatile boolean hasCallback;
     private volatile boolean isCheckedManually;
 
-    /** Requests about the lease have {@code fields} beside the owner token. */
+    /** Each renewal and release identifies the lease by {@code fields} and the owner token, which is added to them. */
     Lease(Endpoint endpoint, Grant grant, String releaseOperation, JsonObject fields) {
         this.endpoint = endpoint;
         this.grant = grant;
@@ -103,16 +103,18 @@ public class Lease implements AutoCloseable {
         }
     }
 
+    /** Starts the renewals, and reports a loss as the options say. If this throws, it has released the lock. */
     void start(Options options) throws InterruptedException {
         Consumer<LeaseLostException> callback = options.lossCallback();
         hasCallback = callback != null;
         isCheckedManually = options.checksManually();
         endpoint.transport.activities.leases.add(this);
         try {
-            endpoint.transport.activities.check(); // the releases of `close` pass locks on to those that still wait
+            // A closing client releases its locks, which can hand one of them to its own waiting calls.
+            endpoint.transport.activities.checkOpen();
             watchdog.start(loss -> {
                 unlist();
-                leftThread.complete(null);
+                endOfThreadHold.complete(null);
                 if (callback != null) {
                     Background.execute(() -> callback.accept(loss));
                 } else if (!isCheckedManually) {
@@ -156,7 +158,7 @@ public class Lease implements AutoCloseable {
 
     /** From now on, a loss calls {@code stop} instead of interrupting the thread that took the lock. */
     void stopWorkBy(Runnable stop) {
-        leftThread.complete(null);
+        endOfThreadHold.complete(null);
         synchronized (watchdog) {
             boolean isLost = watchdog.poll() != null;
             stopWork = () -> Background.execute(stop);
@@ -185,14 +187,14 @@ public class Lease implements AutoCloseable {
         watchdog.giveUp("the client was closed");
     }
 
-    /** Notes that the callback only interrupts the thread that took the lock, so the work runs on that thread. */
+    /** For {@link Several}, which sets a callback of its own. That one doesn't mean that the work runs elsewhere. */
     void workStaysOnThread() {
         hasCallback = false;
     }
 
-    /** The thread that closes the client cannot wait for its own work to end. */
+    /** Releases the lock if the thread that closes the client holds it, since that thread cannot wait for itself. */
     void releaseIfOnThisThread() {
-        if (interrupt.isHolder() && !hasCallback && !leftThread.isDone()) {
+        if (interrupt.isHolder() && !hasCallback && !endOfThreadHold.isDone()) {
             watchdog.mute();
             interrupt.withdraw();
             giveUp();
@@ -214,7 +216,7 @@ public class Lease implements AutoCloseable {
         return isCheckedManually;
     }
 
-    /** Releases the lock, and returns the loss that the work's caller gets, or null. */
+    /** Like {@link #end}, but if the work checks manually, it logs a loss instead of returning it. */
     LeaseLostException endWork() {
         LeaseLostException loss = end();
         if (loss != null && isCheckedManually) {
@@ -229,12 +231,12 @@ public class Lease implements AutoCloseable {
                 + "overlapped with the next holder", loss);
     }
 
-    /** Releases the lock, and returns the loss or null. */
+    /** Stops the renewals and releases the lock. Returns the loss, or null if there was none or it had ended before. */
     LeaseLostException end() {
         if (released.getAndSet(true)) {
             return null;
         }
-        leftThread.complete(null);
+        endOfThreadHold.complete(null);
         watchdog.stop();
         interrupt.withdraw();
         LeaseLostException loss = watchdog.poll();

@@ -19,9 +19,10 @@ final class NestingCheck {
         JsonObject fields = acquisition.fields();
         Hold hold = new Hold(thread, name, fields.has("permits"));
 
-        // A reader inside a reader counts too, because it queues behind any writer that waits for the outer one.
-        boolean conflicts = holds.contains(new Hold(thread, name, false))
-                || !hold.isPermit() && holds.contains(new Hold(thread, name, true));
+        // A thread may hold several permits of a semaphore. A reader inside a reader does conflict, because it queues
+        // behind any writer that waits for the outer one.
+        boolean holdsLock = holds.contains(new Hold(thread, name, false));
+        boolean conflicts = holdsLock || !hold.isPermit() && holds.contains(new Hold(thread, name, true));
         if (conflicts && options.waitMs() > 0 && !hasWarned.getAndSet(true)) {
             Log.warn("a call waits for " + name + ", which the same thread holds; "
                     + "this lock is not re-entrant, so pass the lease to that call, or use Fencepost.reentrant");
@@ -37,7 +38,7 @@ final class NestingCheck {
 
     private <L extends Lease> L remember(Hold hold, L lease) {
         holds.add(hold);
-        lease.leftThread.thenRun(() -> holds.remove(hold));
+        lease.endOfThreadHold.thenRun(() -> holds.remove(hold));
         return lease;
     }
 }

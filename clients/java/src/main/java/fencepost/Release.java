@@ -8,11 +8,11 @@ final class Release {
     /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
     private static final long TIMEOUT_MS = 5000;
     /**
-     * A release that follows a vain one within {@link #FOLLOWS_MS} makes one short attempt, or the waits of nested
-     * blocks would add up to more than Docker allows for a stop.
+     * If another release has given up within the last {@link #RECENTLY_MS}, this one makes a single short attempt.
+     * Otherwise the waits of nested blocks would add up to more than Docker allows for a stop.
      */
     private static final long SHORT_TIMEOUT_MS = 500;
-    private static final long FOLLOWS_MS = 2000;
+    private static final long RECENTLY_MS = 2000;
     private static final long BACKGROUND_PAUSE_MS = 2000;
 
     private final Endpoint endpoint;
@@ -23,8 +23,9 @@ final class Release {
     /** A run without a recorded end counts as failed, so it always gets the full wait. */
     private final boolean isRun;
     private final Stopwatch began = new Stopwatch();
-    private long timeoutMs;
+    private long attemptTimeoutMs;
     private int attempts;
+    /** Whether an attempt had an unknown outcome. A later one that finds the lease gone then proves no loss. */
     private boolean mayHaveReleased;
 
     Release(Endpoint endpoint, String operation, JsonObject fields, Watchdog watchdog) {
@@ -36,27 +37,28 @@ final class Release {
     }
 
     void send(boolean isLost) {
-        Stopwatch sinceVain = endpoint.transport.sinceVainRelease;
-        boolean isShort = !isRun && sinceVain != null && sinceVain.elapsedMs() < FOLLOWS_MS;
+        Stopwatch sinceGaveUp = endpoint.transport.sinceReleaseGaveUp;
+        boolean isShort = !isRun && sinceGaveUp != null && sinceGaveUp.elapsedMs() < RECENTLY_MS;
         boolean isWorthRepeating = isRun || !isLost;
-        timeoutMs = isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
+        attemptTimeoutMs = isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
         try {
             endpoint.sendDespiteInterrupts(
                     isWorthRepeating && !isShort ? TIMEOUT_MS : 0,
-                    error -> timeoutMs = Math.max(TIMEOUT_MS - began.elapsedMs(), SHORT_TIMEOUT_MS),
+                    error -> attemptTimeoutMs = Math.max(TIMEOUT_MS - began.elapsedMs(), SHORT_TIMEOUT_MS),
                     this::attempt);
         } catch (UnavailableException error) {
             if (isShort || began.elapsedMs() >= TIMEOUT_MS) {
-                endpoint.transport.sinceVainRelease = new Stopwatch();
+                endpoint.transport.sinceReleaseGaveUp = new Stopwatch();
             }
             if (isWorthRepeating) {
-                // The service tries to end a run for longer than the caller waits, so its reason comes later.
-                repeatInBackground(!isRun || error.isFromStore());
+                // The service tries to end a run for longer than the caller waits, so the store's error may come later.
+                boolean isReasonKnown = !isRun || error.isFromStore();
+                repeatInBackground(isReasonKnown);
             }
             throw error;
         } catch (LeaseLostException error) {
             // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
-            // The end of a run counts even then, so it is rejected only for a real loss.
+            // The service accepts the end of a run even then, so it rejects that only after a real loss.
             boolean mayHaveRunOut = !isRun && attempts > 1 && watchdog.remainingMs() == 0;
             if (!mayHaveReleased && !mayHaveRunOut) {
                 throw error;
@@ -71,14 +73,14 @@ final class Release {
     private Reply attempt() throws InterruptedException {
         attempts++;
         try {
-            return endpoint.post(operation, fields, timeoutMs);
+            return endpoint.post(operation, fields, attemptTimeoutMs);
         } catch (UnavailableException | InterruptedException error) {
             mayHaveReleased |= Transport.hasUnknownOutcome(error);
             throw error;
         }
     }
 
-    /** Goes on while the lease lasts, unless the JVM ends first. It logs the store's reason if that is unknown yet. */
+    /** Repeats the release while the lease and the JVM last. Unless {@code isReasonKnown}, logs the store's error. */
     private void repeatInBackground(boolean isReasonKnown) {
         long limitMs = isRun ? Transport.STORE_RETRY_MS + Transport.TIMEOUT_MS : TIMEOUT_MS;
         Background.schedule(BACKGROUND_PAUSE_MS, () -> Background.submitForCaller(() -> {

@@ -8,9 +8,12 @@ import com.google.gson.JsonPrimitive;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 
-/** Stores the result of {@code once}. The work has returned, so nothing here may leave the key to the next caller. */
+/**
+ * Stores the result of {@code once}. If that fails, it marks the work as done without a result and logs a warning,
+ * because the work has had its effect, and the next caller must not repeat it.
+ */
 record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
-    /** A service parses a result with this many levels but cannot store it, and so records the work as done. */
+    /** A service can parse JSON that is nested this deep but cannot store it, so it only marks the work as done. */
     private static final int UNSTORABLE_DEPTH = 126;
     private static final String UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
@@ -37,7 +40,7 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
         }
     }
 
-    /** Returns what later calls will find. */
+    /** Tries to mark the work as done, and returns the part of the warning that says what later calls will find. */
     private String giveUpResult(Throwable cause) {
         // The service has already tried to record the work without its result, if that could help.
         if (cause instanceof UnavailableException outage && outage.isFromStore()) {
@@ -46,10 +49,12 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
         try {
             markDone();
         } catch (FencepostException error) {
-            // After an outage, the lease has outlasted the work, and a stored result can be our own.
+            // If the first request failed in an outage, this proves no loss: the lease may have ended after the work,
+            // and the stored result may be our own.
             if (isLoss(error) && !(cause instanceof UnavailableException)) {
                 throw error;
             }
+            // With these codes, the service refuses a result but has marked the work as done.
             boolean isMarked = error.code().equals("too-large") || error.code().equals("not-kept");
             if (!isMarked) {
                 return UNCONFIRMED;
@@ -67,7 +72,10 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
         }
     }
 
-    /** Repeats the request for the time that the lease has now. Renewals add none: a proxy may cut only this one. */
+    /**
+     * Repeats the request during an outage, for as long as the lease has left now. Later renewals don't extend that,
+     * because a proxy that lets them pass but always cuts this request would make the loop endless.
+     */
     private void keep(String field, JsonElement value) {
         JsonObject fields = identity.deepCopy();
         fields.add(field, value);

@@ -21,7 +21,7 @@ import java.util.function.Consumer;
 public final class Several implements AutoCloseable {
     /** As in the other languages. */
     private static final int MAX_NAMES = 1000;
-    /** The store may not answer in less, and a busy lock would look like an outage. The client then tries once. */
+    /** With less time left, the client tries once, since so short a wait can make a busy lock look like an outage. */
     private static final long MIN_WAIT_MS = 250;
     /** All clients of Fencepost take locks in this order, so no two wait for each other. */
     private static final Comparator<String> BY_BYTES =
@@ -33,8 +33,9 @@ public final class Several implements AutoCloseable {
     private final Thread holder = Thread.currentThread();
 
     // The monitor guards these.
-    /** Until then, a loss must end the wait, whatever the options say. */
+    /** While this is false, a loss interrupts the wait for the remaining locks, whatever the options say. */
     private boolean hasAllLocks;
+    /** False after the first loss or the release, so that the holder is told at most once. */
     private boolean reportsLoss = true;
     private boolean hasInterrupted;
 

@@ -16,7 +16,7 @@ import java.util.List;
 import java.util.function.Consumer;
 import javax.net.ssl.SSLException;
 
-/** Sends JSON to the services, and turns their problem documents into exceptions. */
+/** Sends JSON to the services, and turns their errors into exceptions. It also holds one client's shared state. */
 final class Transport {
     /** How long the service has for a reply, beyond the wait timeout. */
     static final long TIMEOUT_MS = 10_000;
@@ -37,7 +37,7 @@ final class Transport {
     /** Whether one of them has ever replied. A server of another kind accepts connections too, but speaks no HTTP. */
     volatile boolean hasReplied;
     /** The time since a release gave up on the service. Null if a request has succeeded since then. */
-    volatile Stopwatch sinceVainRelease;
+    volatile Stopwatch sinceReleaseGaveUp;
     /** Whether the client has left its private service, which may go on for other clients. */
     volatile boolean isClosed;
 
@@ -81,11 +81,11 @@ final class Transport {
         hasConnected = true;
         hasReplied = true;
         Reply reply = new Reply(decode(service, request, response), response.sent());
-        sinceVainRelease = null;
+        sinceReleaseGaveUp = null;
         return reply;
     }
 
-    /** Returns how many of the services are worth an attempt. A private one that is only slow has no successor. */
+    /** Returns how many services to try. A private one is listed twice for its restart, so a slow one counts once. */
     int servicesToTry(FencepostException error) {
         boolean isSlow = error.code().equals("unavailable") || isTimeout(error.getCause());
         return isSlow && services.get(0) instanceof PrivateService ? 1 : services.size();

@@ -8,7 +8,11 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 
-/** Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. */
+/**
+ * Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. Timers and finished
+ * renewals call {@link #tick}, which checks the deadline, hands a due renewal to the client's {@link RenewalQueue}, and
+ * sets the next timer. Since requests run on other threads, one that hangs cannot delay the report.
+ */
 final class Watchdog {
     /** The pause after a failed request, and between renewals of a lease that would end with the service. */
     static final long RETRY_MS = 250;
@@ -47,7 +51,7 @@ final class Watchdog {
         this.grant = grant;
     }
 
-    /** After a wait, the client does not know when the lease began. Then a renewal must confirm it first. */
+    /** Starts the renewals. A grant counts from its request, so after a long wait, a renewal must confirm it first. */
     void start(Consumer<LeaseLostException> onLoss) throws InterruptedException {
         Grant confirmed = grant.ageMs() > grant.validityMs() / 3
                 ? Grant.parse(endpoint.failOver(() -> endpoint.post("renew", identity, Transport.TIMEOUT_MS)))
@@ -122,7 +126,7 @@ final class Watchdog {
             return;
         }
         if (grant.ageMs() >= renewAtMs) {
-            renewOrEnqueue();
+            enqueueOrOvertake();
         }
         // A later sweep sets the timer for what is further away, so most short holds never need one.
         long pauseMs = Math.min(renewAtMs - grant.ageMs(), remainingMs());
@@ -132,11 +136,12 @@ final class Watchdog {
     }
 
     /**
-     * A renewal waits for a thread for a quarter of the time that is left, and then goes without one, so that others
-     * which hang cannot cost it its lease (R1). It never waits if it is how the holder learns that the service died,
-     * or with a shared service, where it may need that time for a slow network or a restart.
+     * Queues a renewal. If a quarter of the lease's remaining time passes before it gets a thread, a second call takes
+     * it out and sends it without one, so that renewals which hang cannot cost this lease (R1). That call comes at once
+     * if renewals are how the holder learns that the service died, or if the service is shared, since the time may then
+     * be needed for a slow network or a restart.
      */
-    private void renewOrEnqueue() {
+    private void enqueueOrOvertake() {
         RenewalQueue queue = endpoint.transport.renewals;
         renewAtMs = Long.MAX_VALUE;
         if (!isRenewing) {

@@ -8,7 +8,7 @@ import com.google.gson.JsonPrimitive;
  * service has already applied the rules that need the store, which are in crates/fencepost/src/scheduler/decision.rs.
  *
  * @param tick the tick for which the host then calls {@code begin}
- * @param afterMs how long the host sleeps first
+ * @param afterMs how long the host sleeps first; negative if that time has already passed
  */
 record Decision(Kind kind, long tick, long afterMs) {
     /** The pause before a host asks again for a tick that it did not get to run. */
@@ -44,7 +44,11 @@ record Decision(Kind kind, long tick, long afterMs) {
      */
     record Host(long handledTick, long sinceStartMs, LastRun lastRun, long sinceRunMs, long waitMs) {}
 
-    /** The reply to {@code next}. A service before 0.1.4 sends only the next tick and the time until then. */
+    /**
+     * The reply to {@code next}. A service before 0.1.4 sends only the next tick and the time until then. Later ones
+     * describe the latest tick too: it is {@code joinable} if it has begun, has no success and has attempts left,
+     * {@code catch_up} lets a host that started after it run it, and {@code recheck_ms} says when to ask again.
+     */
     record Next(JsonObject reply) {
         long number(String field, long otherwise) {
             return reply.get(field) instanceof JsonPrimitive value ? value.getAsLong() : otherwise;
@@ -90,7 +94,10 @@ record Decision(Kind kind, long tick, long afterMs) {
         return next.ageMs() > host.sinceStartMs() ? Arrival.AFTER : Arrival.BEFORE;
     }
 
-    /** Whether a tick came during an outage, or during this host's own run and within the wait timeout of its end. */
+    /**
+     * Whether a tick that this host has missed, for example in an outage, still gets a run. It does, unless it came
+     * during the host's own run, and had to wait longer than the wait timeout for the end of that run.
+     */
     private static boolean isStillDue(Next next, Host host) {
         long waitedMs = host.lastRun() == LastRun.NONE ? 0 : next.ageMs() - host.sinceRunMs();
         return waitedMs <= host.waitMs();

@@ -80,19 +80,20 @@ final class PrivateService implements Service {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        ServiceProcess process = locate(request.timeoutMs());
+        ServiceProcess process = awaitProcess(request.timeoutMs());
         try {
             PrivateConnection connection = begin(process, request, body);
             if (request.id() == null) {
-                return finish(process, connection);
+                return awaitOrClose(process, connection);
             }
+            // This request can bring a grant, so after an interrupt, another thread has to read its response.
             if (Background.wouldOccupyCarrier()) {
-                return Service.onAnotherThread(() -> finish(process, connection));
+                return Service.onAnotherThread(() -> awaitOrClose(process, connection));
             }
             try {
                 return await(process, connection);
             } catch (InterruptedException interrupted) {
-                throw new Abandoned(Background.submitForCaller(() -> finish(process, connection)));
+                throw new Abandoned(Background.submitForCaller(() -> awaitOrClose(process, connection)));
             }
         } catch (IOException error) {
             process.diagnose(EXIT_NOTICE_MS);
@@ -104,7 +105,7 @@ final class PrivateService implements Service {
     public CompletableFuture<Response> sendWithoutThread(Request request, byte[] body) {
         CompletableFuture<Response> response = new CompletableFuture<>();
         try {
-            ServiceProcess process = locate(0);
+            ServiceProcess process = awaitProcess(0);
             try {
                 poll(process, begin(process, request, body), response, 1);
             } catch (IOException error) {
@@ -117,7 +118,7 @@ final class PrivateService implements Service {
         return response;
     }
 
-    private ServiceProcess locate(long timeoutMs) throws ConnectException, InterruptedException {
+    private ServiceProcess awaitProcess(long timeoutMs) throws ConnectException, InterruptedException {
         CompletableFuture<ServiceProcess> start = started;
         try {
             return (isUsable(start) ? start : startIfNeeded()).get(timeoutMs, TimeUnit.MILLISECONDS);
@@ -161,7 +162,7 @@ final class PrivateService implements Service {
         }
     }
 
-    /** An interrupt leaves the connection open. */
+    /** Waits for the response, and returns the connection to the pool. An interrupt leaves the request open. */
     private static Response await(ServiceProcess process, PrivateConnection connection)
             throws IOException, InterruptedException {
         try {
@@ -175,7 +176,7 @@ final class PrivateService implements Service {
     }
 
     /** Like {@link #await}, but an interrupt closes the connection. */
-    private static Response finish(ServiceProcess process, PrivateConnection connection)
+    private static Response awaitOrClose(ServiceProcess process, PrivateConnection connection)
             throws IOException, InterruptedException {
         try {
             return await(process, connection);

@@ -19,8 +19,9 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
- * One run of {@code fencepost serve --private}, with the idle connections to it. The program ends when its stdin
- * closes, so it ends with the JVM, however that ends, and not with the thread that has started it.
+ * One run of {@code fencepost serve --private}, with a pool of idle connections. The program prints its address on
+ * stdout and its log on stderr, and reads from stdin whether to keep or release our leases at its end. It ends when
+ * stdin closes, so it ends with the JVM, however that ends, and not with the thread that has started it.
  */
 final class ServiceProcess {
     /** The service gives up on its store earlier. This limit is for a program that hangs. */
@@ -73,7 +74,7 @@ final class ServiceProcess {
         return service;
     }
 
-    /** Whether requests need another process. */
+    /** Whether the process has died or was told to end, so that requests need a new one. */
     boolean isRetired() {
         return isRetired.get();
     }

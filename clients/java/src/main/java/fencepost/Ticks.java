@@ -15,29 +15,29 @@ final class Ticks implements Job.Rounds<Run> {
     /** Timers stand still while the machine sleeps, so a wait for a tick reads the clocks this often. */
     private static final long READ_CLOCKS_MS = 10_000;
 
-    private final Acquisition<Run> begin;
+    private final Acquisition<Run> acquisition;
     private final Options options;
     private final Task<? super Run> task;
     private final Stopwatch started = new Stopwatch();
     /** The last warning from each source. The service repeats them at each tick. */
     private final Map<String, String> warnings = new HashMap<>();
     /** The latest tick for which {@code begin} has answered. */
-    private long handled = Long.MIN_VALUE;
+    private long handledTick = Long.MIN_VALUE;
     /** The tick for which the job calls {@code begin} now. */
-    private long awaited = Long.MIN_VALUE;
+    private long awaitedTick = Long.MIN_VALUE;
     /** Null before this host's first run. */
     private Stopwatch sinceRun;
     private LastRun lastRun = LastRun.NONE;
 
-    Ticks(Acquisition<Run> begin, Options options, Task<? super Run> task) {
-        this.begin = begin;
+    Ticks(Acquisition<Run> acquisition, Options options, Task<? super Run> task) {
+        this.acquisition = acquisition;
         this.options = options;
         this.task = task;
     }
 
     /** Asks for the next tick. The service reads the schedule, and its clock decides. */
     Reply askForNext() throws InterruptedException {
-        Endpoint job = begin.endpoint();
+        Endpoint job = acquisition.endpoint();
         JsonObject fields = options.toFields();
         Reply reply = job.failOver(() -> job.post("next", fields, Transport.TIMEOUT_MS));
         warnOnce("next", reply.body().get("warning"));
@@ -78,7 +78,8 @@ final class Ticks implements Job.Rounds<Run> {
         while (true) {
             Decision.Next next = new Decision.Next(askForNext().body());
             long sinceRunMs = sinceRun == null ? 0 : sinceRun.elapsedMs();
-            Decision.Host host = new Decision.Host(handled, started.elapsedMs(), lastRun, sinceRunMs, options.waitMs());
+            Decision.Host host =
+                    new Decision.Host(handledTick, started.elapsedMs(), lastRun, sinceRunMs, options.waitMs());
             if (Decision.arrivalOf(next, host) == Decision.Arrival.AFTER) {
                 warnOnce("missed", next.reply().get("missed"));
             }
@@ -88,11 +89,11 @@ final class Ticks implements Job.Rounds<Run> {
                 lastRun = LastRun.FAILED;
             }
             if (decision.kind() == Decision.Kind.RETRY) {
-                return;
+                return; // the job still awaits the tick of its failed run
             }
             sleep(decision.afterMs());
             if (decision.kind() != Decision.Kind.WAIT) {
-                awaited = decision.tick();
+                awaitedTick = decision.tick();
                 return;
             }
         }
@@ -100,13 +101,13 @@ final class Ticks implements Job.Rounds<Run> {
 
     private Run begin() throws InterruptedException {
         try {
-            Acquisition.Result<Run> begun = begin.await(options);
+            Acquisition.Result<Run> begun = acquisition.await(options);
             warnOnce("begin", begun.reply().body().get("warning"));
             JsonElement tick = begun.reply().body().get("tick_unix_ms");
-            handled = Math.max(handled, tick instanceof JsonPrimitive number ? number.getAsLong() : awaited);
+            handledTick = Math.max(handledTick, tick instanceof JsonPrimitive value ? value.getAsLong() : awaitedTick);
             return begun.lease();
         } catch (BusyException busy) {
-            handled = Math.max(handled, awaited);
+            handledTick = Math.max(handledTick, awaitedTick);
             throw busy;
         }
     }

@@ -12,8 +12,9 @@ final class Futures {
 
     /**
      * Returns what the caller gets for {@code result}, which is a {@link Future} or a {@link CompletionStage}. A plain
-     * {@link CompletableFuture} is replaced by one that completes after the release, and fails after a loss. We cannot
-     * replace other classes, so the caller gets the original, and a loss cancels it and is logged.
+     * {@link CompletableFuture} is replaced by one that completes after the release, and by default fails after a loss.
+     * We cannot replace other classes, so the caller gets the original. A loss is then logged, and cancels it if the
+     * loss would otherwise have interrupted the thread.
      */
     @SuppressWarnings("unchecked") // the replacement has the same class
     static <T> T holdUntilDone(Lease lease, T result) {

@@ -26,7 +26,7 @@ public final class Job implements AutoCloseable {
     private final Thread shutdownHook = new Thread(this::close);
     /** Whether the job is to start no further round. */
     private volatile boolean isClosed;
-    /** Whether closing the job also interrupts its task. It doesn't if the task closes its own job. */
+    /** Whether another thread has closed the job, and so interrupts it. A task that closes its own job runs on. */
     private volatile boolean isStopped;
 
     /** What a job repeats. */

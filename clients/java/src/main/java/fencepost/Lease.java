@@ -159,7 +159,7 @@ public class Lease implements AutoCloseable {
     /** From now on, a loss calls {@code stop} instead of interrupting the thread that took the lock. */
     void stopWorkBy(Runnable stop) {
         endOfThreadHold.complete(null);
-        synchronized (watchdog) {
+        synchronized (watchdog) { // it reports a loss within this monitor, so either it or this block calls `stop`
             boolean isLost = watchdog.poll() != null;
             stopWork = () -> Background.execute(stop);
             interrupt.withdraw();
@@ -187,12 +187,16 @@ public class Lease implements AutoCloseable {
         watchdog.giveUp("the client was closed");
     }
 
-    /** For {@link Several}, which sets a callback of its own. That one doesn't mean that the work runs elsewhere. */
+    /** Lets {@link #releaseIfOnThisThread} release a lease whose callback is only that of {@link Several}. */
     void workStaysOnThread() {
         hasCallback = false;
     }
 
-    /** Releases the lock if the thread that closes the client holds it, since that thread cannot wait for itself. */
+    /**
+     * Releases the lock if the thread that closes the client holds it, since that thread cannot wait for itself. A loss
+     * callback or a future suggests that the work runs on another thread, so such a lease stays. A released one counts
+     * as lost, which makes {@link #check} throw, but its holder is not interrupted.
+     */
     void releaseIfOnThisThread() {
         if (interrupt.isHolder() && !hasCallback && !endOfThreadHold.isDone()) {
             watchdog.mute();
@@ -231,7 +235,7 @@ public class Lease implements AutoCloseable {
                 + "overlapped with the next holder", loss);
     }
 
-    /** Stops the renewals and releases the lock. Returns the loss, or null if there was none or it had ended before. */
+    /** Stops the renewals, releases the lock, and returns the loss or null. Further calls only return null. */
     LeaseLostException end() {
         if (released.getAndSet(true)) {
             return null;

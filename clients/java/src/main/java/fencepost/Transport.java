@@ -85,7 +85,7 @@ final class Transport {
         return reply;
     }
 
-    /** Returns how many services to try. A private one is listed twice for its restart, so a slow one counts once. */
+    /** Returns how many services to try. A private one is listed twice, but has no successor if it is only slow. */
     int servicesToTry(FencepostException error) {
         boolean isSlow = error.code().equals("unavailable") || isTimeout(error.getCause());
         return isSlow && services.get(0) instanceof PrivateService ? 1 : services.size();

@@ -13,6 +13,7 @@ import { type Endpoint, type Reply, TIMEOUT_MS } from "./transport.js";
 const MAX_WAIT_MS = 600_000;
 /** A request that fails after this time was waiting, and a proxy may have cut it for that. */
 const WAITED_MS = 1000;
+const CANCEL_REQUEST_TIMEOUT_MS = 1000;
 /** After a cancellation, the client awaits the reply for this long, to release a grant. */
 const CANCEL_TIMEOUT_MS = 5000;
 
@@ -22,8 +23,8 @@ export interface Acquisition<T> {
   endpoint: Endpoint;
   operation: "take" | "campaign" | "begin";
   fields: object;
-  /** How much longer than its wait timeout the service may take, beyond the usual. */
-  delayMs?: number;
+  /** How much longer than the wait timeout and `TIMEOUT_MS` the reply may take. */
+  extraTimeMs?: number;
   /** Turns the reply into the result, and starts the lease if there is one. */
   accept(reply: Reply): Promise<T>;
   /** Releases a result that the caller no longer awaits. */
@@ -95,9 +96,9 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
 }
 
 async function request(acquisition: Acquisition<unknown>, waitMs: number, signal: AbortSignal): Promise<Reply> {
-  const { endpoint, operation, delayMs = 0 } = acquisition;
+  const { endpoint, operation, extraTimeMs = 0 } = acquisition;
   const fields = { wait: toSpan(waitMs), ...acquisition.fields };
-  const timeoutMs = waitMs + delayMs + TIMEOUT_MS;
+  const timeoutMs = waitMs + extraTimeMs + TIMEOUT_MS;
   signal.throwIfAborted();
   const { transport, service } = endpoint;
   const id = randomUUID();
@@ -109,7 +110,8 @@ async function request(acquisition: Acquisition<unknown>, waitMs: number, signal
     answered.signal.addEventListener("abort", () => clearTimeout(timer));
     // The cancellation can overtake its request, and a load balancer can send it to another service.
     for (let pauseMs = 10; !answered.signal.aborted; pauseMs = Math.min(2 * pauseMs, RETRY_MS)) {
-      await transport.send(service, { path: "cancel", fields: { request: id }, timeoutMs: WAITED_MS }).catch(() => {});
+      const cancellation = { path: "cancel", fields: { request: id }, timeoutMs: CANCEL_REQUEST_TIMEOUT_MS };
+      await transport.send(service, cancellation).catch(() => {});
       await pause(pauseMs, answered.signal);
     }
   };

@@ -23,7 +23,7 @@ export class Activities {
   #onIdle: (() => void) | undefined;
 
   /** Throws if the client is closed. */
-  check(): void {
+  checkOpen(): void {
     if (this.#isClosed) throw closed();
   }
 
@@ -38,7 +38,7 @@ export class Activities {
 
   /** Lists a call. Its signal aborts with `signal`, and at `close`. */
   begin(signal: AbortSignal | undefined): Call {
-    this.check();
+    this.checkOpen();
     const either = new AbortController();
     const unlink = forwardAbort([signal], either);
     const remove = this.add({ stop: (reason) => either.abort(reason) });

@@ -29,8 +29,9 @@ import { localTimeZone, Ticks } from "./ticks.js";
 import { Endpoint, type Reply, STORE_RETRY_MS, Transport } from "./transport.js";
 import { type OnlyWork, optionsAndWork, type Work } from "./work.js";
 
-/** `begin` of a job can wait for a tick that is this near. It is also the default pause between attempts. */
+// Beyond its wait timeout, `begin` of a job can wait for a tick that is this near, and for the retry pause.
 const TICK_DELAY_MS = 10_000;
+const DEFAULT_RETRY_PAUSE_MS = 10_000;
 
 /** The current leader of an election, as `leader` reports it. */
 export interface Leader {
@@ -53,11 +54,11 @@ export interface Leader {
  */
 export class Fencepost implements AsyncDisposable {
   #transport: Transport;
-  readonly #client: string;
+  readonly #label: string;
   readonly #activities = new Activities();
   readonly #nesting = new NestingCheck();
   #closed: Promise<void> | undefined;
-  #hasWarned = false;
+  #hasWarnedOfServiceDeath = false;
 
   /**
    * Connects to a store, such as `redis://10.0.0.5`, and returns a client for it. The client starts a private service,
@@ -85,8 +86,8 @@ export class Fencepost implements AsyncDisposable {
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
     warnUnlessObject(options);
     this.#transport = new Transport([url].flat().map((each) => serviceAt(each, options)));
-    this.#client = options.client ?? `${hostname()} pid ${process.pid}`;
-    warnOfPassword("label", String(this.#client));
+    this.#label = options.client ?? `${hostname()} pid ${process.pid}`;
+    warnOfPassword("label", String(this.#label));
   }
 
   /** The same call with default options. */
@@ -177,7 +178,7 @@ export class Fencepost implements AsyncDisposable {
    * during an outage instead of returning a leader that may be out of date.
    */
   async leader(name: string): Promise<Leader | undefined> {
-    this.#activities.check();
+    this.#activities.checkOpen();
     const { body } = await new Endpoint(this.#transport, "elections", name).get();
     const leader = body.leader as { term_str: string; word: string } | null;
     return leader ? { term: BigInt(leader.term_str), value: leader.word } : undefined;
@@ -241,10 +242,10 @@ export class Fencepost implements AsyncDisposable {
       const lease = await this.#hold(endpoint, reply, "finish");
       return Object.assign(lease, { tick: new Date(Number(tick_unix_ms)), attempt: Number(attempt) });
     };
-    const delayMs = TICK_DELAY_MS + (options.retryPauseMs ?? TICK_DELAY_MS);
+    const extraTimeMs = TICK_DELAY_MS + (options.retryPauseMs ?? DEFAULT_RETRY_PAUSE_MS);
     await repeat(name, options, this.#activities, async (stop) => {
       await ticks.untilDue(stop);
-      const begin = () => this.#acquire(endpoint, "begin", { ...terms, waitMs, signal: stop }, accept, delayMs);
+      const begin = () => this.#acquire(endpoint, "begin", { ...terms, waitMs, signal: stop }, accept, extraTimeMs);
       const run = await begin().catch((error) => {
         if (error instanceof BusyError) ticks.markHandled();
         // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.
@@ -312,13 +313,13 @@ export class Fencepost implements AsyncDisposable {
     operation: Acquisition<T>["operation"],
     { waitMs, signal, ...others }: Options,
     accept: Acquisition<T>["accept"],
-    delayMs = 0,
+    extraTimeMs = 0,
   ): Promise<T> {
     warnOfPassword("name", endpoint.name);
-    const fields = Object.assign(toFields(others), { client: this.#client });
+    const fields = Object.assign(toFields(others), { client: this.#label });
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
     const activities = this.#activities;
-    const wait = acquire({ activities, endpoint, operation, fields, delayMs, accept, discard }, waitMs, signal);
+    const wait = acquire({ activities, endpoint, operation, fields, extraTimeMs, accept, discard }, waitMs, signal);
     const { permits = Infinity, of = 0 }: LockOptions = others as object;
     // A nested call is no deadlock if it doesn't wait, or if the semaphore has room for its permits a second time.
     const fitsTwice = 2 * permits <= of;
@@ -327,8 +328,8 @@ export class Fencepost implements AsyncDisposable {
 
   #hold(endpoint: Endpoint, reply: Reply, releaseOperation: ReleaseOperation, fields = {}): Promise<RenewedLease> {
     const grant = parseGrant(reply);
-    if (grant.endsWithService && !this.#hasWarned) {
-      this.#hasWarned = true;
+    if (grant.endsWithService && !this.#hasWarnedOfServiceDeath) {
+      this.#hasWarnedOfServiceDeath = true;
       warn(
         "if the service dies, its store frees all locks before their holders notice; " +
           "check fences at the resource, or use a store with TTLs",

@@ -11,11 +11,11 @@ import type { Watchdog } from "./watchdog.js";
 /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
 const RELEASE_TIMEOUT_MS = 5000;
 /**
- * If another release has given up within the last `FOLLOWS_MS`, this one makes a single short attempt. Otherwise the
+ * If another release has given up within the last `RECENTLY_MS`, this one makes a single short attempt. Otherwise the
  * waits of nested blocks would add up to more than Docker allows for a stop.
  */
 const SHORT_TIMEOUT_MS = 500;
-const FOLLOWS_MS = 2000;
+const RECENTLY_MS = 2000;
 const BACKGROUND_PAUSE_MS = 2000;
 
 export type ReleaseOperation = "release" | "resign" | "leave" | "finish";
@@ -35,7 +35,7 @@ export async function sendRelease(release: Release): Promise<void> {
   // A run without a recorded end counts as failed, so it always gets the full wait.
   const isRun = operation === "finish";
   const isWorthRepeating = isRun || !isLost;
-  const isShort = !isRun && (transport.sinceVainRelease?.elapsedMs ?? Infinity) < FOLLOWS_MS;
+  const isShort = !isRun && (transport.sinceReleaseGaveUp?.elapsedMs ?? Infinity) < RECENTLY_MS;
 
   const began = new Stopwatch();
   let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
@@ -63,7 +63,7 @@ export async function sendRelease(release: Release): Promise<void> {
       if (!(error instanceof UnavailableError)) throw error;
 
       const isOver = remainingMs() <= 0;
-      if (isOver) transport.sinceVainRelease = new Stopwatch();
+      if (isOver) transport.sinceReleaseGaveUp = new Stopwatch();
       // The service tries to end a run for longer than the caller waits, so the store's error may only come later.
       const isReasonKnown = !isRun || hasCode(error, "unavailable");
       if (isOver && isWorthRepeating) repeatInBackground(release, isReasonKnown);

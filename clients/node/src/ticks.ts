@@ -14,9 +14,9 @@ export class Ticks {
   readonly #started = new Stopwatch();
   readonly #warnings = new Map<string, string>();
   /** The latest tick for which `begin` has answered. */
-  #handled = -Infinity;
+  #handledTick = -Infinity;
   /** The tick for which the job calls `begin` now. */
-  #awaited = -Infinity;
+  #awaitedTick = -Infinity;
   #sinceRun: Stopwatch | undefined;
   #lastRun: LastRun = "none";
 
@@ -40,14 +40,14 @@ export class Ticks {
       if (decision.kind === "retry") return;
       await sleep(decision.afterMs, signal);
       if (decision.kind === "wait") continue;
-      this.#awaited = decision.tick;
+      this.#awaitedTick = decision.tick;
       return;
     }
   }
 
   /** Notes that `begin` has answered for a tick. If the lock stayed busy, its answer names none. */
-  markHandled(tick = this.#awaited): void {
-    this.#handled = Math.max(this.#handled, tick);
+  markHandled(tick = this.#awaitedTick): void {
+    this.#handledTick = Math.max(this.#handledTick, tick);
   }
 
   /** The run counts as failed until `markRunSucceeded`. */
@@ -69,7 +69,7 @@ export class Ticks {
 
   #host(): Host {
     return {
-      handledTick: this.#handled,
+      handledTick: this.#handledTick,
       sinceStartMs: this.#started.elapsedMs,
       lastRun: this.#lastRun,
       sinceRunMs: this.#sinceRun?.elapsedMs,

@@ -96,7 +96,7 @@ export class Watchdog {
   #tick(): void {
     this.#alarm?.cancel();
     if (this.#pollRealLoss() || !this.#running) return;
-    if (this.#grant.sent.elapsedMs >= this.#renewAtMs) this.#renewOrEnqueue();
+    if (this.#grant.sent.elapsedMs >= this.#renewAtMs) this.#enqueueOrOvertake();
     const pauseMs = Math.min(this.#renewAtMs - this.#grant.sent.elapsedMs, this.remainingMs);
     this.#alarm = new Alarm(pauseMs, () => this.#tick());
   }
@@ -105,7 +105,7 @@ export class Watchdog {
    * A renewal waits for its turn for a quarter of the time that is left, so that others which hang cannot cost it its
    * lease (R1). It never waits if it is how the holder learns that the service has died.
    */
-  #renewOrEnqueue(): void {
+  #enqueueOrOvertake(): void {
     if (!this.#grant.endsWithService && this.#endpoint.transport.renewals.enqueueIfFull(this.#atTurn)) {
       this.#renewAtMs = this.#grant.sent.elapsedMs + this.remainingMs / 4;
     } else {

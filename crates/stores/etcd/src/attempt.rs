@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The length of a quiet period in round trips: one for the barrier to settle, one for the rejected claims to learn its
-/// revision, and one for their next try.
+/// revision, and one for their next try. It lasts at most half the `timeout`, since a release must end in time too.
 const QUIET_ROUND_TRIPS: u32 = 3;
 
 /// The answer to the transaction of a claim.
@@ -113,7 +113,7 @@ pub(crate) async fn send(
             if raised != barrier {
                 let now = client.clock.now();
                 let round_trip = now.since(sent_at);
-                session.begin_quiet_period(now, timeout.min(round_trip * QUIET_ROUND_TRIPS));
+                session.begin_quiet_period(now, (round_trip * QUIET_ROUND_TRIPS).min(timeout / 2));
                 follow_barrier(client, &session, barrier, raised).await?;
                 // One repeat is always allowed, since the first try may have spent its time at a frozen member.
                 if give_up_at.is_some_and(|limit| now.after(round_trip) > limit) {

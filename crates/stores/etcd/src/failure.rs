@@ -56,7 +56,7 @@ pub(crate) fn place_lost() -> Failure {
 /// The session's barrier has rejected a claim again and again.
 pub(crate) fn crowded_out() -> Failure {
     Failure::unanswered(
-        "etcd is slow, and this client's other callers keep giving up, which makes it reject this claim",
+        "etcd kept rejecting this claim, because other callers of this client gave up before their replies",
     )
     .advise("give those callers a wait timeout of zero, or one well above etcd's latency")
 }

@@ -12,7 +12,7 @@ use super::*;
 
 /// A client whose connection can be broken, and a second client that observes the locks.
 struct Broken {
-    _cluster: EtcdCluster,
+    cluster: EtcdCluster,
     network: Network,
     ours: Arc<EtcdStore>,
     observer: Arc<EtcdStore>,
@@ -26,7 +26,7 @@ impl Broken {
         let warm_up = take(&ours, "warm-up", TTL).await;
         release(&ours, &warm_up).await;
         let observer = client(&cluster).await;
-        Self { _cluster: cluster, network, ours, observer }
+        Self { cluster, network, ours, observer }
     }
 
     /// Lets etcd apply the request, and breaks the connection before the reply.
@@ -89,7 +89,7 @@ async fn c2_a_claim_whose_connection_breaks_is_of_unknown_outcome() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcd"]
 async fn c2_a_claim_whose_member_cannot_be_reached_again_is_of_unknown_outcome() {
-    let Broken { _cluster, network, ours, observer } = Broken::start().await;
+    let Broken { cluster: _cluster, network, ours, observer } = Broken::start().await;
     let claim = claim("x", TTL);
     network.set(Condition::LostReplies);
     let ends = async {
@@ -210,4 +210,25 @@ async fn c1_callers_that_give_up_do_not_starve_other_locks() {
         _ = futures_util::future::join_all((70..100).step_by(4).map(ms).map(impatient)) => {}
     }
     eventually(SOON * 4, "the crowd has left", async || broken.on("busy").await == (1, 0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn t3_a_claim_that_the_barrier_keeps_rejecting_ends_at_the_timeout() {
+    let Broken { cluster, network, observer, .. } = Broken::start().await;
+    let ours = open(&format!("etcd://{}?timeout=3s", network.address)).await.unwrap();
+    take(&ours, "warm-up", TTL).await;
+    network.set(Condition::SlowReplies(ms(1000)));
+    let abandoned = claim("abandoned", TTL);
+    tokio::time::timeout(ms(100), ours.claim(&abandoned, Patience::Once)).await.unwrap_err();
+    release(&ours, &abandoned).await;
+    let barrier = cluster.etcdctl(&["get", "--prefix", "--keys-only", "fencepost/sessions/"]);
+    let raise = || cluster.etcdctl(&["put", barrier.trim(), ""]);
+
+    raise();
+    let claiming = tokio::spawn(async move { ours.claim(&claim("free", TTL), Patience::Once).await });
+    eventually(SOON * 2, "the claim ends", async || !raise().is_empty() && claiming.is_finished()).await;
+    let error = claiming.await.unwrap().unwrap_err();
+    assert!(error.is_worth_waiting_out() && error.to_string().contains("kept rejecting"), "{error}");
+    assert!(observer.inspect(Some(&name("free"))).await.unwrap().is_empty());
 }

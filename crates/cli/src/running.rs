@@ -2,14 +2,12 @@
 //!
 //! The [`supervisor`] renews the lease, and sends each new deadline over the [`wire`] to the [`guardian`], a forked
 //! process that starts and stops the command. ARCHITECTURE.md draws these processes. The [`relay`] passes the command's
-//! output on, and [`history`] records how it has ended, which `supervisor/ending.rs` turns into the exit code. If the
-//! store is slow to take that record, [`slow_record`] logs the exit code first.
+//! output on, and [`history`] records how it has ended, which `supervisor/ending.rs` turns into the exit code.
 
 pub(crate) mod background;
 pub(crate) mod guardian;
 pub(crate) mod history;
 pub(crate) mod relay;
-pub(crate) mod slow_record;
 mod start_failure;
 pub(crate) mod supervisor;
 pub(crate) mod traps;

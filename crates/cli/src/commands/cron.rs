@@ -26,6 +26,7 @@ mod options;
 mod report;
 mod retired;
 mod shell;
+mod slow_record;
 mod source;
 mod subject;
 mod syntax;

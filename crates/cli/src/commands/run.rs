@@ -42,7 +42,6 @@ use crate::{
         guardian::LockedCommand,
         history,
         relay::Relay,
-        slow_record::SlowRecord,
         supervisor::{End, Outcome, Supervisor},
     },
 };
@@ -299,8 +298,7 @@ impl Invocation<'_> {
         let grant = GrantInfo { tick: Some((turn.tick_unix_ms(), turn.attempt())), ..held.grant_info() };
         let outcome = self.supervisor.run_with(held, grant).await;
         let recording = history::explained(recording, &outcome, stderr).await;
-        let slow_record = SlowRecord::new(self.supervisor.locked.global, None, &outcome);
-        (slow_record.beside(history::finish_tick(turn, recording, outcome)).await, Some(note))
+        (history::finish_tick(turn, recording, outcome).await, Some(note))
     }
 
     /// `--once-per`: claims the turn under the lock, so that no host finds the command due while another one runs it.

@@ -128,7 +128,9 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
                 global.warn_of_local_directory("has its own locks");
             }
         }
-        if let Err(error) = systemd::notify("READY=1") {
+        if !systemd::has_started_another_process()
+            && let Err(error) = systemd::notify("READY=1")
+        {
             say(format!("warning: cannot notify systemd that this service is ready: {error}"));
         }
 

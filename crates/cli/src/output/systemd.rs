@@ -27,6 +27,13 @@ pub(crate) fn notify(message: &str) -> io::Result<()> {
     ours.send_to_addr(message.as_bytes(), &address).map(drop)
 }
 
+/// Whether this process has only inherited its unit from a program that systemd started, and that decides by itself
+/// when the unit is ready.
+#[cfg(feature = "serve")]
+pub(crate) fn has_started_another_process() -> bool {
+    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid != std::process::id().to_string())
+}
+
 /// Sets the line that `systemctl status` shows. It ignores a failure, since the next status replaces this one.
 pub(crate) fn notify_status(line: &str) {
     let _ = notify(&format!("STATUS={}", display::harmless(line)));

@@ -2,10 +2,7 @@
 
 use fencepost_servers::{DenoKvServer, MysqlServer, PostgresServer};
 
-use crate::{
-    schedules::daily,
-    world::{World, nobodys_address},
-};
+use crate::world::{World, nobodys_address};
 
 #[test]
 #[ignore = "needs Redis"]
@@ -85,24 +82,20 @@ fn only_a_url_that_has_never_worked_is_doubted() {
     assert!(newcomer.stderr.contains("correct the host and port in the URL"), "{}", newcomer.stderr);
 }
 
-/// A service manager may kill `fencepost` during that wait, and the exit code is then known nowhere else.
 #[test]
 #[ignore = "needs Redis"]
-fn a_result_that_has_to_wait_for_the_store_is_reported_first() {
+fn once_says_that_its_result_waits_for_the_store() {
     let (server, world) = World::on_redis(&[]);
     let done = world.directory.path().join("done");
     let script = format!("echo started; until test -e {}; do sleep 0.1; done; exit 3", done.display());
-    let (schedule, _) = daily();
-    let on_schedule = world.run(&["--schedule", &schedule, "--time-zone=UTC", "--ttl=5m"], "a", &script);
-    let mut jobs = [on_schedule, world.start(&["once", "--ttl=5m", "b", "--", "sh", "-c", &script])];
-    jobs.iter_mut().for_each(|job| assert_eq!(job.line(), "started"));
+    let mut once = world.start(&["once", "--ttl=5m", "b", "--", "sh", "-c", &script]);
+    assert_eq!(once.line(), "started");
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     std::fs::write(done, "").unwrap();
-    jobs[0].error_with("the run ended with exit code 3, but");
-    jobs[1].error_with("still waiting for the store");
+    once.error_with("still waiting for the store");
 
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    assert_eq!(jobs.map(|job| job.ended().code), [3, 3]);
+    assert_eq!(once.ended().code, 3);
 }
 
 fn waits_until_writable(world: &World, cause: &str, make_writable: impl FnOnce()) {

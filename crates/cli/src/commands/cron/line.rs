@@ -25,7 +25,7 @@ use fencepost::{
 use tokio::sync::watch;
 use tracing::Level;
 
-use super::{crontab::Entry, host::Host, timing};
+use super::{crontab::Entry, host::Host, slow_record::SlowRecord, timing};
 use crate::{
     acquiring::any_lease::{AnyLease, GrantInfo},
     output::{
@@ -36,7 +36,6 @@ use crate::{
         background::Programs,
         history,
         relay::Relay,
-        slow_record::SlowRecord,
         supervisor::{End, HELD_TOO_LONG, NOT_RENEWED, Outcome, Supervisor},
     },
 };
@@ -280,7 +279,7 @@ impl Run<'_> {
     /// Stores the end of the run, and logs its exit code first if that takes long.
     async fn record(&self, trigger: Trigger, recording: Recording, outcome: Outcome) -> Outcome {
         let Line { host, entry, .. } = self.line;
-        let slow_record = SlowRecord::new(host.global, Some(&entry.launch.name), &outcome);
+        let slow_record = SlowRecord::new(host.global, &entry.launch.name, &outcome);
         slow_record.beside(self.store_end(trigger, recording, outcome)).await
     }
 

@@ -10,19 +10,18 @@ use tracing::Level;
 
 use crate::{arguments::Global, output::exit, running::supervisor::Outcome};
 
-/// Long enough for a healthy store, so that the system's cron has nothing to mail.
+/// Long enough for a healthy store, so that an ordinary run logs only its verdict.
 const USUAL_WITHIN: Duration = Duration::from_secs(2);
 
 /// One warning for a run whose record is slow.
-pub(crate) struct SlowRecord<'a> {
+pub(super) struct SlowRecord<'a> {
     global: &'a Global,
-    /// The job's name, in a log that has the lines of several jobs.
-    job: Option<&'a str>,
+    job: &'a str,
     warning: String,
 }
 
 impl<'a> SlowRecord<'a> {
-    pub(crate) fn new(global: &'a Global, job: Option<&'a str>, outcome: &Outcome) -> Self {
+    pub(super) fn new(global: &'a Global, job: &'a str, outcome: &Outcome) -> Self {
         let exit_code = outcome.ending.exit_code;
         let reason = outcome.reason().map(|reason| format!(" ({reason})")).unwrap_or_default();
         let warning = format!(
@@ -33,13 +32,13 @@ impl<'a> SlowRecord<'a> {
     }
 
     /// Awaits `recording`, and prints the warning if that takes long.
-    pub(crate) async fn beside<T>(self, recording: impl Future<Output = T>) -> T {
+    pub(super) async fn beside<T>(self, recording: impl Future<Output = T>) -> T {
         let mut recording = pin!(recording);
         if let Some(recorded) = clock::within(&BootClock, USUAL_WITHIN, &mut recording).await {
             return recorded;
         }
         if self.global.warns() {
-            exit::log(Level::WARN, self.job, &self.warning);
+            exit::log(Level::WARN, Some(self.job), &self.warning);
         }
         recording.await
     }

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Union, overload
 
 from fencepost import _native
-from fencepost._leases import BaseLease
+from fencepost._leases import BaseLease, logger
 from fencepost._options import Span
 from fencepost._warnings import warn
 from fencepost.errors import Invalid
@@ -172,7 +172,8 @@ def _own_name(function: Callable[..., object]) -> str:
     name = name_of(function)
     # uWSGI and mod_wsgi name the module of a WSGI script after its path, which often differs between releases.
     if name.startswith(("uwsgi_file_", "_mod_wsgi_")):
-        warn(f"the lock {name!r} is named after this script's path, so a copy elsewhere takes another lock; set `name`")
+        message = "the lock %r is named after this script's path, so a copy elsewhere takes another lock; set `name`"
+        logger.warning(message, name)
     return name
 
 

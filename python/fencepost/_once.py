@@ -51,7 +51,7 @@ class Once:
         try:
             yield
         except Error as error:
-            error.http_status = _http_status(error, self._key)
+            _with_status(_http_status(error, self._key), error)
             raise
 
     def run(self, claim: _native.Work, work: Callable[[], object]) -> Any:
@@ -183,7 +183,7 @@ def _http_status(error: Error, key: str) -> int | None:
 
 def _clear_http_status(error: BaseException) -> None:
     """Keep the refusal of a `once` inside the work from passing for that of the call around it."""
-    if isinstance(error, Error):
+    if isinstance(error, Error) and error._has_status_of_once:
         error.http_status = None
     elif sys.version_info >= (3, 11) and isinstance(error, builtins.BaseExceptionGroup):
         for each in error.exceptions:

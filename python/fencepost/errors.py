@@ -40,6 +40,7 @@ class Error(Exception):
     503 if the store is unavailable or the lease has ended. All other errors have None, including those of the work.
     """
     _is_of_closed_client = False
+    _has_status_of_once = False
 
     def __init__(
         self, message: str, *, lock: str | None = None, applied: bool | None = False, retry: bool = False
@@ -113,6 +114,6 @@ class LockWarning(RuntimeWarning):
     """The program uses a lock in a way that is almost always a mistake."""
 
 
-def _with_status(status: int, error: Error) -> Error:
-    error.http_status = status
+def _with_status(status: int | None, error: Error) -> Error:
+    error.http_status, error._has_status_of_once = status, True
     return error

@@ -6,7 +6,7 @@ use fencepost::{
     error::{Applied, Retry},
     once::Refusal,
 };
-use pyo3::{prelude::*, types::PyDict};
+use pyo3::{prelude::*, sync::PyOnceLock, types::PyDict};
 use serde::Serialize;
 
 /// The text without the passwords of its URLs, for what Python formats itself.
@@ -23,11 +23,23 @@ fn exception(
     fill: impl FnOnce(&Bound<'_, PyDict>) -> PyResult<()>,
 ) -> PyErr {
     let attributes = PyDict::new(py);
-    let made = fill(&attributes).and_then(|()| {
-        // Not cached, because each sub-interpreter has its own classes, and its `except` matches no others.
-        py.import("fencepost.errors")?.getattr(class)?.call((message,), Some(&attributes))
-    });
+    let made = fill(&attributes).and_then(|()| classes(py)?.getattr(class)?.call((message,), Some(&attributes)));
     made.map_or_else(|failed| failed, PyErr::from_value)
+}
+
+/// The module with the exception classes.
+///
+/// Each sub-interpreter has its own, and its `except` matches no others, so this imports it every time. The first one
+/// serves only while Python shuts down, when a `__del__` can no longer import anything.
+fn classes(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
+    static FIRST: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+    match py.import("fencepost.errors") {
+        Ok(module) => {
+            FIRST.get_or_init(py, || module.clone().unbind());
+            Ok(module)
+        }
+        Err(error) => FIRST.get(py).map(|first| first.bind(py).clone()).ok_or(error),
+    }
 }
 
 pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {

@@ -39,11 +39,12 @@ def test_a_python_that_ends_inside_cs_exit_can_use_and_release_locks(
 
 
 @pytest.mark.parametrize("module", ["uwsgi_file__srv_v7_app", "_mod_wsgi_952abfc53d571b868144d03fa4e43e55"])
-def test_a_lock_that_is_named_after_a_path_gets_a_warning(module: str) -> None:
+def test_a_lock_that_is_named_after_a_path_gets_a_warning(module: str, caplog: pytest.LogCaptureFixture) -> None:
     names = {"__name__": module, "locks": fencepost.open("memory:hosts")}
     run("@locks.exclusive('ship')\ndef ship(): ...", **names)
-    with pytest.warns(fencepost.LockWarning, match="set `name`"):
-        run("@locks.exclusive()\ndef ship(): ...", **names)
+    assert not caplog.text
+    run("@locks.exclusive()\ndef ship(): ...", **names)
+    assert "set `name`" in caplog.text
 
 
 @pytest.mark.parametrize("group", ["", "localhost|/shop"])
@@ -53,6 +54,22 @@ def test_a_sub_interpreter_of_mod_wsgi_gets_a_warning(
     monkeypatch.setitem(sys.modules, "mod_wsgi", SimpleNamespace(application_group=group))
     fencepost.open("memory:hosts")
     assert ("WSGIApplicationGroup %{GLOBAL}" in caplog.text) == bool(group)
+
+
+def test_a_finalizer_can_catch_its_errors_when_python_no_longer_imports(program: Program) -> None:
+    ended = program("""
+        import contextlib, os
+        with contextlib.suppress(fencepost.Invalid):
+            locks.lock("").acquire()
+        class Last:
+            def __del__(self, check=locks.lock("a").acquire().check, Error=fencepost.Error, write=os.write):
+                try:
+                    check()
+                except Error:
+                    write(1, b"caught")
+        last = Last()
+    """)
+    assert ended.communicate(timeout=20) == ("caught", "")
 
 
 def test_each_interpreter_can_catch_its_errors() -> None:

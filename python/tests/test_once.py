@@ -149,6 +149,15 @@ def test_an_error_of_the_work_has_no_http_status(once: Call, locks: fencepost.Lo
     assert status_of(once, "a", lambda: locks.once("a", pytest.fail)) is None
 
 
+def test_the_work_keeps_an_http_status_of_its_own(once: Call) -> None:
+    def decline() -> None:
+        error = fencepost.Invalid("declined")
+        error.http_status = 402
+        raise error
+
+    assert status_of(once, "a", decline) == 402
+
+
 @pytest.mark.parametrize("shield", [False, True])
 def test_a_refusal_in_a_task_group_of_the_work_has_no_http_status(locks: fencepost.Locks, shield: bool) -> None:
     if sys.version_info < (3, 11):

@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { eventually, redisCli, Servers, TOKEN } from "./servers.js";
+import { eventually, read, redisCli, Servers, TOKEN } from "./servers.js";
 
 const ttl = "10m";
 
@@ -49,6 +49,36 @@ describe("failed releases", { concurrency: 3, timeout: 180_000 }, () => {
     await eventually(async () => (await holders("a")) === 0);
   });
 
+  it("failed release: a repeated resignation that finds the lease gone withdraws the leader value", async (test) => {
+    const { redis, service, shared } = await setUp(test);
+    const { owner, term_str: term } = await post(shared, "elections/a/campaign", { ttl });
+    await post(shared, "locks/a/release", { owner }); // all that the first request has achieved
+    redis.pause();
+    const resigned = post(shared, "elections/a/resign", { owner, term, word: "" });
+    await sleep(1500).then(() => redis.resume());
+    assert.equal((await resigned).status, 410);
+    assert.equal((await read<{ leader: unknown }>(service, "/v1/elections/a")).leader, null);
+  });
+
+  it("failed release: a private service whose parent ends first records the work that is done", async (test) => {
+    const { redis, service, shared, own, child, holders } = await setUp(test);
+    const { owner: worker } = await post(own, "once/a/begin", { ttl });
+    const { owner: runner } = await post(own, "jobs/b/begin", { ttl, schedule: "* * * * * *" });
+    await redisCli(redis, "config", "set", "maxmemory", "1"); // releases still work
+    const dying = { ...own, signal: AbortSignal.timeout(500) };
+    await Promise.allSettled([
+      post(dying, "once/a/keep", { owner: worker, result: "paid" }),
+      post(dying, "jobs/b/finish", { owner: runner, outcome: "succeeded" }),
+    ]);
+    child.stdin.end("release\n");
+    await sleep(500);
+    assert.deepEqual(await Promise.all(["once/a", "b"].map(holders)), [1, 1]);
+
+    await Promise.all([once(child, "exit"), redisCli(redis, "config", "set", "maxmemory", "0")]);
+    assert.match(JSON.stringify(await read(service, "/v1/jobs/b")), /"outcome":"succeeded"/);
+    assert.equal((await post(shared, "once/a/begin", {})).result, "paid");
+  });
+
   it("failed release: a private service whose parent ends waits for a store that restarts", async (test) => {
     const { redis, own, child, holders } = await setUp(test);
     await post(own, "locks/a/take", { ttl });
@@ -72,7 +102,7 @@ async function setUp(test: TestContext) {
   const shared = { host: "127.0.0.1", port: service.port, headers: { authorization: `Bearer ${TOKEN}` } };
   // Not through a service, which may still be reconnecting.
   const holders = async (name: string) => Number(await redisCli(redis, "exists", `fencepost:{${name}}`));
-  return { redis, shared, own, child, holders };
+  return { redis, service, shared, own, child, holders };
 }
 
 async function post(service: RequestOptions, path: string, fields: object): Promise<Record<string, unknown>> {

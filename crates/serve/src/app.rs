@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Locks, observe::DetachedLosses};
+use fencepost::{Efficiency, Locks, clock, observe::DetachedLosses};
 use fencepost_core::files::Files;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::sync::watch;
 
 use crate::{
     auth::Tokens, cancellable::Cancellable, config::Config, leaderships::Leaderships, parent::ParentLeases,
-    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, usage::Usage,
-    watcher::Watcher,
+    problem::Problem, rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams,
+    usage::Usage, watcher::Watcher,
 };
 
 /// How many leases of its parent a private service releases at a time.
 const RELEASES_AT_ONCE: usize = 256;
+/// How long an ending private service waits for [`App::record`]. A closing client waits as long for its releases.
+const RECORD_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(crate) struct App {
@@ -30,6 +33,8 @@ pub(crate) struct App {
     pub(crate) warnings: Warnings,
     pub(crate) leaderships: Leaderships,
     pub(crate) losses: DetachedLosses,
+    /// Has a receiver for each task of [`App::record`].
+    recordings: watch::Sender<()>,
 }
 
 impl App {
@@ -53,7 +58,24 @@ impl App {
             watcher: Watcher::default(),
             warnings: Warnings::default(),
             leaderships: Leaderships::default(),
+            recordings: watch::Sender::new(()),
         }
+    }
+
+    /// Runs a request that records the end of some work. It goes on if its client leaves, because the next holder would
+    /// otherwise repeat that work.
+    pub(crate) async fn record<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let pending = self.recordings.subscribe();
+        tokio::spawn(request.inspect(|_| drop(pending))).await.map_err(|_| Problem::stopping())
+    }
+
+    /// Keeps the final releases of a private service from overtaking [`App::record`]. `false` if the time ran out.
+    pub(crate) async fn await_recordings(&self) -> bool {
+        !self.parent_leases.are_released_at_end()
+            || clock::within(&**self.locks.clock(), RECORD_WITHIN, self.recordings.closed()).await.is_some()
     }
 
     /// Whether a stopping service must go on, because it has leases that would end with this process and that their

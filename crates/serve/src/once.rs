@@ -179,8 +179,13 @@ pub(crate) async fn renew(
 pub(crate) async fn keep(
     State(app): State<Arc<App>>,
     Name(key): Name,
-    Body(Keep { owner, result, without_result }): Body<Keep>,
+    Body(keep): Body<Keep>,
 ) -> Result<StatusCode, Problem> {
+    app.record(keep_result(app.clone(), key, keep)).await?
+}
+
+async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusCode, Problem> {
+    let Keep { owner, result, without_result } = keep;
     if without_result == Some(true) && !result.is_null() {
         return Err(Problem::field("without_result", "leave out `result`"));
     }

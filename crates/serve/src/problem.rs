@@ -125,6 +125,10 @@ impl Problem {
         Self::new(LOST, format!("the lease of {name} is lost: {why}; stop the work that the lock protects"))
     }
 
+    pub(crate) fn is_lost(&self) -> bool {
+        self.kind.strip_prefix("/problems/") == Some(LOST.0)
+    }
+
     pub(crate) fn stopping() -> Self {
         Self::new(STOPPING, "the service is stopping and grants no locks; try again in a moment")
     }

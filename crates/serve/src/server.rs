@@ -190,8 +190,12 @@ impl Service {
             let _ = std::fs::remove_file(path);
         }
         connections.shutdown().await;
+        let has_time_left = app.await_recordings().await;
         app.leave().await;
-        app.locks.close().await;
+        // Closing would wait for the same store a second time, and the end of the process closes the connections too.
+        if has_time_left {
+            app.locks.close().await;
+        }
     }
 }
 

@@ -151,12 +151,13 @@ impl App {
         let unfinished = self.clean_up_on_drop(name, owner);
         let is_withdrawn = publish(self, withdraw()).await;
         unfinished.stay(); // disarms the guard, since `release` has its own
-        self.release(name, owner).await?;
-        // The release shows that the store answers again. Without a second try, it would go on showing this leader.
-        if !is_withdrawn {
+        let released = self.release(name, owner).await;
+        // If the store answers again, it needs a second try, or it would go on showing this leader.
+        let has_answered = released.as_ref().err().is_none_or(Problem::is_lost);
+        if has_answered && !is_withdrawn {
             publish(self, withdraw()).await;
         }
-        Ok(())
+        released
     }
 }
 

@@ -286,8 +286,7 @@ pub(crate) async fn finish_tick(
     Name(name): Name,
     Body(FinishTick { owner, outcome, exit_code }): Body<FinishTick>,
 ) -> Result<StatusCode, Problem> {
-    // In a task, so that it goes on if the client does not wait. Otherwise another attempt would repeat the work.
-    tokio::spawn(end_run(app, name, owner, outcome, exit_code)).await.map_err(|_| Problem::stopping())??;
+    app.record(end_run(app.clone(), name, owner, outcome, exit_code)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -79,7 +79,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
         hasTimeout,
         hasTimeLeft: remainingMs() > 0,
         isCandidate: operation === "campaign",
-        hasUntriedService: outage.failures < transport.servicesToTry(error),
+        hasUntriedService: outage.failures < endpoint.servicesToTry(error),
         hasConnected: transport.hasConnected,
         hasFoundService: transport.hasReplied || wasQueued,
       });

@@ -26,7 +26,7 @@ import { type Several, SeveralLeases } from "./several.js";
 import { privateService } from "./sharing.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
 import { localTimeZone, Ticks } from "./ticks.js";
-import { Endpoint, type Reply, STORE_RETRY_MS, Transport } from "./transport.js";
+import { Endpoint, type Reply, STORE_TIMEOUT_MS, TIMEOUT_MS, Transport } from "./transport.js";
 import { type OnlyWork, optionsAndWork, type Work } from "./work.js";
 
 // Beyond its wait timeout, `begin` of a job can wait for a tick that is this near, and for the retry pause.
@@ -206,9 +206,10 @@ export class Fencepost implements AsyncDisposable {
     if (!(begun instanceof RenewedLease)) return begun.body.result as Jsonified<T>;
     const holder = this.#nesting.holding([`once/${key}`], work);
     // Only errors about the key or the store get an `httpStatus`, so the last `catch` must recognize that of the work.
+    // The work may also pass on the loss of this lease, which is about the key.
     let errorOfWork: unknown;
     const noteError = (error: unknown) => {
-      errorOfWork = error;
+      if (!begun.isOwnLoss(error)) errorOfWork = error;
       return throwWithoutHttpStatus(error);
     };
     return begun
@@ -305,7 +306,8 @@ export class Fencepost implements AsyncDisposable {
     const endpoint = new Endpoint(this.#transport, "once", key);
     const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : this.#hold(endpoint, reply, "leave"));
     // Even a call that does not wait for the key waits for the store.
-    return await this.#acquire(endpoint, "begin", options, accept, options.waitMs === 0 ? STORE_RETRY_MS : 0);
+    const extraTimeMs = options.waitMs === 0 ? STORE_TIMEOUT_MS - TIMEOUT_MS : 0;
+    return await this.#acquire(endpoint, "begin", options, accept, extraTimeMs);
   }
 
   #acquire<T, Options extends AcquireOptions>(

@@ -14,8 +14,9 @@ export class FencepostError extends Error {
 
   /**
    * What a web service should answer if `once` has failed: 400 for an invalid key, 409 while another call does the work,
-   * 410 if its result was not kept, 422 for another payload, and 503 after an outage. All other errors lack it, including
-   * those that come out of your work, so a busy lock in there is not mistaken for a request in progress.
+   * 410 if its result was not kept, 413 for a payload that is too large, 422 for another payload, and 503 after an outage
+   * or a loss. All other errors lack it, including those that come out of your work, so a busy lock in there is not
+   * mistaken for a request in progress.
    */
   declare readonly httpStatus?: number;
 

@@ -21,6 +21,8 @@ export interface Exchange {
   response: Promise<RawResponse>;
   /** Closes the connection, unless the reply has come. */
   destroy(reason: Error): void;
+  /** Lets the process exit before the reply. Call it at once. */
+  unref(): void;
 }
 
 export function sendByHttp(target: http.RequestOptions, { method, path, id, body }: RawRequest): Exchange {
@@ -32,7 +34,8 @@ export function sendByHttp(target: http.RequestOptions, { method, path, id, body
   });
   // The agent's timeout. A host that has vanished must not use up a long wait.
   request.on("timeout", () => request.socket?.connecting && request.destroy(new Error("cannot connect in time")));
-  return { response: receive(request.end(body)), destroy: (reason) => request.destroy(reason) };
+  const unref = () => request.on("socket", (socket) => socket.unref());
+  return { response: receive(request.end(body)), destroy: (reason) => request.destroy(reason), unref };
 }
 
 function ignore(): void {}

@@ -1,28 +1,36 @@
 // Gives the errors of `once` their `httpStatus`, with the values of `Refusal::status` in Rust.
 
-import { FencepostError, failure, isAboutName, UnavailableError } from "./errors.js";
+import { FencepostError, failure, isAboutName, LeaseLostError, UnavailableError } from "./errors.js";
 
 /** With 503, a retry with the same key gets the result or does the work. */
 const STATUSES = new Map([
   ["busy", 409],
   ["not-kept", 410],
+  ["too-large", 413],
   ["other-payload", 422],
   ["closed", 503],
   ["lost", 503],
   ["repeated", 503],
 ]);
 
-/** For an error about the call's own key or store. It throws a copy, because several calls can share an error. */
+/** The statuses that this file has set, as opposed to those that the user's code has. */
+const GIVEN = new WeakMap<FencepostError, number>();
+
+/** For an error about the call's own key or store. */
 export function throwWithHttpStatus(error: unknown): never {
   if (!(error instanceof FencepostError)) throw error;
   const httpStatus = statusOf(error);
-  if (httpStatus === undefined) throw error;
-  throw Object.assign(failure(error.code, error.message, error.cause), { stack: error.stack, httpStatus });
+  if (httpStatus === undefined || error.httpStatus !== undefined) throw error;
+  // Several calls can share an error, so each gets a copy. A loss belongs to one call, and must equal `signal.reason`.
+  const own = error instanceof LeaseLostError ? error : failure(error.code, error.message, error.cause);
+  GIVEN.set(own, httpStatus);
+  throw Object.assign(own, { stack: error.stack, httpStatus });
 }
 
 /** For an error from the caller's own code, which may be the refusal of another `once`. */
 export function throwWithoutHttpStatus(error: unknown): never {
-  if (error instanceof FencepostError) Reflect.deleteProperty(error, "httpStatus");
+  const isGiven = error instanceof FencepostError && error.httpStatus === GIVEN.get(error);
+  if (isGiven) Reflect.deleteProperty(error, "httpStatus");
   throw error;
 }
 

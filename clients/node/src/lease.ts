@@ -186,6 +186,11 @@ export class RenewedLease implements Lease {
     }
   }
 
+  /** Whether `error` is the loss that `check` throws, and with which `signal` aborts. */
+  isOwnLoss(error: unknown): boolean {
+    return error instanceof LeaseLostError && error === this.#watchdog.poll();
+  }
+
   /** Whether the caller holds the lease by itself, as after `lock`, so that no `run` is going to release it. */
   #isHeldWithoutWork(): boolean {
     return this.#outcome === "not_started" && !this.#released;

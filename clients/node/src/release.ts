@@ -5,7 +5,7 @@
 import { setTimeout } from "node:timers";
 import { hasCode, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { backOff, Stopwatch } from "./stopwatch.js";
-import { type Endpoint, hasUnknownOutcome, STORE_RETRY_MS, TIMEOUT_MS } from "./transport.js";
+import { type Endpoint, hasUnknownOutcome, STORE_TIMEOUT_MS } from "./transport.js";
 import type { Watchdog } from "./watchdog.js";
 
 /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
@@ -53,7 +53,7 @@ export async function sendRelease(release: Release): Promise<void> {
   for (let pauses = 0; ; pauses++) {
     const timeoutMs = Math.max(remainingMs(), SHORT_TIMEOUT_MS);
     try {
-      await endpoint.failOver(() => attempt(timeoutMs));
+      await endpoint.failOver(() => attempt(timeoutMs), { waitsForStore: true });
       return;
     } catch (error) {
       // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
@@ -83,11 +83,14 @@ export function warnOfFailedRelease(name: string, error: unknown): void {
  */
 function repeatInBackground(release: Release, isReasonKnown: boolean): void {
   const { endpoint, operation, fields, watchdog } = release;
-  const timeoutMs = operation === "finish" ? STORE_RETRY_MS + TIMEOUT_MS : RELEASE_TIMEOUT_MS;
+  const timeoutMs = operation === "finish" ? STORE_TIMEOUT_MS : RELEASE_TIMEOUT_MS;
+  const attempt = () => endpoint.post(operation, fields, { timeoutMs, isInBackground: true });
   const repeat = async () => {
     try {
-      await endpoint.failOver(() => endpoint.post(operation, fields, { timeoutMs }));
+      await endpoint.failOver(attempt, { waitsForStore: true });
     } catch (error) {
+      const isNewLoss = operation === "finish" && error instanceof LeaseLostError && !release.isLost;
+      if (isNewLoss) warn(`a run of ${endpoint.name} may have been taken over: ${messageOf(error)}`);
       const hasReason = hasCode(error, "unavailable");
       if (hasReason && !isReasonKnown) warnOfFailedRelease(endpoint.name, error);
       const mayHelp = error instanceof UnavailableError && watchdog.remainingMs > 0;

@@ -3,7 +3,7 @@
 import { hasCode, messageOf, UnavailableError, warn } from "./errors.js";
 import { type Jsonified, throughJson } from "./json.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
-import { type Endpoint, STORE_RETRY_MS, TIMEOUT_MS } from "./transport.js";
+import { type Endpoint, STORE_TIMEOUT_MS } from "./transport.js";
 import type { Watchdog } from "./watchdog.js";
 
 /** A service parses a result with this many levels but cannot store it, and so records the work as done. */
@@ -64,7 +64,7 @@ async function markDone(key: HeldKey): Promise<void> {
 async function keep({ endpoint, identity, watchdog }: HeldKey, fields: object): Promise<unknown> {
   const began = new Stopwatch();
   const limitMs = watchdog.poll() ? 0 : watchdog.remainingMs; // a lease outlasts the loss that `close` announces
-  const timeoutMs = STORE_RETRY_MS + TIMEOUT_MS;
+  const timeoutMs = STORE_TIMEOUT_MS;
   let hasWarned = false;
   for (;;) {
     try {

@@ -108,6 +108,7 @@ final class ClientChecks {
             CompletableFuture<Lease> started = new CompletableFuture<>();
             FutureTask<Void> checks = new FutureTask<>(() -> {
                 Check.that(lock.tryLock() && lock.lease() == started.get(), "the task enters its job's lock");
+                lock.lease().close(); // as a try-with-resources statement would
                 lock.unlock();
                 Check.that(!lock.isHeldByCurrentThread(), "no unlock is due");
                 Check.fails(IllegalMonitorStateException.class, lock::unlock);
@@ -127,6 +128,13 @@ final class ClientChecks {
             }
             Check.eventually(() -> !lock.isLocked());
         }
+
+        FutureTask<Boolean> afterResigning = new FutureTask<>(locks.reentrant("resigning")::tryLock);
+        locks.lead("resigning", "", FOREVER, leadership -> {
+            leadership.close();
+            afterResigning.run();
+        });
+        Check.that(afterResigning.get(), "a task that has closed its lease takes the lock as anybody does");
     }
 
     void checkManually() throws Exception {
@@ -298,13 +306,20 @@ final class ClientChecks {
 
     void pausedService() throws Exception {
         ProcessHandle service = ProcessHandle.current().children().findFirst().orElseThrow();
-        Lease lease = locks.lock("a", FOREVER.ttl(Duration.ofMinutes(10)));
+        List<Lease> leases = new ArrayList<>();
+        for (int number = 0; number < 30; number++) {
+            leases.add(locks.lock("a-" + number, FOREVER.ttl(Duration.ofMinutes(10))));
+        }
         Check.signal("STOP", service);
         long began = System.nanoTime();
         try {
-            lease.close();
+            for (Future<?> release : leases.stream().map(lease -> Check.onAnotherThread(lease::close)).toList()) {
+                release.get();
+            }
             long tookMs = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began);
             Check.that(tookMs < 10_000, "the release has waited its 5 s twice: " + tookMs + " ms");
+            Thread.sleep(3000); // until all are due for a repeat
+            Check.equal(threadsIn("Release."), 16L);
         } finally {
             Check.signal("CONT", service);
         }
@@ -315,20 +330,20 @@ final class ClientChecks {
         for (int number = 0; number < 100; number++) {
             locks.lock("hung-" + number, FOREVER.ttl(Duration.ofSeconds(36)).onLoss(loss -> {}));
         }
-        Check.eventually(() -> renewingThreads() >= 16);
+        Check.eventually(() -> threadsIn("Watchdog.renewAtTurn") >= 16);
 
         // They occupy all threads for the next 20 s, and this lease would end after 16 s if it waited for one.
         try (Lease healthy = locks.lock("healthy", FOREVER.ttl(Duration.ofSeconds(18)))) {
             for (int second = 0; second < 17; second++) {
                 Thread.sleep(1000);
-                Check.that(renewingThreads() <= 16, "the renewals have more than 16 threads");
+                Check.that(threadsIn("Watchdog.renewAtTurn") <= 16, "the renewals have more than 16 threads");
             }
         }
     }
 
-    private static long renewingThreads() {
+    private static long threadsIn(String method) {
         return Thread.getAllStackTraces().values().stream()
-                .filter(stack -> List.of(stack).toString().contains("Watchdog.renewAtTurn"))
+                .filter(stack -> List.of(stack).toString().contains(method))
                 .count();
     }
 

@@ -94,6 +94,7 @@ export const FEATURES: Cases = {
 
     assert.equal(await status("once", "a"), "busy 409");
     assert.equal(await status("once", "a", { payload: "13 EUR" }), "other-payload 422");
+    assert.equal(await status("once", "b", { payload: "x".repeat(300_000) }), "too-large 413");
     for (const key of ["", "a\tb", "\ud800", "x".repeat(510), "x".repeat(600)]) {
       assert.equal(await status("once", key), "invalid 400");
     }

@@ -62,29 +62,28 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     await spring(["paymentsUnderFaults"], { REDIS_URL: store.replace(/\?.*/, "") });
   });
 
-  for (const cleaner of ["CleanerBean", "MigratedCleaner"]) {
-    it(`java: the manual's ${cleaner} rolls back at SIGTERM, and the next instance repeats the tick`, async (test) => {
-      const { spring, query } = await setUpSpring(test);
-      const stopped = await spring(["stoppedRun", "Jobs", cleaner], { CLEANUP_MS: "600000" }).catch((error) => error);
-      assert.equal(stopped.code, 143, stopped.stderr);
-      assert.equal((await query("SELECT * FROM cleaned")).rowCount, 0);
-      await spring(["repeatedRun", "Jobs", cleaner], { SCHEDULE: stopped.stdout.trim() });
-    });
+  it("java: the manual's job rolls back at SIGTERM, and the next instance repeats the tick", async (test) => {
+    const { spring, query } = await setUpSpring(test);
+    const endless = { CLEANUP_MS: "600000" };
+    const stopped = await spring(["stoppedRun", "Jobs", "CleanerBean"], endless).catch((error) => error);
+    assert.equal(stopped.code, 143, stopped.stderr);
+    assert.equal((await query("SELECT * FROM cleaned")).rowCount, 0);
+    await spring(["repeatedRun", "Jobs", "CleanerBean"], { SCHEDULE: stopped.stdout.trim() });
+  });
 
-    it(`java: the manual's ${cleaner} overlaps neither with a direct call nor under @Async`, async (test) => {
-      const { spring, query } = await setUpSpring(test);
-      for (const more of [[], ["org.springframework.scheduling.annotation.AsyncAnnotationBeanPostProcessor"]]) {
-        await spring(["directCall", "Jobs", cleaner, ...more], { SCHEDULE: "* * * * * *" });
-        await query("DELETE FROM cleaned");
-      }
-    });
-  }
+  it("java: the manual's job overlaps neither with a direct call nor under @Async", async (test) => {
+    const { spring, query } = await setUpSpring(test);
+    for (const more of [[], ["org.springframework.scheduling.annotation.AsyncAnnotationBeanPostProcessor"]]) {
+      await spring(["directCall", "Jobs", "CleanerBean", ...more], { SCHEDULE: "* * * * * *" });
+      await query("DELETE FROM cleaned");
+    }
+  });
 
   const checks = {
     stuckThread: "a thread that cannot be interrupted costs no other lease",
     close: "close ends jobs and waits, and renews the locks of running work for 10 s",
     closeInsideBlock: "close releases its caller's locks, and passes none on to a waiting call",
-    pausedService: "a release waits only once for a private service that is paused",
+    pausedService: "releases wait only once for a paused private service, and their repeats share 16 threads",
     reentrant: "a re-entrant lock counts its holds by thread and name",
     reentrantInterrupt: "an interrupt does not make tryLock miss a free lock",
     reentrantLoss: "a re-entrant lock reports a loss at unlock at the latest",

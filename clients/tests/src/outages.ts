@@ -1,11 +1,12 @@
 // The service is well, but its store is down, hangs or is full.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases } from "./case.js";
 import { Driver } from "./driver.js";
 import { atFirst, relay, UNAVAILABLE } from "./relay.js";
-import { eventually, read, redisCli, who } from "./servers.js";
+import { ask, eventually, read, redisCli, who } from "./servers.js";
 
 /** So long that only a release frees a lock. */
 const ttlMs = 500_000;
@@ -32,6 +33,17 @@ export const OUTAGES: Cases = {
     await eventually(async () => (await who(service, "read-only")).holders.length === 0);
   },
 
+  async "a release in the background does not keep its process alive"({ client, redis, service, store }) {
+    using own = new Driver(client.language);
+    const holders = [await own.hold(service, "a", { ttlMs }), await own.hold({ url: store, isStore: true }, "b")];
+    service.pause();
+    redis.pause();
+    await Promise.all(holders.map((holder) => holder.finish()));
+    await sleep(2300); // until both are being repeated
+    own.process.stdin.end();
+    await once(own.process, "exit", { signal: AbortSignal.timeout(3000) });
+  },
+
   async "a leader that resigns while the store hangs for a moment is no longer shown"({ client, redis, service }) {
     const leader = client.start("campaign", service, "a", { ttlMs });
     await leader.expect("held");
@@ -51,6 +63,24 @@ export const OUTAGES: Cases = {
     await eventually(async () =>
       JSON.stringify(await read(service, "/v1/jobs/full")).includes('"outcome":"succeeded"'),
     );
+  },
+
+  async "a run that is taken over while its end is repeated logs that"({ client, servers, service, store }) {
+    const options = { cron: `${(new Date().getSeconds() + 5) % 60} * * * * *`, attempts: 2, retryPauseMs: 10 };
+    const job = client.start("schedule", service, "overtaken", { ...options, ttlMs });
+    await job.expect("held");
+    const other = await servers.service(store);
+    await service.kill();
+    job.end();
+    await eventually(() => client.warnings.includes("overtaken may stay locked"));
+    job.send({ do: "cancel" });
+
+    await ask(other, "/break", "overtaken", {});
+    const successor = client.start("schedule", other, "overtaken", options);
+    await successor.expect("held");
+    await service.launch();
+    await eventually(() => client.warnings.includes("a run of overtaken may have been taken over"));
+    successor.end().send({ do: "cancel" });
   },
 
   async "a lease that is lost to a hanging store blames the store"({ client, redis, service }) {
@@ -73,6 +103,13 @@ export const OUTAGES: Cases = {
     assert(waiting.at - began < 9000, `a wait of 3 s took ${waiting.at - began} ms`);
     for (const { message } of [waiting, tryingOnce]) assert.match(`${message}`, /nothing listens/);
     assert.match(own.warnings, /still waiting for the store: .*nothing listens/);
+  },
+
+  async "once gives up on a service that hangs soon after the store's reason is due"({ client, service }) {
+    service.pause();
+    const began = Date.now();
+    const { at } = await client.start("once", service, "a", { waitMs: 0 }).expectError("Unavailable");
+    assert(at - began < 19_000, `its limit is 13 s, and it took ${at - began} ms`);
   },
 
   async "once tries to keep its result while the lease lasts, and names a full store"({ client, redis, service }) {

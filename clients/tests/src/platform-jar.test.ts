@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { chmodSync, copyFileSync, mkdtempSync, readdirSync, readFileSync, realpathSync, symlinkSync } from "node:fs";
+import { mkdir, writeFile } from "node:fs/promises";
 import { resolve } from "node:path";
 import { describe, it } from "node:test";
 import { run } from "./servers.js";
@@ -73,6 +74,19 @@ describe("the platform jar", { concurrency: 2, timeout: 600_000 }, () => {
     assert.equal(stdout, INSTALLED);
     assert.match(stderr, /runs the program on the PATH.*noexec/);
     await assert.rejects(java("/nowhere"), /UnavailableException.*noexec.*set TMPDIR/);
+  });
+
+  it("java: a program that is damaged, or built for another system, is blamed on the jar and not on TMPDIR", async () => {
+    const { TMPDIR, java } = setUp();
+    const folder = `${TMPDIR}/META-INF/fencepost/${PLATFORM}`;
+    await mkdir(folder, { recursive: true });
+    const elf = readFileSync("/bin/true", "latin1");
+    const otherMachine = `${elf.slice(0, 18)}\x02${elf.slice(19)}`;
+    for (const program of ["exit 0\n", otherMachine, elf.replace("/ld-linux", "/ld-other")]) {
+      await writeFile(`${folder}/fencepost`, program, "latin1");
+      const started = java(["-cp", [...APPLICATION, TMPDIR].join(":"), "PlatformJar"]);
+      await assert.rejects(started, /platform jar cannot run(?!.*set TMPDIR).*put it on the PATH/);
+    }
   });
 
   it("java: the client's POM does not depend on the platform jar, so its error names that", async () => {

@@ -86,6 +86,27 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
     await locks.withLock("a", {}, () => {});
   });
 
+  it("private: a call that does not wait gets a second attempt if the store stalls", async (test) => {
+    const redis = await new Servers(test).redis();
+    await using locks = await Fencepost.open(redis.url);
+    redis.pause();
+    await Promise.all([locks.lock("a", { waitMs: 0 }), locks.leader("b"), sleep(3000).then(() => redis.resume())]);
+  });
+
+  it("private: once keeps the HTTP status that its work has set, and gives its own loss 503", async () => {
+    await using locks = await Fencepost.open("memory:statuses");
+    const tag = (error: Error) => Promise.reject(Object.assign(error, { httpStatus: 429 }));
+    for (const inner of [() => locks.lock("").catch(tag), () => locks.once("", () => {}).catch(tag)]) {
+      await assert.rejects(locks.once<unknown>("a", inner), { httpStatus: 429 });
+    }
+
+    const lost = locks.once("b", (lease) => {
+      void locks.close();
+      lease.check();
+    });
+    await assert.rejects(lost, { name: "LeaseLostError", httpStatus: 503 });
+  });
+
   it("private: the default store is that of FENCEPOST_STORE", async (test) => {
     const { client, store } = await setUp(test);
     await client.hold(store, "a");

@@ -30,7 +30,7 @@ export const RELEASES: Cases = {
     assert.deepEqual(await Promise.all(["outer", "middle", "inner"].map((name) => holders(world, name))), [0, 0, 1]);
   },
 
-  async "a release that comes some seconds after a vain one waits for a restart"(world) {
+  async "a release that comes some seconds after a failed one waits for a restart"(world) {
     await releaseThroughOutage(world, "outer linger inner");
     assert.equal(await holders(world, "outer"), 0);
   },

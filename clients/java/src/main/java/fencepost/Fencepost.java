@@ -299,7 +299,7 @@ public final class Fencepost implements AutoCloseable {
                     ? null // the work is already done, and the reply has its result
                     : new Lease(endpoint, readGrant(reply), "leave", new JsonObject());
             // Even a call that does not wait for the key waits for the store.
-            long extraTimeMs = options.waitMs() == 0 ? Transport.STORE_RETRY_MS : 0;
+            long extraTimeMs = options.waitMs() == 0 ? Transport.STORE_TIMEOUT_MS - Transport.TIMEOUT_MS : 0;
             return new Acquisition<>(endpoint, "begin", fields(options), extraTimeMs, leaseOf).await(options);
         } catch (FencepostException error) {
             throw error.withHttpStatus();

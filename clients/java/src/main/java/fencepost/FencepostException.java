@@ -29,9 +29,9 @@ public class FencepostException extends RuntimeException {
 
     /**
      * Returns what a web service should answer if {@link Fencepost#once} has failed: 400 for an invalid key, 409 while
-     * another call does the work, 410 if its result was not kept, 422 for another payload, and 503 after an outage. It
-     * is empty for all other exceptions, including those that come out of your work, so a busy lock in there is not
-     * mistaken for a request in progress.
+     * another call does the work, 410 if its result was not kept, 413 for a payload that is too large, 422 for another
+     * payload, and 503 after an outage or a loss. It is empty for all other exceptions, including those that come out
+     * of your work, so a busy lock in there is not mistaken for a request in progress.
      */
     public OptionalInt httpStatus() {
         return httpStatus == 0 ? OptionalInt.empty() : OptionalInt.of(httpStatus);
@@ -44,6 +44,7 @@ public class FencepostException extends RuntimeException {
             case "invalid" -> this instanceof InvalidRequestException invalid && invalid.isAboutName ? 400 : 0;
             case "busy" -> 409;
             case "not-kept" -> 410;
+            case "too-large" -> 413;
             case "other-payload" -> 422;
             case "closed", "lost", "repeated" -> 503; // a retry with the same key gets the result or does the work
             default -> this instanceof UnavailableException ? 503 : 0;

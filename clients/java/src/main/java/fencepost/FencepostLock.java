@@ -56,6 +56,11 @@ public final class FencepostLock implements Lock {
             this.lease = lease;
             this.mode = mode;
         }
+
+        private void addToCount(int change) {
+            count += change;
+            lease.isEnteredByTask = belongsToJob && count > 0;
+        }
     }
 
     FencepostLock(Fencepost locks, Map<Key, Hold> holds, String name, Options options) {
@@ -74,7 +79,8 @@ public final class FencepostLock implements Lock {
         try {
             task.run(lease);
         } finally {
-            holds.remove(key);
+            lease.isEnteredByTask = false;
+            holds.remove(key, hold);
         }
     }
 
@@ -135,7 +141,7 @@ public final class FencepostLock implements Lock {
     @Override
     public void unlock() {
         Hold hold = ownHold();
-        hold.count--;
+        hold.addToCount(-1);
         if (hold.count == 0 && !hold.belongsToJob) {
             holds.remove(key());
             hold.lease.close();
@@ -193,7 +199,9 @@ public final class FencepostLock implements Lock {
 
     private Hold enter(long waitMs) throws InterruptedException {
         Hold hold = holds.get(key());
-        if (hold != null) {
+        if (hold != null && hold.count == 0 && hold.lease.isReleased()) {
+            hold = null; // the task has closed its own run or leadership, so it takes the lock as anybody does
+        } else if (hold != null) {
             hold.lease.check();
         }
         if (Thread.interrupted()) {
@@ -211,7 +219,7 @@ public final class FencepostLock implements Lock {
             throw new InvalidRequestException("this thread holds " + name + " " + hold.mode
                     + ", so it cannot also take it " + mode + "; unlock it first");
         }
-        hold.count++;
+        hold.addToCount(1);
         return hold;
     }
 

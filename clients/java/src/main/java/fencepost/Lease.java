@@ -21,6 +21,8 @@ import java.util.function.Consumer;
 public class Lease implements AutoCloseable {
     /** Completes when the thread that took the lock releases it, loses it, or hands it over to a future. */
     final CompletableFuture<Void> endOfThreadHold = new CompletableFuture<>();
+    /** Whether a job's task is inside a {@link FencepostLock} on this lease, and so relies on it. */
+    volatile boolean isEnteredByTask;
 
     private final Endpoint endpoint;
     private final Grant grant;
@@ -90,14 +92,15 @@ public class Lease implements AutoCloseable {
     /**
      * Releases the lock, and clears the interrupt if a loss has caused one. If the service or the store stays
      * unreachable for 5 s, this logs a warning and returns, and the client keeps trying in the background. Further
-     * calls do nothing.
+     * calls do nothing, and neither does a call while a job's task has entered this lock through
+     * {@link Fencepost#reentrant}.
      *
      * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock; with
      *     {@link Options#checkManually}, that is only logged
      */
     @Override
     public void close() {
-        LeaseLostException loss = endWork();
+        LeaseLostException loss = isEnteredByTask ? null : endWork();
         if (loss != null) {
             throw loss;
         }
@@ -214,6 +217,10 @@ public class Lease implements AutoCloseable {
     /** Tells the service that the lease has ended. A scheduled run adds its outcome. */
     void release(boolean isLost) {
         sendRelease(new JsonObject(), isLost);
+    }
+
+    boolean isReleased() {
+        return released.get();
     }
 
     boolean isCheckedManually() {

@@ -5,6 +5,7 @@ import static java.nio.file.StandardOpenOption.READ;
 import static java.nio.file.StandardOpenOption.WRITE;
 
 import java.io.Closeable;
+import java.io.EOFException;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
@@ -15,10 +16,12 @@ import java.nio.file.Path;
 import java.nio.file.attribute.PosixFileAttributes;
 import java.nio.file.attribute.PosixFilePermission;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.Arrays;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.zip.ZipException;
 
 /**
  * Starts the {@code fencepost} program that a platform jar carries. A program cannot run from inside a jar, so the JVM
@@ -32,6 +35,9 @@ final class PackagedProgram {
     private static final Set<PosixFilePermission> OWNER_ONLY = PosixFilePermissions.fromString("rwx------");
     private static final int START_ATTEMPTS = 10;
     private static final long START_PAUSE_MS = 50;
+    private static final byte[] ELF_MAGIC = {0x7f, 'E', 'L', 'F'};
+    /** Where an ELF header has the low byte of {@code e_machine}. */
+    private static final int MACHINE_OFFSET = 18;
 
     /** Serves all starts in this JVM, so that a restart is quick, and needs no jar. Guarded by the class's monitor. */
     private static Copy shared;
@@ -59,12 +65,12 @@ final class PackagedProgram {
         builder.command().set(0, program.toString());
 
         // A child that another thread has started during the copy inherits the open file for a moment. The kernel then
-        // refuses to run it with "Text file busy", for which Java has no exception of its own.
+        // refuses to run it with "Text file busy", which Java reports only as the number 26 in its message.
         for (int attempt = 1; ; attempt++) {
             try {
                 return builder.start();
             } catch (IOException error) {
-                if (attempt == START_ATTEMPTS) {
+                if (attempt == START_ATTEMPTS || !error.getMessage().matches("(?s).*error[=:] ?26\\b.*")) {
                     throw error;
                 }
                 LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(START_PAUSE_MS));
@@ -94,23 +100,49 @@ final class PackagedProgram {
         // The service keeps its socket in TMPDIR too, so one variable moves both.
         String variable = System.getenv().getOrDefault("TMPDIR", "");
         Path directory = Path.of(variable.isEmpty() ? System.getProperty("java.io.tmpdir") : variable);
-        Path file = Files.createTempFile(directory, "fencepost-", "");
+        Path file;
+        try {
+            file = Files.createTempFile(directory, "fencepost-", "");
+        } catch (IOException error) {
+            throw unusableDirectory(error.toString());
+        }
         Closeable descriptor = Files.newByteChannel(file, READ, DELETE_ON_CLOSE); // Linux deletes it at once
         try {
             Path path = findDescriptor(file);
             checkIsOurs(path, file);
             Files.setPosixFilePermissions(path, OWNER_ONLY);
             if (!Files.isExecutable(path)) {
-                throw new IOException(directory + " is mounted with noexec");
+                throw unusableDirectory(directory + " is mounted with noexec");
             }
             // In a nested jar, as with Spring Boot, the resource is only a stream.
             try (InputStream program = resource.openStream(); OutputStream copy = Files.newOutputStream(path, WRITE)) {
                 program.transferTo(copy);
+            } catch (ZipException | EOFException damagedJar) {
+                throw damagedJar;
+            } catch (IOException error) {
+                throw unusableDirectory("cannot write to " + directory + ": " + error);
             }
+            checkHeader(path);
             return new Copy(descriptor, path);
         } catch (IOException | RuntimeException error) {
             descriptor.close();
             throw error;
+        }
+    }
+
+    private static IOException unusableDirectory(String problem) {
+        return new IOException(problem + "; set TMPDIR to a writable directory in which programs may run");
+    }
+
+    /** The JVM would pass a file that the kernel cannot run to {@code sh}, whose failure looks like the store's. */
+    private static void checkHeader(Path path) throws IOException {
+        try (InputStream copy = Files.newInputStream(path)) {
+            byte[] header = Arrays.copyOf(copy.readNBytes(MACHINE_OFFSET + 1), MACHINE_OFFSET + 1);
+            int machine = platform().equals("linux-x64") ? 62 : 183; // EM_X86_64 or EM_AARCH64
+            boolean isElf = Arrays.equals(Arrays.copyOf(header, ELF_MAGIC.length), ELF_MAGIC);
+            if (!isElf || Byte.toUnsignedInt(header[MACHINE_OFFSET]) != machine) {
+                throw new IOException("it is damaged, or was not built for " + platform());
+            }
         }
     }
 

@@ -53,7 +53,7 @@ final class Release {
             if (isWorthRepeating) {
                 // The service tries to end a run for longer than the caller waits, so the store's error may come later.
                 boolean isReasonKnown = !isRun || error.isFromStore();
-                repeatInBackground(isReasonKnown);
+                repeatInBackground(isLost, isReasonKnown);
             }
             throw error;
         } catch (LeaseLostException error) {
@@ -81,9 +81,9 @@ final class Release {
     }
 
     /** Repeats the release while the lease and the JVM last. Unless {@code isReasonKnown}, logs the store's error. */
-    private void repeatInBackground(boolean isReasonKnown) {
-        long limitMs = isRun ? Transport.STORE_RETRY_MS + Transport.TIMEOUT_MS : TIMEOUT_MS;
-        Background.schedule(BACKGROUND_PAUSE_MS, () -> Background.submitForCaller(() -> {
+    private void repeatInBackground(boolean isLost, boolean isReasonKnown) {
+        long limitMs = isRun ? Transport.STORE_TIMEOUT_MS : TIMEOUT_MS;
+        Background.schedule(BACKGROUND_PAUSE_MS, () -> endpoint.transport.releases.add(() -> {
             try {
                 endpoint.failOver(() -> endpoint.post(operation, fields, limitMs));
             } catch (UnavailableException error) {
@@ -91,10 +91,13 @@ final class Release {
                     warnOfFailure(endpoint.name(), error);
                 }
                 if (watchdog.remainingMs() > 0) {
-                    repeatInBackground(isReasonKnown || error.isFromStore());
+                    repeatInBackground(isLost, isReasonKnown || error.isFromStore());
+                }
+            } catch (FencepostException | InterruptedException error) {
+                if (isRun && error instanceof LeaseLostException && !isLost) {
+                    Log.warn("a run of " + endpoint.name() + " may have been taken over: " + error.getMessage());
                 }
             }
-            return null;
         }));
     }
 }

@@ -33,7 +33,7 @@ final class RenewalQueue {
             try {
                 renewal.run();
             } catch (RuntimeException | Error error) { // the other leases still need this thread
-                Background.execute(() -> Log.error("a renewal has failed", error));
+                Background.execute(() -> Log.error("a request in the background has failed", error));
             }
         }
     }

@@ -86,7 +86,7 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
                         + error.getMessage());
             }
         };
-        Endpoint.Attempt attempt = () -> endpoint.post("keep", fields, Transport.STORE_RETRY_MS + Transport.TIMEOUT_MS);
+        Endpoint.Attempt attempt = () -> endpoint.post("keep", fields, Transport.STORE_TIMEOUT_MS);
         endpoint.sendDespiteInterrupts(watchdog.remainingMs(), warnOnce, attempt);
     }
 

@@ -127,8 +127,7 @@ final class ServiceProcess {
                 return packaged;
             }
         } catch (IOException error) {
-            jarProblem = "the program of the platform jar cannot run (" + error
-                    + "); set TMPDIR to a writable directory in which programs may run";
+            jarProblem = "the program of the platform jar cannot run (" + error + ")";
         }
 
         try {
@@ -147,7 +146,7 @@ final class ServiceProcess {
         String advice = "install the program with `cargo install --path crates/cli --locked` in a clone of Fencepost, "
                 + "and put it on the PATH or name it with Fencepost.builder(store).program(path)";
         if (jarProblem != null) {
-            advice = jarProblem + ", or " + advice;
+            advice = jarProblem + "; instead, you can " + advice;
         } else if (program.equals("fencepost") && PackagedProgram.platform() != null) {
             advice = "add the jar fencepost-" + PackagedProgram.platform() + " to the class path, or " + advice;
         } else if (System.getProperty("os.name").startsWith("Windows")) {

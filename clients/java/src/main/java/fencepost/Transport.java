@@ -20,8 +20,11 @@ import javax.net.ssl.SSLException;
 final class Transport {
     /** How long the service has for a reply, beyond the wait timeout. */
     static final long TIMEOUT_MS = 10_000;
-    /** The service waits this long for its store when it reads or writes a result of {@code once}, or ends a run. */
-    static final long STORE_RETRY_MS = 10_000;
+    /**
+     * The service tries its store for 10 s when it reads or writes a result of {@code once}, or ends a run. Its last
+     * attempt can take 3 s more, and only then does the reply tell what is wrong with the store.
+     */
+    static final long STORE_TIMEOUT_MS = 13_000;
 
     /** The service's limit. It closes the connection of a much longer request, which would look like an outage. */
     private static final int MAX_BODY_BYTES = 260 * 1024;
@@ -29,6 +32,8 @@ final class Transport {
 
     final List<Service> services;
     final RenewalQueue renewals = new RenewalQueue();
+    /** The repeats of failed releases have threads of their own, so that they delay no renewal. */
+    final RenewalQueue releases = new RenewalQueue();
     final Activities activities = new Activities();
     /** The index of the service that new calls try first. */
     volatile int preferred;

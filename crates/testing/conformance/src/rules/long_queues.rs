@@ -70,6 +70,7 @@ impl LongQueue {
             let client = if number % 5 == 4 { &few } else { &many };
             let claim = claim("x", LONG);
             let turn = queue(client, &claim).await;
+            tokio::time::sleep(ms(1)).await; // Redlock cannot order two clients' arrivals within one millisecond
             if number % 7 == 6 {
                 turn.abort();
                 turn.await.expect_err("it was aborted");

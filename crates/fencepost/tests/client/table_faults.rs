@@ -20,7 +20,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{open, tables::take};
+use crate::{
+    open,
+    tables::{static_sql, take},
+};
 
 pub(crate) const TABLES: &str = "CREATE TABLE items (id INT PRIMARY KEY, sold BIGINT); INSERT INTO items VALUES (1, 0), (2, 0); \
     CREATE TABLE sales (item INT, FOREIGN KEY (item) REFERENCES items (id))";
@@ -47,9 +50,9 @@ macro_rules! blocks_only_its_own_rows {
         let locks = open(&format!("frozen{}", $url.replace(|c: char| !c.is_ascii_digit(), ""))).await;
         let sell = async |pool: &Pool<$db>, id: i32| {
             let lease = locks.lock(format!("items/{id}")).await?;
-            let sale = format!("UPDATE items SET sold = sold + 1 WHERE id = {id}");
+            let sale = static_sql(format!("UPDATE items SET sold = sold + 1 WHERE id = {id}"));
             let rows = [Row::new(&lease, "items").key("id", id)];
-            fenced(pool, &rows, async |db| Ok::<_, Error>(db.execute(sale.as_str()).await?)).await
+            fenced(pool, &rows, async |db| Ok::<_, Error>(db.execute(sale).await?)).await
         };
 
         // A holder stops between its write and its commit, and loses its lease.
@@ -164,7 +167,7 @@ async fn a_session_that_the_server_ends_is_not_blamed_on_the_work() {
             let pid: i32 = query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *db).await?;
             match idle_timeout {
                 Some(setting) => db.execute(setting).await?,
-                None => pool.execute(format!("SELECT pg_terminate_backend({pid})").as_str()).await?,
+                None => pool.execute(static_sql(format!("SELECT pg_terminate_backend({pid})"))).await?,
             };
             server.wait_for(&format!("SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})"));
             Ok(())

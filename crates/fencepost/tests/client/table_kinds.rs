@@ -9,7 +9,10 @@ use fencepost::{
 use fencepost_servers::{MysqlServer, PostgresServer};
 use sqlx::{Executor, Pool, query_scalar};
 
-use crate::{open, tables::take};
+use crate::{
+    open,
+    tables::{static_sql, take},
+};
 
 const TABLES: &str = "CREATE TABLE invoices (id INT PRIMARY KEY, paid INT, secret INT); CREATE TABLE updates (id INT); \
     CREATE TABLE bookings (id INT); \
@@ -25,13 +28,14 @@ macro_rules! serves_all_kinds {
         let clerk = Pool::<$db>::connect(&$clerk).await.unwrap();
         let locks = open(&format!("kinds{}", $url.replace(|c: char| !c.is_ascii_digit(), ""))).await;
         let count = async |rows: String| {
-            query_scalar::<$db, i64>(&format!("SELECT COUNT(*) FROM {rows}")).fetch_one(&owner).await.unwrap()
+            let count = static_sql(format!("SELECT COUNT(*) FROM {rows}"));
+            query_scalar::<$db, i64>(count).fetch_one(&owner).await.unwrap()
         };
         let pay = async |pool: &Pool<$db>, table: &str, lock: &str, id: i32| {
             let mut lease = take(&locks, lock).await;
-            let pay = format!("UPDATE {table} SET paid = 1 WHERE id = {id}");
+            let pay = static_sql(format!("UPDATE {table} SET paid = 1 WHERE id = {id}"));
             let rows = [Row::new(&lease, table).key("id", id)];
-            fenced(pool, &rows, async |db| Ok::<_, Error>(db.execute(pay.as_str()).await?)).await.unwrap();
+            fenced(pool, &rows, async |db| Ok::<_, Error>(db.execute(pay).await?)).await.unwrap();
             drop(rows);
             lease.release().await.unwrap();
         };
@@ -107,13 +111,13 @@ async fn sqlx_serves_frozen_rows_views_and_column_grants_on_postgres() {
     server.sql("postgres", "BEGIN; SELECT fencepost_bypass_fence(); INSERT INTO invoices VALUES (10, 0, 0); COMMIT");
     let pool = Pool::<sqlx::Postgres>::connect(&url).await.unwrap();
     let late = take(&open("kinds-bypass").await, "late").await;
-    let newer = format!(
+    let newer = static_sql(format!(
         "SELECT fencepost_advance('late', {}); UPDATE invoices SET secret = 1 WHERE id = 10",
         late.fence().get() + 1
-    );
+    ));
     let rows = [Row::new(&late, "invoices").key("id", 10)];
     let outcome = fenced(&pool, &rows, async |db| {
-        pool.execute(newer.as_str()).await?;
+        pool.execute(newer).await?;
         Ok(db.execute("SELECT fencepost_bypass_fence(); UPDATE invoices SET secret = 2 WHERE id = 10").await?)
     });
     assert_matches!(outcome.await, Err(Error::Stale(_)));

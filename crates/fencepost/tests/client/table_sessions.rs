@@ -19,7 +19,7 @@ use tokio::{
 use crate::{
     open,
     table_faults::{PATIENCE, TABLES, one_connection},
-    tables::take,
+    tables::{static_sql, take},
 };
 
 #[tokio::test]
@@ -46,9 +46,9 @@ async fn dropped_fenced_calls_leave_no_sessions_waiting_on_mysql_and_mariadb() {
             blocker
         };
         let hang_up = async |caller: u32| {
-            let update = format!("UPDATE items SET sold = {caller} WHERE id = 2");
-            let mut call = Box::pin(fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute(&*update).await?)));
-            while waiting(&update).await == 0 {
+            let update = static_sql(format!("UPDATE items SET sold = {caller} WHERE id = 2"));
+            let mut call = Box::pin(fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute(update).await?)));
+            while waiting(update).await == 0 {
                 timeout(Duration::from_millis(20), &mut call).await.unwrap_err();
             }
         };

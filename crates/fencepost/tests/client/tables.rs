@@ -23,6 +23,11 @@ const TABLES: &str = "CREATE TABLE accounts (id INT PRIMARY KEY, balance BIGINT)
     CREATE TABLE refunds (id BIGINT, total BIGINT); CREATE TABLE plain (id INT, fence BIGINT); INSERT INTO plain VALUES (1, 0)";
 const REFUND: &str = "INSERT INTO refunds VALUES (1, 100)";
 
+/// Makes a computed statement static, which is the only form that both sqlx 0.8 and 0.9 accept.
+pub(crate) fn static_sql(statement: String) -> &'static str {
+    statement.leak()
+}
+
 /// `accounts` is as 0.1.2 has installed it, until `upgrade` runs. Each of `aborts` rolls the transaction back.
 macro_rules! keeps_all_promises {
     ($db:ty, $url:expr, $upgrade:expr, $aborts:expr) => {

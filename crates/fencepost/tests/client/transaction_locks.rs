@@ -12,6 +12,8 @@ use fencepost::{
 use fencepost_servers::{PgBouncer, PostgresServer};
 use sqlx::{Connection, Executor, PgConnection, Row, postgres::PgConnectOptions};
 
+use crate::tables::static_sql;
+
 const SHORT: Duration = Duration::from_millis(50);
 const LONG: Duration = Duration::from_secs(600);
 const HELD: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted";
@@ -48,7 +50,7 @@ async fn a_busy_transaction_lock_leaves_the_transaction_as_it_was() {
     let [first, second] = ordered();
     let mut holder = connect(&url).await;
     let key = advisory_key(&Namespace::default(), &LockName::new(second).unwrap());
-    holder.execute(format!("BEGIN; SELECT pg_advisory_xact_lock({key})").as_str()).await.unwrap();
+    holder.execute(static_sql(format!("BEGIN; SELECT pg_advisory_xact_lock({key})"))).await.unwrap();
     // The SQL of `advise` takes the same lock, so the holder still has only one.
     let advice = TREE.answers().into_iter().find(|answer| answer.word == "transaction-lock").unwrap();
     sqlx::query(advice.by_hand[0].text).bind(second).execute(&mut holder).await.unwrap();
@@ -186,7 +188,7 @@ async fn transaction_locks_lose_no_update_behind_pgbouncer() {
                 let mut work = db.begin().await.unwrap();
                 transaction_lock(&mut work, names, wait).await.unwrap();
                 let value: i32 = work.fetch_one("SELECT value FROM counter").await.unwrap().get(0);
-                work.execute(format!("UPDATE counter SET value = {value} + 1").as_str()).await.unwrap();
+                work.execute(static_sql(format!("UPDATE counter SET value = {value} + 1"))).await.unwrap();
                 work.commit().await.unwrap();
             }
         })

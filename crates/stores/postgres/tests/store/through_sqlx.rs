@@ -70,23 +70,24 @@ async fn rows_are_locked_in_a_transaction_of_sqlx() {
     let mut b = connected(&server).await;
     let mut first = a.begin().await.unwrap();
     let mut second = b.begin().await.unwrap();
-    let one = row_sql("SELECT id FROM orders WHERE id = $1", RowWait::No);
-    let any = row_sql("SELECT id FROM orders ORDER BY id LIMIT 1", RowWait::Skip);
-    let locked: i64 = query_scalar(&one).bind(1_i64).fetch_one(&mut *first).await.unwrap();
+    // A static string is the only form that both sqlx 0.8 and 0.9 accept.
+    let one: &str = row_sql("SELECT id FROM orders WHERE id = $1", RowWait::No).leak();
+    let any: &str = row_sql("SELECT id FROM orders ORDER BY id LIMIT 1", RowWait::Skip).leak();
+    let locked: i64 = query_scalar(one).bind(1_i64).fetch_one(&mut *first).await.unwrap();
     assert_eq!(locked, 1);
 
     query("INSERT INTO orders VALUES (3, 'mine')").execute(&mut *second).await.unwrap();
     {
         let mut savepoint = second.begin().await.unwrap();
-        let busy = query_scalar::<_, i64>(&one).bind(1_i64).fetch_one(&mut *savepoint).await.unwrap_err();
+        let busy = query_scalar::<_, i64>(one).bind(1_i64).fetch_one(&mut *savepoint).await.unwrap_err();
         assert_eq!(code(&busy), "55P03");
         savepoint.rollback().await.unwrap();
     }
 
-    let next: Option<i64> = query_scalar(&any).fetch_optional(&mut *second).await.unwrap();
+    let next: Option<i64> = query_scalar(any).fetch_optional(&mut *second).await.unwrap();
     assert_eq!(next, Some(2), "the first one that is free");
     first.commit().await.unwrap();
-    let passed_on: i64 = query_scalar(&one).bind(1_i64).fetch_one(&mut *second).await.unwrap();
+    let passed_on: i64 = query_scalar(one).bind(1_i64).fetch_one(&mut *second).await.unwrap();
     assert_eq!(passed_on, 1);
     second.commit().await.unwrap();
     assert_eq!(server.value("postgres", "SELECT state FROM orders WHERE id = 3"), "mine", "the savepoint lost nothing");
@@ -108,17 +109,17 @@ async fn a_fenced_table_refuses_a_stale_fence_in_a_transaction_of_sqlx() {
 
     let mut connection = connected(&server).await;
     let write = "UPDATE orders SET state = $1, fence = $2 WHERE id = 1";
-    let advance = table.advance_sql("id = $2");
+    let advance: &str = table.advance_sql("id = $2").leak();
     // The newer holder lets the row see its fence, reads, writes.
     let mut newer = connection.begin().await.unwrap();
-    let seen = query(&advance).bind(fences[1]).bind(1_i64).fetch_optional(&mut *newer).await.unwrap();
+    let seen = query(advance).bind(fences[1]).bind(1_i64).fetch_optional(&mut *newer).await.unwrap();
     assert!(seen.is_some());
     query(write).bind("newer").bind(fences[1]).execute(&mut *newer).await.unwrap();
     newer.commit().await.unwrap();
 
     // The older holder comes late.
     let mut late = connection.begin().await.unwrap();
-    let seen = query(&advance).bind(fences[0]).bind(1_i64).fetch_optional(&mut *late).await.unwrap();
+    let seen = query(advance).bind(fences[0]).bind(1_i64).fetch_optional(&mut *late).await.unwrap();
     assert!(seen.is_none(), "stale");
     let refused = query(write).bind("late").bind(fences[0]).execute(&mut *late).await.unwrap_err();
     assert_eq!(code(&refused), STALE_FENCE);

@@ -12,7 +12,7 @@ mod steps;
 use std::time::Duration;
 
 use fencepost_core::{
-    cells::{Cells, Change, Changed, Expected},
+    cells::{Cells, Change, Changed, Expected, MAX_CELL_BYTES},
     claim::{Forced, Mode, Patience, Release},
     error::{Applied, ErrorKind},
     listing::PageRequest,
@@ -120,6 +120,37 @@ async fn a_change_of_a_cell_that_was_applied_is_no_conflict() {
         let (changed, ()) = tokio::join!(store.change(&change), overwrite);
         let is_done = changed.map(|changed| matches!(changed, Changed::Done(_)));
         assert_eq!(is_done.map_err(|error| error.applied()), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_change_learns_its_outcome_after_many_others_if_the_server_has_room() {
+    let late = Link { delay: 10 * SECOND, ..NEAR };
+    let repeated = Link { repeats_after: Some(10 * SECOND), ..NEAR };
+    for (max_value, link, overwrites, expected) in [
+        (2 << 20, late, 200, Ok(false)),
+        (2 << 20, repeated, 200, Ok(true)),
+        (2 << 20, repeated, 300, Err(Applied::Unknown)),
+        (MAX_CELL_BYTES + 1024, late, 200, Err(Applied::Unknown)),
+    ] {
+        let server = Server::new(|limits| limits.max_value = max_value);
+        let [slow, other] = [link, NEAR].map(|link| server.client(link));
+        let write = |expected| Change::write(name("x"), expected, *b"same").unwrap();
+        let present = async || Expected::as_read(other.read(&name("x")).await.unwrap().as_ref());
+        other.change(&write(Expected::Absent)).await.unwrap();
+        let overwrite = async {
+            sleep(ms(10)).await;
+            for _ in 0..overwrites {
+                other.change(&write(present().await)).await.unwrap();
+            }
+        };
+        let change = write(present().await);
+        let (changed, ()) = tokio::join!(slow.change(&change), overwrite);
+        let is_done = changed.map(|changed| matches!(changed, Changed::Done(_)));
+        assert_eq!(is_done.map_err(|error| error.applied()), expected, "{link:?}, {overwrites} overwrites");
+
+        let longest = Change::write(name("x"), present().await, vec![0; MAX_CELL_BYTES]).unwrap();
+        other.change(&longest).await.expect("the history leaves room for the content");
     }
 }
 

@@ -13,13 +13,13 @@ use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    backend::{Backend, Entry, Key, Write},
+    backend::{Backend, Entry, Key, Limits, Write},
     client::Client,
     subscription::{Topic, subscribe},
     value::{decode, encode, foreign, next_revision},
 };
 use crate::{
-    cells::{Cell, Change, Changed, Version},
+    cells::{Cell, Change, Changed, MAX_CELL_BYTES, Version},
     clock::{self, Sent},
     error::{Error, ErrorKind, Operation},
     name::LockName,
@@ -29,8 +29,12 @@ use crate::{
 
 /// How often the client writes while the server refuses although the cell is as expected.
 const MAX_TRIES: u32 = 10;
-/// How many changes a cell lists.
+/// How many changes a cell lists on any server. A shorter list has never been cut, whichever client wrote it.
 const HISTORY: usize = 32;
+/// How many it lists where there is room. MinIO can keep a request waiting while other clients make dozens of changes.
+const LONG_HISTORY: usize = 256;
+/// The bytes that a header with the long history can need.
+const LONG_HEADER: usize = 8 * 1024;
 /// A watch can fall silent without failing, so the client reads this often in any case.
 const FALLBACK: Duration = Duration::from_secs(15);
 
@@ -144,7 +148,7 @@ async fn write<B: Backend>(
         by: change.by,
         expires: if change.value.is_some() { expires } else { Some((0, 0)) },
         revision: next_revision(found.revision, found.now),
-        history: history.take(if limits.repeats_writes { HISTORY } else { 0 }).collect(),
+        history: history.take(history_length(limits)).collect(),
     };
 
     let content = change.value.as_deref().unwrap_or_default();
@@ -158,6 +162,16 @@ async fn write<B: Backend>(
     // Not repeated after a lost reply: the caller does that, and knows that a conflict then proves nothing.
     let write = Write { key, expected: found.condition.clone(), value, notify: Vec::new() };
     Ok(client.open()?.write(write).await?.map(|written| found.version_after(change, B::revision(&written))))
+}
+
+fn history_length(limits: &Limits) -> usize {
+    if !limits.repeats_writes {
+        0
+    } else if limits.max_value >= MAX_CELL_BYTES + LONG_HEADER {
+        LONG_HISTORY
+    } else {
+        HISTORY
+    }
 }
 
 /// Completes when the cell may differ from the version `seen`.

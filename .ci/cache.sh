@@ -8,9 +8,9 @@ with_cache() {
     exec 9>"$CARGO_TARGET_DIR.lock"
     step flock 9
 
-    # Nothing else removes outdated crates, Python's tools, or the description of the last release's API.
+    # Nothing else removes outdated crates or Python's tools.
     local versions
-    versions=$(rustc --version && python3 --version && cksum Cargo.lock scripts/trials/check-api scripts/testing/all-features)
+    versions=$(rustc --version && python3 --version && cksum Cargo.lock scripts/testing/all-features)
     [ "$(cat "$CARGO_TARGET_DIR/versions" 2>/dev/null)" = "$versions" ] || rm -rf "$CARGO_TARGET_DIR"
     mkdir -p "$CARGO_TARGET_DIR"
     echo "$versions" >"$CARGO_TARGET_DIR/versions"

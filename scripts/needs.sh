@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Functions that the scripts share. Each need_… function names a missing tool in one line. Source this file.
 
-export LAST_RELEASE=3b9f887f
+export LAST_RELEASE=5ae4eca4
 
 fail() {
     echo "$1" >&2

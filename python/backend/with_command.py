@@ -72,7 +72,7 @@ def build_sdist(sdist_directory: str, config_settings: Mapping[str, Any] | None 
         (root,) = Path(unpacked).iterdir()
         built = shutil.ignore_patterns("target", "__pycache__")
         shutil.copytree("backend", root / "backend", ignore=built, dirs_exist_ok=True)
-        for folder in ("crates", "docs", "tests/released"):
+        for folder in ("crates", "docs"):
             shutil.copytree(WORKSPACE / folder, root / folder, ignore=built, dirs_exist_ok=True)
         for file in ("Cargo.toml", "Cargo.lock"):
             shutil.copy(WORKSPACE / file, root)

@@ -40,8 +40,8 @@ fn each_page_that_a_source_file_names_exists() {
     let mut count = 0;
 
     for file in files_below(&root) {
-        // Released programs are frozen, and this file names missing pages on purpose.
-        if file.starts_with("tests/released") || file.ends_with("client/links.rs") {
+        // This file names missing pages on purpose.
+        if file.ends_with("client/links.rs") {
             continue;
         }
         let Ok(text) = fs::read_to_string(root.join(&file)) else { continue }; // a picture or a library
@@ -86,7 +86,7 @@ fn each_package_that_a_page_names_has_todays_version() {
         |word: &str| word.as_bytes().windows(3).any(|its| matches!(its, [b'0'..=b'9', b'.', b'0'..=b'9']));
     let mut count = 0;
 
-    for page in pages_below(&root).into_keys().filter(|page| !page.starts_with("tests/released")) {
+    for page in pages_below(&root).into_keys() {
         let text = fs::read_to_string(root.join(&page)).unwrap();
         let words = text.split(|char: char| !char.is_ascii_alphanumeric() && !".:-_".contains(char));
         for package in words.filter(|word| word.starts_with("fencepost") && has_version(word)) {

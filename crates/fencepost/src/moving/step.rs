@@ -98,9 +98,8 @@ fn redis_databases(url: &StoreUrl) -> Option<Vec<((String, u16), u32)>> {
     is_redis.then(|| databases.collect())?
 }
 
-/// The name of the two stores in their capabilities. It keeps the page's old path, since it is also the label `store`
-/// of released metrics.
-const PAIR: &str = "a pair of stores (docs/moving.md)";
+/// The name of the two stores in their capabilities, which messages and the metrics label `store` show.
+const PAIR: &str = "a pair of stores";
 
 /// The capabilities that both stores have.
 pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities) -> Capabilities {

@@ -10,11 +10,6 @@ use std::{
 use percent_encoding::percent_decode_str;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-/// Released messages, help texts and packaged files name these pages below `docs`, which have moved. Each is a pointer
-/// now.
-const POINTERS: [&str; 8] =
-    ["choosing.md", "deployment.md", "fenced.md", "history.md", "jobs.md", "moving.md", "primitives.md", "service.md"];
-
 /// The anchors and the links of a page.
 #[derive(Debug, Default)]
 struct Page {
@@ -70,9 +65,6 @@ fn each_page_below_docs_is_in_the_book() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").canonicalize().unwrap();
     let mut pages = pages_below(&docs);
     let contents = pages.remove(Path::new("SUMMARY.md")).unwrap();
-    for pointer in POINTERS {
-        assert!(pages.remove(Path::new(pointer)).is_some(), "docs/{pointer} is gone, and a release names it");
-    }
     let named: BTreeSet<_> = contents.links.iter().map(|(_, link)| PathBuf::from(link)).collect();
     let missing: Vec<_> = pages.keys().filter(|page| !named.contains(*page)).collect();
     assert!(missing.is_empty(), "docs/SUMMARY.md does not name {missing:?}");

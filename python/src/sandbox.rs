@@ -14,10 +14,9 @@ use fencepost::{
     Efficiency, Error, Fence, LockName, Locks, Namespace,
     clock::{BootClock, Clock, Moment},
     fork::PerProcess,
-    layer::StoreLayer,
     memory::{MemorySpace, MemoryStore},
     purpose::TypedStore,
-    store::{BoxFuture, Store},
+    store::{BoxFuture, Store, layer::StoreLayer},
 };
 use futures_util::FutureExt;
 use pyo3::prelude::*;

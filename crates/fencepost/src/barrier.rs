@@ -159,18 +159,6 @@ impl Latch {
         if self.opens_within(wait.into()).await? { Ok(()) } else { Err(timed_out("latch")) }
     }
 
-    /// Like [`opened`](Self::opened), but returns `false` if the wait timeout expired first.
-    ///
-    /// # Errors
-    /// The same as for `opened`, except for the wait timeout.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe.
-    #[deprecated(note = "use `opened`: after `wait(limit).await?;`, nothing shows that the latch is still closed")]
-    pub async fn wait(&self, wait: Wait) -> Result<bool, Error> {
-        self.opens_within(wait).await
-    }
-
     async fn opens_within(&self, wait: Wait) -> Result<bool, Error> {
         let is_open = |arrivals: Option<&Arrivals>| Ok(self.missing_in(arrivals)? == 0);
         let Wait::AtMost(span) = wait else { return until(&self.cell, wait, is_open).await };

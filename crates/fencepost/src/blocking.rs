@@ -214,15 +214,6 @@ impl<P: Purpose> Locks<P> {
         })
     }
 
-    /// The earlier name of [`attempt`](Self::attempt).
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; call `take` to hold the lock, or match on `attempt`"
-    )]
-    pub fn acquire(&self, request: LockRequest<P>) -> Result<Attempt<Lease<P>>, Error> {
-        self.attempt(request)
-    }
-
     fn wrap(&self, lease: lease::Lease<P>) -> Lease<P> {
         Lease { lease, driver: self.driver, clock: self.locks.clock().clone() }
     }

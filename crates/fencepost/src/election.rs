@@ -235,15 +235,6 @@ impl<P: Purpose> Campaign<P> {
         }
     }
 
-    /// The earlier name of [`attempt`](Self::attempt).
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; await the request to hold the lock, or match on `attempt`"
-    )]
-    pub async fn acquire(self) -> Result<Attempt<Leadership<P>>, Error> {
-        self.attempt().await
-    }
-
     /// Whether a candidate of higher priority waits.
     async fn higher_priority_waits(&self) -> Result<bool, Error> {
         let Some(ours) = self.priority else { return Ok(false) };

@@ -227,7 +227,6 @@ pub mod lock;
 pub mod members;
 mod moving;
 pub mod observe;
-mod old_paths;
 pub mod once;
 mod os;
 mod outage;
@@ -253,10 +252,13 @@ pub use fencepost_core::{
     secret::Secret,
 };
 
+// The documentation shows these below `store`.
+#[doc(hidden)]
+pub use fencepost_core::{capabilities, url};
+
 pub use crate::{
     lease::{Lease, LeaseWatcher},
     locks::{Locks, LocksBuilder},
-    old_paths::*,
     request::Attempt::{self, Acquired, Busy},
 };
 

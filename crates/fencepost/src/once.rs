@@ -63,13 +63,6 @@ pub use outcome::{Kept, NotKept, Ran, Refusal};
 pub use period::{Due, OncePer, Turn};
 pub use tick::Tick;
 
-// Releases up to 0.1.4 have the scheduler here.
-#[doc(no_inline)]
-pub use crate::scheduler::{
-    DEFAULT_RETRY_PAUSE, DueRun, LatestTick, MAX_ATTEMPTS, Schedule, Scheduled, ScheduledCall, SkipReason, Skipped,
-    TickBegun, TickOutcome, TickTurn, Timer,
-};
-
 use self::{
     guard::release,
     reading::read_within,

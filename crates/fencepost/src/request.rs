@@ -214,13 +214,4 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
             (attempt, _) => attempt,
         })
     }
-
-    /// The earlier name of [`attempt`](Self::attempt).
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; await the request to hold the lock, or match on `attempt`"
-    )]
-    pub async fn acquire(self) -> Result<Attempt<Lease<P, H>>, Error> {
-        self.attempt().await
-    }
 }

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use fencepost::{
     Efficiency, Error, LockName, Locks,
     capabilities::{Class, FenceSource},
-    diagnosis::{self, Finding, Severity},
+    store::diagnosis::{self, Finding, Severity},
 };
 use serde::Serialize;
 

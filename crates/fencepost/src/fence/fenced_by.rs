@@ -149,15 +149,6 @@ impl FencedByRequest {
         lease.check()?; // otherwise this fence may be newer than the next holder's, whose writes the resource then rejects
         Ok(Attempt::Acquired(OrderedLease { lease, fence }))
     }
-
-    /// The earlier name of [`attempt`](Self::attempt).
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; await the request to hold the lock, or match on `attempt`"
-    )]
-    pub async fn acquire(self) -> Result<Attempt<OrderedLease>, Error> {
-        self.attempt().await
-    }
 }
 
 /// The cell that issues the fences of a lock: each change has a higher version than all changes before.

@@ -123,15 +123,6 @@ impl<P: Decided> EntryRequest<P> {
     pub async fn attempt(self) -> Result<Attempt<Entry<P>>, Error> {
         self.owner.enter_with(self.name?, self.options).await
     }
-
-    /// The earlier name of [`attempt`](Self::attempt).
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; await the request to hold the lock, or match on `attempt`"
-    )]
-    pub async fn acquire(self) -> Result<Attempt<Entry<P>>, Error> {
-        self.attempt().await
-    }
 }
 
 impl<P: Decided> Reentrant<P> {
@@ -142,22 +133,6 @@ impl<P: Decided> Reentrant<P> {
     /// Creates a request for the lock `name`, which does not wait if this owner already holds it.
     pub fn lock(&self, name: impl AsRef<str>) -> EntryRequest<P> {
         EntryRequest { owner: self.clone(), name: LockName::new(name), options: LeaseOptions::default() }
-    }
-
-    /// The same as `lock(name).ttl(ttl).wait(wait).attempt()`.
-    ///
-    /// # Errors
-    /// The same as for [`EntryRequest::attempt`].
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe.
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; await `lock(name)` to hold the lock, or match on its \
-            `attempt`"
-    )]
-    pub async fn enter(&self, name: &str, ttl: Duration, wait: Wait) -> Result<Attempt<Entry<P>>, Error> {
-        self.lock(name).ttl(ttl).wait(wait).attempt().await
     }
 
     async fn enter_with(&self, name: LockName, mut options: LeaseOptions) -> Result<Attempt<Entry<P>>, Error> {

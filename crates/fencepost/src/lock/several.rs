@@ -98,15 +98,6 @@ impl<P: Purpose> SeveralRequest<P> {
         Ok(self.take_into(&mut several).await?.map_or(Attempt::Acquired(several), Attempt::Busy))
     }
 
-    /// The earlier name of [`attempt`](Self::attempt).
-    #[deprecated(
-        since = "0.1.5",
-        note = "this returns `Ok` even if the lock is busy; await the request to hold the lock, or match on `attempt`"
-    )]
-    pub async fn acquire(self) -> Result<Attempt<Several<P>>, Error> {
-        self.attempt().await
-    }
-
     /// Like `attempt`, but if it gets only some of the locks, it waits for their release.
     pub(crate) async fn acquire_or_release(self) -> Result<Attempt<Several<P>>, Error> {
         let mut several = Several { leases: Vec::new() };

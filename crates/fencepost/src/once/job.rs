@@ -28,25 +28,6 @@ impl OncePer {
         &self,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<Option<T>, E> {
-        self.run_and_record(work).await?.transpose()
-    }
-
-    /// Like [`run_if_due`](OncePer::run_if_due), but returns the error of `work` inside `Some`.
-    ///
-    /// # Errors
-    /// Returns the errors of `run_if_due`, except the error of `work`.
-    ///
-    /// # Cancel safety
-    /// The same as for `run_if_due`.
-    #[deprecated(note = "use `run_if_due`: after `run(work).await?;`, nothing shows that the work has failed")]
-    pub async fn run<T, E>(&self, work: impl Future<Output = Result<T, E>>) -> Result<Option<Result<T, E>>, Error> {
-        self.run_and_record(work).await
-    }
-
-    async fn run_and_record<T, E>(
-        &self,
-        work: impl Future<Output = Result<T, E>>,
-    ) -> Result<Option<Result<T, E>>, Error> {
         let tick = self.tick().await?;
         let request = LockRequest::<Efficiency>::new(self.client.clone(), self.name.as_str(), Mode::Exclusive);
         let Attempt::Acquired(mut lease) = request.wait(Wait::Once).attempt().await? else { return Ok(None) };
@@ -62,6 +43,6 @@ impl OncePer {
             recording.finish(outcome, None).await;
         }
         let _ = lease.release().await; // if it fails, the drop repeats it
-        result.transpose()
+        result.transpose()?.transpose()
     }
 }

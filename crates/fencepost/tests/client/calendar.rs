@@ -1,6 +1,6 @@
 //! Which instants are the ticks of a schedule.
 
-use fencepost::{ErrorKind, clock::instant, once::Schedule};
+use fencepost::{ErrorKind, clock::instant, scheduler::Schedule};
 
 const HOUR_MS: u64 = 3_600_000;
 const NEW_YEAR_2026_MS: u64 = 1_767_225_600_000;

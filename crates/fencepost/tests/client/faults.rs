@@ -8,12 +8,12 @@ use fencepost::{
     claim::{Claim, Claimed, Holding, LockState, Patience, Release, Renewal},
     clock::{Clock, ManualClock},
     error::Operation,
-    layer::StoreLayer,
     purpose::TypedStore,
     registry::open_store,
     store::{
         BoxFuture, Store,
         cells::{Cell, Cells, Change, Changed, Version},
+        layer::StoreLayer,
     },
 };
 

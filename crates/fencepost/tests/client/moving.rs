@@ -9,9 +9,8 @@ use fencepost::{
     claim::{Claim, Claimant, Forced, Holding, Patience, Release},
     clock::{BootClock, ManualClock, sleep},
     error::Applied,
-    layer::StoreLayer,
     lock::Owner,
-    store::Store,
+    store::{Store, layer::StoreLayer},
 };
 use fencepost_servers::{Condition, Network, RedisServer};
 

@@ -6,8 +6,9 @@ use fencepost::{
     Error, ErrorKind, Wait,
     cell::{Edit, MAX_CELL_BYTES, Update},
     error::{Applied, Retry},
-    once::{Begun, Schedule, TickOutcome},
+    once::Begun,
     patterns::rate::Decision,
+    scheduler::{Schedule, TickOutcome},
 };
 
 use crate::{held, open};

@@ -23,7 +23,7 @@ use fencepost::{
     clock::{ManualClock, wall_unix_ms},
     jobs::Outcome,
     lock::Exclusive,
-    once::{Schedule, Scheduled, SkipReason, TickBegun, TickOutcome, TickTurn},
+    scheduler::{Schedule, Scheduled, SkipReason, TickBegun, TickOutcome, TickTurn},
 };
 use fencepost_core::cells::{Change, Expected};
 use tokio::task::JoinHandle;

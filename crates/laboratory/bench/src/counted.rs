@@ -8,9 +8,8 @@ use std::sync::{
 use fencepost::{
     Efficiency, Error,
     claim::{Claim, Renewal},
-    layer::StoreLayer,
     purpose::TypedStore,
-    store::{BoxFuture, Store},
+    store::{BoxFuture, Store, layer::StoreLayer},
 };
 
 #[derive(Debug)]

@@ -18,14 +18,6 @@ mod resource_client;
 
 pub use self::protocol::{Client, Message, Order, Outcome, Role, Task};
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Outcome`")]
-pub type Came = Outcome;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Message`")]
-pub type Said = Message;
-
 /// Runs the process until its input ends.
 ///
 /// # Errors

@@ -46,12 +46,12 @@ impl Cell {
 
     /// The trial with the [worst](Verdict::gravity) verdict.
     pub fn worst(&self) -> Option<&Trial> {
-        worst(&self.trials)
+        self.trials.iter().max_by_key(|trial| trial.verdict.gravity())
     }
 
     /// The trial to show: the worst of those that did not come out as expected, or else the worst.
     pub fn most_telling(&self) -> Option<&Trial> {
-        most_telling(&self.trials, self.scenario, self.subject, self.expected.verdict)
+        self.trials.iter().max_by_key(|trial| (!self.expects(trial), trial.verdict.gravity()))
     }
 
     /// Whether every trial came out [as expected](Self::expects).
@@ -79,19 +79,6 @@ impl Cell {
     pub fn again(&self, trial: &Trial) -> String {
         format!("fencepost lab run {} --store {} --seed {}", self.scenario.about().name, self.subject, trial.seed)
     }
-}
-
-pub(crate) fn worst(trials: &[Trial]) -> Option<&Trial> {
-    trials.iter().max_by_key(|trial| trial.verdict.gravity())
-}
-
-pub(crate) fn most_telling<'a>(
-    trials: &'a [Trial],
-    scenario: &dyn Scenario,
-    subject: Subject,
-    expected: Verdict,
-) -> Option<&'a Trial> {
-    trials.iter().max_by_key(|trial| (!is_as_expected(trial, scenario, subject, expected), trial.verdict.gravity()))
 }
 
 pub(crate) fn is_as_expected(trial: &Trial, scenario: &dyn Scenario, subject: Subject, expected: Verdict) -> bool {

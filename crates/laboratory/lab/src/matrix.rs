@@ -64,7 +64,7 @@ pub struct Plan {
 impl Plan {
     /// A remark for each server whose version differs from the one that gave the expected verdicts.
     pub fn remarks(&self) -> Vec<String> {
-        versions::remarks_on(self.cells.iter().map(|(_, on)| on.store))
+        versions::remarks(self.cells.iter().map(|(_, on)| on.store))
     }
 }
 
@@ -72,7 +72,7 @@ impl Plan {
 pub fn cells(scenarios: &[&'static dyn Scenario], subjects: &[Subject]) -> Vec<(&'static dyn Scenario, Subject)> {
     let of = |scenario: &&'static dyn Scenario| {
         let scenario = *scenario;
-        subjects.iter().filter(move |on| scenario.expects_on(**on).is_ok()).map(move |on| (scenario, *on))
+        subjects.iter().filter(move |on| scenario.expects(**on).is_ok()).map(move |on| (scenario, *on))
     };
     scenarios.iter().flat_map(of).collect()
 }
@@ -81,7 +81,7 @@ pub fn cells(scenarios: &[&'static dyn Scenario], subjects: &[Subject]) -> Vec<(
 /// test runs them.
 pub fn expected_cells() -> Vec<Cell> {
     let as_expected = |(scenario, subject): (&'static dyn Scenario, Subject)| {
-        let expected = scenario.expects_on(subject).ok()?;
+        let expected = scenario.expects(subject).ok()?;
         let trial = Trial {
             verdict: expected.verdict,
             why: expected.because.to_owned(),
@@ -102,7 +102,7 @@ pub async fn play(plan: &Plan, progress: &mut (dyn FnMut(&Cell) + Send)) -> Vec<
     let room = Arc::new(Semaphore::new(plan.at_once.max(1)));
     let mut running = JoinSet::new();
     for (place, (scenario, subject)) in plan.cells.iter().copied().enumerate() {
-        let Ok(expected) = scenario.expects_on(subject) else { continue };
+        let Ok(expected) = scenario.expects(subject) else { continue };
         let room = room.clone();
         let plan = plan.clone();
         running.spawn(async move {
@@ -138,7 +138,7 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
 
         tokio::spawn(async move {
             let cuts_the_network = scenario.cuts_the_network();
-            let fills_the_disk = scenario.fills_the_disk_of(subject);
+            let fills_the_disk = scenario.fills_the_disk(subject);
             let staging = Staging { subject, seed, agent, cut_by, faults, cuts_the_network, fills_the_disk };
             let mut stage = Stage::set(staging, recorder, doubts).await?;
             let reached = tokio::time::timeout(LIMIT, async {
@@ -169,7 +169,7 @@ async fn trial(scenario: &'static dyn Scenario, subject: Subject, seed: u64, pla
         judgement::note_unseen_renewals(&mut events);
     }
 
-    let expected = scenario.expects_on(subject).map(|expected| expected.verdict);
+    let expected = scenario.expects(subject).map(|expected| expected.verdict);
     let idle_limit = match expected {
         // On a store whose leases end late, the verdict OK allows a longer wait.
         Ok(Verdict::Ok) if scenario.idle_limit() == IDLE_LIMIT => OK_IDLE_LIMIT + subject.store.expiry_lag(),

@@ -15,6 +15,3 @@ mod timeline;
 
 pub use files::{CellSummary, TrialSummary, prepare, render, unreadable};
 pub use page::{history, picture};
-
-#[allow(deprecated)] // the released name
-pub use crate::released::reports::{guarantees, page, save, short, summary};

@@ -15,11 +15,11 @@ use fencepost_core::store::BoxFuture;
 
 use crate::{
     expected::{Expected, NotPlayed},
-    released::{self, StoreKind},
     stage::Stage,
     stop::Stop,
     subject::Subject,
     time::IDLE_LIMIT,
+    topology::Topology,
     verdict::Verdict,
 };
 
@@ -32,15 +32,7 @@ pub trait Scenario: Sync {
     ///
     /// # Errors
     /// The reason if the scenario is not tested on this subject.
-    fn expects(&self, subject: released::Subject) -> Result<Expected, NotPlayed>;
-
-    /// The same for any store. By default, the scenario is tested only on stores that have a [`StoreKind`].
-    ///
-    /// # Errors
-    /// As [`Scenario::expects`].
-    fn expects_on(&self, subject: Subject) -> Result<Expected, NotPlayed> {
-        self.expects(released::Subject::of(subject).ok_or(NotPlayed::Because("the scenario does not know this store"))?)
-    }
+    fn expects(&self, subject: Subject) -> Result<Expected, NotPlayed>;
 
     /// Whether the fault can make the store issue a fence twice. By default it can, wherever the store grants twice.
     fn repeats_fences(&self, _on: Subject) -> bool {
@@ -49,7 +41,7 @@ pub trait Scenario: Sync {
 
     /// Whether the data must stay right on `subject`, even if two clients hold the lock.
     fn protects_data(&self, subject: Subject) -> bool {
-        match self.expects_on(subject).map(|expected| expected.verdict) {
+        match self.expects(subject).map(|expected| expected.verdict) {
             Ok(Verdict::Ok | Verdict::Blocked | Verdict::OverlapFenced) => true,
             Ok(Verdict::DoubleGrant) => subject.fenced() && !self.repeats_fences(subject),
             _ => false,
@@ -63,7 +55,7 @@ pub trait Scenario: Sync {
     }
 
     /// Whether a fault needs privileges. The verdict may then be NOT-RUN although all servers are installed.
-    fn privileged(&self, _on: released::Subject) -> bool {
+    fn privileged(&self, _on: Subject) -> bool {
         false
     }
 
@@ -73,24 +65,12 @@ pub trait Scenario: Sync {
     }
 
     /// Whether it fills the disk. The data of this subject are then on a small disk of their own.
-    fn fills_the_disk(&self, _on: released::Subject) -> bool {
+    fn fills_the_disk(&self, _on: Subject) -> bool {
         false
     }
 
     /// Runs the steps, and returns whether the fault took effect. A run without the danger proves nothing.
     fn play<'a>(&'a self, stage: &'a mut Stage) -> BoxFuture<'a, Result<Reached, Stop>>;
-}
-
-impl dyn Scenario {
-    /// [`Scenario::privileged`] for any store.
-    pub fn privileged_on(&self, subject: Subject) -> bool {
-        self.privileged(released::Subject::nearest(subject))
-    }
-
-    /// [`Scenario::fills_the_disk`] for any store.
-    pub fn fills_the_disk_of(&self, subject: Subject) -> bool {
-        self.fills_the_disk(released::Subject::nearest(subject))
-    }
 }
 
 /// A scenario of the laboratory, as `scenarios/` writes it.
@@ -133,11 +113,7 @@ impl Scenario for Script {
         About { name, title, why, steps, source }
     }
 
-    fn expects(&self, subject: released::Subject) -> Result<Expected, NotPlayed> {
-        self.expects_on(subject.into())
-    }
-
-    fn expects_on(&self, subject: Subject) -> Result<Expected, NotPlayed> {
+    fn expects(&self, subject: Subject) -> Result<Expected, NotPlayed> {
         (self.expects)(subject)
     }
 
@@ -149,7 +125,7 @@ impl Scenario for Script {
         self.setup.idle_limit
     }
 
-    fn privileged(&self, on: released::Subject) -> bool {
+    fn privileged(&self, on: Subject) -> bool {
         self.setup.traces_a_server || self.fills_the_disk(on)
     }
 
@@ -158,8 +134,8 @@ impl Scenario for Script {
     }
 
     /// etcd and Redis need no small disk, since the scenario fills their quota or their memory.
-    fn fills_the_disk(&self, on: released::Subject) -> bool {
-        self.setup.fills_the_disk && matches!(on.store, StoreKind::File | StoreKind::Postgres | StoreKind::ZooKeeper)
+    fn fills_the_disk(&self, on: Subject) -> bool {
+        self.setup.fills_the_disk && matches!(on.store, Topology::File | Topology::Postgres | Topology::ZooKeeper)
     }
 
     fn play<'a>(&'a self, stage: &'a mut Stage) -> BoxFuture<'a, Result<Reached, Stop>> {

@@ -90,7 +90,7 @@ mod tests {
     fn each_cell_has_a_verdict_or_a_reason() {
         for (scenario, subject) in ALL.iter().flat_map(|scenario| subjects().into_iter().map(move |on| (scenario, on)))
         {
-            let expectation = scenario.expects_on(subject);
+            let expectation = scenario.expects(subject);
             let why = match expectation {
                 Ok(expected) => Some(expected.because),
                 Err(NotPlayed::Because(why)) => Some(why),

@@ -22,7 +22,6 @@ use crate::{
     fault::Faults,
     lock::Observer,
     recorder::Recorder,
-    released,
     resource::Resource,
     stop::{Stop, blocking, panicked},
     subject::Subject,
@@ -48,8 +47,6 @@ pub(crate) struct Staging {
 pub struct Stage {
     /// The store and the client.
     pub on: Subject,
-    /// The same for scenarios that do not implement [`Scenario::expects_on`](crate::Scenario::expects_on).
-    pub subject: released::Subject,
     /// Random numbers from the seed of the trial.
     pub(crate) random: fastrand::Rng,
     /// The network of all hosts, if network namespaces are used.
@@ -88,20 +85,7 @@ impl Stage {
         let proofs = Mutex::default();
         let on_one_host = false;
 
-        Ok(Self {
-            on: subject,
-            subject: released::Subject::nearest(subject),
-            random,
-            lan,
-            store,
-            resource,
-            recorder,
-            agent,
-            faults,
-            on_one_host,
-            proofs,
-            doubts,
-        })
+        Ok(Self { on: subject, random, lan, store, resource, recorder, agent, faults, on_one_host, proofs, doubts })
     }
 
     /// A client process with a direct connection to the store and the resource.

@@ -7,7 +7,7 @@ use std::{
 
 use fencepost_servers::{MysqlServer, PostgresServer, set_up::zookeeper_jars};
 
-use crate::{StoreKind, topology::Topology};
+use crate::topology::Topology;
 
 /// A server's program, and the versions on which the expected verdicts were seen.
 struct Server {
@@ -29,11 +29,7 @@ const MYSQL: Server = Server { name: "MySQL", seen_on: "9.6", ..MARIADB };
 const ZOOKEEPER: Server = Server { name: "ZooKeeper", seen_on: "3.8", installed: zookeeper_jar };
 
 /// A remark for each server of these stores whose version differs from the one that gave the expected verdicts.
-pub fn remarks(stores: impl Iterator<Item = StoreKind>) -> Vec<String> {
-    remarks_on(stores.map(Topology::from))
-}
-
-pub(crate) fn remarks_on(stores: impl Iterator<Item = Topology>) -> Vec<String> {
+pub(crate) fn remarks(stores: impl Iterator<Item = Topology>) -> Vec<String> {
     let mut servers: Vec<Server> = stores.filter_map(server).collect();
     servers.sort_by_key(|server| server.name);
     servers.dedup_by_key(|server| server.name);

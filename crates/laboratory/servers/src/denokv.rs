@@ -57,17 +57,6 @@ impl DenoKvServer {
         env::var_os("DENOKV").or_else(|| crate::installed("denokv").map(OsString::from))
     }
 
-    /// Starts a server, if the program is installed. Otherwise it prints on stderr that a test is skipped, and why.
-    /// Prefer [`Self::start`]: a test that returns early counts as passed.
-    #[allow(clippy::print_stderr)] // for people who look at the tests
-    pub fn start_or_skip() -> Option<Self> {
-        if Self::program().is_none() {
-            eprintln!("SKIPPED: {}", Self::HOW_TO_GET_IT);
-            return None;
-        }
-        Some(Self::start())
-    }
-
     /// Starts a server.
     pub fn start() -> Self {
         Self::launched(None)

@@ -29,7 +29,6 @@ mod postgres;
 mod process;
 mod redis;
 mod sentinel;
-#[doc(hidden)] // for the crates of this repository
 pub mod set_up;
 mod shared;
 mod slow_disk;
@@ -42,7 +41,6 @@ mod wall_clock;
 mod zookeeper;
 
 pub use certificates::Certificates;
-#[doc(hidden)] // for the crates of this repository
 pub use client_log::ClientLog;
 pub use cluster::ClusterSet;
 pub use denokv::DenoKvServer;
@@ -71,10 +69,6 @@ pub use survivors::{end_with_us, mark};
 pub use templates::Templates;
 pub use wall_clock::WallClock;
 pub use zookeeper::{Admin, Refused, TICK, ZooKeeperServer, ensemble::ZooKeeperEnsemble};
-
-// The names of earlier releases.
-#[doc(no_inline)]
-pub use crate::{lan::Side as Shore, network::Condition as Weather};
 
 /// The described stores. Each gets a column in the laboratory, a storm, and the tests of the command.
 pub const STORES: &[&Description] =

@@ -12,7 +12,7 @@ use fencepost_history::{Event, History, Kind, Options, What};
 
 pub use self::promises::{Broken, Exemptions, Revocation, Violation};
 use self::{holds::Hold, ticks::Ticks};
-use crate::{Fact, Observation, observation::TickFact, resource};
+use crate::{Fact, Observation, resource};
 
 /// What the judge has found.
 #[derive(Debug)]
@@ -94,9 +94,9 @@ fn wrong_answers(observations: &[Observation], exemptions: &Exemptions) -> Vec<V
                     found(Broken::Agreement, format!("{key} was decided twice: by {other}, and by {value}"));
                 }
             }
-            Fact::Arriving { key } => {
-                *arrivals.entry(key).or_insert(0) += 1;
-                if let Some(loss) = TickFact::in_key(key).and_then(|fact| ticks.note(fact)) {
+            Fact::Arriving { key } => *arrivals.entry(key).or_insert(0) += 1,
+            Fact::Tick(fact) => {
+                if let Some(loss) = ticks.note(fact.clone()) {
                     found(Broken::Agreement, format!("{by} {loss}"));
                 }
             }

@@ -18,6 +18,6 @@ mod task;
 
 pub use choices::{LOCKS, Mix, SEMAPHORE, TTL, Wanted};
 pub use judge::{Broken, Exemptions, Judgement, Revocation, Violation, judge};
-pub use observation::{Fact, Observation, nanos};
+pub use observation::{Fact, Observation, TickFact, nanos};
 pub use operations::{NEGLECTED, Workload};
 pub use task::Task;

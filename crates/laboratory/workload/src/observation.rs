@@ -37,10 +37,12 @@ pub enum Fact {
     Lost { lock: String, why: String },
     /// The key has this value, and must never have another: the result of `once`, or the writer of a cell's version.
     Decided { key: String, value: String },
-    /// A party is about to arrive at a latch or a barrier, or a task reports on a tick.
+    /// A party is about to arrive at a latch or a barrier.
     Arriving { key: String },
     /// The latch or barrier opened. It needs this many parties to do so.
     Passed { key: String, parties: u32 },
+    /// A task reports on a tick of a scheduled job.
+    Tick(TickFact),
     /// An operation failed in a way that a fault or a slow machine explains.
     Failed { why: String },
     /// Something happened that no fault explains, such as a panic.
@@ -49,10 +51,10 @@ pub enum Fact {
     Done,
 }
 
-/// A fact about a tick of a scheduled job. [`Fact`] is released and cannot gain variants, so these travel as JSON in
-/// the key of a [`Fact::Arriving`].
+/// A fact about a tick of a scheduled job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum TickFact {
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum TickFact {
     /// The task is about to claim an attempt at a tick of a scheduled job.
     Claiming { job: String, tick: u64 },
     /// That claim has got no attempt.
@@ -65,19 +67,6 @@ pub(crate) enum TickFact {
     SkippedAsSpent { job: String, tick: u64, attempts: u32 },
     /// The claim returned that a later tick has begun.
     SkippedAsOld { job: String, tick: u64 },
-}
-
-impl TickFact {
-    /// The fact that an arrival's key carries. The key of a latch or barrier carries none.
-    pub(crate) fn in_key(key: &str) -> Option<Self> {
-        serde_json::from_str(key).ok()
-    }
-}
-
-impl From<TickFact> for Fact {
-    fn from(fact: TickFact) -> Self {
-        Self::Arriving { key: serde_json::to_string(&fact).expect("strings and numbers can be serialized") }
-    }
 }
 
 impl Observation {

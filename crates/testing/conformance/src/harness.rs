@@ -39,16 +39,9 @@ macro_rules! rules_on {
 pub struct Suite(Vec<Trial>);
 
 impl Suite {
-    /// Adds a store that needs no server.
+    /// Adds the rules of one store.
     pub fn add(&mut self, store: &str, rules: &[Rule]) {
         self.0.extend(rules.iter().map(|(rule, check)| trial(format!("{store}::{rule}"), *check)));
-    }
-
-    /// Adds a store that needs a server. Its tests run only with `--include-ignored` or `--ignored`.
-    pub fn add_ignored(&mut self, store: &str, rules: &[Rule]) {
-        self.0.extend(
-            rules.iter().map(|(rule, check)| trial(format!("{store}::{rule}"), *check).with_ignored_flag(true)),
-        );
     }
 
     /// Adds a test that is ignored if it has a label. The label stands before its name.

@@ -46,9 +46,6 @@ use std::{future::Future, io::Write, pin::Pin, time::Duration};
 
 use fencepost::Locks;
 
-// The names of release 0.1.0.
-#[doc(hidden)]
-pub use self::{once_log as repeats, resource as ledger};
 use crate::site::{Site, Verdict};
 
 /// How long one rule may take.

@@ -29,13 +29,6 @@ pub mod takeover;
 pub mod time;
 pub mod waiting;
 
-// The names of release 0.1.0.
-#[doc(hidden)]
-pub use self::{
-    barriers as meeting, cells as remembering, elections as leading, members as dividing, once as repeating,
-    read_write as sharing, several as together,
-};
-
 /// One test for each rule, on fresh sites of one constructor: an async function without arguments that returns a
 /// [`Site`](crate::site::Site). With a list of rules, only these, for a site that differs little from another one.
 ///

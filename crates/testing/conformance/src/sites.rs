@@ -18,7 +18,7 @@ mod slow_flushes;
 mod tenancy;
 mod zookeeper;
 
-pub use denokv::{DenoKvSite, denokv};
+pub use denokv::denokv;
 pub use described::DescribedSite;
 pub use etcd::{EtcdSite, etcd, etcd_trio};
 pub use file::{FileSite, file};

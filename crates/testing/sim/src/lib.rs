@@ -11,7 +11,7 @@ pub mod fences;
 pub mod majority;
 
 pub use majority::{
-    plan::{self, Assumptions, Fault, Kind, Plan, Trouble},
+    plan::{self, Assumptions, Fault, Kind, Plan},
     search,
     world::{self, Breach},
 };

@@ -38,7 +38,7 @@ fn is_found(assumptions: Assumptions, wanted: &[Breach]) -> Plan {
     for _ in 0..30 {
         let found = search::search(first, BUDGET, assumptions, wanted).expect("the counter-example is within reach");
         let plan = search::shrink(&found, wanted);
-        if plan.troubles.len() <= SHORT {
+        if plan.faults.len() <= SHORT {
             println!("after {} seeds:\n{}", found.tried, search::describe(&plan));
             return plan;
         }
@@ -73,13 +73,13 @@ fn a_paused_writer_is_no_second_believer() {
 #[test]
 fn a_clock_that_jumps_is_found() {
     let plan = is_found(Assumptions { clocks_jump: true, ..Default::default() }, &[Breach::TwoBelieve]);
-    assert!(plan.troubles.iter().any(|fault| matches!(fault.kind, Kind::Jump { .. })));
+    assert!(plan.faults.iter().any(|fault| matches!(fault.kind, Kind::Jump { .. })));
 }
 
 #[test]
 fn a_server_that_forgets_is_found() {
     let plan = is_found(Assumptions { servers_forget: true, ..Default::default() }, &[Breach::TwoBelieve]);
-    assert!(plan.troubles.iter().any(|fault| matches!(fault.kind, Kind::Forget { .. })));
+    assert!(plan.faults.iter().any(|fault| matches!(fault.kind, Kind::Forget { .. })));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn clocks_that_differ_by_more_than_the_drift_are_found() {
 #[test]
 fn a_paused_writer_is_found() {
     let plan = is_found(Assumptions { writers_pause: true, ..Default::default() }, &[Breach::LateWrite]);
-    assert!(plan.troubles.iter().any(|fault| matches!(fault.kind, Kind::Pause { .. })));
+    assert!(plan.faults.iter().any(|fault| matches!(fault.kind, Kind::Pause { .. })));
 }
 
 /// The seed alone repeats a run.

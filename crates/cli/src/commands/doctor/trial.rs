@@ -8,9 +8,9 @@ use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, LockName, Locks, Ttl,
     claim::{Claim, Claimant, Claimed, Holding, Patience},
     clock,
-    diagnosis::{Finding, Severity},
     error::Operation,
     lock::Owner,
+    store::diagnosis::{Finding, Severity},
 };
 
 use crate::{

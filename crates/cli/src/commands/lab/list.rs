@@ -52,7 +52,7 @@ fn overview(all: &[Listed], subjects: &[Subject]) -> String {
 fn listed(scenario: &dyn Scenario, subjects: &[Subject]) -> Listed {
     let about = scenario.about();
     let on = |subject: &Subject| {
-        let Expected { verdict, because } = scenario.expects_on(*subject).ok()?;
+        let Expected { verdict, because } = scenario.expects(*subject).ok()?;
         Some(On { store: subject.to_string(), expected: verdict, data_safe: scenario.protects_data(*subject), because })
     };
     Listed {

@@ -61,7 +61,7 @@ pub(super) fn measure(global: &Global, args: &Measure) -> Result<Ending, Ending>
             Measurement::Crash => {
                 let stores = stores(global)?;
                 let agent = agent_command()?;
-                let measured = figures::crash::measure_on(&stores, &agent, args.trials, &mut progress).await;
+                let measured = figures::crash::measure(&stores, &agent, args.trials, &mut progress).await;
                 measured.inspect(|(_, found)| overlaps = *found).map(|(measured, _)| measured)
             }
         };

@@ -124,7 +124,7 @@ fn cut_by(args: &Run, cells: &[(&'static dyn Scenario, Subject)]) -> CutBy {
         Some(How::Relays) => Wish::Relays,
     };
     let cuts = cells.iter().any(|(scenario, _)| scenario.cuts_the_network());
-    if !cuts && !cells.iter().any(|(scenario, on)| scenario.fills_the_disk_of(*on)) {
+    if !cuts && !cells.iter().any(|(scenario, on)| scenario.fills_the_disk(*on)) {
         return CutBy::Relays { why: "no network is cut".to_owned() };
     }
     let chosen = CutBy::choose(wish);

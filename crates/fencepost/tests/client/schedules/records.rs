@@ -12,7 +12,7 @@ use fencepost::{
     Correctness, ErrorKind, Locks,
     clock::{ManualClock, wall_unix_ms},
     jobs::Outcome::{self, LeaseLost, Succeeded, Vanished},
-    once::Scheduled,
+    scheduler::Scheduled,
 };
 
 use super::{HOUR, begin, ended, hourly, open, start};

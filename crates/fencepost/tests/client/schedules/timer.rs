@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencepost::{Correctness, Error, ErrorKind, clock::ManualClock, jobs::Outcome, once::Scheduled};
+use fencepost::{Correctness, Error, ErrorKind, clock::ManualClock, jobs::Outcome, scheduler::Scheduled};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,

@@ -24,7 +24,6 @@ use super::{
     plot::{Plot, Span, millis},
 };
 use crate::{
-    StoreKind,
     agent::{Client, Role},
     client_process::{AgentCommand, ClientProcess},
     deployment::{self, Hardware},
@@ -72,7 +71,7 @@ enum Next {
 ///
 /// # Errors
 /// [`Stop::Missing`] names the package that has to be installed.
-pub async fn measure_on(
+pub async fn measure(
     stores: &[Topology],
     agent: &AgentCommand,
     trials: u32,
@@ -111,20 +110,6 @@ pub async fn measure_on(
         plot: Plot { title: "Time until the next holder: shortest and longest", least: 0.1, spans },
     };
     Ok((measured, all_overlaps))
-}
-
-/// [`measure_on`] for the stores of the first releases.
-///
-/// # Errors
-/// As [`measure_on`].
-pub async fn measure(
-    stores: &[StoreKind],
-    agent: &AgentCommand,
-    trials: u32,
-    progress: &mut dyn FnMut(&str, f64),
-) -> Result<(Measured, usize), Stop> {
-    let stores: Vec<_> = stores.iter().copied().map(Topology::from).collect();
-    measure_on(&stores, agent, trials, progress).await
 }
 
 /// All crashes on one store, by their row in the table.

@@ -158,8 +158,7 @@ fn merged(mut all: Vec<Cell>, earlier_cells: Vec<Cell>) -> Vec<Cell> {
     all
 }
 
-/// For the CLI: the reason for each earlier result that the next report in this folder will leave out.
-#[doc(hidden)]
+/// The reason for each earlier result that the next report in this folder will leave out.
 pub fn unreadable(dir: &Path) -> Vec<String> {
     [RESULTS, EARLIER].into_iter().flat_map(|name| saved_cells(dir, name)).filter_map(Result::err).collect()
 }
@@ -221,7 +220,7 @@ fn loaded(dir: &Path, cell: CellSummary) -> Result<Cell, String> {
     let scenario = scenarios::named(&name).map_err(|_| format!("this build knows no scenario {name:?}"))?;
     let subject = subjects().into_iter().find(|subject| subject.to_string() == on);
     let subject: Subject = subject.ok_or_else(|| format!("this build knows no store {on:?}"))?;
-    let expected = scenario.expects_on(subject).map_err(|_| format!("{name} does not apply to {on} in this build"))?;
+    let expected = scenario.expects(subject).map_err(|_| format!("{name} does not apply to {on} in this build"))?;
 
     let of = |trial: TrialSummary| {
         let path = dir.join(&trial.history);

@@ -41,16 +41,6 @@ pub fn guarantees(cells: &[Cell]) -> String {
     text
 }
 
-/// The matrix of this library alone.
-pub(crate) fn short(cells: &[Cell]) -> String {
-    let mut text = String::new();
-    one_matrix(
-        &mut text,
-        cells.iter().filter(|cell| cell.subject.client == Client::Library && cell.subject.everywhere()),
-    );
-    text.replace("](#", "](docs/guarantees.md#")
-}
-
 fn verdicts(text: &mut String) {
     line(text, "| verdict | meaning |\n|---|---|");
     for verdict in Verdict::ALL.into_iter().filter(|verdict| verdict.tells()) {

@@ -11,7 +11,7 @@ use crate::{
 
 /// The subjects on which a scenario is not tested, grouped by reason. Omits those that [`Subject::apart`] explains.
 pub(super) fn not_played(scenario: &dyn Scenario, on: &[Subject]) -> Vec<(&'static str, Vec<Subject>)> {
-    grouped(on.iter().filter_map(|subject| match scenario.expects_on(*subject) {
+    grouped(on.iter().filter_map(|subject| match scenario.expects(*subject) {
         Err(NotPlayed::Because(why)) => Some((why, *subject)),
         Err(NotPlayed::Apart) | Ok(_) => None,
     }))

@@ -77,7 +77,7 @@ pub(crate) fn assert_as_expected(done: &[Cell]) {
 }
 
 pub(crate) fn needs_root((scenario, on): &(&'static dyn Scenario, Subject)) -> bool {
-    scenario.privileged_on(*on)
+    scenario.privileged(*on)
 }
 
 fn chosen() -> impl Iterator<Item = (&'static dyn Scenario, Subject)> {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::groups::{MysqlPair, PostgresPair};
 use crate::{ClusterSet, RedisServer, Reply, SentinelSet, happens_within};
 
-#[doc(hidden)] // for the crates of this repository
 impl RedisServer {
     /// Sends a command that the server must accept, and that does no harm twice.
     pub fn execute(&self, words: &[&str]) -> Result<(), String> {
@@ -41,7 +40,6 @@ impl RedisServer {
     }
 }
 
-#[doc(hidden)]
 impl SentinelSet {
     /// Holds back the replication to all replicas.
     pub fn hold_replication(&self) -> Result<(), String> {
@@ -74,7 +72,6 @@ impl SentinelSet {
     }
 }
 
-#[doc(hidden)]
 impl ClusterSet {
     /// Freezes a slot's master, and waits until the slot has another one.
     pub fn freeze_master(&self, slot: u16) {

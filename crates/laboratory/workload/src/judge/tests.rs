@@ -1,6 +1,7 @@
 use fencepost_history::Holding;
 
 use super::*;
+use crate::TickFact;
 
 type Step = (u64, &'static str, Fact);
 
@@ -104,7 +105,7 @@ fn clients_must_agree() {
 fn a_call_may_leave_a_tick_only_for_a_reason_that_others_confirm() {
     let job = || "job".to_owned();
     let after = |before: &[TickFact], skip: TickFact| {
-        let steps = before.iter().cloned().chain([skip]).zip(1..).map(|(fact, at)| (at, "a", fact.into()));
+        let steps = before.iter().cloned().chain([skip]).zip(1..).map(|(fact, at)| (at, "a", Fact::Tick(fact)));
         broken(&[steps.collect()])
     };
     let claim = |tick| TickFact::Claiming { job: job(), tick };

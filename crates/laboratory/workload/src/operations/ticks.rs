@@ -35,7 +35,7 @@ impl Workload<'_> {
                 let attempt = acquiring.await?;
                 if matches!(attempt, Acquired(_)) {
                     has_claimed.store(true, Relaxed);
-                    self.task.report(TickFact::Claiming { job: job.clone(), tick }.into());
+                    self.task.report(Fact::Tick(TickFact::Claiming { job: job.clone(), tick }));
                 }
                 Ok(attempt)
             }
@@ -50,7 +50,7 @@ impl Workload<'_> {
             TickBegun::Skipped(skipped) => {
                 // A call that acquired again has lost a lease, and other calls may have seen its attempt before that.
                 if acquires == 1 && has_claimed.into_inner() {
-                    self.task.report(TickFact::Declined { job: job.clone(), tick }.into());
+                    self.task.report(Fact::Tick(TickFact::Declined { job: job.clone(), tick }));
                 }
                 self.report_skip(job, &skipped);
             }
@@ -79,7 +79,7 @@ impl Workload<'_> {
             0 => Ok(()), // it vanishes
             1 => turn.finish(Outcome::Failed).await,
             _ => {
-                self.task.report(TickFact::Succeeding { job: job.clone(), tick }.into());
+                self.task.report(Fact::Tick(TickFact::Succeeding { job: job.clone(), tick }));
                 turn.finish(Outcome::Succeeded).await?;
                 self.task.report(Fact::Decided { key: format!("the success of {job} at {tick}"), value: caller });
                 Ok(())
@@ -94,6 +94,6 @@ impl Workload<'_> {
             SkipReason::Superseded => TickFact::SkippedAsOld { job, tick },
             _ => TickFact::SkippedAsSpent { job, tick, attempts: ATTEMPTS },
         };
-        self.task.report(fact.into());
+        self.task.report(Fact::Tick(fact));
     }
 }

@@ -7,24 +7,14 @@ use fencepost_denokv::Database;
 use fencepost_servers::{DenoKvServer, Shared, set_up};
 use serde_json::Value;
 
-use super::{
-    DescribedSite,
-    hosted::{Hosted, forward_hosted},
-};
+use super::DescribedSite;
 use crate::site::{DoesNotApply, Tampering, Verdict};
 
-/// A namespace in a database of Deno KV.
-// It was released as a struct. A new store returns a `DescribedSite`.
-#[derive(Debug)]
-pub struct DenoKvSite(DescribedSite<DenoKvServer>);
-
 /// A fresh namespace in a database of Deno KV.
-pub async fn denokv() -> DenoKvSite {
+pub async fn denokv() -> DescribedSite<DenoKvServer> {
     static SHARED: Shared<DenoKvServer> = Shared::new();
-    DenoKvSite(DescribedSite::new(&set_up::DENO_KV, &SHARED, tamper).await)
+    DescribedSite::new(&set_up::DENO_KV, &SHARED, tamper).await
 }
-
-forward_hosted!(DenoKvSite, DescribedSite<DenoKvServer>);
 
 fn tamper<'a>(server: &'a DenoKvServer, namespace: &'a Namespace, how: Tampering<'a>) -> BoxFuture<'a, Verdict> {
     type Change = fn(Option<Vec<u8>>) -> Option<Vec<u8>>;

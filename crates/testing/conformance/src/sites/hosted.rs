@@ -115,7 +115,7 @@ impl<H: Hosted> Server for H {
     }
 }
 
-/// Implements [`Hosted`] for a released type that only wraps another site.
+/// Implements [`Hosted`] for a type that only wraps another site.
 macro_rules! forward_hosted {
     ($wrapper:ty, $inner:ty $(, $parameter:ident)?) => {
         impl$(<$parameter: Hosted>)? Hosted for $wrapper {

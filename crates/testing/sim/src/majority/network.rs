@@ -36,5 +36,5 @@ fn slowness(plan: &Plan, now: Micros, between: usize, and: usize) -> Micros {
 /// The faults that are active at this time.
 fn faults(plan: &Plan, now: Micros) -> impl Iterator<Item = Kind> {
     let during = move |fault: &&Fault| (fault.at * 1_000..(fault.at + fault.lasts) * 1_000).contains(&now);
-    plan.faults().iter().filter(during).map(|fault| fault.kind)
+    plan.faults.iter().filter(during).map(|fault| fault.kind)
 }

@@ -19,9 +19,6 @@ pub struct Fault {
     pub kind: Kind,
 }
 
-/// The released name of [`Fault`].
-pub type Trouble = Fault;
-
 /// The kind of a fault. Clients and servers are given by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -62,9 +59,9 @@ pub struct Assumptions {
 pub struct Plan {
     /// The seed that gave this plan.
     pub seed: u64,
-    /// The *world seed*, for all that the plan does not list: delays, lost messages, and the times at which clients
-    /// want the lock. The field keeps its released name.
-    pub noise: u64,
+    /// The seed for all that the plan does not list: delays, lost messages, and the times at which clients
+    /// want the lock.
+    pub world_seed: u64,
     /// Clients that want the lock.
     pub clients: usize,
     /// Servers that vote.
@@ -79,8 +76,8 @@ pub struct Plan {
     pub guarded: bool,
     /// Whether clients may be paused between the check of their lease and their write.
     pub writers_pause: bool,
-    /// The faults. The field keeps its released name.
-    pub troubles: Vec<Fault>,
+    /// The faults.
+    pub faults: Vec<Fault>,
 }
 
 /// How long a world runs, in TTLs.
@@ -102,7 +99,7 @@ impl Plan {
 
         let mut plan = Self {
             seed,
-            noise: seed,
+            world_seed: seed,
             clients,
             servers,
             ttl,
@@ -110,26 +107,16 @@ impl Plan {
             client_rates,
             guarded: assumptions.guarded,
             writers_pause: assumptions.writers_pause,
-            troubles: Vec::new(),
+            faults: Vec::new(),
         };
-        plan.troubles = (0..count).map(|_| plan.draw_fault(&mut random, assumptions)).collect();
+        plan.faults = (0..count).map(|_| plan.draw_fault(&mut random, assumptions)).collect();
         plan
-    }
-
-    /// See [`Plan::troubles`].
-    pub(crate) fn faults(&self) -> &[Fault] {
-        &self.troubles
-    }
-
-    /// See [`Plan::noise`].
-    pub(crate) fn world_seed(&self) -> u64 {
-        self.noise
     }
 
     /// The same plan with another world seed, and without the fault of this number.
     pub(crate) fn without_fault(&self, number: usize, world_seed: u64) -> Self {
-        let mut shorter = Self { noise: world_seed, ..self.clone() };
-        shorter.troubles.remove(number);
+        let mut shorter = Self { world_seed, ..self.clone() };
+        shorter.faults.remove(number);
         shorter
     }
 
@@ -163,9 +150,9 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, noise: world_seed, clients, servers, ttl, .. } = self;
+        let Self { seed, world_seed, clients, servers, ttl, .. } = self;
         writeln!(f, "seed {seed}, world seed {world_seed}: {clients} clients, {servers} servers, TTL {ttl} ms")?;
-        for fault in self.faults() {
+        for fault in &self.faults {
             writeln!(f, "  {fault}")?;
         }
         Ok(())

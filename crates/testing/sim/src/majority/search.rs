@@ -33,8 +33,8 @@ const WORLD_SEEDS: u64 = 12;
 pub fn shrink(found: &Found, wanted: &[Breach]) -> Plan {
     let mut plan = found.plan.clone();
     let mut number = 0;
-    while number < plan.faults().len() {
-        let world_seeds = (0..WORLD_SEEDS).map(|step| plan.world_seed().wrapping_add(step));
+    while number < plan.faults.len() {
+        let world_seeds = (0..WORLD_SEEDS).map(|step| plan.world_seed.wrapping_add(step));
         let breaking = world_seeds.map(|seed| plan.without_fault(number, seed)).find(|plan| breaks(plan, wanted));
         match breaking {
             // Start again, since a fault that the longer plan needed may now be unnecessary.

@@ -70,10 +70,10 @@ enum Event {
 impl<'a> World<'a> {
     fn new(plan: &'a Plan, traces: bool) -> Self {
         // The machines draw their jitter from the thread's own generator.
-        fastrand::seed(plan.world_seed());
+        fastrand::seed(plan.world_seed);
         let mut world = Self {
             plan,
-            random: Rng::with_seed(plan.world_seed() ^ 0x5eed),
+            random: Rng::with_seed(plan.world_seed ^ 0x5eed),
             clients: (0..plan.clients).map(|number| Client::new(plan, number)).collect(),
             servers: plan.server_rates.iter().map(|rate| Server::new(*rate, plan.ttl)).collect(),
             agenda: BinaryHeap::new(),
@@ -88,7 +88,7 @@ impl<'a> World<'a> {
             world.wake(client, at);
         }
 
-        for (number, fault) in plan.faults().iter().enumerate() {
+        for (number, fault) in plan.faults.iter().enumerate() {
             world.schedule(fault.at * 1_000, Event::Fault { number });
             world.schedule((fault.at + fault.lasts) * 1_000, Event::Over { number });
         }
@@ -201,7 +201,7 @@ impl<'a> World<'a> {
     }
 
     fn begin(&mut self, now: Micros, number: usize) {
-        let fault = self.plan.faults()[number];
+        let fault = self.plan.faults[number];
         self.say(now, fault.to_string());
         let until = now + fault.lasts * 1_000;
         match fault.kind {
@@ -220,7 +220,7 @@ impl<'a> World<'a> {
     }
 
     fn end(&mut self, now: Micros, number: usize) {
-        match self.plan.faults()[number].kind {
+        match self.plan.faults[number].kind {
             Kind::Restart { server } => self.servers[server].start(now, false),
             Kind::Forget { server } => self.servers[server].start(now, true),
             _ => {}

@@ -73,12 +73,16 @@ impl Store {
     ) -> Result<Self, Error> {
         // Resolve the URL now, so that a child of a fork uses the same store after the configuration file has
         // changed. `connect` reports a failure.
-        let resolved = config::resolve(&url).ok();
-        let url = resolved.as_ref().map_or(url, |resolved| resolved.url().to_owned());
         let stated = namespace.map(Namespace::new).transpose()?;
-        let knows_namespace = stated.is_some() || resolved.is_some();
-        let is_implied = stated.is_none() && resolved.is_some() && !url.starts_with("memory:");
-        let namespace = stated.or_else(|| resolved?.namespace().cloned()).unwrap_or_default();
+        let resolved = config::resolve(&url).ok().and_then(|store| {
+            let namespace = if stated.is_some() { None } else { store.namespace().ok()? };
+            Some((store.url().to_owned(), namespace))
+        });
+        let is_resolved = resolved.is_some();
+        let (url, configured) = resolved.unwrap_or((url, None));
+        let knows_namespace = stated.is_some() || is_resolved;
+        let is_implied = stated.is_none() && is_resolved && !url.starts_with("memory:");
+        let namespace = stated.or(configured).unwrap_or_default();
         if is_implied {
             // The library does not warn by itself, since `connect` states the namespace.
             config::warn_of_ignored_namespace(&namespace, "pass `namespace=` to `open`");

@@ -1,5 +1,6 @@
 //! The flags that several subcommands share. Those of a single subcommand are in its module.
 
+mod default_directory;
 mod global;
 pub(crate) mod job_name;
 mod running;

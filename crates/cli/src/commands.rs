@@ -306,12 +306,21 @@ impl Subcommand {
         refusal.map_or(Ok(()), Err)
     }
 
+    /// Finds the store and the namespace before a subcommand forks, so that all its processes use the same ones even if
+    /// the configuration changes.
+    fn settle_store(&self, global: &Global) -> Result<(), Ending> {
+        match self {
+            Self::Run(run) if run.is_for_several_hosts() => global.require_named_store("run the job")?,
+            Self::Once(_) => global.require_named_store("run the command")?,
+            Self::Elect(_) => global.require_named_store("have its own leader")?,
+            Self::Run(_) | Self::Acquire(_) => {}
+            _ => return Ok(()),
+        }
+        global.store().and_then(|_| global.namespace()).map(drop)
+    }
+
     pub(crate) fn run(self, global: &Global) -> Ending {
-        // These subcommands fork. They read the configuration first, so that both processes use the same store even if
-        // the file changes.
-        if matches!(self, Self::Run(_) | Self::Once(_) | Self::Elect(_) | Self::Acquire(_))
-            && let Err(ending) = global.configured_store().and_then(|_| global.namespace())
-        {
+        if let Err(ending) = self.settle_store(global) {
             return ending;
         }
 

@@ -56,6 +56,9 @@ pub struct Resolved {
     url: String,
     source: Source,
     namespace: Option<Namespace>,
+    /// Whether the namespace is that of this process's files. They are read only on demand, because a file that cannot
+    /// be read does not matter to a program that has a URL and sets its own namespace.
+    has_namespace_of_files: bool,
 }
 
 /// The place that a store's URL came from.
@@ -116,10 +119,8 @@ pub fn default_store() -> Result<Option<Resolved>, Error> {
         Ok(name) if file::is_name(name) => named(name).map(Some),
         Ok(url) => {
             let mut store = Resolved::from_url(url, Source::Variable)?;
-            // If the variable refers to a file's entry, the source is that file, and the namespace is already set.
-            if store.source == Source::Variable {
-                store.namespace = namespace()?;
-            }
+            // If the variable refers to a file's entry, the source is that file, and the namespace is already decided.
+            store.has_namespace_of_files |= store.source == Source::Variable;
             Ok(Some(store))
         }
     }
@@ -128,14 +129,10 @@ pub fn default_store() -> Result<Option<Resolved>, Error> {
 /// Returns the configuration's namespace, for a program that gets its store's URL from somewhere else.
 ///
 /// # Errors
-/// Fails with [`ErrorKind::Misconfigured`] if a file that mentions a namespace is malformed. An unreadable file only
-/// causes a warning.
+/// Fails with [`ErrorKind::Misconfigured`] if a file that could set the namespace is unreadable or malformed.
 pub fn namespace() -> Result<Option<Namespace>, Error> {
-    let mut namespace = None;
-    for path in file::present(|_| ()).unwrap_or_default() {
-        namespace = file::read_namespace(&path)?.or(namespace);
-    }
-    Ok(namespace)
+    let mut by_precedence = file::present(|_| ())?.into_iter().rev();
+    by_precedence.find_map(|path| file::read_namespace(&path).transpose()).transpose()
 }
 
 /// Warns once if `FENCEPOST_NAMESPACE` names another namespace. The Python package calls it with its own cure.
@@ -164,17 +161,20 @@ impl Resolved {
     }
 
     /// Returns the configuration's namespace, or `None` if it sets none or if the caller passed the URL itself.
-    pub fn namespace(&self) -> Option<&Namespace> {
-        self.namespace.as_ref()
+    ///
+    /// # Errors
+    /// The same as for [`namespace()`].
+    pub fn namespace(&self) -> Result<Option<Namespace>, Error> {
+        if self.has_namespace_of_files { namespace() } else { Ok(self.namespace.clone()) }
     }
 
     /// The namespace of a program that sets none. Warns once if the command would use another.
-    pub(crate) fn default_namespace(&self) -> Namespace {
-        let namespace = self.namespace.clone().unwrap_or_default();
+    pub(crate) fn default_namespace(&self) -> Result<Namespace, Error> {
+        let namespace = self.namespace()?.unwrap_or_default();
         if !self.url.starts_with("memory:") {
             warn_of_ignored_namespace(&namespace, "choose one with `Locks::builder(url).namespace(…)`");
         }
-        namespace
+        Ok(namespace)
     }
 
     /// Returns a value for `FENCEPOST_STORE` that you can pass to a child process.
@@ -207,12 +207,10 @@ impl Resolved {
             // The outer program took its namespace from all its files, and not only from the one with the entry. So
             // use our own files instead, unless that one is not among them and sets a namespace itself.
             let is_own_file = file::present(|_| ()).unwrap_or_default().contains(&PathBuf::from(path));
-            if is_own_file || store.namespace.is_none() {
-                store.namespace = namespace()?;
-            }
+            store.has_namespace_of_files = is_own_file || store.namespace.is_none();
             return Ok(store);
         }
-        Ok(Self { url: url.to_owned(), source, namespace: None })
+        Ok(Self { url: url.to_owned(), source, namespace: None, has_namespace_of_files: false })
     }
 }
 
@@ -258,7 +256,8 @@ impl Settings {
         let file::Entry { value, path, line } = self.stores.get(name).ok_or_else(|| self.unknown(name))?;
         if !file::is_name(value) {
             let source = Source::File { name: name.to_owned(), path: path.clone(), line: *line };
-            return Ok(Resolved { url: value.clone(), source, namespace: self.namespace.clone() });
+            let namespace = self.namespace.clone();
+            return Ok(Resolved { url: value.clone(), source, namespace, has_namespace_of_files: false });
         }
         match self.stores.get(value) {
             Some(other) if !file::is_name(&other.value) => self.named(value),

@@ -133,7 +133,7 @@ pub(crate) async fn open_with(
     clock: Arc<dyn Clock>,
 ) -> Result<Arc<dyn Store>, Error> {
     let store = config::resolve(url)?;
-    let namespace = namespace.unwrap_or_else(|| store.default_namespace());
+    let namespace = namespace.map_or_else(|| store.default_namespace(), Ok)?;
     warn_of_stray_characters(namespace.as_str());
     let mut url = match (StoreUrl::parse_verbatim(store.url()), custom) {
         (Ok(url), Some(custom)) if custom.names.contains(&url.scheme()) => url,

@@ -1,10 +1,6 @@
 //! The flags of all subcommands, and the store that they select.
 
-use std::{
-    os::unix::ffi::OsStrExt,
-    path::{Path, PathBuf},
-    sync::OnceLock,
-};
+use std::{path::Path, sync::OnceLock};
 
 use clap::{ArgMatches, Args, parser::ValueSource};
 use fencepost::{
@@ -13,9 +9,9 @@ use fencepost::{
     memory, registry,
     url::StoreUrl,
 };
-use fencepost_core::{invisible, secret::masked};
+use fencepost_core::secret::masked;
 
-use super::values::namespace;
+use super::{default_directory, values::namespace};
 use crate::output::{
     exit::{self, Ending},
     log_line, logging, stdout,
@@ -48,8 +44,8 @@ pub(crate) struct Global {
     pub(crate) json: bool,
     /// Print no messages or warnings
     ///
-    /// Use this when a script only needs the exit code. A mistake in the command line is still reported, and the output
-    /// of your own command is unaffected.
+    /// Use this when a script only needs the exit code. A mistake in the command line or the configuration is still
+    /// reported, and the output of your own command is unaffected.
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
     /// Log what happens to stderr; -vv logs more
@@ -62,7 +58,14 @@ pub(crate) struct Global {
 
 const STORE: &str = "Where the locks are kept, as a URL or a name";
 
+/// Ends the URL of the default directory in a command's environment. It leads to the same place, and tells a nested
+/// `fencepost` that nobody has named this store.
+const UNNAMED: &str = "/.";
+
 const CHOOSING_A_STORE: &str = "\
+Work for several hosts needs a store: `cron`, `elect`, `once`, --schedule, --once-per, and `serve` beyond loopback exit \
+with 78 if none is set.
+
 Other users can read the command line in the process list. So if the URL has a password, set FENCEPOST_STORE instead, \
 or put the password into a file and name that in the URL, as in ?password_file=/path.
 
@@ -98,6 +101,8 @@ struct Choice {
     by_flag: bool,
     /// Read at the first use, so that a broken file does not stop a subcommand that needs no store.
     configured: OnceLock<Result<Option<Resolved>, Ending>>,
+    /// The URL of the default directory. All processes of a call must agree on it.
+    directory: OnceLock<Result<String, Ending>>,
     /// The namespace of the file. It is read only if neither the flag nor its variable states one.
     namespace: OnceLock<Result<Option<Namespace>, Ending>>,
 }
@@ -134,7 +139,7 @@ impl Global {
     pub(crate) fn configured_store(&self) -> Result<Option<&str>, Ending> {
         let configured =
             self.choice.configured.get_or_init(|| logging::during(self.verbose, self.warns(), || self.resolve()));
-        Ok(configured.as_ref().map_err(Ending::clone)?.as_ref().map(Resolved::url))
+        Ok(configured.as_ref().map_err(|ending| ending.clone().despite_quiet())?.as_ref().map(Resolved::url))
     }
 
     fn resolve(&self) -> Result<Option<Resolved>, Ending> {
@@ -154,7 +159,7 @@ impl Global {
     pub(crate) fn store(&self) -> Result<String, Ending> {
         match self.configured_store()? {
             Some(url) => Ok(url.to_owned()),
-            None => local_directory().map_err(Ending::usage),
+            None => self.choice.directory.get_or_init(default_directory::url).clone().map_err(Ending::despite_quiet),
         }
     }
 
@@ -165,10 +170,10 @@ impl Global {
         }
         self.configured_store()?;
         let configured = self.choice.namespace.get_or_init(|| match self.choice.configured.get() {
-            Some(Ok(Some(store))) if matches!(store.source(), Source::File { .. }) => Ok(store.namespace().cloned()),
-            _ => Ok(logging::during(self.verbose, self.warns(), config::namespace)?),
+            Some(Ok(Some(store))) if matches!(store.source(), Source::File { .. }) => Ok(store.namespace()?),
+            _ => Ok(config::namespace()?),
         });
-        Ok(configured.clone()?.unwrap_or_default())
+        Ok(configured.clone().map_err(Ending::despite_quiet)?.unwrap_or_default())
     }
 
     /// Whether the subcommand has asked for a store, and none is configured.
@@ -176,16 +181,18 @@ impl Global {
         matches!(self.choice.configured.get(), Some(Ok(None)))
     }
 
-    /// Warns if work for several hosts has the default directory as its store. `result` is what each host then does.
-    pub(crate) fn warn_of_local_directory(&self, result: &str) {
-        if self.uses_local_directory() && self.warns() {
-            exit::say(&format!(
-                "warning: no store is set, so the locks are in a local directory, and every host and user {result}. \
-                 Set FENCEPOST_STORE for this process (cron and systemd do not read your shell profile), or if you \
-                 have only one host, pass --store {}",
-                self.store().unwrap_or_default()
-            ));
-        }
+    /// Fails if work for several hosts has only the default directory. `harm` is what each host would then do.
+    pub(crate) fn require_named_store(&self, harm: &str) -> Result<(), Ending> {
+        let directory = match self.configured_store()?.map(|url| url.strip_suffix(UNNAMED)) {
+            None => default_directory::url_to_suggest(),
+            Some(Some(inherited)) if inherited.ends_with("/.local/state/fencepost") => inherited.to_owned(),
+            Some(_) => return Ok(()),
+        };
+        Err(Ending::coded("unsupported", exit::UNSUPPORTED).despite_quiet().saying(format!(
+            "no store is set, so every host and user would {harm}; set FENCEPOST_STORE to a store that all hosts share \
+             (cron and systemd do not read your shell profile), or if you have only one host, set \
+             FENCEPOST_STORE={directory}"
+        )))
     }
 
     /// The store that the subcommand used, and where its URL came from. `None` unless the subcommand has asked for a
@@ -211,10 +218,9 @@ impl Global {
 
     /// The value of `FENCEPOST_STORE` for a command. It has no secret.
     pub(crate) fn store_to_pass_on(&self) -> String {
-        let url = self.store().unwrap_or_default();
         match self.choice.configured.get() {
             Some(Ok(Some(store))) => store.passed_on(),
-            _ => StoreUrl::passed_on(&url),
+            _ => format!("{}{UNNAMED}", self.store().unwrap_or_default()),
         }
     }
 
@@ -227,55 +233,5 @@ impl Global {
         }
         let by_default = || format!("without --store, fencepost looks in {}", directory.display());
         self.uses_local_directory().then(by_default)
-    }
-}
-
-fn local_directory() -> Result<String, String> {
-    let stated = |variable| {
-        let path = std::env::var_os(variable);
-        match path.as_ref().and_then(|path| invisible::end_of(&path.to_string_lossy())) {
-            Some(end) => {
-                Err(format!("{variable} {end}, so other processes would use a different default store; remove it"))
-            }
-            None => Ok(path.map(PathBuf::from)),
-        }
-    };
-    let state = stated("XDG_STATE_HOME")?.filter(|state| state.is_absolute());
-    let home = if state.is_some() { None } else { stated("HOME")? };
-    default_store(state, home).ok_or_else(|| {
-        "there is no default store, because neither HOME nor XDG_STATE_HOME is set; name a store with --store or \
-         FENCEPOST_STORE"
-            .into()
-    })
-}
-
-/// A directory in the user's state directory; `None` when neither variable is an absolute path.
-fn default_store(state: Option<PathBuf>, home: Option<PathBuf>) -> Option<String> {
-    const KEPT: &percent_encoding::AsciiSet =
-        &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
-    let state = state.filter(|state| state.is_absolute());
-    let state = state.or_else(|| Some(home.filter(|home| home.is_absolute())?.join(".local/state")))?;
-    // Remove double slashes. The home directory can be `/`, and a URL's path that begins with `//` names a host.
-    let directory: PathBuf = state.join("fencepost").components().collect();
-    Some(format!("file:{}", percent_encoding::percent_encode(directory.as_os_str().as_bytes(), KEPT)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Containers give `/` to users without a home.
-    #[test]
-    fn the_default_store_is_a_directory_whatever_the_home_is() {
-        let store = |state: Option<&str>, home: &str| default_store(state.map(PathBuf::from), Some(home.into()));
-        for (state, home, url) in [
-            (None, "/", "file:/.local/state/fencepost"),
-            (None, "//home/ada/", "file:/home/ada/.local/state/fencepost"),
-            (Some("/"), "/home/ada", "file:/fencepost"),
-            (Some("relative"), "/a b", "file:/a%20b/.local/state/fencepost"),
-        ] {
-            assert_eq!(store(state, home).as_deref(), Some(url));
-        }
-        assert_eq!(store(None, "relative"), None);
     }
 }

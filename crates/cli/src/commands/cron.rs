@@ -132,11 +132,10 @@ pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
     };
 
     // Before the fork, so that all processes use the same store even if the configuration changes.
-    if let Err(ending) = global.configured_store().and_then(|_| global.namespace()) {
+    if let Err(ending) = global.require_named_store("run the jobs").and_then(|()| global.namespace()) {
         return ending;
     }
 
-    global.warn_of_local_directory("runs the job");
     if let Some(name) = &cron.run {
         return manual_run::run(global, crontab, name, cron.fenced);
     }

@@ -88,7 +88,6 @@ struct CampaignResult {
 impl Candidate<'_> {
     async fn stand(mut self, mut wait_timeout: WaitTimeout) -> Result<Ending, Ending> {
         let locks = self.supervisor.open(wait_timeout).await?;
-        self.supervisor.locked.global.warn_of_local_directory("has its own leader");
         self.report.begin(&locks)?;
 
         let election = locks.election(self.elect.name.as_str())?;

@@ -103,6 +103,10 @@ pub(crate) struct Run {
 }
 
 impl Run {
+    pub(super) fn is_for_several_hosts(&self) -> bool {
+        self.on_schedule.is_set() || self.once_per.is_some()
+    }
+
     pub(super) fn refusal(&self) -> Option<String> {
         let refusal = self.on_schedule.lacks_quotes(&self.wanted).or_else(|| self.wanted.refusal());
         let refusal = refusal.or_else(|| self.wanted.about_one(self.once_per.is_some(), "--once-per"));
@@ -111,7 +115,7 @@ impl Run {
         if refusal.is_some() {
             return refusal;
         }
-        if self.keep_stderr && !self.record && self.once_per.is_none() && !self.on_schedule.is_set() {
+        if self.keep_stderr && !self.record && !self.is_for_several_hosts() {
             return Some(
                 "--keep-stderr saves stderr in the record of a run, but this run is not recorded; add \
                 --record, or remove --keep-stderr"

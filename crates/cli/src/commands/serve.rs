@@ -104,6 +104,9 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
             return private::serve(global, args.config(&global.namespace()?)).await;
         }
 
+        if matches!(args.listen, Listen::Tcp(address) if !address.ip().to_canonical().is_loopback()) {
+            global.require_named_store("have its own locks")?;
+        }
         let signals = Signals::of(held).map_err(|error| Ending::internal(error.to_string()))?;
         let locks = tokio::select! {
             locks = connection::open_for_service(global, &args.metric_groups) => locks?,
@@ -124,9 +127,6 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
             let is_any = address.ip().is_unspecified();
             let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
             say(format!("the page of locks, jobs and leaders is at {scheme}://{host}/"));
-            if !address.ip().is_loopback() {
-                global.warn_of_local_directory("has its own locks");
-            }
         }
         if !systemd::has_started_another_process()
             && let Err(error) = systemd::notify("READY=1")

@@ -56,7 +56,7 @@ pub(crate) const CODES: [(&str, &str); 14] = [
     ),
     ("76", "the lease is lost; run, once and elect have ended the command, or did not start it"),
     ("77", "the store denied permission"),
-    ("78", "the store, or its configuration, does not support the request"),
+    ("78", "the configuration is wrong or names no store, or the store does not support the request"),
     ("79", "jobs: --check has found a problem, or no run has succeeded within --max-age"),
     ("126", "the command cannot be executed"),
     ("127", "the command was not found"),
@@ -100,6 +100,9 @@ pub(crate) struct Ending {
     /// sends no mail.
     #[serde(skip)]
     pub(crate) usual: bool,
+    /// Whether to print the message even with `--quiet`, because the user has to act on it.
+    #[serde(skip)]
+    pub(crate) despite_quiet: bool,
     /// Whether the whole result is on stdout, so that `--json` adds no line on stderr.
     #[serde(skip)]
     pub(crate) answered: bool,
@@ -164,6 +167,11 @@ impl Ending {
     pub(crate) fn saying(mut self, message: impl Into<String>) -> Self {
         self.message = Some(masked(&message.into()).into_owned());
         self
+    }
+
+    /// Prints the message even with `--quiet`.
+    pub(crate) fn despite_quiet(self) -> Self {
+        Self { despite_quiet: true, ..self }
     }
 
     /// Appends to the message.
@@ -233,7 +241,8 @@ impl Ending {
 
     /// Prints the message and the JSON line to stderr, as the flags ask, and returns the exit code.
     pub(crate) fn report(&self, json: bool, quiet: bool) -> u8 {
-        if let Some(message) = self.message.as_ref().filter(|_| !quiet || self.exit_code == USAGE) {
+        if let Some(message) = self.message.as_ref().filter(|_| !quiet || self.despite_quiet || self.exit_code == USAGE)
+        {
             let level = if self.exit_code == 0 { Level::INFO } else { Level::ERROR };
             write_line(Stderr::AtTheEnd, &log_line::format(level, None, message));
         }

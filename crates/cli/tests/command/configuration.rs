@@ -43,7 +43,7 @@ impl User {
     fn store_of(&self, call: &str) -> Value {
         let finished = self.shell(&format!("{call} run --json a -- printenv FENCEPOST_STORE")).with_code(0);
         let used = finished.ending()["store_used"].clone();
-        assert_eq!(used["url"], finished.stdout.trim());
+        assert_eq!(used["url"], finished.stdout.trim().trim_end_matches("/."));
         used
     }
 }
@@ -109,8 +109,6 @@ fn a_wrong_namespace_never_leads_to_the_default_one() {
             assert!(message.contains(&format!("config.toml, line {line}: ")), "{text}: {message}");
         }
     }
-    let unread = User::with_file(FILE).shell("FENCEPOST_CONFIG=gone $FENCEPOST --store file:$HOME/a run a -- true");
-    assert!(unread.with_code(0).stderr.contains("if it sets a namespace"));
 }
 
 #[test]
@@ -154,7 +152,7 @@ fn a_broken_file_is_an_error_with_its_line_and_without_its_secrets() {
 }
 
 #[test]
-fn an_unreadable_file_never_leads_to_the_local_directory() {
+fn an_unreadable_file_is_an_error_unless_it_cannot_matter() {
     // In a user namespace of its own, root too obeys the permissions of files.
     for (before, cause) in [
         ("chmod 0 config.toml; unshare -U", "Permission denied"),
@@ -163,10 +161,61 @@ fn an_unreadable_file_never_leads_to_the_local_directory() {
         ("truncate -s 0 config.toml;", "is empty"),
         ("FENCEPOST_CONFIG=gone", "No such file"),
         ("FENCEPOST_CONFIG=", "is empty"),
+        ("echo namespace=1 | iconv -t UTF-16 >config.toml;", "not in UTF-8"),
     ] {
-        let script = format!("cd ~/.config/fencepost; {before} $FENCEPOST run a -- true");
-        let message = User::with_file(FILE).shell(&script).with_code(78).stderr;
-        assert!(message.contains(cause), "{message}");
+        let user = User::with_file(FILE);
+        let call = |flags| user.shell(&format!("cd ~/.config/fencepost; export U=file:$HOME/a; {flags} run a -- true"));
+        for flags in ["$FENCEPOST -q", "$FENCEPOST -q --store $U", "env FENCEPOST_STORE=$U $FENCEPOST"] {
+            let message = call(format!("{before} {flags}")).with_code(78).stderr;
+            assert!(message.contains(cause), "{message}");
+        }
+        call(format!("{before} env FENCEPOST_STORE=$U $FENCEPOST --namespace shop")).with_code(0);
+    }
+}
+
+#[test]
+fn work_for_several_hosts_needs_a_named_store() {
+    let user = User(World::new());
+    user.shell("echo '@yearly true' >~/crontab; $FENCEPOST cron --check ~/crontab").with_code(0);
+    for call in [
+        "cron ~/crontab",
+        "serve --listen 0.0.0.0:0",
+        "elect --once a -- echo ran",
+        "once a -- echo ran",
+        "run --schedule @yearly a -- echo ran",
+        "run --once-per 1h b -- echo ran",
+        "run outer -- $FENCEPOST run middle -- $FENCEPOST once b -- echo ran",
+    ] {
+        let refused = user.shell(&format!("$FENCEPOST -q {call}")).with_code(78);
+        let line = refused.stderr.split_whitespace().last().unwrap();
+        assert_eq!((line, &*refused.stdout), ("FENCEPOST_STORE=file:~/.local/state/fencepost", ""), "{call}");
+        if call.ends_with("ran") {
+            let named = user.shell(&format!("{} $FENCEPOST {call}", line.replace('~', "$HOME")));
+            assert_eq!(named.with_code(0).stdout, "ran\n", "{call}");
+        }
+    }
+}
+
+/// A terminal can have an `XDG_STATE_HOME` that cron lacks.
+#[test]
+fn a_user_has_one_default_directory() {
+    let user = User(World::new());
+    for (variables, home) in [
+        ("XDG_STATE_HOME=~/state", "~"),
+        ("XDG_STATE_HOME=~/.local/../.local/state", "~"),
+        (r#"HOME="/$HOME/a %41/""#, "~/a %41"),
+    ] {
+        let used = user.shell(&format!("{variables} $FENCEPOST --json run a -- true")).ending()["store_used"].clone();
+        assert_eq!(used["url"], format!("file:{home}/.local/state/fencepost"), "{variables}");
+    }
+    for (before, code, message) in [
+        ("", 0, "a is free; without --store, fencepost looks in ~/.local/state/fencepost"),
+        ("mkdir -p ~/state/fencepost; XDG_STATE_HOME=~/state", 78, "FENCEPOST_STORE=file:~/state/fencepost"),
+        (r"HOME=$(printf '%s\r' ~)", 64, "HOME ends with a carriage return"),
+        ("HOME=relative", 64, "there is no default store"),
+    ] {
+        let stderr = user.shell(&format!("{before} $FENCEPOST who a")).with_code(code).stderr;
+        assert!(stderr.contains(message), "{stderr}");
     }
 }
 
@@ -221,7 +270,7 @@ async fn the_library_knows_the_same_names_and_namespace() {
 fn a_store_that_is_passed_on_gets_the_namespace_of_another_file() {
     if std::env::var_os("FENCEPOST_LOCK").is_some_and(|lock| lock == "passed-on") {
         let store = fencepost::config::resolve("default").unwrap();
-        assert_eq!(store.namespace(), Some(&fencepost::Namespace::new("shop").unwrap()));
+        assert_eq!(store.namespace().unwrap(), Some(fencepost::Namespace::new("shop").unwrap()));
         return;
     }
     let (server, _) = World::on_redis(&[]);

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::world::{LONG, Running, World, ends_within, finish, is_alive};
+use crate::world::{LONG, Running, World, ends_within, is_alive};
 
 /// Prints its pid and term and runs on.
 const LEAD: &str = "echo $$ $FENCEPOST_TERM; exec sleep 1000";
@@ -17,15 +17,6 @@ fn pid_and_term(candidate: &mut Running) -> (rustix::process::Pid, u64) {
     let line = candidate.line();
     let (pid, term) = line.split_once(' ').unwrap_or_else(|| panic!("no pid and term: {line:?}"));
     (rustix::process::Pid::from_raw(pid.parse().unwrap()).unwrap(), term.parse().unwrap())
-}
-
-#[test]
-fn a_candidate_on_the_default_store_warns() {
-    let world = World::new();
-    let arguments = ["elect", "--once", "scheduler", "--", "true"];
-    assert!(!world.finish(&arguments).with_code(0).stderr.contains("warning"));
-    let stderr = finish(&mut world.command_without_store(&arguments)).with_code(0).stderr;
-    assert!(stderr.contains("every host and user has its own leader"), "{stderr}");
 }
 
 #[test]

@@ -30,8 +30,7 @@ fn a_fencepost_inside_the_command_uses_the_same_store_and_namespace() {
         let finished = world.run(way, "a", nested).ended();
         assert_eq!(finished.stdout, "0\n75\n", "{way:?}: {}", finished.stderr);
     }
-    let mut command = world.command(&["run", "a", "--", "sh", "-c", nested]);
-    command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", elsewhere.directory.path());
+    let mut command = world.command_without_store(&["run", "a", "--", "sh", "-c", nested]);
     assert_eq!(finish(&mut command).stdout, "0\n75\n");
 }
 
@@ -112,18 +111,6 @@ fn the_command_inherits_no_descriptor_and_no_held_back_signal() {
     assert_eq!(lines[0], lines[1], "it leads a process group of its own");
 }
 
-/// An environment file that was saved on Windows has such line endings.
-#[test]
-fn a_state_directory_with_an_invisible_end_is_refused() {
-    let world = World::new();
-    for variable in ["XDG_STATE_HOME", "HOME"] {
-        let mut command = world.command(&["run", "a", "--", "true"]);
-        command.env_remove("FENCEPOST_STORE").env_remove("XDG_STATE_HOME");
-        let finished = Running::of(command.env(variable, world.directory.path().join("state\r"))).ended().with_code(64);
-        assert!(finished.stderr.contains(&format!("{variable} ends with a carriage return")), "{}", finished.stderr);
-    }
-}
-
 /// `docker run --env-file` keeps what a shell removes.
 #[test]
 fn a_namespace_that_has_kept_its_quotes_or_a_comment_causes_a_warning() {
@@ -136,23 +123,6 @@ fn a_namespace_that_has_kept_its_quotes_or_a_comment_causes_a_warning() {
         let message = finished.with_code(0).stderr;
         assert_eq!(message.matches("environment file").count(), usize::from(warns), "{namespace}: {message}");
     }
-}
-
-#[test]
-fn the_default_store_is_in_the_users_state_directory() {
-    let world = World::new();
-    let state = world.directory.path().join("odd %41 name");
-    let by_default = |arguments| {
-        let mut command: Command = world.command(arguments);
-        command.env_remove("FENCEPOST_STORE").env("XDG_STATE_HOME", &state);
-        Running::of(&mut command).ended()
-    };
-    by_default(&["run", "a", "--", "true"]).with_code(0);
-    let directory = state.join("fencepost");
-    assert!(directory.is_dir());
-    // A user who forgot the job's store learns why the lock seems to be free.
-    let looked = format!("a is free; without --store, fencepost looks in {}", directory.display());
-    assert_eq!(by_default(&["who", "a"]).stderr, format!("fencepost: {looked}\n"));
 }
 
 #[test]

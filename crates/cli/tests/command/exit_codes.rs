@@ -362,9 +362,9 @@ fn the_missing_interpreter_of_a_script_is_named() {
 #[test]
 fn a_default_directory_that_cannot_be_made_is_reported_with_advice() {
     let world = World::new();
-    let mut command = world.command(&["run", "a", "--", "true"]);
+    let mut command = world.command_without_store(&["run", "a", "--", "true"]);
     // Nobody can make a directory there, root included.
-    let finished = finish(command.env_remove("FENCEPOST_STORE").env_remove("XDG_STATE_HOME").env("HOME", "/sys"));
+    let finished = finish(command.env("HOME", "/sys"));
     assert_eq!(finished.code, 77, "{}", finished.stderr);
     assert!(
         finished.stderr.contains("/sys/.local/state") && finished.stderr.contains("--store"),

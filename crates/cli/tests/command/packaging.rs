@@ -33,10 +33,10 @@ fn a_unit_without_a_store_refuses_to_start() {
         let line = values(&unit, "ExecStart")[0].replace(":7171", ":0");
         let words = shlex::split(&line.replace("/etc/fencepost/crontab", crontab.to_str().unwrap())).unwrap();
         let mut command = world.command_without_store(&[]);
-        command.args(&words[1..]).env("FENCEPOST_CONFIG", "/dev/null");
+        command.args(&words[1..]);
         command.envs(values(&unit, "Environment").iter().map(|variable| variable.split_once('=').unwrap()));
-        let stderr = finish(&mut command).with_code(64).stderr;
-        assert!(stderr.contains("no store is named `default`"), "{name}: {stderr}");
+        let refused = finish(&mut command);
+        assert!(refused.code != 0 && refused.stderr.contains("no store is"), "{name}: {}", refused.stderr);
     }
 }
 

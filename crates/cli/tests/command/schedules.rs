@@ -104,16 +104,14 @@ fn the_zone_is_the_hosts_and_a_host_with_another_one_gets_a_warning() {
 }
 
 #[test]
-fn a_call_far_from_its_tick_or_on_the_default_store_warns() {
+fn a_call_far_from_its_tick_warns() {
     let world = World::new();
     let (schedule, tick) = daily();
-    let mut command =
-        world.command_without_store(&["run", "--schedule", &schedule, "--time-zone=UTC", "a", "--", "true"]);
+    let mut command = world.command(&["run", "--schedule", &schedule, "--time-zone=UTC", "a", "--", "true"]);
     for code in [0, 75] {
         let stderr = finish(&mut command).with_code(code).stderr;
         let late = format!("far from its tick: the schedule {schedule} (UTC) was last due at {tick}");
         assert!(stderr.contains(&late), "{stderr}");
-        assert!(stderr.contains("no store is set") && stderr.contains("every host and user runs the job"), "{stderr}");
     }
 }
 

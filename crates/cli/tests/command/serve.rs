@@ -70,18 +70,6 @@ fn a_connection_of_curl_is_a_lock_until_it_ends_or_the_service_does() {
     service.world.await_free("b");
 }
 
-/// Each replica would grant the same lock.
-#[test]
-#[ignore = "needs user namespaces"]
-fn a_service_for_other_hosts_warns_if_it_has_no_store() {
-    let world = World::new();
-    let script = r#"cd "$XDG_STATE_HOME"; umask 077; echo ci 0123456789abcdef read >tokens; unset FENCEPOST_STORE
-        exec unshare -rn $FENCEPOST serve --listen 0.0.0.0:0 --tokens tokens --plaintext"#;
-    let mut command = world.program("sh", &["-c", script]);
-    command.env("XDG_STATE_HOME", world.directory.path()).env("FENCEPOST_CONFIG", "/dev/null");
-    Running::of(&mut command).error_with("warning: no store is set");
-}
-
 #[test]
 #[ignore = "needs curl"]
 fn a_private_service_has_a_socket_for_its_user_and_ends_only_with_its_stdin() {

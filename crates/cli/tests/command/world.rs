@@ -75,7 +75,7 @@ impl World {
     pub(crate) fn command_without_store(&self, arguments: &[&str]) -> Command {
         let mut command = self.command(arguments);
         command.env_remove("FENCEPOST_STORE");
-        command.env("XDG_STATE_HOME", self.directory.path()).env("XDG_CONFIG_HOME", self.directory.path());
+        command.env("HOME", self.directory.path()).env_remove("XDG_STATE_HOME").env("FENCEPOST_CONFIG", "/dev/null");
         command
     }
 

@@ -106,32 +106,26 @@ fn directory_in_env(variable: &str) -> Result<Option<PathBuf>, Error> {
 }
 
 pub(super) fn read(path: &Path) -> Result<Settings, Error> {
-    let unreadable = |cause: &dyn Display| {
-        misconfigured(format!("cannot read the configuration file {}: {cause}", path.display()))
-            .advise("correct that, or pass the store's URL")
-    };
-    let bytes = files::read_limited(path).map_err(|error| unreadable(&error))?;
-    // A full disk or a failed deployment can leave an empty file.
-    if bytes.is_empty() && path.is_file() {
-        return Err(unreadable(&"it is empty"));
-    }
-    parse(path, &bytes)
+    parse(path, &content(path, "correct that, or pass both the store's URL and a namespace")?)
 }
 
 /// A caller with a URL needs nothing else of the file, so only a file that mentions a namespace must be valid.
 pub(super) fn read_namespace(path: &Path) -> Result<Option<Namespace>, Error> {
-    match files::read_limited(path) {
-        Ok(bytes) if String::from_utf8_lossy(&bytes).contains(NAMESPACE) => Ok(parse(path, &bytes)?.namespace),
-        Ok(_) => Ok(None),
-        Err(error) => {
-            tracing::warn!(
-                "cannot read the configuration file {}: {error}; if it sets a namespace, this process uses other \
-                 locks than those that can read it",
-                path.display()
-            );
-            Ok(None)
-        }
-    }
+    let advice = "it may set a namespace, without which this process would use other locks; make it readable, state \
+        the namespace (the default is `fencepost`), or set FENCEPOST_CONFIG=/dev/null";
+    let bytes = content(path, advice)?;
+    // In UTF-16, the letters of the word have zeros between them.
+    let mentions_namespace = String::from_utf8_lossy(&bytes).replace('\0', "").contains(NAMESPACE);
+    if mentions_namespace { Ok(parse(path, &bytes)?.namespace) } else { Ok(None) }
+}
+
+fn content(path: &Path, advice: &'static str) -> Result<Vec<u8>, Error> {
+    let unreadable = |cause: &dyn Display| {
+        misconfigured(format!("cannot read the configuration file {}: {cause}", path.display())).advise(advice)
+    };
+    let bytes = files::read_limited(path).map_err(|error| unreadable(&error))?;
+    // A full disk or a failed deployment can leave an empty file.
+    if bytes.is_empty() && path.is_file() { Err(unreadable(&"it is empty")) } else { Ok(bytes) }
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Settings, Error> {

@@ -96,7 +96,12 @@ pub(super) static ONCE: Answer = Answer {
               get its stored result.",
     rust: include_str!("../../snippets/once.rs").trim_ascii_end(),
     by_hand: &[
-        ByHand { language: "sh", text: "fencepost once --keep 40d invoice/2026-11 -- ./send-invoice.sh 2026-11" },
+        ByHand {
+            language: "sh",
+            text: "\
+# Set FENCEPOST_STORE to the same store for every caller.
+fencepost once --keep 40d invoice/2026-11 -- ./send-invoice.sh 2026-11",
+        },
         ByHand {
             language: "sql",
             text: "\
@@ -243,7 +248,7 @@ async fn rebuild_cache(url: &str) -> Result<(), fencepost::Error> {
         ByHand {
             language: "sh",
             text: "\
-# From a timer on every host: only one of them runs the job each time.
+# From a timer on every host, with the same FENCEPOST_STORE: only one of them runs the job each time.
 fencepost run --schedule '0 3 * * *' cache -- ./rebuild-cache.sh
 # On demand: skip the work while another process does it.
 fencepost run --wait 0s cache -- ./rebuild-cache.sh",
@@ -306,7 +311,7 @@ UPDATE invoices SET state = 'settled' WHERE id = $2 AND fence = $1;",
         ByHand {
             language: "sh",
             text: "\
-# From a timer on every host: only one of them runs the job each time.
+# From a timer on every host, with the same FENCEPOST_STORE: only one of them runs the job each time.
 fencepost run --fenced --schedule '0 3 * * *' settle -- sh -c './your-job.sh --fence \"$FENCEPOST_FENCE\"'
 # On demand: each call runs, one at a time.
 fencepost run --fenced settle -- sh -c './your-job.sh --fence \"$FENCEPOST_FENCE\"'",
@@ -344,7 +349,7 @@ async fn drive(url: &str) -> Result<(), fencepost::Error> {
     by_hand: &[ByHand {
         language: "sh",
         text: "\
-# From a timer on every host: only one of them runs the job each time.
+# From a timer on every host, with the same FENCEPOST_STORE: only one of them runs the job each time.
 fencepost run --fenced --on-lost kill --schedule '0 3 * * *' robot -- ./drive.sh
 # On demand: each call runs, one at a time.
 fencepost run --fenced --on-lost kill robot -- ./drive.sh",

@@ -134,7 +134,6 @@ impl OnSchedule {
     /// Warns of all that makes hosts skip or repeat a tick without an error.
     pub(super) fn warn(&self, global: &Global) {
         let (Ok(Some(schedule)), true) = (self.schedule(), global.warns()) else { return };
-        global.warn_of_local_directory("runs the job");
         let now = wall_unix_ms(&BootClock);
         for warning in schedule.warnings(now).into_iter().chain(schedule.lateness(now, self.allowed_delay)) {
             exit::say(&format!("warning: {warning}"));

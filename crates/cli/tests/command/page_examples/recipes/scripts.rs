@@ -4,7 +4,7 @@ use std::{fs, os::unix::process::CommandExt, time::Duration};
 
 use rustix::process::{Signal, kill_process, kill_process_group};
 
-use super::{block_with, install, line_with, shell};
+use super::{block_with, install, shell};
 use crate::{
     scripts::renewer_of,
     world::{Running, World, ends_within, finish},
@@ -76,20 +76,6 @@ fn each_customer_gets_one_invoice_despite_a_failure_a_crash_and_a_repeat() {
     assert_ne!(invoice("''").ended().code, 0);
     assert_eq!(finish(&mut shell(&world, "cat sent-*")).stdout, "ann\nbob\n");
     assert_eq!(finish(&mut shell(&world, "sort calls")).stdout, "ann\nann\nbob\n");
-}
-
-/// A terminal can have an `XDG_STATE_HOME` that cron lacks, which moves the default store.
-#[test]
-fn the_replacement_for_flock_is_one_lock_in_every_environment() {
-    let world = World::new();
-    let home = world.directory.path();
-    let line = line_with("guides/migrate-from-other-locks.md", "nightly-report -- ./report.sh");
-    let line = format!("unset FENCEPOST_STORE; exec {}", line.replace("/var/lib", home.to_str().unwrap()));
-    install(&world, "report.sh", "echo started; exec sleep \"${SECONDS_OF_WORK:-0}\"");
-    let mut in_terminal =
-        Running::of(shell(&world, &line).env("XDG_STATE_HOME", home.join("state")).env("SECONDS_OF_WORK", "1000"));
-    assert_eq!(in_terminal.line(), "started");
-    finish(&mut shell(&world, &line)).with_code(75);
 }
 
 /// Starts the script of "For scripts" in a process group of its own, and returns when it runs `step` as its backup.

@@ -28,10 +28,12 @@ pub(crate) fn notify(message: &str) -> io::Result<()> {
 }
 
 /// Whether this process has only inherited its unit from a program that systemd started, and that decides by itself
-/// when the unit is ready.
+/// when the unit is ready. With `PrivatePIDs=`, systemd 257 sets the variable to the pid outside the namespace
+/// (<https://github.com/systemd/systemd/issues/38137>), but process 1 cannot have such a program above it.
 #[cfg(feature = "serve")]
 pub(crate) fn has_started_another_process() -> bool {
-    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid != std::process::id().to_string())
+    let own = std::process::id();
+    own != 1 && std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid != own.to_string())
 }
 
 /// Sets the line that `systemctl status` shows. It ignores a failure, since the next status replaces this one.

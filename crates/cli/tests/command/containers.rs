@@ -40,6 +40,22 @@ fn as_process_1_it_reaps_orphans() {
     assert_eq!((finished.code, finished.stdout.as_str()), (0, "cleared\n"), "{}", finished.stderr);
 }
 
+/// With `PrivatePIDs=`, systemd names the service by its pid outside the namespace.
+#[test]
+#[ignore = "needs user namespaces, Python"]
+fn as_process_1_the_service_reports_that_it_is_ready() {
+    let systemd = r#"import os, socket, subprocess
+systemd = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+systemd.bind(os.environ["NOTIFY_SOCKET"])
+systemd.settimeout(20)
+subprocess.Popen("exec unshare --pid --fork --mount-proc $FENCEPOST serve --listen 127.0.0.1:0", shell=True)
+print(systemd.recv(99).decode())"#;
+    let world = World::new();
+    let socket = format!("NOTIFY_SOCKET={}/systemd", world.directory.path().display());
+    let finished = as_process_1(&world, &["env", &socket, "SYSTEMD_EXEC_PID=4711", "python3", "-c", systemd]);
+    assert_eq!(finished.with_code(0).stdout, "READY=1\n");
+}
+
 /// The second case is that of systemd's `ProcSubset=pid`.
 #[test]
 #[ignore = "needs user namespaces"]

@@ -252,7 +252,10 @@ impl Invocation<'_> {
             {
                 Err(self.busy(&contention, false).adding(schedule::WAIT_TOO_SHORT))
             }
-            TickBegun::Busy { contention, tick_has_begun } => Err(self.busy(&contention, tick_has_begun)),
+            TickBegun::Busy { contention, tick_has_begun: true } => Err(self.busy(&contention, true)),
+            TickBegun::Busy { contention, tick_has_begun: false } => {
+                Err(Ending::busy(names, *mode, &contention, exit::OVERDUE).adding(schedule::NOBODY_HAS_RUN))
+            }
         }
     }
 

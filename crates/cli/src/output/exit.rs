@@ -32,7 +32,7 @@ pub(crate) const LOST: u8 = 76;
 pub(crate) const PERMISSION: u8 = 77;
 /// The store, or its configuration, does not support the request (`EX_CONFIG`).
 pub(crate) const UNSUPPORTED: u8 = 78;
-/// `jobs --check` or `--max-age`: a job needs attention.
+/// `jobs --check` or `--max-age`: a job needs attention. `run --schedule`: a busy lock has cost the tick.
 pub(crate) const OVERDUE: u8 = 79;
 /// The command was found and could not be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
@@ -57,7 +57,11 @@ pub(crate) const CODES: [(&str, &str); 14] = [
     ("76", "the lease is lost; run, once and elect have ended the command, or did not start it"),
     ("77", "the store denied permission"),
     ("78", "the configuration is wrong or names no store, or the store does not support the request"),
-    ("79", "jobs: --check has found a problem, or no run has succeeded within --max-age"),
+    (
+        "79",
+        "jobs: --check has found a problem, or no run has succeeded within --max-age; \
+         run --schedule: the lock stayed busy, and no host has run the tick",
+    ),
     ("126", "the command cannot be executed"),
     ("127", "the command was not found"),
     ("128+n", "signal n ended the command, or fencepost before it started the command"),

@@ -2,7 +2,10 @@
 
 use std::{fs, path::Path};
 
-use crate::world::{World, finish};
+use crate::{
+    schedules::daily,
+    world::{Running, World, finish},
+};
 
 /// The name and the text of each file with this extension, in a folder of `packaging`.
 fn shipped(folder: &str, extension: &str) -> Vec<(String, String)> {
@@ -37,6 +40,30 @@ fn a_unit_without_a_store_refuses_to_start() {
         command.envs(values(&unit, "Environment").iter().map(|variable| variable.split_once('=').unwrap()));
         let refused = finish(&mut command);
         assert!(refused.code != 0 && refused.stderr.contains("no store is"), "{name}: {}", refused.stderr);
+    }
+}
+
+#[test]
+fn a_tick_that_another_host_runs_is_a_success_and_one_behind_a_hung_run_is_not() {
+    let file = |folder, extension, name| shipped(folder, extension).into_iter().find(|(its, _)| its.ends_with(name));
+    let (_, unit) = file("systemd", "service", "nightly-report.service").unwrap();
+    assert_eq!(values(&unit, "SuccessExitStatus"), [""; 0]);
+    let (_, manifest) = file("kubernetes", "yaml", "cronjob.yaml").unwrap();
+    let command = manifest.split_once("command: [").unwrap().1.split_once(']').unwrap().0.replace(',', "");
+
+    let hosts = [values(&unit, "ExecStart")[0], &command].map(|line| {
+        let line = line.replace("0 3 * * *", &daily().0).replace("/usr/local/bin/nightly-report", "echo ran");
+        let words = shlex::split(&line.replace("--max-hold", "--wait 0s --max-hold")).unwrap();
+        let world = World::new();
+        let hung = world.hold(&[], "nightly-report");
+        let mut call = world.command(&[]);
+        let blocked = Running::of(call.args(&words[1..]).env("TZ", "UTC"));
+        (world, hung, call, blocked)
+    });
+    for (_world, hung, mut call, blocked) in hosts {
+        assert!(blocked.ended().with_code(79).stderr.contains("busy: nightly-report is held by "));
+        drop(hung);
+        assert_eq!([(); 2].map(|()| finish(&mut call).with_code(0).stdout), ["ran\n", ""]);
     }
 }
 

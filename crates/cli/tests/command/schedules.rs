@@ -79,14 +79,6 @@ fn forget_job_during_a_run_does_not_repeat_the_tick() {
 }
 
 #[test]
-fn a_lock_that_is_busy_for_another_reason_is_worth_a_message() {
-    let world = World::new();
-    let _holder = world.hold(&[], "a");
-    let busy = world.run(&["--schedule", &daily().0, "--time-zone=UTC", "--wait=0s"], "a", "true").ended();
-    assert!(busy.code == 75 && busy.stderr.contains("busy: a is held by "), "{}", busy.stderr);
-}
-
-#[test]
 fn the_zone_is_the_hosts_and_a_host_with_another_one_gets_a_warning() {
     let world = World::new();
     let (schedule, _) = daily();

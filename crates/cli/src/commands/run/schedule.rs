@@ -19,6 +19,7 @@ use crate::{
 
 pub(super) const WAIT_TOO_SHORT: &str = "the time given by --wait ran out, so this host cannot take over if that run \
     fails; remove --wait, or make it longer than a run";
+pub(super) const NOBODY_HAS_RUN: &str = "no host has run this tick; if that holder hangs, stop it, and set --max-hold";
 /// Long enough for a restart or a failover of the store.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How early a timer may fire, in milliseconds.
@@ -34,7 +35,7 @@ pub(super) struct OnSchedule {
     /// Each scheduled time is called a tick. A call belongs to the latest tick, or to the next one if it is at most 10s
     /// early. If that needs no run any more, `fencepost` exits with --busy-code, and prints a message only on a
     /// terminal or with --verbose. Without --wait, it tries to connect for 5m, and waits for the lock until the next
-    /// tick at most.
+    /// tick at most. If a busy lock keeps all hosts from running the tick, it exits with 79, whatever --busy-code says.
     #[arg(long, value_name = "CRON", conflicts_with_all = ["shared", "permits", "once_per", "retry_failed"])]
     schedule: Vec<String>,
     /// The time zone of --schedule, such as Europe/Berlin
@@ -170,6 +171,9 @@ impl OnSchedule {
 
 pub(super) fn not_due(skipped: &Skipped, busy_code: u8) -> Ending {
     let message = display::harmless(&format!("not due: {skipped}"));
+    if skipped.reason == SkipReason::Superseded {
+        return Ending::coded("not_due", exit::OVERDUE).saying(message); // the tick is lost
+    }
     // With the exit code 0, silence would pass a failed tick off as a success.
     let usual = busy_code != 0 || skipped.reason != SkipReason::Failed;
     Ending { usual, ..Ending::coded("not_due", busy_code).saying(message) }

@@ -8,5 +8,6 @@ pub(crate) mod any_lease;
 pub(crate) mod connection;
 pub(crate) mod detached;
 pub(crate) mod long_wait;
+pub(crate) mod outer;
 pub(crate) mod request;
 pub(crate) mod wait_timeout;

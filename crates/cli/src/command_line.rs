@@ -2,6 +2,7 @@
 
 mod errors;
 mod help;
+mod password;
 
 use std::ffi::OsString;
 
@@ -19,6 +20,9 @@ pub(crate) fn read() -> Result<Arguments, NotRun> {
     if words.len() < 2 {
         return Err(NotRun::Empty(help::grouped(Arguments::command().render_help().to_string())));
     }
+    password::restart_without_it(&words).map_err(|error| {
+        NotRun::Wrong(format!("cannot hide the password in --store: {error}; put the URL into FENCEPOST_STORE instead"))
+    })?;
     let mut arguments = parse(&words)
         .or_else(|error| names_between_dashes(words).and_then(|marked| parse(&marked).ok()).ok_or(error))
         .map_err(|error| NotRun::of(&error))?;

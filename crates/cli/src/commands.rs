@@ -112,7 +112,7 @@ pub(crate) enum Subcommand {
         after_help = "Examples:\n  fencepost cron --check /etc/fencepost/crontab\n  fencepost cron --attempts 3 /etc/fencepost/crontab"
     )]
     Cron(cron::Cron),
-    /// Run a command once per key, and replay its output and exit code on later calls
+    /// Run a command once per key, and replay its result for 24 hours, or as long as --keep says
     ///
     /// The first call runs the command and saves its stdout and exit code in the store. Calls that arrive in the
     /// meantime wait for it to finish, for as long as --wait allows. If the command loses its lease, its host dies, or
@@ -309,6 +309,9 @@ impl Subcommand {
     /// Finds the store and the namespace before a subcommand forks, so that all its processes use the same ones even if
     /// the configuration changes.
     fn settle_store(&self, global: &Global) -> Result<(), Ending> {
+        if let Self::Run(run::Run { wanted, .. }) | Self::Acquire(acquire::Acquire { wanted, .. }) = self {
+            wanted.check_for_misplaced_store(global)?;
+        }
         match self {
             Self::Run(run) if run.is_for_several_hosts() => global.require_named_store("run the job")?,
             Self::Once(_) => global.require_named_store("run the command")?,

@@ -4,13 +4,11 @@ use fencepost::{
     Efficiency, Locks, LocksBuilder, Namespace, Wait,
     capabilities::FreedOnDeath,
     clock::{BootClock, Clock, Moment},
+    memory,
+    url::StoreUrl,
 };
 
-use crate::{
-    acquiring::wait_timeout::WaitTimeout,
-    arguments::Global,
-    output::exit::{self, Ending},
-};
+use crate::{acquiring::wait_timeout::WaitTimeout, arguments::Global, output::exit::Ending};
 
 /// Opens the store. With `fenced`, the store must issue fences. Otherwise any store will do, and the command gets a
 /// fence if there is one. The locks allow no takeover, since the command can outlive this process: the guardian ends
@@ -34,7 +32,13 @@ pub(crate) async fn open_with(
     wait_timeout: WaitTimeout,
     set_up: impl Fn(LocksBuilder<'_>) -> LocksBuilder<'_>,
 ) -> Result<Locks<Efficiency>, Ending> {
-    let url = url(global)?;
+    let url = global.store()?;
+    if StoreUrl::parse(&url).is_ok_and(|url| memory::SCHEME.names.contains(&url.scheme())) {
+        return Err(Ending::usage(
+            "`memory:` locks exist only in this process, so they would keep nobody out; name another store, such as \
+             file:/PATH for one host",
+        ));
+    }
     let namespace = global.namespace()?;
     let open = |wait| set_up(builder(global, &url, namespace.clone())).wait(wait).open();
     let locks = if wait_timeout.is_limited() {
@@ -60,25 +64,15 @@ pub(crate) async fn browse(global: &Global) -> Result<Locks, Ending> {
 
 /// Like `browse`, but tries again until `until` while the store is unreachable.
 pub(crate) async fn browse_until(global: &Global, until: Moment) -> Result<Locks, Ending> {
-    let url = url(global)?;
+    let url = global.store()?;
     Ok(builder(global, &url, global.namespace()?).wait(until.since(BootClock.now())).open().await?)
 }
 
-/// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later, and does not warn of
-/// `memory:`.
+/// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later.
 #[cfg(feature = "serve")]
 pub(crate) async fn open_for_service(global: &Global, metric_groups: &[String]) -> Result<Locks, Ending> {
     let url = global.store()?;
     Ok(builder(global, &url, global.namespace()?).metric_groups(metric_groups).wait(Wait::Forever).open().await?)
-}
-
-/// The store's URL. It warns of the memory store, which excludes no other process.
-fn url(global: &Global) -> Result<String, Ending> {
-    let url = global.store()?;
-    if url.starts_with("memory:") && !global.quiet {
-        exit::say("warning: `memory:` locks exist only in this process, so they do not keep any other process out");
-    }
-    Ok(url)
 }
 
 fn builder<'a>(global: &Global, url: &'a str, namespace: Namespace) -> LocksBuilder<'a> {

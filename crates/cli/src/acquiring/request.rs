@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use fencepost::{
-    Attempt, Efficiency, Error, LockName, Locks,
+    Attempt, Efficiency, Error, ErrorKind, LockName, Locks,
     claim::{Claimant, Holder, Mode, Waiter},
     clock::{self, BootClock},
+    error::Operation,
     lock::Owner,
-    registry::capabilities_of,
-    url::StoreUrl,
 };
 
 use crate::{
-    acquiring::{any_lease::AnyLease, wait_timeout::WaitTimeout},
+    acquiring::{any_lease::AnyLease, outer, wait_timeout::WaitTimeout},
     arguments::{Global, LeaseFlags, Wanted},
     output::exit,
 };
@@ -68,8 +67,7 @@ fn boxed<L: AnyLease + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn AnyLease
     }
 }
 
-/// The result of `acquiring` within the wait timeout. Warns of a name that is a store's URL, and of a
-/// command that waits for itself.
+/// The result of `acquiring` within the wait timeout. Fails if this process would wait for itself forever.
 pub(crate) async fn await_with_warnings<L>(
     global: &Global,
     locks: &Locks<Efficiency>,
@@ -78,51 +76,59 @@ pub(crate) async fn await_with_warnings<L>(
     wait_timeout: WaitTimeout,
     acquiring: impl Future<Output = Result<Attempt<L>, Error>>,
 ) -> Result<Attempt<L>, Error> {
-    if !global.quiet && names.iter().any(is_store_url) {
-        // The warning omits the name, which can contain a password.
-        exit::say(
-            "warning: one of the lock names looks like the URL of a store; if you meant to use that store, write \
-             `--store` before it",
-        );
-    }
-
     tokio::pin!(acquiring);
     let acquiring = async {
         tokio::select! {
             biased;
             attempt = &mut acquiring => attempt,
             // The check runs beside the acquire, so that it uses none of the wait timeout.
-            () = warn_of_ourselves(global, locks, names, mode) => acquiring.await,
+            checked = check_nesting(global, locks, names, mode, wait_timeout) => {
+                checked?;
+                acquiring.await
+            }
         }
     };
     wait_timeout.for_locks(names.len()).bound(acquiring).await
 }
 
-fn is_store_url(name: &LockName) -> bool {
-    name.as_str().contains("://") && StoreUrl::parse(name.as_str()).is_ok_and(|url| capabilities_of(&url).is_some())
+/// How a process waits for a command that it is part of.
+#[derive(Clone, Copy, PartialEq)]
+enum Nesting {
+    /// It cannot get the lock before that command has ended.
+    Blocked,
+    /// It stands in the queue, where those before it may be waiting for that command.
+    Queued,
 }
 
-/// Warns when this process waits for the command that it is part of: locks are not re-entrant (O4).
-async fn warn_of_ourselves(global: &Global, locks: &Locks<Efficiency>, names: &[LockName], mode: Mode) {
-    let stated = |variable| std::env::var(variable).unwrap_or_default();
-    let held = stated("FENCEPOST_LOCK");
-    let owners = stated("FENCEPOST_OWNER");
-    let owners: Vec<_> = owners.lines().filter_map(|owner| owner.parse().ok()).collect();
-    if global.quiet || owners.is_empty() {
-        return;
-    }
-
-    for name in names.iter().filter(|name| held.lines().any(|line| line == name.as_str())) {
-        if let Some(consequence) = wait_for_outer_grant(locks, name, mode, &owners).await {
-            exit::say(&format!(
-                "warning: this command already runs under the lock {name} and {consequence}; remove the inner call to \
-                 `fencepost`"
-            ));
+/// Locks are not re-entrant (O4), so this fails if the wait cannot end, and warns if it may be in vain.
+async fn check_nesting(
+    global: &Global,
+    locks: &Locks<Efficiency>,
+    names: &[LockName],
+    mode: Mode,
+    wait_timeout: WaitTimeout,
+) -> Result<(), Error> {
+    let held = outer::locks();
+    let owners: Vec<_> = outer::owners().iter().filter_map(|owner| owner.parse().ok()).collect();
+    for name in names.iter().filter(|name| held.iter().any(|held| held == name.as_str())) {
+        let Some(nesting) = wait_for_outer_grant(locks, name, mode, &owners).await else { continue };
+        let consequence = match nesting {
+            Nesting::Blocked => "waits for itself",
+            Nesting::Queued => "has to queue for it again, so it may wait for itself forever",
+        };
+        let message = format!("this command already runs under the lock {name} and now {consequence}");
+        if nesting == Nesting::Blocked && !wait_timeout.is_limited() {
+            let error = Error::new(ErrorKind::InvalidInput, Operation::Parse, message);
+            return Err(error.advise("remove the inner call to `fencepost`, or give it a --wait"));
+        }
+        if !global.quiet {
+            exit::say(&format!("warning: {message}; remove the inner call to `fencepost`"));
         }
     }
+    Ok(())
 }
 
-/// Describes how this process waits for a grant of `owners`, or returns `None` if they don't hold the lock.
+/// Returns `None` if the `owners` don't hold the lock.
 ///
 /// A reader beside a reader, or a permit beside a permit, usually gets its grant at once. So for those, this returns
 /// only when the store shows this process in the queue.
@@ -131,7 +137,7 @@ async fn wait_for_outer_grant(
     name: &LockName,
     mode: Mode,
     owners: &[Owner],
-) -> Option<&'static str> {
+) -> Option<Nesting> {
     let is_outer = |holder: &&Holder| holder.owner.is_some_and(|owner| owners.contains(&owner));
     let here = Claimant::here();
     let is_this_process = |waiter: &Waiter| waiter.claimant.host == here.host && waiter.claimant.pid == here.pid;
@@ -140,11 +146,15 @@ async fn wait_for_outer_grant(
     loop {
         let state = locks.store().inspect(Some(name)).await.ok()?.pop()?;
         let outer = state.holders.iter().find(is_outer)?;
-        if mode == Mode::Exclusive || outer.mode == Mode::Exclusive {
-            return Some("now waits for itself");
+        let can_share = match (mode, outer.mode) {
+            (Mode::Permits { count, of }, Mode::Permits { count: taken, .. }) => count + taken <= of,
+            (inner, outer) => inner != Mode::Exclusive && outer != Mode::Exclusive,
+        };
+        if !can_share {
+            return Some(Nesting::Blocked);
         }
         if has_waited && state.waiters.iter().any(is_this_process) {
-            return Some("now has to queue for it again, so it may wait for itself forever");
+            return Some(Nesting::Queued);
         }
         clock::sleep(&BootClock, LOOK_EVERY).await;
         has_waited = true;

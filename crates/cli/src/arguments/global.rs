@@ -66,8 +66,8 @@ const CHOOSING_A_STORE: &str = "\
 Work for several hosts needs a store: `cron`, `elect`, `once`, --schedule, --once-per, and `serve` beyond loopback exit \
 with 78 if none is set.
 
-Other users can read the command line in the process list. So if the URL has a password, set FENCEPOST_STORE instead, \
-or put the password into a file and name that in the URL, as in ?password_file=/path.
+A password in this flag shows in the process list for a moment, and stays in your shell's history. Set FENCEPOST_STORE \
+instead, or put the password into a file and name that in the URL, as in ?password_file=/path.
 
 To give a store a name, add a line such as prod = \"redis://10.0.0.5\" to the table [stores] in \
 /etc/fencepost/config.toml or ~/.config/fencepost/config.toml.
@@ -124,9 +124,19 @@ impl Global {
         !self.quiet && (!self.json || log_line::is_json())
     }
 
-    /// Notes whether the store comes from the flag or from its variable.
+    /// Notes whether the store comes from the flag or from its variable. If the flag has the variable's URL without its
+    /// secret, as after a restart that hides a password, this puts the secret back.
     pub(crate) fn note_sources(&mut self, matches: &ArgMatches) {
         self.choice.by_flag = matches.value_source("store") == Some(ValueSource::CommandLine);
+        if let Ok(url) = std::env::var("FENCEPOST_STORE")
+            && self.store == Some(StoreUrl::passed_on(&url))
+        {
+            self.store = Some(url);
+        }
+    }
+
+    pub(crate) fn has_store_flag(&self) -> bool {
+        self.choice.by_flag
     }
 
     /// The text of `--store` or its variable.

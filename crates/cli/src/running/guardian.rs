@@ -53,16 +53,17 @@ use rustix::{
     process::{Pid, Signal, WaitStatus},
 };
 
+pub(crate) use self::{
+    command::ProcessOptions,
+    locked_command::{LockedCommand, Role},
+};
 use self::{
     command::spawn,
     plan::{Plan, Step},
     release::Unreleased,
     tripwire::Tripwire,
 };
-pub(crate) use self::{
-    command::{ProcessOptions, outer_locks},
-    locked_command::{LockedCommand, Role},
-};
+pub(crate) use crate::acquiring::outer::locks as outer_locks;
 use crate::{
     os::{
         self, Change, Timer, signals,

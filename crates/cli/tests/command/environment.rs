@@ -3,7 +3,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::world::{Running, World, finish};
+use crate::world::{Finished, Running, World, finish};
 
 #[test]
 fn the_command_learns_its_lock_owner_and_fence() {
@@ -34,31 +34,44 @@ fn a_fencepost_inside_the_command_uses_the_same_store_and_namespace() {
     assert_eq!(finish(&mut command).stdout, "0\n75\n");
 }
 
-/// Without the flag, the URL is one of several locks in the default store, which excludes no other host.
+/// Either would give a lock that keeps no other host out.
 #[test]
-fn a_store_that_stands_in_the_place_of_a_lock_is_warned_of() {
+fn a_store_in_the_place_of_a_lock_is_refused_and_so_is_the_memory_store() {
     let world = World::new();
-    let stderr = |name| finish(&mut world.command(&["run", name, "a", "--", "true"])).with_code(0).stderr;
-    let warned = stderr("redis://:hunter2@10.0.0.5");
-    assert!(warned.contains("write `--store`") && !warned.contains("hunter2"), "{warned}");
-    assert_eq!(stderr("https://example.org/a"), "");
-}
-
-/// O4: locks are not re-entrant. Without the warning, the command would hang silently.
-#[test]
-#[ignore = "timed"]
-fn o4_a_command_that_asks_for_its_own_lock_is_warned() {
-    let world = World::new();
-    for subcommand in ["run --wait 2s a -- true", "acquire --wait 1s a"] {
-        let finished = world.run(&[], "a", &format!("$FENCEPOST {subcommand}; exit $?")).ended().with_code(75);
-        assert!(finished.stderr.contains("waits for itself"), "{subcommand}: {}", finished.stderr);
-        // The same name is another lock in another namespace.
-        let elsewhere = world.run(&[], "a", &format!("$FENCEPOST --namespace other {subcommand}")).ended();
-        assert_eq!((elsewhere.code, elsewhere.stderr.as_str()), (0, ""), "{subcommand}");
+    for (call, code) in [
+        ("$FENCEPOST run redis://:hunter2@127.0.0.1 a -- true", 64),
+        ("$FENCEPOST acquire file:/var/lib/locks a --for-pid $$", 64),
+        ("env -u FENCEPOST_STORE $FENCEPOST run redis://127.0.0.1 -- true", 64),
+        ("$FENCEPOST run redis://127.0.0.1 -- true", 0),
+        ("$FENCEPOST --store $FENCEPOST_STORE run redis://127.0.0.1 a -- true", 0),
+        ("$FENCEPOST run https://example.org/a a -- true", 0),
+        ("$FENCEPOST --store memory:x run a -- true", 64),
+        ("$FENCEPOST --store memory:x acquire a --for-pid $$", 64),
+        ("echo '@yearly true' | $FENCEPOST --store memory:x cron /dev/stdin", 64),
+    ] {
+        let Finished { code: actual, stderr, .. } = world.shell(call);
+        let has_advice = stderr.contains("write --store") || stderr.contains("name another store");
+        assert_eq!((actual, has_advice, stderr.contains("hunter2")), (code, code == 64, false), "{call}: {stderr}");
     }
 }
 
-/// The inner reader queues behind a writer that waits for the outer one, and the inner permit is the outer one's.
+#[test]
+fn o4_a_command_that_would_wait_for_its_own_lock_forever_is_refused() {
+    let world = World::new();
+    for (outer, inner, code) in [
+        ("a", "run -q a -- true", 64),
+        ("a", "acquire a --for-pid 1", 64),
+        ("a", "run b -- $FENCEPOST run --shared a -- true", 64),
+        ("--permits=2 --of=3 c", "run --permits=2 --of=3 c -- true", 64),
+        ("a", "run --wait 1s a -- true", 75),
+        ("a", "--namespace other run a -- true", 0),
+    ] {
+        let finished = world.shell(&format!("$FENCEPOST run {outer} -- $FENCEPOST {inner}")).with_code(code);
+        assert!(code != 64 || finished.stderr.contains("waits for itself"), "{inner}: {}", finished.stderr);
+    }
+}
+
+/// The inner reader queues behind a writer that waits for the outer one.
 #[test]
 #[ignore = "timed"]
 fn o4_a_nested_reader_or_permit_is_warned_only_if_it_has_to_wait() {
@@ -73,10 +86,34 @@ fn o4_a_nested_reader_or_permit_is_warned_only_if_it_has_to_wait() {
     let mut reader = world.run(&["--shared"], "a", script);
     assert_eq!(reader.line(), "held");
     let _writer = world.run(&[], "a", "true");
-    let mut permit = world.run(&["--permits=1", "--of=1"], "b", "$FENCEPOST acquire --permits=1 --of=1 b");
-    for nested in [&mut reader, &mut permit] {
-        let warning = nested.next_error();
-        assert!(warning.contains("may wait for itself"), "{warning}");
+    let warning = reader.next_error();
+    assert!(warning.contains("may wait for itself"), "{warning}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn no_process_keeps_the_password_of_the_store_in_its_command_line() {
+    let (server, world) = World::on_redis(&[]);
+    server.cli(&["CONFIG", "SET", "requirepass", "tulip77"]);
+    let url = format!("redis://:tulip77@{}", server.address());
+    let crontab = world.directory.path().join("crontab");
+    // The brackets keep the pattern from finding itself.
+    let look = format!(
+        "grep -las 'redis://{0}' /proc/*/cmdline | wc -l; ! grep -las '[7]@{0}' /proc/*/cmdline",
+        server.address()
+    );
+    std::fs::write(&crontab, format!("# fencepost: --name d --no-prefix\n@yearly {look}\n")).unwrap();
+    for (call, processes) in [
+        (r#"--store "$URL" --json run a -- sh -c "$LOOK""#, 2),
+        (r#"elect --store="$URL" --once --health-check true b -- sh -c "$LOOK""#, 3),
+        (r#"--store "$URL" cron --run d "$CRONTAB""#, 4),
+        (r#"acquire --store "$URL" c --for-pid $$ >/dev/null; sh -c "$LOOK""#, 1),
+    ] {
+        let exec = if call.starts_with("acquire") { "" } else { "exec" };
+        let mut command = world.program("sh", &["-c", &format!("{exec} $FENCEPOST {call}")]);
+        let finished = finish(command.env("URL", &url).env("LOOK", &look).env("CRONTAB", &crontab)).with_code(0);
+        assert!(finished.stdout.trim().parse::<u32>().unwrap() >= processes, "{call}: {}", finished.stdout);
+        assert!(!call.contains("--json") || finished.ending()["store_used"]["source"] == "flag");
     }
 }
 

@@ -43,16 +43,11 @@ fn as_many_locks_as_one_message_takes_are_held_at_once() {
     world.finish(&[&["run", "more"], &names[..], &["--", "true"]].concat()).with_code(64);
 }
 
-/// Uses the memory store, which every build has and which supports all modes.
 #[test]
-fn the_command_learns_its_slots_and_a_reader_has_no_fence_before_anybody_wrote() {
-    let world = World::on("memory:x".into());
+fn the_command_learns_its_slots() {
+    let world = World::new();
     let script = "echo $FENCEPOST_SLOTS $FENCEPOST_FENCE ${FENCEPOST_TERM-none}";
     assert_eq!(world.run(&["--permits", "2", "--of", "5"], "a", script).ended().stdout, "0,1 1 none\n");
-    let mut command = world.command(&["run", "--shared", "a", "--", "sh", "-c", "echo ${FENCEPOST_FENCE-none}"]);
-    // An outer `fencepost` may have set it for another lock.
-    command.env("FENCEPOST_FENCE", "7");
-    assert_eq!(crate::world::finish(&mut command).stdout, "none\n");
 }
 
 #[test]
@@ -95,8 +90,12 @@ fn a_kill_during_the_wait_for_one_lock_frees_the_others() {
 }
 
 #[test]
-fn with_fenced_a_reader_before_the_first_writer_has_the_fence_0() {
-    let world = World::on("memory:x".into());
+#[ignore = "needs Redis"]
+fn a_reader_before_the_first_writer_has_no_fence_or_with_fenced_the_fence_0() {
+    let (server, _) = World::on_redis(&[]);
+    let world = World::on(format!("{}?fence=clock", server.url()));
+    // An outer `fencepost` may have set the variable for another lock.
+    assert_eq!(world.shell("FENCEPOST_FENCE=7 $FENCEPOST run --shared a -- printenv FENCEPOST_FENCE").stdout, "");
     assert_eq!(world.run(&["--fenced", "--shared"], "a", "echo $FENCEPOST_FENCE").ended().stdout, "0\n");
     let grant = world.shell("$FENCEPOST acquire --fenced --shared a --for-pid $$; true").stdout;
     assert!(grant.ends_with(" 0\n"), "{grant}");

@@ -11,7 +11,7 @@ use nix::sys::signal::SigSet;
 use rustix::{io::Errno, process::Pid};
 
 use super::{LockedCommand, Role};
-use crate::{os::fork, running::wire::Start};
+use crate::{acquiring::outer, os::fork, running::wire::Start};
 
 /// What the command's process starts with. It inherits the rest from this program.
 #[derive(Debug)]
@@ -76,9 +76,9 @@ fn prepared(
         .env("FENCEPOST_NAMESPACE", locked.global.namespace().unwrap_or_default().as_str());
 
     let names = lines(&locked.names);
-    let outer = outer_locks();
-    if !outer.is_empty() {
-        command.env("FENCEPOST_OUTER_LOCKS", lines(&outer));
+    if !outer::locks().is_empty() {
+        command.env("FENCEPOST_OUTER_LOCKS", lines(&outer::locks()));
+        command.env("FENCEPOST_OUTER_OWNERS", lines(&outer::owners()));
     }
 
     command.env("FENCEPOST_LOCK", names).env("FENCEPOST_OWNER", lines(&grant.owners));
@@ -106,13 +106,6 @@ fn prepared(
     fork::start_with_signals_as_found(&mut command, options.mask);
     fork::end_with_this_process(&mut command);
     Ok(command)
-}
-
-/// The locks of all `run`, `once` and `elect` that this process runs under.
-pub(crate) fn outer_locks() -> Vec<String> {
-    let stated =
-        ["FENCEPOST_OUTER_LOCKS", "FENCEPOST_LOCK"].map(|variable| std::env::var(variable).unwrap_or_default());
-    stated.iter().flat_map(|names| names.lines()).map(str::to_owned).collect()
 }
 
 /// Joins one value for each lock, in the order of the locks' names. A name has no line break.

@@ -8,6 +8,8 @@ pub mod claim;
 pub mod diagnosis;
 pub mod error;
 pub mod fence;
+#[cfg(feature = "key-slot")]
+pub mod key_slot;
 pub mod layer;
 pub mod limits;
 pub mod listing;

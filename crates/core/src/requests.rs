@@ -5,7 +5,6 @@ pub mod batcher;
 pub mod batches;
 pub mod claim_path;
 pub mod cleanup;
-pub mod direct_grant;
 pub mod exchange;
 pub mod hot_locks;
 pub mod known_queue;

@@ -122,9 +122,9 @@ impl Requests {
     /// This call is cancel safe, because nothing changes until the transaction commits.
     pub async fn begin(&self, transaction: &Transaction<'_>, key: &str, payload: Option<&[u8]>) -> PgResult<Begun> {
         let table = &self.0;
-        // Earlier versions take only the first lock. It depends on how the name of the table is spelled.
-        let lock = "SELECT pg_try_advisory_xact_lock(hashtextextended($1, hashtext($2)::bigint))
-                    AND pg_try_advisory_xact_lock(hashtextextended($1, $2::regclass::oid::bigint)), sha256($3)";
+        // The hash includes the table's `oid`, which is the same however a client spells the table's name.
+        let lock =
+            "SELECT pg_try_advisory_xact_lock(hashtextextended($1, $2::text::regclass::oid::bigint)), sha256($3)";
         let row = transaction.query_one(lock, &[&key, table, &payload]).await?;
         let (has_lock, fingerprint): (bool, Option<Vec<u8>>) = (row.try_get(0)?, row.try_get(1)?);
         // A statement of its own, which sees what the previous holder of the lock has committed. Another repeat may

@@ -91,19 +91,6 @@ fn the_stop_key_never_stops_prune_while_it_blocks_new_names() {
 }
 
 #[test]
-#[ignore = "needs MariaDB, Deno KV"]
-fn a_short_age_gets_a_warning_where_old_clients_need_a_long_one() {
-    let mysql = MysqlServer::start();
-    let deno = DenoKvServer::start();
-    for (world, is_affected) in [(World::on(mysql.url()), true), (World::on(deno.url()), true), (World::new(), false)] {
-        world.finish(&["run", "x", "--", "true"]).with_code(0);
-        let warns = |arguments: &[&str]| world.finish(arguments).with_code(0).stderr.contains("longest TTL");
-        assert_eq!(warns(&["prune", "--older-than=23h"]), is_affected);
-        assert!(!warns(&["prune"]));
-    }
-}
-
-#[test]
 fn a_wrong_limit_says_how_to_list_all_names() {
     for limit in ["0", "-1", "all"] {
         let message = World::new().finish(&["ls", "--limit", limit]).with_code(64).stderr;

@@ -360,10 +360,6 @@ impl fmt::Display for LossReason {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Contention`, since `Attempt::Busy` is the answer that has it")]
-pub type Busy = Contention;
-
 /// A client that holds a lock, as shown in a listing or in the error for a busy lock.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Holder {

@@ -7,10 +7,6 @@ use crate::error::{Error, ErrorKind, Operation};
 /// The maximum number of permits in one request. There is a limit because the store tracks each permit's slot.
 pub const MAX_PERMITS: u32 = 1_000;
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_PERMITS`")]
-pub const MOST_PERMITS: u32 = MAX_PERMITS;
-
 /// A validated time to live (TTL), which is how long a lease lasts unless it is renewed.
 ///
 /// The TTL determines how long a dead holder blocks its lock, whereas [`Wait`] determines how long you wait to get it.

@@ -57,20 +57,16 @@ impl Owner {
 
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Written with every request: formatting byte by byte would show in the cost of a free lock.
+        // This is part of every request, so it must not allocate.
         let mut digits = [0; 2 * OWNER_BYTES];
-        for (byte, pair) in self.0.iter().zip(digits.chunks_exact_mut(2)) {
-            let digit = |half: u8| b"0123456789abcdef"[usize::from(half)];
-            (pair[0], pair[1]) = (digit(byte >> 4), digit(byte & 15));
-        }
+        hex::encode_to_slice(self.0, &mut digits).expect("there are two digits for each byte");
         f.write_str(std::str::from_utf8(&digits).expect("digits are ASCII"))
     }
 }
 
 impl fmt::Debug for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..4].iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_str("…")
+        write!(f, "{}…", hex::encode(&self.0[..4]))
     }
 }
 
@@ -78,18 +74,11 @@ impl FromStr for Owner {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || {
+        let mut bytes = [0; OWNER_BYTES];
+        hex::decode_to_slice(text, &mut bytes).map_err(|_| {
             let message = "an owner token must have 40 hexadecimal digits; use the one that you got with the lock";
             Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied()
-        };
-        if text.len() != 2 * OWNER_BYTES || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(wrong());
-        }
-        let mut bytes = [0; OWNER_BYTES];
-        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| wrong())?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| wrong())?;
-        }
+        })?;
         Ok(Self(bytes))
     }
 }

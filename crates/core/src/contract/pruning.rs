@@ -5,10 +5,7 @@
 //! **The request carries the counts.** So the caller can read them during the call, after an error, and after it has
 //! dropped the call. Rejected: one call for each batch, since a directory has no cursor that outlives a call.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -50,23 +47,6 @@ impl Pruning {
     /// Returns the counts so far. You can call this while the store is working, and after an error.
     pub fn progress(&self) -> Pruned {
         *self.progress.lock()
-    }
-
-    /// For MySQL and Deno KV: warns, once per process, if `older_than` is below a day.
-    ///
-    /// A client of 0.1.1 can stall while it creates a record. If another client uses the name and its record is pruned
-    /// meanwhile, the late write succeeds with an older fence, which that client accepts as long as its lease lasts.
-    /// The store cannot detect such a client, because it has not written anything yet.
-    #[doc(hidden)]
-    pub fn warn_about_old_clients(&self) {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
-        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-        if self.older_than < DAY && !HAS_WARNED.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "if clients of release 0.1.1 still use this store, --older-than must exceed their longest TTL; \
-                 otherwise one that stalls while it acquires a lock can get a lower fence than the previous holder"
-            );
-        }
     }
 
     /// For stores: adds records of locks to the counts.

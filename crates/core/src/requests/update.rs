@@ -39,10 +39,6 @@ use crate::{
 /// The number of conflicts after which an update gives up as [`Contended`](Update::Contended).
 pub const MAX_CONFLICTS: u32 = 1_000;
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_CONFLICTS`")]
-pub const MOST_CONFLICTS: u32 = MAX_CONFLICTS;
-
 /// What your function wants an update to do with the value that it was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edit<T> {

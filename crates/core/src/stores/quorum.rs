@@ -153,31 +153,5 @@ impl Uptime {
     }
 }
 
-/// The former way to tell when a restarted store counts again.
-#[allow(missing_docs)] // see `Uptime`
-#[deprecated(note = "use `Uptime`: with this, no store seems older than the client's machine")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probation {
-    pub started: Moment,
-}
-
-#[expect(deprecated)]
-#[allow(missing_docs)]
-impl Probation {
-    pub fn from_uptime(answered: Moment, uptime_seconds: u64) -> Self {
-        let at_least = Uptime::reported(answered, uptime_seconds).at_least;
-        let since = answered.as_nanos().saturating_sub(u64::try_from(at_least.as_nanos()).unwrap_or(u64::MAX));
-        Self { started: Moment::from_nanos(since) }
-    }
-
-    pub fn is_over(&self, now: Moment, longest: Duration) -> bool {
-        self.left(now, longest).is_zero()
-    }
-
-    pub fn left(&self, now: Moment, longest: Duration) -> Duration {
-        longest.saturating_sub(now.since(self.started))
-    }
-}
-
 #[cfg(test)]
 mod tests;

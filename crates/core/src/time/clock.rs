@@ -5,7 +5,6 @@
 //! that, and only a fence protects your data.
 
 mod alarm;
-mod calendar;
 mod manual;
 
 use std::{
@@ -14,7 +13,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-pub use calendar::instant;
 pub use manual::ManualClock;
 
 use crate::{os, store::BoxFuture};
@@ -153,6 +151,14 @@ impl Clock for BootClock {
     }
 }
 
+/// Formats a time in milliseconds since 1970 as RFC 3339 in UTC, as in `2024-02-29T23:59:59Z`.
+pub fn instant(unix_ms: u64) -> String {
+    // A damaged record can hold any time, and formatting panics after the year 9999.
+    const END_OF_9999: u64 = 253_402_300_799;
+    let since_epoch = Duration::from_secs((unix_ms / 1000).min(END_OF_9999));
+    humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since_epoch).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use std::task::{Context, Waker};
@@ -179,5 +185,10 @@ mod tests {
             assert!(sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         }
         assert_eq!(alarm::pending_within(Duration::from_secs(3601), Duration::from_secs(3599)), 0);
+    }
+
+    #[test]
+    fn any_instant_can_be_shown() {
+        assert_eq!([1_709_251_199_999, u64::MAX].map(instant), ["2024-02-29T23:59:59Z", "9999-12-31T23:59:59Z"]);
     }
 }

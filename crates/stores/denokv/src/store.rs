@@ -131,7 +131,6 @@ impl Store for DenoKvStore {
     }
 
     fn prune<'a>(&'a self, pruning: &'a Pruning) -> BoxFuture<'a, Result<(), Error>> {
-        pruning.warn_about_old_clients();
         self.engine.prune(pruning)
     }
 

@@ -175,17 +175,10 @@ fn read_all(paths: &[PathBuf]) -> Result<Vec<(&Path, File)>, Error> {
     Ok(files)
 }
 
-/// PowerShell writes UTF-16.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which is what PowerShell writes.
 fn decode(bytes: Vec<u8>) -> io::Result<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&bytes[2..].as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
-    };
-    let text = match bytes[..] {
-        [0xFF, 0xFE, ..] => utf16(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    text.ok_or_else(|| io::Error::other("it is neither UTF-8 nor UTF-16"))
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if is_malformed { Err(io::Error::other("it is neither UTF-8 nor UTF-16")) } else { Ok(text.into_owned()) }
 }
 
 impl Cluster {
@@ -200,12 +193,10 @@ impl User {
         // The system looks for a bare name on the PATH.
         let command = self.exec.as_mut().map(|exec| &mut exec.command);
         let command = command.filter(|command| command.0.contains(std::path::is_separator));
-        for path in [&mut self.token_file, &mut self.client_certificate, &mut self.client_key] {
+        for path in
+            [&mut self.token_file, &mut self.client_certificate, &mut self.client_key].into_iter().chain(command)
+        {
             path.resolve(folder);
-        }
-        // A plugin that exists only in the working directory keeps its path, since 0.1.2 finds it there.
-        if let Some(command) = command.filter(|path| folder.join(&path.0).exists() || !Path::new(&path.0).exists()) {
-            command.resolve(folder);
         }
         self
     }

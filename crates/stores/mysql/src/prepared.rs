@@ -20,7 +20,6 @@ use crate::{
     receipt::{self, Answer, Binlog, NONCE},
     server::Server,
     signal_lock::Signal,
-    statements::hex,
 };
 
 /// How often a connection sends a template as text before it prepares it.
@@ -100,7 +99,7 @@ impl Template {
     }
 
     pub(crate) fn bytes(self, placeholder: &'static str, bytes: impl AsRef<[u8]>) -> Self {
-        self.hex(placeholder, hex(bytes))
+        self.hex(placeholder, hex::encode(bytes))
     }
 
     pub(crate) fn hex(mut self, placeholder: &'static str, digits: String) -> Self {

@@ -23,7 +23,6 @@ use crate::{
 };
 
 pub(crate) async fn prune(client: &Client, pruning: &Pruning) -> Result<(), Failure> {
-    pruning.warn_about_old_clients();
     for kind in [Kind::Lock, Kind::Cell] {
         let mut next = Some(Vec::new());
         while let Some(after) = next {

@@ -91,18 +91,7 @@ impl Others {
 
 /// Bytes as a literal.
 pub(crate) fn bytes(value: impl AsRef<[u8]>) -> String {
-    format!("x'{}'", hex(value))
-}
-
-pub(crate) fn hex(value: impl AsRef<[u8]>) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let value = value.as_ref();
-    let mut text = String::with_capacity(2 * value.len());
-    for byte in value {
-        text.push(DIGITS[usize::from(byte >> 4)].into());
-        text.push(DIGITS[usize::from(byte & 15)].into());
-    }
-    text
+    format!("x'{}'", hex::encode(value))
 }
 
 pub(crate) fn or_null(value: Option<String>) -> String {
@@ -287,7 +276,7 @@ pub(crate) fn write(
 /// ```
 fn replace_front(front: &Others, front_end: usize) -> String {
     let closed = hex_json(front);
-    let left_open = &closed[..closed.len() - hex("]}").len()];
+    let left_open = &closed[..closed.len() - hex::encode("]}").len()];
     let rest_start = front_end + 1; // SQL counts from 1
     format!("CONCAT(x'{left_open}', SUBSTRING(others, {rest_start}))")
 }
@@ -299,7 +288,7 @@ fn json(value: &impl Serialize) -> String {
 
 /// JSON in hexadecimal digits. Serializing cannot fail, since all keys are strings.
 pub(crate) fn hex_json(value: &impl Serialize) -> String {
-    hex(serde_json::to_vec(value).unwrap_or_default())
+    hex::encode(serde_json::to_vec(value).unwrap_or_default())
 }
 
 /// Reads the time, and the row if there is one.

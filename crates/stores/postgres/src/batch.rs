@@ -76,9 +76,6 @@ impl SendBatch for BatchSender {
     async fn send_batch(&self, changes: Vec<Change>) -> Result<Vec<Batched<i64>>, Failure> {
         let mut fences = vec![Batched::LEFT_OUT; changes.len()];
         let session = self.connection.session().await?;
-        if !session.has_batches {
-            return Ok(fences);
-        }
 
         let takes = || changes.iter().map(|change| change.take.as_ref());
         let names: Vec<_> = changes.iter().map(|change| change.name.as_str()).collect();

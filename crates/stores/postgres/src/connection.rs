@@ -172,13 +172,7 @@ impl Connection {
             return Ok(()); // a read-only server grants nothing
         }
         let answer = session.health.limit().wait(session.query(Statement::FollowClock, &[])).await;
-        match answer.unwrap_or_else(|_| Err(failure::no_answer("PostgreSQL"))) {
-            Ok(_) => Ok(()),
-            Err(failure) if failure.kind == ErrorKind::Misconfigured => {
-                Err(failure.advise("run `fencepost migrate --store URL`, which adds what `fence=clock` needs"))
-            }
-            Err(failure) => Err(failure),
-        }
+        answer.unwrap_or_else(|_| Err(failure::no_answer("PostgreSQL"))).map(drop)
     }
 
     fn forget(&self, session: &Arc<Session>) {
@@ -251,18 +245,14 @@ impl Connection {
     }
 
     async fn connect(&self) -> Result<Session, Failure> {
-        let mut session = self.dial(Some(PATH)).await?;
+        let session = self.dial(Some(PATH)).await?;
         // Behind a pooler, the connection costs the server nothing.
         if self.is_spare && !session.is_pooled() && self.in_time(Room::read(&session)).await?.is_scarce() {
             return Err(Failure::unavailable("PostgreSQL has no room for a second connection"));
         }
         let rows = self.in_time(self.version(&session)).await.map_err(Failure::not_applied)?;
         let row = rows.first().ok_or_else(failure::without_state)?;
-        let versions = row.try_get(0).ok().zip(row.try_get(1).ok());
-        versions.ok_or_else(failure::unexpected_answer).and_then(|(version, oldest)| is_ours(version, oldest))?;
-        session.has_batches = row.try_get(2).unwrap_or(false);
-        session.has_async_releases = row.try_get(3).unwrap_or(false);
-        session.queues_several = row.try_get(4).unwrap_or(false);
+        check_version(row)?;
         if self.by_clock.load(Relaxed) {
             self.follow_clock(&session).await?;
         }
@@ -323,7 +313,11 @@ impl Connection {
     }
 }
 
-fn is_ours(version: i32, oldest: i32) -> Result<(), Failure> {
+/// Refuses tables and functions that this client cannot use. `row` is the reply to [`Statement::Version`].
+fn check_version(row: &Row) -> Result<(), Failure> {
+    let number = |column| row.try_get::<_, i32>(column).map_err(|_| failure::unexpected_answer());
+    let version = number(0)?;
+    let oldest = number(1)?;
     if oldest > VERSION {
         let message =
             format!("Fencepost's tables have version {version}, but this program supports only version {VERSION}");
@@ -333,6 +327,11 @@ fn is_ours(version: i32, oldest: i32) -> Result<(), Failure> {
         let message =
             format!("Fencepost's tables have the old version {version}, but this program needs version {VERSION}");
         return Err(Failure::misconfigured(message).advise("run `fencepost migrate --store URL` to upgrade them"));
+    }
+    let has_functions = row.try_get(2).unwrap_or(false);
+    if !has_functions {
+        let failure = Failure::misconfigured("Fencepost's functions in this database are too old for this program");
+        return Err(failure.advise("run `fencepost migrate --store URL` to upgrade them"));
     }
     Ok(())
 }

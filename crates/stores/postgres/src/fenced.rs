@@ -25,8 +25,6 @@ use fencepost_core::{
 use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
 
 use self::strict::quoted;
-#[expect(deprecated)]
-pub use self::strict::set_fence;
 pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
 use crate::{
     config::{PostgresConfig, SecuredConfig},

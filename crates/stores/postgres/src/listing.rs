@@ -89,11 +89,6 @@ pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fen
 /// Raises the epoch, the lower bound of all fences. Each grant reads it.
 pub(crate) async fn raise_fences(client: &Client, above: Fence) -> Result<(), Error> {
     let failed = |failure: Failure| failure.error(Operation::Update, None);
-    // The functions of 0.1.0 would not raise such an epoch when a standby is promoted.
-    if !client.connection.session().await.map_err(failed)?.has_batches {
-        let failure = Failure::misconfigured("Fencepost's functions in this database are too old to raise fences");
-        return Err(failed(failure.advise("run `fencepost migrate --store URL`, and start the program again")));
-    }
     client.connection.call(Statement::RaiseFences, &[&(above.get() as i64)]).await.map(drop).map_err(failed) // 63 bits
 }
 

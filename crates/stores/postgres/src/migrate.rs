@@ -136,8 +136,8 @@ pub(crate) async fn has_current_functions(session: &Session) -> Result<bool, Fai
 /// Whether all functions are exactly those of the script, apart from the stamp, and the tables have the column that
 /// these need.
 async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Failure> {
-    // With full names, since the `search_path` is the role's (see `pinned.sql`). Only the source of a stand-in
-    // begins with a comment (see `stand_ins.sql`).
+    // With full names, since the `search_path` is the role's (see `pinned.sql`). An older schema can contain unused
+    // overloads whose whole source is a comment, and those must not count.
     let ours = "SELECT pg_catalog.count(*) FROM pg_catalog.pg_proc AS f \
                 WHERE f.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace($1)::pg_catalog.oid \
                 AND f.proname::pg_catalog.text OPERATOR(pg_catalog.=) ANY ($3) \

@@ -118,8 +118,7 @@ async fn send(
         None => client.connection.session().await?,
     };
 
-    let first = if session.has_async_releases { kind.asynchronous() } else { kind.durable() };
-    let rows = client.connection.call_from(Some(&session), first, with, trail).await?;
+    let rows = client.connection.call_from(Some(&session), kind.asynchronous(), with, trail).await?;
     let mut answer: &str = one_value(&rows)?;
     if let Some(outcome) = answer.strip_suffix(" async") {
         boxed(wait_for_disk(client, &session, kind, with)).await.map_err(Failure::outcome_unknown)?;

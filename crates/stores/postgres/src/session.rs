@@ -66,12 +66,6 @@ pub(crate) struct Session {
     pub(crate) schema: String,
     /// The settings of the role, the database or the server forbid writes.
     pub(crate) read_only: bool,
-    /// The database has the function for batches. It is missing if an earlier program ran the last migration.
-    pub(crate) has_batches: bool,
-    /// The same for the functions of `release_async.sql`.
-    pub(crate) has_async_releases: bool,
-    /// The same for `queue_several`.
-    pub(crate) queues_several: bool,
     prepared: [Prepared; STATEMENTS],
     pub(crate) health: Health,
     /// The client's number, once the session holds its advisory lock.
@@ -150,9 +144,6 @@ impl Session {
                 server: None,
                 schema: config.schema.clone(),
                 read_only: false,
-                has_batches: false,
-                has_async_releases: false,
-                queues_several: false,
                 prepared: std::array::from_fn(|_| Prepared::default()),
                 health: Health::pipelined(AnswerLimit::new(config.timeout)),
                 number: OnceLock::new(),

@@ -34,7 +34,7 @@ use crate::{
     statements::Statement,
 };
 
-/// Sends the claim. With the functions of an earlier release it does not wait, and the answer is "busy".
+/// Sends the claim.
 pub(crate) async fn request(
     client: &Client,
     session: Option<&Arc<Session>>,
@@ -47,11 +47,6 @@ pub(crate) async fn request(
         return Err(Failure::new(ErrorKind::Unsupported, Applied::No, message));
     }
 
-    let queues = match (patience, session) {
-        (Patience::Once, _) => false,
-        (Patience::Queue, Some(session)) => session.queues_several,
-        (Patience::Queue, None) => client.connection.session().await?.queues_several,
-    };
     let names = names_in_order(&claim.holding);
     let owner = claim.owner().as_bytes().as_slice();
     let ttl = record::ttl(claim.ttl);
@@ -67,8 +62,10 @@ pub(crate) async fn request(
         &client.in_session,
         &announced,
     ];
-    let (statement, with) =
-        if queues { (Statement::QueueSeveral, &with[..]) } else { (Statement::TakeSeveral, &with[..7]) };
+    let (statement, with) = match patience {
+        Patience::Queue => (Statement::QueueSeveral, &with[..]),
+        Patience::Once => (Statement::TakeSeveral, &with[..7]),
+    };
     client.connection.call_on(session, statement, with, claim.holding.trail()).await
 }
 

@@ -79,9 +79,6 @@ const STEPS: [&str; VERSION as usize - 1] = [include_str!("sql/from_1.sql")];
 /// Columns that were added to the tables of this version. The functions of earlier programs do not need them.
 const COLUMNS: &str = include_str!("sql/columns.sql");
 
-/// Placeholders for the functions of earlier releases, which their `prune` counts. Only an upgrade installs them.
-const STAND_INS: &str = include_str!("sql/stand_ins.sql");
-
 /// They replace the functions of an older version.
 pub(crate) const FUNCTIONS: [&str; 11] = [
     include_str!("sql/epoch.sql"),
@@ -101,7 +98,7 @@ pub(crate) const FUNCTIONS: [&str; 11] = [
 /// on. The text does not depend on the `search_path`, which is the role's own behind a pooler.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Statement {
-    /// Reads the version of the tables, and whether the database has the functions of later releases.
+    /// Reads the version of the tables, and whether the database has all functions that the client calls.
     Version,
     /// Draws a number for a session.
     SessionNumber,
@@ -191,9 +188,7 @@ impl Statement {
     fn definition(self) -> (&'static str, &'static [Type]) {
         match self {
             Self::Version => (
-                "SELECT version, oldest, pg_catalog.to_regproc('fencepost.batch') IS NOT NULL, \
-                        pg_catalog.to_regproc('fencepost.release_async') IS NOT NULL, \
-                        pg_catalog.to_regproc('fencepost.queue_several') IS NOT NULL \
+                "SELECT version, oldest, pg_catalog.to_regproc('fencepost.queue_several') IS NOT NULL \
                  FROM fencepost.state",
                 &[],
             ),
@@ -330,7 +325,7 @@ pub(crate) fn upgrade(schema: &str, from: i32) -> Option<String> {
     let after = include_str!("sql/after_functions.sql");
     Some(within(
         schema,
-        &stamped(&[&[head, before], steps, &FUNCTIONS, &[STAND_INS, after, COLUMNS]].concat().join("\n"), &FUNCTIONS),
+        &stamped(&[&[head, before], steps, &FUNCTIONS, &[after, COLUMNS]].concat().join("\n"), &FUNCTIONS),
     ))
 }
 

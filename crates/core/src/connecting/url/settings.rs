@@ -64,21 +64,11 @@ pub fn address(host: &str, port: u16) -> String {
 }
 
 /// Removes the user and the password from the URL and returns them. The URL has them before the host, or in the options
-/// `user` and `password_file`.
+/// `user`, `password` and `password_file`. A password from [`StoreUrl::with_password`] overrides the URL's own.
 ///
 /// # Errors
 /// [`ErrorKind::InvalidInput`] when the URL gives one of them twice, its hosts have different logins, the file has no
 /// password, or the login has slipped into the path, which messages repeat.
-pub fn login(url: &mut StoreUrl) -> Result<(Option<String>, Option<String>), Error> {
-    let user = user(url)?;
-    let from_file = url.take("password_file").map(password_from).transpose()?;
-    Ok((user, exactly_one("password", url.password().map(str::to_owned), from_file)?))
-}
-
-/// As [`login`], with a password that can rotate. One from [`StoreUrl::with_password`] comes before the URL's own.
-///
-/// # Errors
-/// As for [`login`].
 pub fn credentials(url: &mut StoreUrl) -> Result<(Option<String>, Option<Secret>), Error> {
     let user = user(url)?;
     let in_options = secret(url, "password")?;
@@ -91,7 +81,7 @@ pub fn credentials(url: &mut StoreUrl) -> Result<(Option<String>, Option<Secret>
 /// Removes the options `NAME` and `NAME_file`, and returns the secret. Its file is read now, and again at each login.
 ///
 /// # Errors
-/// As for [`password_from`], and when the URL has both options.
+/// As for [`secret_from`], and when the URL has both options.
 pub fn secret(url: &mut StoreUrl, name: &'static str) -> Result<Option<Secret>, Error> {
     let path = match (url.take(name), url.take(&format!("{name}_file"))) {
         (Some(_), Some(_)) => return Err(invalid(format!("the URL gives the {name} twice"))),
@@ -198,19 +188,11 @@ pub fn read(option: &str, path: &Path) -> Result<Vec<u8>, Error> {
     bytes.map_err(|source| invalid(message()).caused_by(source))
 }
 
-/// Reads a password from the file that an option names, without line breaks at its end.
+/// Reads a secret from the file that the option `{what}_file` names, without line breaks at its end.
 ///
 /// # Errors
-/// [`ErrorKind::InvalidInput`] if the file cannot be read, has no password, or its password has an invisible end.
-/// The message never contains the password.
-pub fn password_from(path: String) -> Result<String, Error> {
-    secret_from("password", path)
-}
-
-/// Like [`password_from`], for another secret, such as a `token` from the file that the option `token_file` names.
-///
-/// # Errors
-/// As for [`password_from`].
+/// [`ErrorKind::InvalidInput`] if the file cannot be read, is empty, or its secret has an invisible end. The message
+/// never contains the secret.
 pub fn secret_from(what: &str, path: String) -> Result<String, Error> {
     let text = String::from_utf8(read(&format!("{what}_file"), Path::new(&path))?);
     secret_in(what, &path, &text.map_err(|_| invalid(format!("the {what} file {path} is not UTF-8")))?)
@@ -301,7 +283,7 @@ mod tests {
         assert_eq!(secret_in("password", "/p", "hunter2\r\n").unwrap(), "hunter2");
         let from_windows = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&from_windows, "\u{feff}hunter2\r\n").unwrap();
-        assert_eq!(password_from(from_windows.path().display().to_string()).unwrap(), "hunter2");
+        assert_eq!(secret_from("password", from_windows.path().display().to_string()).unwrap(), "hunter2");
         for (text, expected) in [("hunter2 \n", "ends with a space"), ("hunter2\t", "ends with a tab")] {
             let error = secret_in("password", "/p", text).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");

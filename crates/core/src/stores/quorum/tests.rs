@@ -130,17 +130,6 @@ fn a_store_that_restarted_is_not_counted_for_one_ttl() {
 }
 
 #[test]
-#[expect(deprecated)]
-fn the_released_probation_counts_as_before() {
-    let probation = Probation::from_uptime(at(100_000), 3);
-    assert_eq!(probation.started, at(98_000));
-    assert!(!probation.is_over(at(107_999), TTL));
-    assert!(probation.is_over(at(108_000), TTL));
-    assert_eq!(probation.left(at(100_000), Duration::from_secs(30)), Duration::from_secs(28));
-    assert!(Probation::from_uptime(at(100_000), u64::MAX).is_over(at(100_000), TTL));
-}
-
-#[test]
 fn an_old_store_counts_for_a_client_whose_machine_has_just_started() {
     assert!(Uptime::reported(at(1_000), 86_400).counts(at(1_000), TTL));
 }

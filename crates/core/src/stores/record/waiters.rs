@@ -201,24 +201,15 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
             .for_each(|(_, notifier)| notifier.notify_one());
     }
 
-    /// Like [`note`](Self::note), for a reply that has the holder and not the queue: wakes the holder if it is a waiter
-    /// of this client.
-    pub fn note_holder(&self, name: &LockName, seen: &Seen<V>, holder: &Owner) {
-        self.note_and_wake(name, seen, [holder].into_iter());
-    }
-
-    /// Like [`note_holder`](Self::note_holder), for all holders in the reply.
-    #[doc(hidden)]
+    /// Like [`note`](Self::note), for a reply that has the holders but not the queue. It wakes those holders that are
+    /// waiters of this client.
     pub fn note_holders(&self, name: &LockName, seen: &Seen<V>) {
-        self.note_and_wake(name, seen, seen.record.holders.iter().map(|hold| &hold.owner));
-    }
-
-    fn note_and_wake<'a>(&self, name: &LockName, seen: &Seen<V>, owners: impl Iterator<Item = &'a Owner>) {
         let mut state = self.state.lock();
         let now = self.clock.now();
         let Some(lock) = state.locks.get_mut(name) else { return };
         if lock.accept(now, seen) {
-            owners.filter_map(|owner| lock.waiters.get(owner)).for_each(|notifier| notifier.notify_one());
+            let waiters = seen.record.holders.iter().filter_map(|hold| lock.waiters.get(&hold.owner));
+            waiters.for_each(|notifier| notifier.notify_one());
         }
     }
 

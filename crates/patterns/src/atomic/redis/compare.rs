@@ -139,13 +139,6 @@ impl Watching {
         Self { connection, client: None, in_a_cluster: false, watched: None }
     }
 
-    /// The former name of [`over_unshared_connection`](Self::over_unshared_connection).
-    #[deprecated(note = "clones of a connection share one WATCH, and so lose updates; use `Watching::open`, or \
-                         `over_unshared_connection` if nobody else uses the connection")]
-    pub fn over(connection: MultiplexedConnection) -> Self {
-        Self::over_unshared_connection(connection)
-    }
-
     /// Makes calls refuse keys from different cluster slots, like [`Scripted::in_a_cluster`].
     pub fn in_a_cluster(mut self) -> Self {
         self.in_a_cluster = true;

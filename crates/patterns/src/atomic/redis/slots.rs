@@ -1,4 +1,6 @@
-//! Computes the cluster slot of a key.
+//! Checks that keys are in the same slot of a cluster.
+
+use fencepost_core::key_slot::slot;
 
 use super::super::{Outcome, Refusal};
 
@@ -9,17 +11,6 @@ pub(super) fn together(keys: &[impl AsRef<str>]) -> Outcome<()> {
         Some(pair) => Err(Refusal::OtherSlot { keys: pair.map(str::to_owned) }),
         None => Ok(()),
     }
-}
-
-/// CRC-16 (XMODEM) of the hash tag, or else of the whole key, modulo 16,384:
-/// <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/#key-distribution-model>
-fn slot(key: &str) -> u16 {
-    let tag = key.split_once('{').and_then(|(_, rest)| rest.split_once('}')).map(|(tag, _)| tag);
-    let hashed = tag.filter(|tag| !tag.is_empty()).unwrap_or(key);
-    let crc = hashed.bytes().fold(0_u16, |crc, byte| {
-        (0..8).fold(crc ^ u16::from(byte) << 8, |crc, _| if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 })
-    });
-    crc % 16_384
 }
 
 #[cfg(test)]

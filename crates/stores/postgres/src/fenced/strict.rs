@@ -173,24 +173,6 @@ impl StrictTable {
     }
 }
 
-/// Sets the fence for all writes to strict tables until this transaction ends.
-///
-/// This fence names no lock, so the table cannot distinguish it from another lock's fence, and a table with a
-/// [declared lock](StrictTable::lock) rejects it. Run `SELECT fencepost_add_fence($1, $2)` with the lock's name and the
-/// fence instead, which works with every strict table and every driver.
-///
-/// # Errors
-/// Fails if the connection or the transaction has failed. A stale fence is only reported by the writes that follow.
-///
-/// # Cancel safety
-/// If you drop the future, the fence may have been set. It is safe to repeat the call.
-#[deprecated(note = "a table with `--lock` rejects this fence; run `SELECT fencepost_add_fence($1, $2)` instead")]
-pub async fn set_fence(transaction: &Transaction<'_>, fence: Fence) -> Result<(), tokio_postgres::Error> {
-    transaction
-        .batch_execute(&format!("SELECT set_config('fencepost.fence', txid_current() || ':{fence}', true)"))
-        .await
-}
-
 async fn run<T, F>(url: &StoreUrl, work: impl FnOnce(Session) -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Failure>>,

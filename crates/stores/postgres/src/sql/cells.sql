@@ -1,7 +1,7 @@
 -- Cells: values that change on condition of their version.
 --
--- A cell that was removed, or has expired, keeps its row, so that no version comes twice. `tidy` deletes rows, and then
--- the version goes into the minimum fence, as a lock's fence does.
+-- A cell that was removed, or has expired, keeps its row, so that no version comes twice. When pruning deletes that
+-- row, the version goes into the minimum fence, as a lock's fence does.
 
 -- Changes a cell, and notifies the clients that wait for it.
 --

@@ -68,7 +68,7 @@ SELECT pg_catalog.json_build_object(
         SELECT FROM pg_catalog.pg_proc AS f JOIN pg_catalog.pg_class AS c ON c.relnamespace OPERATOR(pg_catalog.=) f.pronamespace
         WHERE c.oid OPERATOR(pg_catalog.=) 'fencepost.state'::pg_catalog.regclass::pg_catalog.oid
         AND f.proname::pg_catalog.text OPERATOR(pg_catalog.=) ANY ($1)
-        AND f.proname OPERATOR(pg_catalog.<>) ALL ('{tidy,prune_locks,prune_cells,is_unused,clean_up,prune_some_locks,prune_some_cells}'
+        AND f.proname OPERATOR(pg_catalog.<>) ALL ('{prune_locks,prune_cells,is_unused,clean_up,prune_some_locks,prune_some_cells}'
             ::pg_catalog.name[])
         AND NOT pg_catalog.has_function_privilege(f.oid, 'EXECUTE')
     ),

@@ -27,7 +27,6 @@ ALTER FUNCTION fencepost.change_cell SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.find_epoch SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.follow_clock SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.session_number SET search_path = pg_catalog, pg_temp;
-ALTER FUNCTION fencepost.tidy SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.prune_locks SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.prune_cells SET search_path = pg_catalog, pg_temp;
 ALTER FUNCTION fencepost.leave_fence SET search_path = pg_catalog, pg_temp;

@@ -7,8 +7,7 @@
 -- a_age_ms   locks that were granted within this time stay
 -- last       the last name that it looked at; null if there was none
 --
--- Clients of all releases since 0.1.2 call `prune_locks` and `prune_cells`, and rely on them to be safe. So these keep
--- their parameters and results.
+-- During a rollout, older clients call `prune_locks` and `prune_cells` too, so these keep their parameters and results.
 
 CREATE OR REPLACE FUNCTION fencepost.prune_locks(
     a_namespace text, a_after text, a_dry_run boolean, a_age_ms bigint, OUT last text, OUT examined bigint, OUT removed bigint

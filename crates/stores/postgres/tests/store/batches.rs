@@ -31,16 +31,6 @@ async fn claims_at_the_same_moment_share_a_commit_also_behind_a_pooler() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn the_functions_of_an_earlier_program_serve_each_claim_alone() {
-    let server = migrated(&[]).await;
-    server.sql("postgres", "DROP FUNCTION fencepost.batch");
-    assert_eq!(take_eight(&server, &client(&server).await).await.1, "8");
-    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
-    assert_eq!(take_eight(&server, &client(&server).await).await.1, "2");
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
 async fn f4_the_fences_of_a_batch_rise_over_deleted_rows() {
     let server = migrated(&[]).await;
     let store = client(&server).await;

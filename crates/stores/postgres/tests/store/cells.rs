@@ -141,7 +141,7 @@ async fn cells_and_locks_share_one_connection_for_messages_and_poll_behind_a_poo
     within(SOON, "the client that polls", asking).await.unwrap().unwrap();
 }
 
-/// `tidy` deletes the rows of ended cells, and their versions still rise.
+/// Pruning deletes the rows of ended cells, and their versions still rise.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn no_version_comes_twice_although_a_cell_was_forgotten() {
@@ -162,7 +162,7 @@ async fn no_version_comes_twice_although_a_cell_was_forgotten() {
 
         last = version;
         eventually(SOON, "it is absent", async || cells(&store).read(&name("cell")).await.unwrap().is_none()).await;
-        assert_eq!(server.value("postgres", "SELECT fencepost.tidy('fencepost', '0')"), "1");
+        assert_eq!(super::pruned(&store, ms(0)).await, 1);
     }
 
     let refused = server.try_sql("postgres", "TRUNCATE fencepost.cells").unwrap_err();

@@ -164,13 +164,16 @@ async fn fsync_a_pooler_and_the_roles_settings_behind_it_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn functions_of_0_1_0_are_reported_and_raise_no_fences() {
+async fn other_functions_are_reported_and_much_older_ones_are_refused() {
     let server = migrated(&[]).await;
     let url = server.url("postgres");
-    server.sql("postgres", "DROP FUNCTION fencepost.batch");
+    server.sql("postgres", "DROP FUNCTION fencepost.force");
     says(&findings(&url).await, "tables", Severity::Risk, "fencepost migrate");
-    let error = open(&url).await.unwrap().raise_fences(Fence::new(1 << 41).unwrap()).await.unwrap_err();
+    server.sql("postgres", "DROP FUNCTION fencepost.queue_several");
+    let error = open(&url).await.unwrap_err();
     assert!(error.advice().unwrap().contains("fencepost migrate"), "{error}");
+    fencepost_postgres::migrate(&config(&url)).await.unwrap();
+    open(&url).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,8 +18,6 @@ async fn w1_a_silent_waiter_delays_the_next_one_by_seconds_and_not_by_its_ttl() 
     let fence = within(SOON * 4, "the first hand-over", turn).await.unwrap().unwrap().fence;
     queued(&store, &claim("x", TTL * 10)).await;
     network.set(Condition::Silence);
-    // With these columns, a client of 0.1.2 asks for a grant without a confirmation.
-    server.sql("postgres", "UPDATE fencepost.claims SET fence = 1, expires_at = now() + interval '1 hour'");
 
     let other = client(&server).await;
     let next = queue(&other, &claim("x", TTL)).await;

@@ -43,7 +43,7 @@ mod wake_ups;
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{error::Error, name::Namespace, url::StoreUrl};
+use fencepost_core::{error::Error, name::Namespace, pruning::Pruning, store::Store, url::StoreUrl};
 use fencepost_postgres::{PostgresConfig, PostgresStore};
 use fencepost_servers::PostgresServer;
 use steps::*;
@@ -69,6 +69,13 @@ async fn open(url: &str) -> Result<Arc<PostgresStore>, Error> {
 
 async fn client(server: &PostgresServer) -> Arc<PostgresStore> {
     open(&server.url("postgres")).await.unwrap()
+}
+
+/// Prunes whatever has been unused for `age`, and returns how many rows that removed.
+async fn pruned(store: &Arc<impl Store + ?Sized>, age: Duration) -> u64 {
+    let pruning = Pruning::new(age);
+    store.prune(&pruning).await.unwrap();
+    pruning.progress().locks + pruning.progress().cells
 }
 
 /// Waits until each waiter has announced its channel. A count of the listeners would include holders, which start to

@@ -167,8 +167,6 @@ async fn use_everything(server: &PostgresServer, pooler: &PgBouncer, database: &
         assert!(b.cells().unwrap().read(&change.key).await.unwrap().is_some());
         a.prune(&Pruning::new(std::time::Duration::ZERO)).await.unwrap();
     }
-
-    server.sql(database, "SELECT fencepost.tidy('fencepost', '0')");
 }
 
 /// Whatever the role's `search_path` contains, a lock has one holder, and no code of another user runs as our role.

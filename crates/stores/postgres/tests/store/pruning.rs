@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use fencepost_core::{listing::PageRequest, pruning::Pruning, store::Store};
-use fencepost_postgres::Migrated;
 use fencepost_servers::PostgresServer;
 
-use super::{SOON, TTL, claim, client, config, connected, eventually, granted, migrated, open};
+use super::{SOON, TTL, claim, client, connected, eventually, granted, migrated, open};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -34,50 +33,13 @@ async fn listing_and_pruning_go_past_many_dead_holders_and_a_locked_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn pruning_accepts_the_functions_of_another_release_and_refuses_those_without_it() {
+async fn pruning_accepts_the_functions_of_another_release() {
     let server = migrated(&[]).await;
     server.sql("postgres", "INSERT INTO fencepost.locks (namespace, name, fence) VALUES ('fencepost', 'a', 0)");
     server.sql("postgres", "UPDATE pg_proc SET prosrc = prosrc || ' ' WHERE proname = 'take_several'");
     let pruning = Pruning::new(Duration::ZERO);
     client(&server).await.prune(&pruning).await.unwrap();
     assert_eq!(pruning.progress().locks, 1);
-
-    server.sql("postgres", "DROP FUNCTION fencepost.prune_locks"); // as in 0.1.1
-    let refused = client(&server).await.prune(&pruning).await.unwrap_err();
-    assert!(refused.to_string().contains("fencepost migrate"), "{refused}");
-}
-
-/// `scripts/trials/try-upgrade` runs the released programs themselves.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn only_a_database_that_old_releases_may_have_used_gets_stand_ins() {
-    let server = migrated(&[]).await;
-    let stand_ins = || {
-        let count = |source| format!("SELECT count(*) FROM pg_proc WHERE prosrc LIKE '-- {source}%'");
-        ["Several locks", "Functions of"].map(|source| server.value("postgres", &count(source)).parse::<u32>().unwrap())
-    };
-    let upgrade_from = async |stamp: &str| {
-        let stamped = format!("regexp_replace(prosrc, '-- Functions of release[ -~]*', '{stamp}')");
-        server.sql("postgres", &format!("UPDATE pg_proc SET prosrc = {stamped} WHERE proname = 'find_epoch'"));
-        assert_eq!(fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap(), Migrated::Upgraded);
-        stand_ins()
-    };
-    assert_eq!(stand_ins(), [0, 0]);
-    assert_eq!(upgrade_from("-- Functions of release 0.1.4 0").await, [0, 0]);
-
-    let needed = upgrade_from("-- Functions of release 0.1.3 0").await;
-    assert!(!needed.contains(&0));
-    assert_eq!(upgrade_from("-- Functions of release 0.1.4 0").await, needed, "later upgrades keep them");
-    server.sql("postgres", "DELETE FROM pg_proc WHERE prosrc LIKE '--%'");
-    assert_eq!(upgrade_from("").await, needed, "0.1.2 wrote no stamp");
-
-    // Each changed function gets one stand-in for each release that counts it.
-    server.sql("postgres", "UPDATE pg_proc SET prosrc = prosrc || ' ' WHERE proname = 'now_us'");
-    let refresh = [include_str!("../../src/sql/before_functions.sql"), include_str!("../../src/sql/stand_ins.sql")];
-    server.sql("postgres", &refresh.concat());
-    assert_eq!(stand_ins(), needed.map(|count| count + 1));
-    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
-    assert_eq!(stand_ins(), needed);
 }
 
 /// The `migrate` of an earlier program commits after pruning has checked the functions.

@@ -312,23 +312,3 @@ async fn only_a_role_that_cannot_take_locks_may_leave_the_fences_behind_the_cloc
     let error = open(&url).await.unwrap().make_fences_follow_clock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
 }
-
-/// The schema of 0.1.0 has no function for `fence=clock`.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn the_option_asks_for_newer_functions_where_they_are_missing() {
-    let server = migrated(&[]).await;
-    let url = server.url("postgres");
-    server.sql("postgres", "DROP FUNCTION fencepost.follow_clock");
-    let by_url = async |url: &str| {
-        let url = StoreUrl::parse(url).unwrap();
-        let clock = BootClock::shared();
-        (SCHEME.open)(Opening { url, namespace: Namespace::default(), clock }).await
-    };
-    let error = by_url(&format!("{url}?fence=clock")).await.map(drop).unwrap_err();
-    assert_eq!((error.kind(), error.applied()), (ErrorKind::Misconfigured, Applied::No), "{error}");
-    assert!(error.advice().unwrap().contains("fencepost migrate"), "{error}");
-    assert_eq!(fence(&by_url(&url).await.unwrap(), "x").await, 1);
-    migrate(&config(&url)).await.unwrap();
-    assert!(fence(&by_url(&format!("{url}?fence=clock")).await.unwrap(), "x").await > 1 << 50);
-}

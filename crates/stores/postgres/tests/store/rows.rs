@@ -311,7 +311,7 @@ async fn t2_sessions_in_different_time_zones_agree() {
     }
 }
 
-/// `tidy` deletes the rows of unused names, and their fences still rise.
+/// Pruning deletes the rows of unused names, and their fences still rise.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn f4_a_forgotten_names_fence_goes_on() {
@@ -323,9 +323,9 @@ async fn f4_a_forgotten_names_fence_goes_on() {
         let fence = granted(&store, &holder).await.fence.unwrap().get();
         assert!(fence > last, "{fence} after {last}");
         last = fence;
-        assert_eq!(server.value("postgres", "SELECT fencepost.tidy('fencepost', '0')"), "0", "it is held");
+        assert_eq!(super::pruned(&store, ms(0)).await, 0, "it is held");
         store.release(&holder.holding).await.unwrap();
-        assert_eq!(server.value("postgres", "SELECT fencepost.tidy('fencepost', '0')"), "1");
+        assert_eq!(super::pruned(&store, ms(0)).await, 1);
     }
     let refused = server.try_sql("postgres", "TRUNCATE fencepost.locks").unwrap_err();
     assert!(refused.contains("fences"), "{refused}");
@@ -349,8 +349,8 @@ async fn what_the_dead_left_is_neither_shown_nor_kept() {
     server.sql("postgres", past);
     let later = client(&server).await;
     eventually(SOON, "nobody holds or waits", async || later.inspect(None).await.unwrap().is_empty()).await;
-    assert_eq!(server.value("postgres", "SELECT fencepost.tidy('fencepost', '1 hour')"), "0", "it was used just now");
-    assert_eq!(server.value("postgres", "SELECT fencepost.tidy('fencepost', '0')"), "4");
+    assert_eq!(super::pruned(&later, TTL).await, 0, "it was used just now");
+    assert_eq!(super::pruned(&later, ms(0)).await, 4);
     assert_eq!(server.value("postgres", "SELECT count(*) FROM fencepost.claims"), "0");
 }
 

@@ -109,21 +109,3 @@ async fn c1_a_claim_that_is_refused_or_released_while_it_waits_leaves_nothing() 
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Mismatch, Some(&name("s"))), "{error}");
     assert_eq!(state_of(&server, &all), "");
 }
-
-/// The facade then takes the locks one after the other.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn with_the_functions_of_an_earlier_program_a_claim_does_not_wait() {
-    let server = migrated(&[]).await;
-    server.sql(
-        "postgres",
-        "DROP FUNCTION fencepost.queue_several, fencepost.release_async, fencepost.give_back_async, fencepost.wal_progress",
-    );
-    let store = client(&server).await;
-    let both = several(&["a", "b"], TTL);
-    assert_matches!(store.claim(&both, Patience::Queue).await, Ok(Claimed::Granted(_)));
-    assert_matches!(store.claim(&several(&["a", "b"], TTL), Patience::Queue).await, Ok(Claimed::Busy(_)));
-    let turn = queue(&store, &claim("b", TTL)).await;
-    assert_eq!(release(&store, &both).await, Release::Released);
-    within(SOON, "the turn", turn).await.unwrap().unwrap();
-}

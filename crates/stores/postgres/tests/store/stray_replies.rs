@@ -104,28 +104,24 @@ async fn o2_a_bystander_that_dies_behind_a_pooler_causes_no_double_grant() {
     let pooler = PgBouncer::before(server.address(), 1, &[]);
     let url = url(pooler.address());
 
-    // The first release has no function for batches.
-    for functions in ["SELECT 'up to date'", "DROP FUNCTION fencepost.batch"] {
-        server.sql("postgres", functions);
-        let rival = answered(SOON, "it opens", async || open(&url).await).await;
-        let mut double_grants = 0;
-        let mut refusals = 0;
+    let rival = answered(SOON, "it opens", async || open(&url).await).await;
+    let mut double_grants = 0;
+    let mut refusals = 0;
 
-        for _ in 0..kills() {
-            let trying = async {
-                for _ in 0..6 {
-                    match rival.claim(&claim("held", TTL), Patience::Once).await {
-                        Ok(Claimed::Granted(_)) => double_grants += 1,
-                        Ok(_) => refusals += 1,
-                        Err(_) => tokio::time::sleep(ms(5)).await,
-                    }
+    for _ in 0..kills() {
+        let trying = async {
+            for _ in 0..6 {
+                match rival.claim(&claim("held", TTL), Patience::Once).await {
+                    Ok(Claimed::Granted(_)) => double_grants += 1,
+                    Ok(_) => refusals += 1,
+                    Err(_) => tokio::time::sleep(ms(5)).await,
                 }
-            };
-            tokio::join!(trying, die_with_statements_in_flight(&url));
-        }
-        println!("{functions}: {double_grants} double grants and {refusals} refusals in {} kills", kills());
-        assert!(double_grants == 0 && refusals > 0);
+            }
+        };
+        tokio::join!(trying, die_with_statements_in_flight(&url));
     }
+    println!("{double_grants} double grants and {refusals} refusals in {} kills", kills());
+    assert!(double_grants == 0 && refusals > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

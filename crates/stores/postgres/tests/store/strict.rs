@@ -276,10 +276,7 @@ async fn partitions_and_child_tables_are_strict_until_the_removal() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-#[allow(deprecated)] // `set_fence` must keep working
 async fn a_holder_advances_a_row_of_a_table_with_odd_names() {
-    use fencepost_postgres::fenced::set_fence;
-
     let server = PostgresServer::start();
     let quoted = r#""My Shop"."$fencepost$ %s '\""#;
     let columns = r#"(seen int, "$body$" text, PRIMARY KEY (seen, "$body$"))"#;
@@ -289,11 +286,13 @@ async fn a_holder_advances_a_row_of_a_table_with_odd_names() {
     let mut client = connected(&server.url("postgres")).await;
     let transaction = client.transaction().await.unwrap();
     let [old, new] = [9, 10].map(|number| Fence::new(number).unwrap());
-    set_fence(&transaction, old).await.unwrap();
+    let set_fence =
+        async |fence| transaction.batch_execute(&format!("SELECT \"My Shop\".fencepost_set_fence({fence})")).await;
+    set_fence(old).await.unwrap();
     transaction.batch_execute(&format!("INSERT INTO {quoted} VALUES (1, 'a')")).await.unwrap();
-    set_fence(&transaction, new).await.unwrap();
+    set_fence(new).await.unwrap();
     table.advance(&transaction, "seen = 1", &[], new).await.unwrap();
-    set_fence(&transaction, old).await.unwrap();
+    set_fence(old).await.unwrap();
     let error = transaction.batch_execute(&format!("DELETE FROM {quoted}")).await.unwrap_err();
     assert_matches!(Refused::of(error), Refused::Stale { seen: 10 });
 }

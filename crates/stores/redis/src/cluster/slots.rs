@@ -1,40 +1,9 @@
 //! Which slot a key belongs to, and which master has the slot.
 
+pub(crate) use fencepost_core::key_slot::{SLOTS, slot};
 use redis::{FromRedisValue, Value};
 
 use crate::failure::{self, Failure};
-
-/// The number of slots in a cluster.
-pub(crate) const SLOTS: usize = 16384;
-
-/// The slot of a key, which depends only on the hash tag if the key has one.
-pub(crate) fn slot(key: &str) -> u16 {
-    let tag = key.split_once('{').and_then(|(_, rest)| rest.split_once('}')).map(|(tag, _)| tag);
-    let hashed = tag.filter(|tag| !tag.is_empty()).unwrap_or(key);
-    crc16(hashed.as_bytes()) % SLOTS as u16
-}
-
-/// CRC-16/XMODEM, as in
-/// <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/#key-distribution-model>.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| (crc << 8) ^ TABLE[usize::from((crc >> 8) as u8 ^ byte)])
-}
-
-const TABLE: [u16; 256] = {
-    let mut table = [0; 256];
-    let mut index = 0;
-    while index < 256 {
-        let mut crc = (index as u16) << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-            bit += 1;
-        }
-        table[index] = crc;
-        index += 1;
-    }
-    table
-};
 
 /// A range of slots, its master, and its replicas, by their addresses.
 #[derive(Debug, PartialEq, Eq)]

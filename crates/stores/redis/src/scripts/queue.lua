@@ -4,7 +4,7 @@
 -- KEYS[2]  the queue: a sorted set, owner token -> ticket
 -- KEYS[3]  the waiters: a hash
 --            owner token  mode, TTL (11), since (14), channel, a space and the kind of claim unless it is 'x',
---                         newline, JSON; a client of 0.1.2 may begin it with a member "direct", which these scripts ignore
+--                         newline, JSON
 --            @channel     until when the last heartbeat of its client counts, in ms since 1970
 --            #channel     how many waiters its client has here
 --            +            the last ticket

@@ -70,7 +70,6 @@ fn w1_the_short_cut_hands_over_as_the_general_text_does() {
         "wait('b', {}) wait('c', {channel = 'other'})",
         "wait('b', {mode = 'h', channel = 'sharded'}) wait('c', {})",
         "wait('b', {age = 9999, ttl = 1000}) wait('c', {})",
-        r#"wait('b', {json = '{"direct":"1 500 ","pid":2}'}) wait('c', {})"#,
         "wait('b', {}) wait('c', {}) call('PERSIST', LOCK)",
     ];
 

@@ -26,22 +26,19 @@ async fn hot_holder(url: &str) -> (Arc<RedisStore>, Arc<Claim>) {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn w1_a_silent_waiter_delays_the_next_one_by_seconds_and_not_by_its_ttl() {
-    // A client of 0.1.2 asks for a grant without a confirmation.
-    for request in ["{", r#"{"direct":"1 500 ","#] {
-        let server = RedisServer::start();
-        let network = Network::before(server.address()).await.unwrap();
-        let (store, holder) = hot_holder(&format!("redis://{}", network.address)).await;
-        let silent = claim("x", TTL * 20);
-        queued(&store, &silent).await;
-        network.set(Condition::Silence);
-        let owner = silent.owner().to_string();
-        let mut entry = server.cli(&["HGET", WAITERS, &owner]).replacen("\n{", &format!("\n{request}"), 1);
-        entry.replace_range(12..26, "99999999999999"); // it has only just joined, however slow the machine is
-        server.cli(&["HSET", WAITERS, &owner, &entry]);
+    let server = RedisServer::start();
+    let network = Network::before(server.address()).await.unwrap();
+    let (store, holder) = hot_holder(&format!("redis://{}", network.address)).await;
+    let silent = claim("x", TTL * 20);
+    queued(&store, &silent).await;
+    network.set(Condition::Silence);
+    let owner = silent.owner().to_string();
+    let mut entry = server.cli(&["HGET", WAITERS, &owner]);
+    entry.replace_range(12..26, "99999999999999"); // it has only just joined, however slow the machine is
+    server.cli(&["HSET", WAITERS, &owner, &entry]);
 
-        let other = client(&server).await;
-        let next = queue(&other, &claim("x", TTL)).await;
-        release(&other, &holder).await;
-        within(SOON * 4, "the next waiter has the lock", next).await.unwrap().unwrap();
-    }
+    let other = client(&server).await;
+    let next = queue(&other, &claim("x", TTL)).await;
+    release(&other, &holder).await;
+    within(SOON * 4, "the next waiter has the lock", next).await.unwrap().unwrap();
 }

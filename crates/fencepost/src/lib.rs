@@ -180,7 +180,7 @@
 //!
 //! | feature | default | adds |
 //! |---|---|---|
-//! | `ring`, `aws-lc-rs` | no | that provider of rustls. Enable one: otherwise TLS uses an adapter of Fencepost's own, and logs a warning |
+//! | `ring`, `aws-lc-rs` | no | that provider of rustls. Without one, a store that may use TLS fails to open |
 //! | `file` | yes | the directory store, `file:` |
 //! | `redis` | yes | Redis and Valkey, with Sentinel, Cluster and Redlock, and the [patterns] that work on your own Redis keys |
 //! | `postgres` | yes | PostgreSQL, and the [patterns] that work on your own tables |

@@ -23,7 +23,7 @@ pub(crate) fn read(certificate: &Path, key: &Path) -> io::Result<ServerConfig> {
 
     let secret = PrivateKeyDer::from_pem_slice(&text(key)?)
         .map_err(|_| wrong(key, &"the file has no PEM key without a passphrase, or is damaged"))?;
-    let builder = ServerConfig::builder_with_provider(Arc::new(fencepost_core::tls::provider()));
+    let builder = ServerConfig::builder_with_provider(fencepost_core::tls::provider().map_err(io::Error::other)?);
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     let config = builder.with_no_client_auth().with_single_cert(chain, secret);
     let mut config = config.map_err(|error| wrong(certificate, &error))?;

@@ -11,19 +11,21 @@ use std::{
 };
 
 use hyper::{
-    HeaderMap, Request, Response,
+    HeaderMap, Request, Response, Uri,
     body::{Body, Incoming},
     header::{DATE, HeaderValue, USER_AGENT},
 };
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::{
     client::legacy::{self, Client, connect::HttpConnector},
-    rt::{TokioExecutor, TokioTimer},
+    rt::{TokioExecutor, TokioIo, TokioTimer},
 };
 use tokio::{
+    net::TcpStream,
     sync::{Semaphore, SemaphorePermit},
     time::{sleep, timeout},
 };
+use tower::{BoxError, ServiceExt, util::BoxCloneSyncService};
 
 use crate::{
     backoff::Backoff,
@@ -34,7 +36,7 @@ use crate::{
     secret::GRACE,
     store::BoxFuture,
     task::{Home, URGENT},
-    tls::{self, Policy},
+    tls::Policy,
     url::settings::certificate_advice,
 };
 
@@ -45,7 +47,7 @@ const TRIES: u32 = 3;
 /// An HTTP client that follows the files of its TLS policy. It repeats no request that it has sent.
 pub struct Http<B> {
     server: &'static str,
-    client: Files<Client<HttpsConnector<HttpConnector>, B>>,
+    client: Files<Client<Connector, B>>,
 }
 
 impl<B: Body<Data: Send, Error: StdError + Send + Sync> + Send + Unpin + 'static> Http<B> {
@@ -235,15 +237,24 @@ pub fn broken(server: &str, error: &dyn StdError) -> Error {
     unavailable(format!("the connection to {server} broke: {}", chain(error)))
 }
 
-fn connector(tls: Option<&Policy>) -> Result<HttpsConnector<HttpConnector>, Error> {
+/// Opens connections, with or without TLS.
+pub type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<TcpStream>>, BoxError>;
+
+/// Returns a connector that needs no provider of cryptography, and refuses `https:` addresses.
+pub fn plain(mut tcp: HttpConnector) -> Connector {
+    tcp.enforce_http(true);
+    Connector::new(tcp.map_response(MaybeHttpsStream::Http).map_err(BoxError::from))
+}
+
+fn connector(tls: Option<&Policy>) -> Result<Connector, Error> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_keepalive(Some(Duration::from_secs(10)));
-    // Without TLS, no CA is trusted: the server cannot send the client to an encrypted address.
-    let config = tls.map_or_else(|| tls::client(rustls::RootCertStore::empty(), None), Policy::client)?;
+    let Some(tls) = tls else { return Ok(plain(tcp)) };
     // With HTTP/2, a request that times out would leave its silent connection to all later ones.
-    Ok(HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1().wrap_connector(tcp))
+    let builder = HttpsConnectorBuilder::new().with_tls_config(tls.client()?).https_or_http().enable_http1();
+    Ok(Connector::new(builder.wrap_connector(tcp)))
 }
 
 fn unreachable(error: &legacy::Error, address: &str) -> Error {

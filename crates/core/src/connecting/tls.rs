@@ -14,19 +14,18 @@ use std::{
 
 use rustls::{
     ClientConfig, RootCertStore,
-    client::danger::ServerCertVerifier,
     pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject},
 };
 use x509_cert::{crl::CertificateList, der::Decode};
 
 #[cfg(debug_assertions)]
 #[doc(hidden)]
-pub use self::provider::ignore_built_in_providers;
+pub use self::provider::HIDES_PROVIDERS;
 use self::verifier::Verifier;
 pub use self::{
     identity::identity,
     policy::{OPTIONS, Policy, SslMode, Verify},
-    provider::{install_fallback_provider, provider},
+    provider::provider,
     stream::{dial, handshake},
 };
 use crate::{
@@ -39,19 +38,17 @@ impl Policy {
     /// A client with the files as they are now.
     ///
     /// # Errors
-    /// When a file cannot be read or used, or there is no CA to trust.
+    /// When a file cannot be read or used, there is no CA to trust, or the program has no [`provider`].
     pub fn client(&self) -> Result<ClientConfig, Error> {
+        if self.is_optional() {
+            // This URL doesn't mention TLS, so its author may want none.
+            let advice =
+                || format!("{}; to connect without encryption, add `sslmode=disable` to the URL", provider::ENABLE_ONE);
+            provider().map_err(|error| error.advise(advice()))?;
+        }
         let mut config = client(RootCertStore::empty(), self.identity.as_ref())?;
-        config.dangerous().set_certificate_verifier(self.verifier()?);
+        config.dangerous().set_certificate_verifier(Arc::new(Verifier::new(self)?));
         Ok(config)
-    }
-
-    /// The part of the [`client`](Self::client) that checks the server.
-    ///
-    /// # Errors
-    /// As for the client.
-    pub fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-        Ok(Arc::new(Verifier::new(self)?))
     }
 
     /// A client that is made again when one of its files has changed.
@@ -71,35 +68,13 @@ impl Policy {
     }
 }
 
-/// Calls `make` now, and again after a file has changed. It checks the files first, because a driver may accept a new
-/// certificate with the old key while the two are being replaced, or quote a damaged key in its error.
-///
-/// # Errors
-/// As for [`trusted`] and [`client`], and those of `make`.
-pub fn follow<T>(
-    ca: Option<PathBuf>,
-    identity: Option<(PathBuf, PathBuf)>,
-    make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
-) -> Result<Files<T>, Error> {
-    let paths = ca.iter().chain(identity.iter().flat_map(|(cert, key)| [cert, key])).cloned().collect();
-    Files::read(paths, move || {
-        if let Some(ca) = &ca {
-            certificates("ca", ca)?;
-        }
-        if identity.is_some() {
-            client(RootCertStore::empty(), identity.as_ref())?;
-        }
-        make()
-    })
-}
-
 /// A client that trusts `authorities`, and shows the certificate with its key if the server asks for one.
 ///
 /// # Errors
-/// When a file cannot be read, or the key does not fit the certificate.
+/// When a file cannot be read, the key does not fit the certificate, or the program has no [`provider`].
 pub fn client(authorities: RootCertStore, identity: Option<&(PathBuf, PathBuf)>) -> Result<ClientConfig, Error> {
-    // Not the process's default, since there is none if a program has no provider built in, or two.
-    let builder = ClientConfig::builder_with_provider(provider().into())
+    let provider = provider()?;
+    let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|source| invalid("TLS cannot be set up").caused_by(source))?
         .with_root_certificates(authorities);
@@ -108,7 +83,7 @@ pub fn client(authorities: RootCertStore, identity: Option<&(PathBuf, PathBuf)>)
     // The parser's error is left out, because it can quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(&read("key", key)?)
         .map_err(|_| unusable("key", key, "contains no PEM key without a passphrase"))?;
-    let identity = self::identity(chain, key).map_err(|source| {
+    let identity = self::identity(chain, key, &provider).map_err(|source| {
         invalid("the certificate and key from `cert` and `key` cannot be used")
             .advise("name a certificate and the key that belongs to it: RSA, P-256, P-384 or Ed25519")
             .caused_by(source)

@@ -157,8 +157,6 @@ impl<'a> LocksBuilder<'a> {
     /// # Cancel safety
     /// This call is cancel safe, because opening takes no lock.
     pub async fn open(self) -> Result<Locks, Error> {
-        #[cfg(feature = "_tls")]
-        fencepost_core::tls::install_fallback_provider();
         let open = || {
             registry::open_with(
                 self.scheme,

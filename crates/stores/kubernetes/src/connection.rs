@@ -7,7 +7,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{error::Error, files::Files, mutex::Mutex};
+use fencepost_core::{
+    error::Error,
+    files::Files,
+    http::{Connector, plain},
+    mutex::Mutex,
+};
 use http::{Request, Response, Uri};
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -29,11 +34,10 @@ use crate::{failure, kubeconfig::Access, tls};
 /// A silent connection with open requests gets a ping after this time, and ends after twice this time.
 const PING: Duration = Duration::from_secs(5);
 
-type Connector = HttpsConnector<HttpConnector>;
-
 pub(crate) struct Connection {
     server: Uri,
-    tls: Arc<Files<ClientConfig>>,
+    /// `None` for an `http:` server, such as `kubectl proxy`.
+    tls: Option<Arc<Files<ClientConfig>>>,
     name: Arc<dyn ResolveServerName + Send + Sync>,
     link: Mutex<Arc<OnceCell<Link>>>,
 }
@@ -46,14 +50,16 @@ enum Link {
 
 impl Connection {
     pub(crate) fn new(access: Access) -> Result<Self, Error> {
-        let server = access.cluster.server.0.parse().map_err(|_| failure::field("server", "is no address"))?;
+        let server: Uri = access.cluster.server.0.parse().map_err(|_| failure::field("server", "is no address"))?;
         let name = access.cluster.tls_server_name.get().map(|name| name.to_owned().try_into());
         let name: Arc<dyn ResolveServerName + Send + Sync> = match name {
             Some(Ok(name)) => Arc::new(FixedServerNameResolver::new(name)),
             Some(Err(_)) => return Err(failure::field("tls-server-name", "is no host name")),
             None => Arc::new(DefaultServerNameResolver::default()),
         };
-        Ok(Self { server, tls: Arc::new(tls::follow(access)?), name, link: Mutex::default() })
+        let has_tls = server.scheme_str() != Some("http");
+        let tls = has_tls.then(|| tls::follow(access)).transpose()?.map(Arc::new);
+        Ok(Self { server, tls, name, link: Mutex::default() })
     }
 
     /// A separate connection with the same settings.
@@ -106,8 +112,9 @@ impl Connection {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let mut tls = ClientConfig::clone(&self.tls.newest());
+        let Some(tls) = &self.tls else { return plain(tcp) };
+        let mut tls = ClientConfig::clone(&tls.newest());
         tls.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().into()).collect();
-        HttpsConnector::new(tcp, tls, false, self.name.clone())
+        Connector::new(HttpsConnector::new(tcp, tls, false, self.name.clone()))
     }
 }

@@ -11,6 +11,7 @@ use fencepost_core::{
 use rustls::{
     ClientConfig, RootCertStore,
     client::ResolvesClientCert,
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
@@ -25,7 +26,7 @@ pub(crate) fn follow(access: Access) -> Result<Files<ClientConfig>, Error> {
     let paths = files.into_iter().filter_map(Text::get).map(PathBuf::from).collect();
     Files::read(paths, move || {
         let mut config = trusting(&access.cluster)?;
-        if let Some(identity) = identity(&access.user)? {
+        if let Some(identity) = identity(&access.user, config.crypto_provider())? {
             config.client_auth_cert_resolver = identity;
         }
         Ok(config)
@@ -59,7 +60,7 @@ fn trusting(cluster: &Cluster) -> Result<ClientConfig, Error> {
     tls::client(authorities, None)
 }
 
-fn identity(user: &User) -> Result<Option<Arc<dyn ResolvesClientCert>>, Error> {
+fn identity(user: &User, provider: &CryptoProvider) -> Result<Option<Arc<dyn ResolvesClientCert>>, Error> {
     let Some(chain) = pem("client-certificate", &user.client_certificate_data, &user.client_certificate)? else {
         return Ok(None);
     };
@@ -67,7 +68,7 @@ fn identity(user: &User) -> Result<Option<Arc<dyn ResolvesClientCert>>, Error> {
     let key = pem("client-key", &user.client_key_data, &user.client_key)?.unwrap_or_default();
     let key = PrivateKeyDer::from_pem_slice(&key)
         .map_err(|_| failure::field("client-key", "has no PEM key without a passphrase"))?;
-    tls::identity(chain, key).map(Some).map_err(|error| match error {
+    tls::identity(chain, key, provider).map(Some).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => failure::field("client-key", "does not belong to `client-certificate`"),
         rustls::Error::InvalidCertificate(_) => failure::field("client-certificate", "is damaged"),
         _ => failure::field("client-key", "is of an unsupported kind, such as P-521")

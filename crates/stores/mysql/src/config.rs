@@ -9,13 +9,13 @@ use fencepost_core::{
     error::Error,
     secret::Secret,
     secured::Secured,
-    tls::{self, Policy, SslMode},
+    tls::{Policy, SslMode},
     url::{
         StoreUrl,
-        settings::{self, IDLE_TIMEOUT, host_and_port, invalid, limit, read},
+        settings::{self, IDLE_TIMEOUT, host_and_port, invalid, limit},
     },
 };
-use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
+use mysql_async::{Opts, OptsBuilder};
 
 /// Waiters poll more often than this.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -165,15 +165,6 @@ impl MysqlConfig {
         }
     }
 
-    /// Returns options for `mysql_async`, so that you can open your own connection to the first server.
-    ///
-    /// # Errors
-    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if a certificate cannot be read.
-    pub fn driver_options(&self) -> Result<Opts, Error> {
-        let tls = self.tls.as_ref().filter(|_| self.socket.is_none()).map(Tls::options).transpose()?;
-        Ok(OptsBuilder::from_opts(self.options(0)).pass(self.password.clone()).ssl_opts(tls).into())
-    }
-
     /// The driver's settings for one of the addresses, without the password and TLS.
     pub(crate) fn options(&self, place: usize) -> Opts {
         let mut options = OptsBuilder::default()
@@ -194,26 +185,6 @@ impl MysqlConfig {
         }
         options.into()
     }
-}
-
-impl Tls {
-    fn options(&self) -> Result<SslOpts, Error> {
-        choose_crypto_provider();
-        let roots = tls::trusted(self.ca.as_deref())?.iter().map(|der| der.to_vec().into()).collect();
-        let identity = self.client.as_ref().map(|(cert, key)| {
-            Ok::<_, Error>(ClientIdentity::new(read("cert", cert)?.into(), read("key", key)?.into()))
-        });
-        Ok(SslOpts::default()
-            .with_disable_built_in_roots(true)
-            .with_root_certs(roots)
-            .with_client_identity(identity.transpose()?))
-    }
-}
-
-/// The driver panics in a program that has no provider built in, or two, and has installed none. An earlier choice
-/// stays.
-pub(crate) fn choose_crypto_provider() {
-    let _ = tls::provider().install_default();
 }
 
 impl fmt::Debug for MysqlConfig {

@@ -70,7 +70,9 @@ impl Login {
         let Some((policy, client)) = self.tls.as_ref().filter(|_| options.socket().is_none()) else {
             return plain().await;
         };
+        let client = client.newest();
         if !os::HAS_UNIX_SOCKETS {
+            share_provider(&client);
             return driver_tls::log_in(direct(), policy).await;
         }
 
@@ -84,9 +86,10 @@ impl Login {
             };
         }
 
+        share_provider(&client);
         // Tokens of cloud services and PAM need the password as it is. Only a verified server may ask for that.
         let options = builder().enable_cleartext_plugin(policy.verify != Verify::None);
-        match server.log_in_encrypted(options, client.newest(), host).await {
+        match server.log_in_encrypted(options, client, host).await {
             Err(mysql_async::Error::Io(IoError::Io(error))) if policy.is_optional() && rules_out_tls(&error) => {
                 tls::warn_of_fallback(STORE, &error.to_string());
                 plain().await
@@ -94,6 +97,12 @@ impl Login {
             outcome => outcome,
         }
     }
+}
+
+/// Makes our provider of cryptography the default of the process, unless it has one. The driver uses that default, and
+/// panics without it if both providers are built in.
+fn share_provider(client: &ClientConfig) {
+    let _ = client.crypto_provider().as_ref().clone().install_default();
 }
 
 /// Whether the two sides agree on no version or cipher, or the relay cannot run. A broken connection does not count.

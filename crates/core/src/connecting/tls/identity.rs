@@ -5,12 +5,13 @@ use std::sync::Arc;
 use rustls::{
     CertificateError, InconsistentKeys,
     client::ResolvesClientCert,
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use x509_cert::der::Encode;
 
-use super::{provider, verifier::parse};
+use super::verifier::parse;
 
 /// A client's certificate chain and key, for `with_client_cert_resolver` or `ClientConfig::client_auth_cert_resolver`.
 ///
@@ -22,8 +23,9 @@ use super::{provider, verifier::parse};
 pub fn identity(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
+    provider: &CryptoProvider,
 ) -> Result<Arc<dyn ResolvesClientCert>, rustls::Error> {
-    let pair = CertifiedKey::new(chain, provider().key_provider.load_private_key(key)?);
+    let pair = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
     match pair.keys_match() {
         Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
         Err(rustls::Error::InvalidCertificate(_)) => compare_keys(&pair)?,

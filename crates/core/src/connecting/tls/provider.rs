@@ -1,58 +1,46 @@
-//! Chooses the cryptography that rustls uses.
+//! Finds the provider of cryptography that rustls uses.
 //!
 //! # Design
 //!
-//! **No default feature enables a provider of rustls.** Cargo merges features. In a program with both `ring` and
-//! `aws_lc_rs`, rustls cannot choose, and the program's own `ClientConfig::builder()` panics:
+//! **The stores use the provider that the program has enabled.** The features `ring` and `aws-lc-rs` of `fencepost`
+//! enable one, and the CLI and the Python package have `ring`. Neither is a default, because Cargo merges features. In
+//! a program with both, rustls cannot choose, and the program's own `ClientConfig::builder()` panics:
 //! <https://docs.rs/rustls/0.23/rustls/crypto/struct.CryptoProvider.html#using-the-per-process-default-cryptoprovider>
 //!
-//! **The stores use the provider that the program has enabled.** The features `ring` and `aws-lc-rs` of `fencepost`
-//! enable one, and the command and the Python package have `ring`. Released programs that enable none get a
-//! [`fallback`] on the crate `ring`, with a warning. From rustls 0.24, the crate `rustls-ring` can replace the
-//! fallback.
-//!
-//! Rejected: enabling `aws_lc_rs`, which builds slowly and causes the same panic in programs with `ring`; installing a
-//! provider before `main`, which makes a program's `install_default().expect(…)` panic; `rustls-graviola`, which needs
-//! Rust 1.89 and recent processors; `rustls-rustcrypto`, which is an alpha version.
+//! **Without a provider, a store that may use TLS does not open.** That includes `sslmode=prefer`, where a forgotten
+//! feature would otherwise send the password in plain text to a server that offers encryption.
 
-mod fallback;
-mod keys;
-mod records;
-#[cfg(test)]
-mod tests;
-
-#[cfg(debug_assertions)]
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-#[cfg(debug_assertions)]
-static IGNORES_BUILT_IN: AtomicBool = AtomicBool::new(false);
+use crate::error::{Error, ErrorKind, Operation};
 
-/// The provider for Fencepost's own connections. It does not depend on the default of the process.
-pub fn provider() -> CryptoProvider {
-    built_in().unwrap_or_else(fallback::provider)
-}
+pub(super) const ENABLE_ONE: &str =
+    "enable the feature `ring` of the crate `fencepost`, or `aws-lc-rs` if your program already uses that provider";
 
-/// Installs the fallback as the default of the process, if rustls has no provider of its own. An earlier choice stays.
+/// Returns the provider that is built into rustls, or else the one that the program has installed as its default.
 ///
-/// Up to 0.1.2, Fencepost enabled `ring`. Programs can rely on that for their own connections, such as those of
-/// `redis`.
-pub fn install_fallback_provider() {
-    if built_in().is_none() {
-        let _ = fallback::provider().install_default();
-    }
+/// # Errors
+/// [`ErrorKind::Misconfigured`] if there is neither.
+pub fn provider() -> Result<Arc<CryptoProvider>, Error> {
+    let found = built_in().map(Arc::new).or_else(|| CryptoProvider::get_default().cloned());
+    #[cfg(debug_assertions)]
+    let found = found.filter(|_| !HIDES_PROVIDERS.get());
+    found.ok_or_else(|| {
+        let message = "this program was built without a provider of cryptography, so it cannot use TLS";
+        Error::new(ErrorKind::Misconfigured, Operation::Open, message).not_applied().advise(ENABLE_ONE)
+    })
 }
 
-/// Makes this process behave as if rustls had no provider. Tests need it, since the test servers enable `ring`. An
-/// optimised build lacks it, so that the linker can leave the fallback out.
 #[cfg(debug_assertions)]
-#[doc(hidden)]
-pub fn ignore_built_in_providers() {
-    IGNORES_BUILT_IN.store(true, Relaxed);
+thread_local! {
+    /// Makes this thread find no provider. A test cannot be built without one, because its servers enable `ring`.
+    #[doc(hidden)]
+    pub static HIDES_PROVIDERS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// The provider that a feature of rustls has built in.
+/// The provider that a feature of rustls has built in, whichever crate has enabled it.
 #[allow(clippy::useless_conversion)] // only the stand-ins return an `Option`
 #[allow(deprecated)] // since rustls 0.23.48, because `ring` has no post-quantum algorithms
 fn built_in() -> Option<CryptoProvider> {
@@ -60,10 +48,6 @@ fn built_in() -> Option<CryptoProvider> {
     #[allow(unused_imports)]
     use rustls::crypto::*;
 
-    #[cfg(debug_assertions)]
-    if IGNORES_BUILT_IN.load(Relaxed) {
-        return None;
-    }
     Option::<CryptoProvider>::from(ring::default_provider()).or_else(|| aws_lc_rs::default_provider().into())
 }
 

@@ -57,7 +57,7 @@ struct Trust {
 impl Verifier {
     pub(super) fn new(policy: &Policy) -> Result<Self, Error> {
         let trust = (policy.verify != Verify::None).then(|| Trust::new(policy)).transpose()?;
-        Ok(Self { trust, algorithms: provider().signature_verification_algorithms })
+        Ok(Self { trust, algorithms: provider()?.signature_verification_algorithms })
     }
 }
 
@@ -178,7 +178,7 @@ fn chains(
     authorities: RootCertStore,
     lists: Vec<CertificateRevocationListDer<'static>>,
 ) -> Result<Arc<WebPkiServerVerifier>, Error> {
-    let builder = WebPkiServerVerifier::builder_with_provider(authorities.into(), provider().into());
+    let builder = WebPkiServerVerifier::builder_with_provider(authorities.into(), provider()?);
     builder.with_crls(lists).enforce_revocation_expiration().build().map_err(|source| {
         invalid("the CAs or their revocation lists cannot be used")
             .advise("a list must have version 2: set `crlnumber` in the configuration of `openssl ca`")

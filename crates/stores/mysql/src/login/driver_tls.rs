@@ -19,7 +19,6 @@ pub(super) fn check(policy: &Policy) -> Result<(), Error> {
 }
 
 pub(super) async fn log_in(options: OptsBuilder, policy: &Policy) -> mysql_async::Result<Conn> {
-    crate::config::choose_crypto_provider();
     let identity = policy.identity.clone().map(|(cert, key)| ClientIdentity::new(cert.into(), key.into()));
     let ssl = SslOpts::default().with_client_identity(identity);
     let encrypted = if policy.verify == Verify::None {

@@ -69,7 +69,6 @@ impl Greeted {
         client: Arc<ClientConfig>,
         host: &str,
     ) -> mysql_async::Result<Conn> {
-        crate::config::choose_crypto_provider();
         let socket = PrivateSocket::bind()?;
         let options = options.socket(Some(&socket.path)).ssl_opts(SslOpts::default());
         let relay = async {

@@ -108,7 +108,7 @@ async fn speaks_tls(config: &RedisConfig) -> bool {
 /// The first message of a handshake. It has no CAs: reading those of the system would block the runtime after each
 /// failure.
 fn client_hello(host: &str) -> Option<Vec<u8>> {
-    let builder = ClientConfig::builder_with_provider(fencepost_core::tls::provider().into());
+    let builder = ClientConfig::builder_with_provider(fencepost_core::tls::provider().ok()?);
     let builder = builder.with_safe_default_protocol_versions().ok()?;
     let config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
     let mut hello = Vec::new();

@@ -140,7 +140,9 @@ impl Server {
 /// input.
 fn follow(tls: &Policy) -> Result<Files<ClientConfig>, Error> {
     tls.follow().map_err(|error| match tls.paths()[..] {
-        [] => Failure::misconfigured(error.to_string()).error(Operation::Open, None),
+        [] if error.kind() == fencepost_core::error::ErrorKind::InvalidInput => {
+            Failure::misconfigured(error.to_string()).error(Operation::Open, None)
+        }
         _ => error,
     })
 }

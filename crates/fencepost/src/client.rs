@@ -25,7 +25,7 @@ use fencepost_core::{
     mutex::Mutex,
     per_lock::PerLock,
     process::Process,
-    store::{LossReporter, Property, Store},
+    store::{LossReporter, Store},
     task::Home,
 };
 use tokio::{runtime::Handle, sync::SetOnce};
@@ -71,8 +71,6 @@ pub(crate) struct Client {
     /// The values of [`shared`](Self::shared).
     shared: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
     pub(crate) outage_warning: LastWarning,
-    /// By how much the remaining times that the store lists can be too long.
-    pub(crate) precision: Duration,
     closed: SetOnce<()>,
 }
 
@@ -89,9 +87,8 @@ impl Client {
         let store: Arc<dyn Store> = late_claims.clone();
         let (reporter, losses) = LossReporter::channel();
         store.report_losses(reporter.clone());
-        let is_shared = !reporter.is_declared(Property::InProcess);
+        let is_shared = !store.capabilities().in_process;
         let can_be_taken_over = is_shared && store.capabilities().expires && Process::this().is_some();
-        let precision = reporter.precision();
         let cleaner = Cleaner::new(store.clone(), clock.clone(), runtime.clone());
         let watchdog = Watchdog::start(store.clone(), clock.clone(), cleaner.clone(), losses, reporter, &runtime);
 
@@ -114,7 +111,6 @@ impl Client {
             lookouts: PerLock::default(),
             shared: Mutex::default(),
             outage_warning: LastWarning::default(),
-            precision,
             closed: SetOnce::new(),
         }))
     }

@@ -419,7 +419,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     ///
     /// Use this to hand a lock to another process. It returns the lease's [`remaining`](Lease::remaining) time.
     ///
-    /// On a store where [any client can renew](crate::store::Store::any_client_renews) a lease, it ends after its TTL
+    /// On a store where [any client can renew](crate::capabilities::Capabilities::any_client_renews) a lease, it ends after its TTL
     /// unless this or another process renews it through the [store](crate::Locks::store). On the other stores, it
     /// cannot outlive this client.
     ///

@@ -194,12 +194,6 @@ impl<P: Purpose> Locks<P> {
         Scheduled::new(self.client.clone(), name.as_ref(), schedule)
     }
 
-    /// For the service: by how much the remaining times that the store lists can be too long.
-    #[doc(hidden)]
-    pub fn precision(&self) -> Duration {
-        self.client.precision
-    }
-
     /// For the service: releases a detached lease in the background, as if its guard had been dropped. Call it only if
     /// nobody will renew that lease, which ends by itself after `remaining`.
     #[doc(hidden)]

@@ -50,7 +50,7 @@ use fencepost_core::{
     name::LockName,
     owner::Owner,
     pruning::Pruning,
-    store::{BoxFuture, Descriptor, Guard, LossReporter, Property, Store},
+    store::{BoxFuture, Descriptor, Guard, LossReporter, Store},
 };
 use futures_util::future::{join, try_join};
 
@@ -287,10 +287,6 @@ impl Store for MovingStore {
         })
     }
 
-    fn any_client_renews(&self) -> bool {
-        self.old.any_client_renews() && self.new.any_client_renews()
-    }
-
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {
         Box::pin(async {
             Ok(match try_join(self.old.detach(claim), self.new.detach(claim)).await? {
@@ -344,7 +340,6 @@ impl Store for MovingStore {
     }
 
     fn report_losses(&self, to: LossReporter) {
-        to.declare(Property::PartialLoss);
         self.old.report_losses(to.clone());
         self.new.report_losses(to);
     }

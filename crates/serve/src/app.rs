@@ -82,13 +82,13 @@ impl App {
     /// clients can still release.
     pub(crate) fn must_wait(&self) -> bool {
         self.session_leases.count() > 0
-            && self.locks.store().grants_end_with_process()
+            && self.locks.capabilities().grants_end_with_process()
             && !self.parent_leases.are_released_at_end()
     }
 
     /// Shortens `remaining` to the stop of the service, if leases end with this process.
     pub(crate) fn until_stop(&self, remaining: Duration) -> Duration {
-        let stop = self.stopping.at().filter(|_| self.locks.store().grants_end_with_process());
+        let stop = self.stopping.at().filter(|_| self.locks.capabilities().grants_end_with_process());
         stop.map_or(remaining, |stop| stop.since(self.locks.clock().now()).min(remaining))
     }
 

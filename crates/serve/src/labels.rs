@@ -14,7 +14,7 @@ const MAX_HOLD: &str = "fencepost.max_hold";
 /// The labels of a lease that its client renews.
 pub(crate) fn detached(store: &dyn Store, ttl: Duration) -> Vec<(&'static str, String)> {
     let mut labels = vec![(SERVICE_TTL_LABEL, format!("{ttl:?}"))];
-    if store.capabilities().expires && !store.any_client_renews() {
+    if store.capabilities().expires && !store.capabilities().any_client_renews() {
         // Only this service can renew the lease. The label says so, because during a move between two stores, another
         // client may use just one of them, on which the lease looks renewable.
         labels.push((SERVICE_KEEPS_LABEL, "yes".to_owned()));

@@ -156,7 +156,7 @@ impl App {
         if let Some(limit) = lease.hold_until() {
             self.losses.note_limit(&owner, limit);
         }
-        let remaining = if self.locks.store().any_client_renews() {
+        let remaining = if self.locks.capabilities().any_client_renews() {
             lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl)
         } else {
             self.has_room()?; // again, since many requests can have waited at once
@@ -235,7 +235,7 @@ impl App {
             fence_str: fence.map(|fence| fence.to_string()),
             slots: slots.to_vec(),
             remaining_ms: millis(self.until_stop(left)),
-            ends_with_service: self.locks.store().grants_end_with_process(),
+            ends_with_service: self.locks.capabilities().grants_end_with_process(),
         }
     }
 
@@ -252,7 +252,7 @@ impl App {
         if most.is_zero() {
             return Err(Problem::lost(name.as_str(), "the longest time to hold it is over"));
         }
-        Ok(self.left(asked_at, expires_in.saturating_sub(self.locks.precision())).min(most))
+        Ok(self.left(asked_at, expires_in.saturating_sub(self.locks.capabilities().precision)).min(most))
     }
 
     /// The rest of `span`, which the store began to count at `from` or later.

@@ -43,11 +43,11 @@ pub(crate) fn renew(global: &Global, args: &Renew) -> Ending {
             Some(holder) => {
                 refuse_unless_ours_to_renew(&locks, &args.grant, &holder)?;
                 let lasts_longer = holder.expires_in > Some(wanted.get()) && !may_shorten(args);
-                if lasts_longer || !locks.store().any_client_renews() {
+                if lasts_longer || !locks.capabilities().any_client_renews() {
                     return Ok(held(&holder)); // the lease needs no renewal from this client
                 }
             }
-            None if !locks.store().any_client_renews() => return Err(not_held(&locks, &args.grant).await),
+            None if !locks.capabilities().any_client_renews() => return Err(not_held(&locks, &args.grant).await),
             None => {} // the renewal returns the reason for the loss
         }
 
@@ -76,7 +76,7 @@ fn refuse_unless_ours_to_renew(locks: &Locks, grant: &GrantArguments, holder: &H
     let expires = holder.expires_in.is_some();
     let advice = if holder.claimant.label(SERVICE_TTL_LABEL).is_some() && !store.can_renew(holder) {
         "renew it through the `fencepost serve` that granted it"
-    } else if store.any_client_renews() || store.grants_end_with_process() && !expires {
+    } else if store.capabilities().any_client_renews() || store.capabilities().grants_end_with_process() && !expires {
         return Ok(());
     } else if locks.capabilities().expires {
         "`fencepost run`, and `fencepost acquire` without --no-keep, renew their lease themselves, so use `fencepost \

@@ -214,7 +214,7 @@ impl Supervisor<'_> {
             });
         let locks = self.unless_interrupted(opening).await??;
         self.freed_on_death.set(locks.capabilities().freed_on_death);
-        self.by_session.set(!locks.store().any_client_renews());
+        self.by_session.set(!locks.capabilities().any_client_renews());
         Ok(locks)
     }
 

@@ -1,5 +1,7 @@
 //! Start with [`Capabilities`], which you get from `Locks::capabilities`.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 /// Whether a store's locks are safe enough to protect data, or only to avoid duplicate work.
@@ -9,7 +11,11 @@ pub enum Class {
     /// The store can lose a lock that it has granted, and its fences, if it has any, prove nothing. Use it only where
     /// doing the work twice is harmless.
     Efficiency,
-    /// Locks survive a failover and come with a fence, so you can use them to protect data.
+    /// Each grant has a fence, so you can protect data with these locks, provided that the resource checks the fences.
+    ///
+    /// This doesn't rule out two holders. A holder can be paused until its lease has ended, and some stores, such as
+    /// Redis with `fence=clock`, can lose a grant in a failover. The resource then rejects the holder with the lower
+    /// fence. [`Capabilities::scope`] names any further condition.
     Correctness,
 }
 
@@ -50,6 +56,13 @@ pub enum Order {
 /// Check it if your program lets its users choose the store but depends on a feature. Fencepost uses the same data to
 /// decide whether `fenced()` accepts a store, to fill the manual's tables and `fencepost advise`, and to choose the
 /// conformance tests.
+///
+/// A later release can add fields, so a store sets those that it knows and takes the rest from [`new`](Self::new):
+///
+/// ```
+/// # use fencepost_core::capabilities::Capabilities;
+/// let capabilities = Capabilities { shared: true, ..Capabilities::new("Shelf", "shelf://HOST") };
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Capabilities {
     /// The store's name in messages, such as `Redis`.
@@ -81,4 +94,67 @@ pub struct Capabilities {
     pub several: bool,
     /// Whether the store has [cells](crate::cells), which elections, scheduled jobs, latches, groups and `once` need.
     pub cells: bool,
+    /// Whether a grant depends on the client that claimed it, for example on its session, so that no other client can
+    /// renew it with the owner token.
+    #[serde(skip)]
+    pub tied_to_client: bool,
+    /// Whether the locks exist only in this process, so that no other process has to release them after a crash.
+    #[serde(skip)]
+    pub in_process: bool,
+    /// Whether a part of a lost grant can remain and keep others out, as during a move between two stores. The client
+    /// then releases every grant that it loses.
+    #[serde(skip)]
+    pub partial_losses: bool,
+    /// By how much [`Holder::expires_in`](crate::claim::Holder::expires_in) can be too long because the server rounds
+    /// up. It is zero for a store that counts in milliseconds.
+    #[serde(skip)]
+    pub precision: Duration,
+    /// Does the job of `#[non_exhaustive]`, which would also forbid `..Capabilities::new(…)` in other crates.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub non_exhaustive: NonExhaustive,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NonExhaustive;
+
+impl Capabilities {
+    /// Returns the capabilities of a store that has only exclusive locks with a TTL, without fences or a queue.
+    pub const fn new(store: &'static str, url: &'static str) -> Self {
+        Self {
+            store,
+            url,
+            class: Class::Efficiency,
+            scope: "",
+            fence: FenceSource::None("it has no source for them"),
+            expires: true,
+            freed_on_death: FreedOnDeath::AfterTtl,
+            wakes_by: "polling",
+            order: Order::None,
+            tells_deletion: false,
+            shared: false,
+            permits: false,
+            several: false,
+            cells: false,
+            tied_to_client: false,
+            in_process: false,
+            partial_losses: false,
+            precision: Duration::ZERO,
+            non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Returns whether any client that knows the owner token can renew a grant, rather than only the one that claimed
+    /// it.
+    pub fn any_client_renews(&self) -> bool {
+        self.expires && !self.tied_to_client
+    }
+
+    /// Returns whether a grant ends when its holder's process does. During a move between two stores, such a grant can
+    /// have a TTL as well.
+    pub fn grants_end_with_process(&self) -> bool {
+        !self.expires || (self.freed_on_death == FreedOnDeath::AtOnce && self.tied_to_client)
+    }
 }

@@ -17,9 +17,6 @@ use crate::{capabilities::Class, quorum::Quorum};
 
 /// A difference of clocks, in milliseconds, that NTP would not allow.
 const CLOCKS_APART: u64 = 1000;
-/// The effect of a [`Finding::denies_names`]. It also identifies such a finding, because a new field in `Finding` would
-/// break the programs that construct one.
-const ONLY_SOME_NAMES: &str = "this client can take only the locks that its permissions name, if there are any";
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -59,13 +56,26 @@ pub struct Finding {
     /// The scenario that shows the effect. Run it with `fencepost lab run`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<&'static str>,
+    /// Set by [`denies_names`](Self::denies_names).
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub only_some_names: bool,
 }
 
 impl Finding {
     /// A finding without a problem.
     pub fn ok(check: &'static str, found: impl Into<String>) -> Self {
         let found = found.into();
-        Self { check, severity: Severity::Ok, server: None, found, effect: None, change: None, scenario: None }
+        Self {
+            check,
+            severity: Severity::Ok,
+            server: None,
+            found,
+            effect: None,
+            change: None,
+            scenario: None,
+            only_some_names: false,
+        }
     }
 
     /// A finding for a setting that the client could not read, with the reason.
@@ -82,13 +92,14 @@ impl Finding {
     /// A finding for a client that may not use the whole namespace, on a server that can permit single names.
     #[doc(hidden)]
     pub fn denies_names(check: &'static str, found: impl Into<String>) -> Self {
-        Self::ok(check, found).matters(Severity::Unusable, ONLY_SOME_NAMES)
+        let effect = "this client can take only the locks that its permissions name, if there are any";
+        Self { only_some_names: true, ..Self::ok(check, found).matters(Severity::Unusable, effect) }
     }
 
     /// Whether this is a [`denies_names`](Self::denies_names).
     #[doc(hidden)]
     pub fn may_allow_some_names(&self) -> bool {
-        self.effect.as_deref() == Some(ONLY_SOME_NAMES)
+        self.only_some_names
     }
 
     /// Whether this finding leaves it open if the store can lose a grant. That is so for

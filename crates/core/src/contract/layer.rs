@@ -57,11 +57,6 @@ pub trait StoreLayer: fmt::Debug + Send + Sync + 'static {
         self.inner().release(holding)
     }
 
-    /// See [`Store::any_client_renews`].
-    fn any_client_renews(&self) -> bool {
-        self.inner().any_client_renews()
-    }
-
     /// See [`Store::detach`].
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {
         self.inner().detach(claim)
@@ -169,10 +164,6 @@ impl<L: StoreLayer> Store for L {
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         StoreLayer::release(self, holding)
-    }
-
-    fn any_client_renews(&self) -> bool {
-        StoreLayer::any_client_renews(self)
     }
 
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {

@@ -12,9 +12,9 @@ mod reports;
 
 use std::{any::Any, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-pub use self::reports::{LossReporter, LossWitness, Losses, Property};
+pub use self::reports::{LossReporter, LossWitness, Losses};
 use crate::{
-    capabilities::{Capabilities, FreedOnDeath},
+    capabilities::Capabilities,
     cells::Cells,
     claim::{
         Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal, SERVICE_KEEPS_LABEL,
@@ -62,7 +62,7 @@ pub type Guard = Box<dyn Any + Send + Sync>;
 /// | more primitives | [`cells`](Store::cells) | sets [`Capabilities::cells`] |
 /// | | [`downgrade`](Store::downgrade) | sets [`Capabilities::shared`] |
 /// | | [`resize`](Store::resize) | sets [`Capabilities::permits`] |
-/// | detached leases | [`any_client_renews`](Store::any_client_renews), [`detach`](Store::detach) | keeps a part of a grant in the client, such as a session |
+/// | detached leases | [`detach`](Store::detach) | keeps a part of a grant in the client, such as a session |
 /// | | [`expect_primary`](Store::expect_primary) | may list locks from a replica |
 /// | administration | [`list`](Store::list) | can read one page without reading all locks |
 /// | | [`prune`](Store::prune) | can remove the records of unused names |
@@ -161,18 +161,10 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     // Optional: detached leases
 
-    /// Returns whether any client that knows the owner token can renew a grant, rather than only the one that claimed
-    /// it.
-    ///
-    /// By default this is true if grants expire, which suits stores that keep no part of a grant in the client.
-    fn any_client_renews(&self) -> bool {
-        self.capabilities().expires
-    }
-
     /// Makes this client forget a grant but leaves the lock held, so that whoever has the owner token can take care of
     /// it.
     ///
-    /// Where [any client can renew](Store::any_client_renews) a grant, it then ends after its TTL unless someone does.
+    /// Where [any client can renew](Capabilities::any_client_renews) a grant, it then ends after its TTL unless someone does.
     /// Returns `None` if the grant's end has not changed. The default does nothing, which suits stores that keep no
     /// part of a grant in the client.
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {
@@ -287,14 +279,9 @@ impl dyn Store {
     /// Returns whether this client can renew the lease of `holder` by its owner token, because all of it is in the
     /// store.
     pub fn can_renew(&self, holder: &Holder) -> bool {
-        holder.expires_in.is_some() && self.any_client_renews() && holder.claimant.label(SERVICE_KEEPS_LABEL).is_none()
-    }
-
-    /// Returns whether a grant ends when its holder's process does. During a move between two stores, such a grant can
-    /// have a TTL as well.
-    pub fn grants_end_with_process(&self) -> bool {
-        let store = self.capabilities();
-        !store.expires || (store.freed_on_death == FreedOnDeath::AtOnce && !self.any_client_renews())
+        holder.expires_in.is_some()
+            && self.capabilities().any_client_renews()
+            && holder.claimant.label(SERVICE_KEEPS_LABEL).is_none()
     }
 }
 

@@ -86,20 +86,15 @@ impl<B: Backend> Engine<B> {
 /// The capabilities of a store on the engine. Replace the texts that differ.
 pub fn capabilities(store: &'static str, url: &'static str) -> Capabilities {
     Capabilities {
-        store,
-        url,
         class: Class::Correctness,
-        scope: "",
         fence: FenceSource::Issued("the clock and the last fence in the lock's value"),
         expires: true,
         freed_on_death: FreedOnDeath::AfterTtl,
-        wakes_by: "polling",
         order: Order::FirstCome("except past a waiter that does not confirm its turn within 1 s"),
-        tells_deletion: false,
         shared: true,
         permits: true,
-        several: false,
         cells: true,
+        ..Capabilities::new(store, url)
     }
 }
 

@@ -39,7 +39,7 @@ use crate::{
     purpose::{Correctness, TypedStore},
     refusal::Refusal,
     scheme::{Opening, Scheme},
-    store::{BoxFuture, LossReporter, Losses, Property, Store},
+    store::{BoxFuture, LossReporter, Losses, Store},
 };
 
 /// How long a waiter has to confirm a lock that a release has handed to it. A dead waiter delays the queue by this
@@ -53,8 +53,6 @@ pub const SCHEME: Scheme = Scheme { names: &["memory"], capabilities, open };
 /// The facts about the memory store.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: "memory",
-        url: "memory:NAME",
         class: Class::Correctness,
         scope: "one process",
         fence: FenceSource::Issued("a counter for each lock"),
@@ -67,6 +65,8 @@ pub fn capabilities() -> Capabilities {
         permits: true,
         several: true,
         cells: true,
+        in_process: true,
+        ..Capabilities::new("memory", "memory:NAME")
     }
 }
 
@@ -311,7 +311,6 @@ impl Store for MemoryStore {
     }
 
     fn report_losses(&self, to: LossReporter) {
-        to.declare(Property::InProcess);
         self.client.losses.report_to(to);
     }
 

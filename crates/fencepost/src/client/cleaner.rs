@@ -143,7 +143,7 @@ impl Cleaner {
 
 impl Inner {
     fn end_of_tries(&self, claim: &Claim) -> Moment {
-        let never_expires = self.store.grants_end_with_process();
+        let never_expires = self.store.capabilities().grants_end_with_process();
         if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) }
     }
 

@@ -27,7 +27,7 @@ use fencepost_core::{
     machine::{Action, Event, LeaseMachine},
     mutex::Mutex,
     owner::{Owner, OwnerHasher, OwnerMap},
-    store::{LossReporter, Property, Store},
+    store::{LossReporter, Store},
     task,
 };
 use tokio::{
@@ -53,7 +53,6 @@ struct Inner {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     cleaner: Cleaner,
-    has_partial_losses: bool,
     reporter: LossReporter,
     schedule: Mutex<Schedule>,
     changed: Notify,
@@ -85,13 +84,11 @@ impl Watchdog {
         reporter: LossReporter,
         runtime: &Handle,
     ) -> Self {
-        let has_partial_losses = reporter.is_declared(Property::PartialLoss);
         reporter.set_has_leases(false);
         let shared = Arc::new(Inner {
             store,
             clock,
             cleaner,
-            has_partial_losses,
             reporter: reporter.clone(),
             schedule: Mutex::default(),
             changed: Notify::new(),
@@ -308,7 +305,7 @@ impl Inner {
     /// lock, which keeps others out while the work runs on. So that release waits until the lease is forgotten or would
     /// have ended.
     fn release_lost(&self, schedule: &mut Schedule, claim: Arc<Claim>, deadline: Option<Moment>) {
-        if schedule.closed || !self.has_partial_losses {
+        if schedule.closed || !self.store.capabilities().partial_losses {
             return self.cleaner.release(claim, LastRequest::Answered);
         }
         let (keep, forgotten) = oneshot::channel();

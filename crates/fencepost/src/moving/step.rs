@@ -115,8 +115,6 @@ pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities
     let is = |class: Class| old.class == class && new.class == class;
 
     Capabilities {
-        store: PAIR,
-        url: if step == Step::Two { "OLD?moving_to=NEW" } else { "NEW?moving_from=OLD" },
         class: if is(Class::Correctness) { Class::Correctness } else { Class::Efficiency },
         scope: if main.scope.is_empty() { other.scope } else { main.scope },
         fence,
@@ -134,9 +132,11 @@ pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities
         },
         tells_deletion: old.tells_deletion && new.tells_deletion,
         shared: old.shared && new.shared,
-        permits: false,
-        several: false,
-        cells: false,
+        tied_to_client: !old.any_client_renews() || !new.any_client_renews(),
+        in_process: old.in_process || new.in_process,
+        partial_losses: true,
+        precision: old.precision.max(new.precision),
+        ..Capabilities::new(PAIR, if step == Step::Two { "OLD?moving_to=NEW" } else { "NEW?moving_from=OLD" })
     }
 }
 

@@ -57,7 +57,7 @@ mod shared;
 mod store;
 mod waiting;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
@@ -82,10 +82,7 @@ pub const SCHEME: Scheme = Scheme { names: &["etcd", "etcds"], capabilities, ope
 /// Returns what an etcd cluster supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: STORE,
-        url: "etcd://HOST:PORT",
         class: Class::Correctness,
-        scope: "",
         fence: FenceSource::Issued("the create revision of the holder's key"),
         expires: true,
         freed_on_death: FreedOnDeath::AfterSession,
@@ -96,6 +93,8 @@ pub fn capabilities() -> Capabilities {
         permits: true,
         several: true,
         cells: true,
+        precision: Duration::from_secs(1), // etcd returns whole seconds, and rounds up
+        ..Capabilities::new(STORE, "etcd://HOST:PORT")
     }
 }
 

@@ -159,7 +159,6 @@ impl Store for EtcdStore {
     }
 
     fn report_losses(&self, to: LossReporter) {
-        to.declare_precision(std::time::Duration::from_secs(1)); // etcd returns whole seconds, and rounds up
         self.client.claims.losses.report_to(to);
     }
 

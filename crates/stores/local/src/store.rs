@@ -66,8 +66,6 @@ pub struct DirectoryStore {
 /// Returns what the directory store supports and guarantees, without opening a directory.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: STORE,
-        url: "file:/path",
         class: Class::Correctness,
         scope: "one host",
         fence: FenceSource::Issued("counter in the lock's file"),
@@ -78,8 +76,8 @@ pub fn capabilities() -> Capabilities {
         tells_deletion: true,
         shared: true,
         permits: true,
-        several: false,
         cells: true,
+        ..Capabilities::new(STORE, "file:/path")
     }
 }
 

@@ -59,8 +59,6 @@ pub struct PostgresStore {
 /// Returns what the store in its default mode supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: STORE,
-        url: "postgres://HOST/DATABASE",
         class: Class::Correctness,
         scope: "one primary, or synchronous standbys",
         fence: FenceSource::Issued("counter in the lock's row"),
@@ -73,6 +71,7 @@ pub fn capabilities() -> Capabilities {
         permits: true,
         several: true,
         cells: true,
+        ..Capabilities::new(STORE, "postgres://HOST/DATABASE")
     }
 }
 

@@ -284,10 +284,7 @@ impl fmt::Debug for RedisStore {
 /// Returns what a single Redis server supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: STORE,
-        url: "redis://HOST:PORT",
         class: Class::Efficiency,
-        scope: "",
         fence: FenceSource::None(
             "its replication is asynchronous, so a failover or a restart could set a counter back; to take fences from \
              the server's clock instead, add `?fence=clock` to the URL",
@@ -296,11 +293,11 @@ pub fn capabilities() -> Capabilities {
         freed_on_death: FreedOnDeath::AfterTtl,
         wakes_by: "message from the release, TTL as backstop; polls where messages are forbidden",
         order: Order::FirstCome("except past a waiter who cannot be reached, and after a manual deletion"),
-        tells_deletion: false,
         shared: true,
         permits: true,
         several: true,
         cells: true,
+        ..Capabilities::new(STORE, "redis://HOST:PORT")
     }
 }
 

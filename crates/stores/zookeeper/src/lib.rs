@@ -88,8 +88,6 @@ pub const SCHEME: Scheme = Scheme { names: &["zookeeper", "zookeepers"], capabil
 /// Returns what a ZooKeeper ensemble supports and guarantees, without connecting to it.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: STORE,
-        url: "zookeeper://H1,H2,H3/CHROOT",
         class: Class::Correctness,
         scope: "one server, or version 3.9.4 or later",
         fence: FenceSource::Issued("the transaction that made the lock's node"),
@@ -100,8 +98,9 @@ pub fn capabilities() -> Capabilities {
         tells_deletion: true,
         shared: true,
         permits: true,
-        several: false,
         cells: true,
+        tied_to_client: true, // a grant lives as long as the session that has claimed it
+        ..Capabilities::new(STORE, "zookeeper://H1,H2,H3/CHROOT")
     }
 }
 

@@ -128,11 +128,6 @@ impl Store for ZooKeeperStore {
         with_context(Operation::Release, Some(holding.name()), release::release(&self.client, holding))
     }
 
-    /// A grant lives as long as the session of the client that claimed the lock.
-    fn any_client_renews(&self) -> bool {
-        false
-    }
-
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         with_context(Operation::Inspect, only, on_another_connection(move || listing::inspect(&self.client, only)))
     }

@@ -172,7 +172,7 @@ impl<'a> Launcher<'a> {
             guardian: None,
             terminal: None,
             freed_on_death: Cell::new(locks.capabilities().freed_on_death),
-            by_session: Cell::new(!locks.store().any_client_renews()),
+            by_session: Cell::new(!locks.capabilities().any_client_renews()),
         })
     }
 }

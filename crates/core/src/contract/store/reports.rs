@@ -1,17 +1,16 @@
 //! What a store and its client tell each other outside a call.
 //!
 //! The client creates a [`LossReporter`] and passes a clone to the store, which keeps it in its [`Losses`]. Losses
-//! reach the client through a channel, and doubts through a notifier. All clones also share a few facts in atomics: the
-//! store's properties and precision, and whether the client has any lease.
+//! reach the client through a channel, and doubts through a notifier. In the other direction, a shared flag tells
+//! the store whether the client has any lease.
 
 use std::{
     fmt,
     panic::RefUnwindSafe,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
 use tokio::sync::{Notify, mpsc};
@@ -54,7 +53,7 @@ impl Losses {
     /// Whether the client may have a lease, and so needs reports. A store without a client cannot know.
     #[doc(hidden)]
     pub fn are_wanted(&self) -> bool {
-        self.0.get().is_none_or(|reporter| !reporter.facts.is_idle.load(Relaxed))
+        self.0.get().is_none_or(|reporter| !reporter.is_idle.load(Relaxed))
     }
 
     pub(crate) fn reporter(&self) -> Option<&LossReporter> {
@@ -69,28 +68,8 @@ pub struct LossReporter {
     losses: mpsc::UnboundedSender<(Owner, LossReason)>,
     doubts: Arc<Notify>,
     witnesses: Vec<Arc<dyn LossWitness>>,
-    facts: Arc<Facts>,
-}
-
-#[derive(Debug, Default)]
-struct Facts {
-    /// A bit for each declared [`Property`].
-    properties: AtomicU8,
-    precision_ms: AtomicU64,
     /// The client has said that it has no lease.
-    is_idle: AtomicBool,
-}
-
-/// A fact about a store that changes what the client does. The store declares it in `Store::report_losses`, which
-/// every layer passes on. `Capabilities` cannot take a new field, and a layer may reword their texts.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub enum Property {
-    /// The locks end with this process, so no other process can take them over after a crash.
-    InProcess = 1,
-    /// A part of a lost grant can remain and keep others out, as in a move between two stores.
-    PartialLoss = 2,
+    is_idle: Arc<AtomicBool>,
 }
 
 /// A layer that learns of each loss that the store below it reports, before the client does.
@@ -107,44 +86,21 @@ impl LossReporter {
     /// bounded.
     pub fn channel() -> (Self, mpsc::UnboundedReceiver<(Owner, LossReason)>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        (Self { losses: sender, doubts: Arc::default(), witnesses: Vec::new(), facts: Arc::default() }, receiver)
+        (Self { losses: sender, doubts: Arc::default(), witnesses: Vec::new(), is_idle: Arc::default() }, receiver)
     }
 
-    /// A reporter for one of the servers of a store. It has its own receiver, and shares the facts of this one.
+    /// A reporter for one of the servers of a store. It has its own receiver, but still shows whether the client
+    /// has a lease.
     #[doc(hidden)]
     pub fn branch(&self) -> (Self, mpsc::UnboundedReceiver<(Owner, LossReason)>) {
         let (branch, receiver) = Self::channel();
-        (Self { facts: self.facts.clone(), ..branch }, receiver)
-    }
-
-    /// Declares by how much the store's [`Holder::expires_in`](crate::claim::Holder::expires_in) can be too long,
-    /// because its server rounds up. A store that counts in milliseconds need not call this.
-    pub fn declare_precision(&self, precision: Duration) {
-        self.facts.precision_ms.fetch_max(precision.as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
-    }
-
-    /// The coarsest [precision](Self::declare_precision) that a store has declared.
-    #[doc(hidden)]
-    pub fn precision(&self) -> Duration {
-        Duration::from_millis(self.facts.precision_ms.load(Relaxed))
+        (Self { is_idle: self.is_idle.clone(), ..branch }, receiver)
     }
 
     /// For the client: says whether it has a lease.
     #[doc(hidden)]
     pub fn set_has_leases(&self, has_leases: bool) {
-        self.facts.is_idle.store(!has_leases, Relaxed);
-    }
-
-    /// Declares to the client that the store has this property.
-    #[doc(hidden)]
-    pub fn declare(&self, property: Property) {
-        self.facts.properties.fetch_or(property as u8, Relaxed);
-    }
-
-    /// Whether the store has declared this property.
-    #[doc(hidden)]
-    pub fn is_declared(&self, property: Property) -> bool {
-        self.facts.properties.load(Relaxed) & property as u8 != 0
+        self.is_idle.store(!has_leases, Relaxed);
     }
 
     /// Makes the reporter notify `witness` too.

@@ -198,8 +198,6 @@ impl fmt::Debug for RedlockStore {
 /// Returns what Redlock supports and guarantees, without connecting to a server.
 pub fn capabilities() -> Capabilities {
     Capabilities {
-        store: STORE,
-        url: "redlock://HOST1,HOST2,HOST3,…",
         class: Class::Efficiency,
         scope: "tolerates the failure of a minority",
         fence: FenceSource::None(
@@ -210,10 +208,6 @@ pub fn capabilities() -> Capabilities {
         freed_on_death: FreedOnDeath::AfterTtl,
         wakes_by: "messages from a quorum of servers, TTL as backstop; polls where messages are forbidden",
         order: Order::FirstCome("by the waiters' own clocks, except past one whom no quorum reaches"),
-        tells_deletion: false,
-        shared: false,
-        permits: false,
-        several: false,
-        cells: false,
+        ..Capabilities::new(STORE, "redlock://HOST1,HOST2,HOST3,…")
     }
 }

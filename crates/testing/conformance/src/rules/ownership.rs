@@ -112,7 +112,7 @@ pub async fn o2_an_owner_value_counts_only_for_its_own_lock(site: &dyn Site) -> 
         assert!(matches!(answer, Renewal::Lost(_)), "{answer:?}");
     }
 
-    if store.any_client_renews() {
+    if store.capabilities().any_client_renews() {
         let answer = store.detach(&mistaken).await.expect("an answer");
         assert!(matches!(answer, None | Some(Renewal::Lost(_))), "{answer:?}");
     }

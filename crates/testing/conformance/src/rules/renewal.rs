@@ -178,7 +178,7 @@ pub async fn r2_a_guard_dropped_with_its_runtime_is_freed(site: &dyn Site) -> Ve
 pub async fn r2_a_detached_lease_belongs_to_all_who_know_its_owner_value(site: &dyn Site) -> Verdict {
     let a = locks(site).await.without_takeover();
     let b = locks(site).await;
-    if !a.store().any_client_renews() {
+    if !a.capabilities().any_client_renews() {
         return Err(DoesNotApply("only the client that claimed a lock can renew it"));
     }
 

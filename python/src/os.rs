@@ -22,7 +22,7 @@ mod unix {
 
     /// Where the directory store at `path` has the locks of `namespace`.
     pub(crate) fn lock_directory(path: &str, namespace: &Namespace) -> Option<PathBuf> {
-        Some(fencepost_local::DirectoryConfig::new(path).directory_of(namespace))
+        Some(fencepost_local::directory_of(path.as_ref(), namespace))
     }
 }
 

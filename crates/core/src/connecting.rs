@@ -12,8 +12,6 @@ mod masking;
 pub mod primary;
 pub mod scheme;
 pub mod secret;
-#[cfg(feature = "tls")]
-pub mod secured;
 pub mod single_flight;
 #[cfg(feature = "tls")]
 pub mod tls;

@@ -37,9 +37,9 @@ mod requests;
 mod stores;
 mod time;
 
-pub use connecting::{scheme, secret, url};
 #[cfg(feature = "tls")]
-pub use connecting::{secured, tls};
+pub use connecting::tls;
+pub use connecting::{scheme, secret, url};
 pub use contract::{
     capabilities, cells, claim, diagnosis, error, fence, layer, limits, listing, name, owner, pruning, purpose, store,
 };

@@ -1,6 +1,7 @@
-//! Everything that is specific to one store, such as its settings, migrations, fenced tables and transaction guards.
+//! Everything that is specific to one store, such as its migrations, fenced tables and transaction guards.
 //!
-//! You don't need these modules to take locks, since [`Locks::open`](crate::Locks::open) selects the store by its URL.
+//! You don't need these modules to take locks, since a store is selected and configured by its URL and
+//! [`Locks::builder`](crate::Locks::builder).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), fencepost::Error> {

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use fencepost::url::dialect::Meaning;
-use fencepost_postgres::{Migrated, PostgresConfig};
+use fencepost_postgres::Migrated;
 
 use crate::{
     arguments::Global,
@@ -31,15 +31,11 @@ pub(crate) struct Migrate {
 /// Creates or upgrades the tables, or prints the SQL for that.
 pub(crate) fn migrate(global: &Global, args: &Migrate) -> Ending {
     runtime::run(global, async {
-        let mut url = database::url(global, args.print)?;
+        let url = database::url(global, args.print)?;
         if args.print {
-            // The script needs no connection, and a typed configuration has no place for these options.
-            url.translate(&[("cleanup crl sslcrl sslcrldir", Meaning::Ignored)])?;
-            let config = PostgresConfig::from_url(url)?;
             let script = match args.from {
-                None => fencepost_postgres::script(&config),
-                Some(from) => fencepost_postgres::upgrade_script(&config, from)
-                    .ok_or_else(|| Ending::usage(format!("there is no upgrade from version {from} to this version")))?,
+                None => fencepost_postgres::script(url)?,
+                Some(from) => fencepost_postgres::upgrade_script(url, from)?,
             };
             return Ok(stdout::print(&script));
         }

@@ -1,5 +1,6 @@
 //! TLS for all stores: a [`Policy`] from the URL, and a client from the files that it names.
 
+mod diagnosed;
 mod identity;
 mod policy;
 mod provider;
@@ -23,6 +24,7 @@ use x509_cert::{crl::CertificateList, der::Decode};
 pub use self::provider::HIDES_PROVIDERS;
 use self::verifier::Verifier;
 pub use self::{
+    diagnosed::diagnosed,
     identity::identity,
     policy::{OPTIONS, Policy, SslMode, Verify},
     provider::provider,

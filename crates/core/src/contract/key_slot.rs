@@ -13,3 +13,16 @@ pub fn slot(key: &str) -> u16 {
     let hashed = tag.filter(|tag| !tag.is_empty()).unwrap_or(key);
     CRC.checksum(hashed.as_bytes()) % SLOTS as u16
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first number is the specification's check value, and the second the reply of `CLUSTER KEYSLOT`.
+    #[test]
+    fn a_key_has_the_slot_of_its_tag() {
+        assert_eq!(["123456789", "foo", "shop:{foo}:queue"].map(slot), [0x31C3, 12182, 12182]);
+        assert_eq!(["foo{{bar}}zap", "foo{bar}{zap}"].map(slot), ["{bar", "bar"].map(slot));
+        assert_ne!(slot("{}foo"), slot("{}bar"), "an empty tag doesn't count");
+    }
+}

@@ -38,7 +38,7 @@ use crate::{
     name::LockName,
     requests::presence::Presence,
     store::BoxFuture,
-    url::{StoreUrl, settings::invalid},
+    url::StoreUrl,
 };
 pub use crate::{engine::Kind, os::names_from};
 
@@ -79,18 +79,6 @@ const REMEMBERED: usize = 1024;
 /// [`ErrorKind::InvalidInput`] if it is neither yes nor no.
 pub fn take_option(url: &mut StoreUrl) -> Result<bool, Error> {
     Ok(url.take_switch("cleanup")?.unwrap_or(true))
-}
-
-/// Like [`take_option`], for a URL that becomes a value of the type `config`, which has no field for the option.
-///
-/// # Errors
-/// [`ErrorKind::InvalidInput`] unless it is missing or yes.
-pub fn refuse_disabling(url: &mut StoreUrl, config: &str) -> Result<(), Error> {
-    if take_option(url)? {
-        return Ok(());
-    }
-    Err(invalid(format!("a `{config}` cannot hold `cleanup=no`"))
-        .advise("open the store by its URL, or remove the option and call `disable_cleanup` on the store"))
 }
 
 /// A number from 0 up to 1. It comes from the clock, since the children of a fork would all draw the same random one.

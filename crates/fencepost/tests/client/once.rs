@@ -19,7 +19,6 @@ use fencepost::{
     once::{Begun, NotKept, Ran, Refusal},
     url::StoreUrl,
 };
-use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{PostgresServer, RedisServer};
 
 use crate::{
@@ -52,8 +51,7 @@ async fn slow_to_change(space: &str) -> Locks<fencepost::Correctness> {
 #[ignore = "needs PostgreSQL"]
 async fn nothing_is_begun_by_a_role_that_may_lock_and_not_remember() {
     let server = PostgresServer::start();
-    let config = PostgresConfig::from_url(StoreUrl::parse(&server.url("postgres")).unwrap()).unwrap();
-    fencepost_postgres::migrate(&config).await.unwrap();
+    fencepost_postgres::migrate_url(StoreUrl::parse(&server.url("postgres")).unwrap()).await.unwrap();
     assert_matches!(ran(&server.url("postgres")).await, (Ok(Ran::Now(_)), true), "its owner may do both");
     server.sql(
         "postgres",

@@ -26,8 +26,7 @@ async fn on_redis() {
 async fn on_postgres() {
     let server = PostgresServer::start_with(&["max_connections=450"]);
     let url = server.url("postgres");
-    let config = fencepost_postgres::PostgresConfig::from_url(StoreUrl::parse(&url).unwrap()).unwrap();
-    fencepost_postgres::migrate(&config).await.unwrap();
+    fencepost_postgres::migrate_url(StoreUrl::parse(&url).unwrap()).await.unwrap();
     all_get_a_lock(&url, || server.kill(), || server.launch()).await;
 }
 

@@ -6,12 +6,12 @@ use fencepost::{
     Locks,
     url::{StoreUrl, parse_span},
 };
-use fencepost_denokv::DenoKvConfig;
-use fencepost_etcd::EtcdConfig;
-use fencepost_mysql::MysqlConfig;
-use fencepost_postgres::PostgresConfig;
-use fencepost_redis::{RedisConfig, SentinelConfig, redlock::RedlockConfig};
-use fencepost_zookeeper::ZooKeeperConfig;
+use fencepost_denokv::internal::DenoKvConfig;
+use fencepost_etcd::internal::EtcdConfig;
+use fencepost_mysql::internal::MysqlConfig;
+use fencepost_postgres::internal::PostgresConfig;
+use fencepost_redis::internal::{RedisConfig, RedlockConfig, SentinelConfig};
+use fencepost_zookeeper::internal::ZooKeeperConfig;
 
 /// The pages with the URLs that they describe. The URLs use TLS, so that the TLS settings count too.
 const PAGES: &[(&str, &[&str])] = &[

@@ -144,8 +144,7 @@ async fn etcd_is_measured_next_to_its_requests_and_left_clean() {
 async fn postgres_is_measured_next_to_its_statements_and_left_clean() {
     let server: PostgresServer = set_up::POSTGRES.start_as(&["shared_preload_libraries=pg_stat_statements"]);
     let url = server.url("postgres");
-    let config = fencepost_postgres::PostgresConfig::from_url(fencepost::url::StoreUrl::parse(&url).unwrap()).unwrap();
-    fencepost_postgres::migrate(&config).await.unwrap();
+    fencepost_postgres::migrate_url(fencepost::url::StoreUrl::parse(&url).unwrap()).await.unwrap();
     let report = measured(&small(&url)).await;
     assert_eq!(report.outcomes[1].against.len(), 2, "bare, and with the conditions of a lock");
     assert_eq!(report.outcomes[4].against.len(), 2, "a round trip, and a confirmed hand-over");
@@ -236,8 +235,7 @@ async fn transfers_are_measured_with_a_lock_and_without_and_lose_nothing() {
         set_up::POSTGRES.start_as(&["max_connections=40", "shared_preload_libraries=pg_stat_statements"]);
     postgres.sql("postgres", "CREATE EXTENSION pg_stat_statements");
     let beside = postgres.url("postgres");
-    let config = fencepost_postgres::PostgresConfig::from_url(StoreUrl::parse(&beside).unwrap()).unwrap();
-    fencepost_postgres::migrate(&config).await.unwrap();
+    fencepost_postgres::migrate_url(StoreUrl::parse(&beside).unwrap()).await.unwrap();
     let only = vec![Work::Transfers];
     let plan = Plan {
         only,

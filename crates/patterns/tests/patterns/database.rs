@@ -6,7 +6,6 @@ use std::sync::{
 };
 
 use fencepost::url::StoreUrl;
-use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{PostgresServer, Shared};
 use tokio_postgres::{Client, NoTls};
 
@@ -30,8 +29,7 @@ impl Database {
     /// A database with Fencepost's tables for locks and cells.
     pub(crate) async fn of_locks() -> Self {
         let database = Self::new();
-        let config = PostgresConfig::from_url(StoreUrl::parse(&database.url()).unwrap()).unwrap();
-        fencepost_postgres::migrate(&config).await.unwrap();
+        fencepost_postgres::migrate_url(StoreUrl::parse(&database.url()).unwrap()).await.unwrap();
         database
     }
 

@@ -3,7 +3,6 @@
 use std::{thread, time::Duration};
 
 use fencepost::{LockName, claim::SERVICE_KEEPS_LABEL, url::StoreUrl};
-use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{EtcdCluster, PostgresServer, RedisServer, ZooKeeperServer};
 use serde_json::json;
 
@@ -33,9 +32,8 @@ fn locks_are_handed_over_and_leases_outlive_an_update_on_every_store() {
 /// The URL of the server, after its tables are made.
 pub(crate) fn with_tables(server: &PostgresServer) -> String {
     let url = server.url("postgres");
-    let config = PostgresConfig::from_url(StoreUrl::parse(&url).unwrap()).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(fencepost_postgres::migrate(&config)).unwrap();
+    runtime.block_on(fencepost_postgres::migrate_url(StoreUrl::parse(&url).unwrap())).unwrap();
     url
 }
 

@@ -33,7 +33,7 @@ use tokio::sync::Mutex;
 use url::Url;
 
 use crate::{
-    config::{DenoKvConfig, SecuredConfig},
+    config::DenoKvConfig,
     failure::{STORE, broken, malformed, misconfigured, refused, unavailable},
     keys,
     messages::{
@@ -54,7 +54,7 @@ const MAX_REDIRECTS: usize = 5;
 /// The versionstamp of a value, which you pass to [`Database::set`] to write only if the value is unchanged.
 pub type Stamp = [u8; 10];
 
-/// A client that reads and writes plain Deno KV values, for tools and benchmarks. You don't need it to take locks.
+/// A client that reads and writes plain Deno KV values.
 pub struct Database {
     http: Http<Full<Bytes>>,
     url: String,
@@ -69,25 +69,9 @@ pub struct Database {
 }
 
 impl Database {
-    /// Connects to the server that `config` names.
-    ///
-    /// # Errors
-    /// The same as for [`DenoKvStore::open`](crate::DenoKvStore::open).
-    pub async fn open(config: &DenoKvConfig) -> Result<Arc<Self>, Error> {
-        Self::open_secured(&config.secured()).await
-    }
-
-    /// The same with all that a URL can say about TLS.
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open).
-    #[doc(hidden)] // for `fencepost bench`
+    /// Connects to the server at `url`.
     pub async fn open_url(url: StoreUrl) -> Result<Arc<Self>, Error> {
-        Self::open_secured(&DenoKvConfig::read(url)?).await
-    }
-
-    async fn open_secured(config: &SecuredConfig) -> Result<Arc<Self>, Error> {
-        let database = Arc::new(Self::new(config, BootClock::shared())?);
+        let database = Arc::new(Self::new(&DenoKvConfig::from_url(url)?, BootClock::shared())?);
         database.connect().await?;
         Ok(database)
     }
@@ -126,11 +110,11 @@ impl Database {
 }
 
 impl Database {
-    pub(crate) fn new(config: &SecuredConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+    pub(crate) fn new(config: &DenoKvConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         Ok(Self {
-            http: Http::new(STORE, config.policy.clone(), 1)?,
-            url: config.http_url(),
-            token: config.secret.clone(),
+            http: Http::new(STORE, config.tls.clone(), 1)?,
+            url: config.http_url.clone(),
+            token: config.token.clone(),
             timeout: config.timeout,
             clock,
             time: ServerClock::default(),

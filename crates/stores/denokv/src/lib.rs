@@ -16,6 +16,12 @@
 //! - *Connections*: a client has one, opens more under load, and needs another while it waits.
 //!
 //! `docs/stores/denokv.md` describes the URL options, how a resource checks a fence, and what can still go wrong.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::denokv` shows in its documentation is public API. Hidden items serve Fencepost's own crates, and
+//! can change in any release.
 
 mod backend;
 mod config;
@@ -26,31 +32,49 @@ mod keys;
 mod listing;
 mod messages;
 mod route;
-mod store;
 mod values;
 mod watch;
 
 use std::sync::Arc;
 
 use fencepost_core::{
+    capabilities::Capabilities,
+    engine::{self, Engine},
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
+    tls,
 };
 
-pub use crate::{
-    config::{DenoKvConfig, Tls},
-    connection::{Database, Stamp},
-    store::{DenoKvStore, capabilities},
-};
+use crate::{backend::DenoKv, config::DenoKvConfig, connection::Database, failure::STORE};
+
+/// For `fencepost bench` and for the tests of other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        config::DenoKvConfig,
+        connection::{Database, Stamp},
+    };
+}
 
 /// Lets `Locks::open` open `denokv:` and `denokvs:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["denokv", "denokvs"], capabilities, open };
 
-fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+/// Returns what Deno KV supports and guarantees, without connecting to it.
+pub fn capabilities() -> Capabilities {
+    Capabilities {
+        scope: "one server",
+        wakes_by: "a watch of one key for each client",
+        ..engine::capabilities(STORE, "denokv://HOST:PORT")
+    }
+}
+
+fn open(Opening { url, namespace, clock }: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let config = DenoKvConfig::read(opening.url)?;
-        let store = DenoKvStore::open_secured(&config, &opening.namespace, opening.clock).await?;
-        Ok(config.diagnosed(Arc::new(store)))
+        let config = DenoKvConfig::from_url(url)?;
+        let database = Arc::new(Database::new(&config, clock.clone())?);
+        database.connect().await.map_err(|error| error.in_store(STORE))?;
+        let engine = Engine::new(DenoKv { database, namespace }, capabilities(), clock);
+        Ok(tls::diagnosed(engine, config.tls.as_ref()))
     })
 }

@@ -9,11 +9,11 @@ use fencepost_core::{
 use tonic::Response;
 
 use crate::{
-    EtcdConfig,
     api::{
         self, NO_PUTS, TxnRequest, WATCH, WatchCreateRequest, WatchRequest, WatchResponse, changed_by, created_by,
         exactly, none_below, put, txn_if,
     },
+    config::EtcdConfig,
     connection::Connection,
     failure::{self, Failure},
 };
@@ -29,9 +29,9 @@ impl BareEtcd {
     /// Connects, and grants a lease of three hours.
     ///
     /// # Errors
-    /// As [`EtcdStore::open`](crate::EtcdStore::open).
+    /// As `Locks::open`.
     pub async fn connect(config: &EtcdConfig) -> Result<Self, Error> {
-        let connection = Arc::new(Connection::new(&config.secured(), BootClock::shared())?);
+        let connection = Arc::new(Connection::new(config, BootClock::shared())?);
         // Nobody renews it, and a benchmark can take more than an hour.
         let lease = connection.grant_lease(3 * 3600).await.map_err(|failure| failure.error(Operation::Open, None))?.id;
         Ok(Self { connection, lease })

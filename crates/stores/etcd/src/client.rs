@@ -9,7 +9,7 @@ use fencepost_core::{batches::RenewalLimit, claim_path::PathChoice, clock::Clock
 use tokio::sync::Semaphore;
 
 use crate::{
-    api::MAX_TXN_OPS, batch::BatchSender, claims::Claims, config::SecuredConfig, connection::Connection, keys::Keys,
+    api::MAX_TXN_OPS, batch::BatchSender, claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys,
     listener::Listener, sessions::Sessions,
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// Starts the listener, but sends nothing yet.
-    pub(crate) fn new(config: &SecuredConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+    pub(crate) fn new(config: &EtcdConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let connection = Arc::new(Connection::new(config, clock.clone())?);
         let keys = Keys::new(namespace, config.recipe);
         let claims = Arc::new(Claims::new(keys.clone()));

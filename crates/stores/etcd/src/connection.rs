@@ -47,7 +47,7 @@ use self::{
 use crate::{
     api,
     api::AuthenticateRequest,
-    config::{EtcdConfig, SecuredConfig},
+    config::EtcdConfig,
     failure::{self, Cause, Failure},
 };
 
@@ -117,23 +117,18 @@ impl MemberChannel {
 }
 
 impl Connection {
-    pub(crate) fn new(config: &SecuredConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
-        if config.members.is_empty() {
-            return Err(settings::invalid("the settings name no member of etcd"));
-        }
-
-        let config =
-            config.with(EtcdConfig { timeout: config.timeout.min(settings::MAX_TIMEOUT), ..config.config.clone() });
-        let files = config.policy.as_ref().map(Policy::paths).unwrap_or_default();
+    pub(crate) fn new(config: &EtcdConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+        let config = config.clone();
+        let files = config.tls.as_ref().map(Policy::paths).unwrap_or_default();
         // Clients with the same list of members spread over them.
         let member = fastrand::usize(..config.members.len());
 
         Ok(Self {
-            logins: Logins::new(config.timeout, config.policy.is_some(), clock.clone()),
+            logins: Logins::new(config.timeout, config.tls.is_some(), clock.clone()),
             members: config.members.clone(),
-            user: config.login.clone().map(|(user, _)| user),
-            password: config.secret.clone(),
-            tls: config.policy.is_some(),
+            user: config.user.clone(),
+            password: config.password.clone(),
+            tls: config.tls.is_some(),
             timeout: config.timeout,
             connect_timeout: config.connect_timeout,
             endpoints: Files::read(files, move || endpoints(&config))?,

@@ -17,12 +17,18 @@
 //! - *Losing a lock*: a dead holder's lock and a dead waiter's place are free when the session ends, up to a second
 //!   after the TTL. If a lock is broken, its key deleted or its etcd lease revoked, a watch tells the holder at once.
 //!   That watch starts 50 to 100 ms after the grant, and includes all events since the grant.
-//! - *Other programs' keys* under a lock's prefix have no effect, unless you choose [`Recipe::Etcd`].
+//! - *Other programs' keys* under a lock's prefix have no effect, unless the URL has `recipe=etcd`.
 //! - *Expiry*: only the time that passes on the leader counts, not the time of day. A new leader gives every lease its
 //!   whole TTL again, unless lease checkpoints are on.
 //! - *Connections*: a client connects to one member, and tries the next if that fails or has no leader.
 //!
 //! `docs/stores/etcd.md` describes the URL options, the permissions, and how to operate the cluster.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::etcd` shows in its documentation is public API. Hidden items serve Fencepost's own crates, and
+//! can change in any release.
 
 mod api;
 mod attempt;
@@ -64,15 +70,20 @@ use fencepost_core::{
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
+    tls,
 };
 
-#[doc(hidden)] // for `fencepost bench`
-pub use crate::bare::BareEtcd;
-pub use crate::{
-    config::{EtcdConfig, Recipe, Tls},
-    guard::EtcdGuard,
+pub use crate::guard::EtcdGuard;
+use crate::{
+    config::{EtcdConfig, Recipe},
     store::EtcdStore,
 };
+
+/// For `fencepost bench` and for the tests of other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{bare::BareEtcd, config::EtcdConfig};
+}
 
 const STORE: &str = "etcd";
 
@@ -106,8 +117,8 @@ fn capabilities_of(recipe: Recipe) -> Capabilities {
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let config = EtcdConfig::read(opening.url)?;
-        let store = EtcdStore::open_secured(&config, &opening.namespace, opening.clock).await?;
-        Ok(config.diagnosed(Arc::new(store)))
+        let config = EtcdConfig::from_url(opening.url)?;
+        let store = EtcdStore::open(&config, &opening.namespace, opening.clock).await?;
+        Ok(tls::diagnosed(store, config.tls.as_ref()))
     })
 }

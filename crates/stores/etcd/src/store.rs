@@ -6,86 +6,34 @@ use fencepost_core::{
     capabilities::Capabilities,
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
-    clock::{BootClock, Clock},
+    clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
     pruning::Pruning,
-    purpose::{Correctness, TypedStore},
     store::{BoxFuture, Guard, LossReporter, Store},
     task,
 };
 use futures_util::TryFutureExt;
 
 use crate::{
-    api::exactly,
-    claiming,
-    client::Client,
-    config::{EtcdConfig, SecuredConfig},
-    detaching, diagnosis,
-    failure::Failure,
-    guard::EtcdGuard,
-    listing, permits, release, renewal,
+    api::exactly, claiming, client::Client, config::EtcdConfig, detaching, diagnosis, failure::Failure,
+    guard::EtcdGuard, listing, permits, release, renewal,
 };
 
-/// A store that keeps locks in an etcd cluster, and uses the revision that created a holder's key as its fence.
-///
-/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
-/// Dropping it stops its background work, so its locks expire after their TTL.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_etcd as etcd; } }
-/// use fencepost::{Namespace, stores::etcd::{EtcdConfig, EtcdStore}};
-///
-/// let config = EtcdConfig::new(["10.0.0.5:2379", "10.0.0.6:2379", "10.0.0.7:2379"]);
-/// let store = EtcdStore::open(&config, &Namespace::default()).await?;
-/// # Ok(()) }
-/// ```
+/// Keeps locks in an etcd cluster, and uses the revision that created a holder's key as its fence. Dropping it stops its
+/// background work, so its locks expire after their TTL.
 #[derive(Debug)]
-pub struct EtcdStore {
+pub(crate) struct EtcdStore {
     client: Arc<Client>,
     capabilities: Capabilities,
 }
 
 impl EtcdStore {
     /// Connects to one of the members, and checks that the cluster has a majority and that you may read the namespace.
-    ///
-    /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if the cluster does not reply in time,
-    /// `PermissionDenied` if the login or the read is rejected, `InvalidInput` if a setting or TLS file is unusable,
-    /// and `Misconfigured` if TLS fails or the server is not etcd.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open(config: &EtcdConfig, namespace: &Namespace) -> Result<Self, Error> {
-        Self::open_with_clock(config, namespace, BootClock::shared()).await
-    }
-
-    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_with_clock(
-        config: &EtcdConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured(&config.secured(), namespace, clock).await
-    }
-
-    pub(crate) async fn open_secured(
-        config: &SecuredConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn open(config: &EtcdConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let client = Arc::new(Client::new(config, namespace, clock)?);
         // Reads a single key. For a range, the server would scan every lock since its last compaction.
         let first_read = client.connection.range(exactly(&client.keys.all())).await;
@@ -173,10 +121,6 @@ impl Store for EtcdStore {
             self.client.connection.close();
         })
     }
-}
-
-impl TypedStore for EtcdStore {
-    type Serves = Correctness;
 }
 
 impl Drop for EtcdStore {

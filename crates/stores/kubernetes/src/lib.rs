@@ -5,6 +5,12 @@
 //! fence. The client logs in with the pod's service account or a kubeconfig, so all you have to call is `Locks::open`.
 //!
 //! `docs/stores/kubernetes.md` has the manifests that grant the permissions, the URL options and the limits.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::kubernetes` shows in its documentation is public API. Hidden items serve Fencepost's own crates,
+//! and can change in any release.
 
 mod api;
 mod backend;

@@ -1,6 +1,6 @@
 //! The options of a `file:` URL.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use fencepost_core::{
     cleanup,
@@ -11,47 +11,28 @@ use fencepost_core::{
 
 use crate::{failure::STORE, keys::encode};
 
-/// The settings of a `file:` URL as a builder, which you pass to [`DirectoryStore::open`](crate::DirectoryStore::open).
+/// The settings in a URL.
 #[derive(Clone, Debug)]
-pub struct DirectoryConfig {
+pub(crate) struct DirectoryConfig {
+    /// An absolute path.
     pub(crate) path: PathBuf,
+    /// Whether the directory may be on a network file system.
     pub(crate) network: bool,
+    /// Whether fences are at least the current time in microseconds.
     pub(crate) by_clock: bool,
+    /// Whether this client removes expired cells and the files of unused locks.
     pub(crate) cleans_up: bool,
 }
 
+/// Returns the subdirectory of `base` that holds the locks of `namespace`.
+pub fn directory_of(base: &Path, namespace: &Namespace) -> PathBuf {
+    base.join(encode(namespace.as_str()))
+}
+
 impl DirectoryConfig {
-    /// Returns the subdirectory that holds the locks of `namespace`, for example to inspect its files.
-    pub fn directory_of(&self, namespace: &Namespace) -> PathBuf {
-        self.path.join(encode(namespace.as_str()))
-    }
-
-    /// Keeps the locks in the directory at `path`, which the first lock creates if it is missing.
-    pub fn new(path: impl Into<PathBuf>) -> Self {
+    #[cfg(test)]
+    pub(crate) fn new(path: &Path) -> Self {
         Self { path: path.into(), network: false, by_clock: false, cleans_up: true }
-    }
-
-    /// Accepts a directory on a network file system, as `network=yes` in a URL does.
-    ///
-    /// Locks and fences still work only within one host, so use this only if no other host writes to the directory.
-    pub fn on_network(mut self, accept: bool) -> Self {
-        self.network = accept;
-        self
-    }
-
-    /// Keeps fences rising even after the directory is removed or restored, as `fence=clock` in a URL does.
-    ///
-    /// Fences are then at least the current time in microseconds. Set this in all clients of the directory.
-    pub fn fences_follow_clock(mut self, by_clock: bool) -> Self {
-        self.by_clock = by_clock;
-        self
-    }
-
-    /// Sets whether the client removes expired cells, and the files of locks that have been unused for 30 days. It does
-    /// by default, so pass `false` if you would rather run `fencepost prune` yourself.
-    pub fn cleanup(mut self, cleans_up: bool) -> Self {
-        self.cleans_up = cleans_up;
-        self
     }
 
     /// Reads `file:/path` and `file:///path`, with the options `network=yes`, `fence=clock` and `cleanup=no`.
@@ -65,10 +46,12 @@ impl DirectoryConfig {
             return refuse(message, "write file:/PATH, with one slash or three".to_owned());
         }
 
-        let config = Self::new(url.path())
-            .on_network(url.take_switch("network")?.unwrap_or(false))
-            .cleanup(cleanup::take_option(&mut url)?)
-            .fences_follow_clock(fences_follow_clock(&mut url)?);
+        let config = Self {
+            path: url.path().into(),
+            network: url.take_switch("network")?.unwrap_or(false),
+            cleans_up: cleanup::take_option(&mut url)?,
+            by_clock: fences_follow_clock(&mut url)?,
+        };
         if !config.path.is_absolute() {
             let message =
                 format!("{url} has a relative path, which could lead to a different directory in each process");
@@ -81,8 +64,6 @@ impl DirectoryConfig {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn read(url: &str) -> Result<DirectoryConfig, Error> {

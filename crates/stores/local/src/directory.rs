@@ -19,7 +19,7 @@ use rustix::{
 };
 
 use crate::{
-    config::DirectoryConfig,
+    config::{DirectoryConfig, directory_of},
     failure::{Failure, STORE},
     file_system::FileSystem,
     files::{self, as_errno},
@@ -41,10 +41,8 @@ pub(crate) struct Site {
 
 impl Site {
     /// The site of `namespace`. Refuses a directory that cannot have locks.
-    pub(crate) fn of(mut config: DirectoryConfig, namespace: &Namespace) -> Result<Self, Error> {
-        // The working directory can change.
-        config.path = std::path::absolute(&config.path).map_err(|error| failed("finding", &config.path, &error))?;
-        let path = config.directory_of(namespace);
+    pub(crate) fn of(config: DirectoryConfig, namespace: &Namespace) -> Result<Self, Error> {
+        let path = directory_of(&config.path, namespace);
         let DirectoryConfig { path: base, network, by_clock, cleans_up } = config;
         if is_directory(&base)? && !network {
             refuse_network(&base)?;

@@ -6,10 +6,10 @@
 //!
 //! # What to expect
 //!
-//! - *One host*: the store refuses network file systems, unless you set [`DirectoryConfig::on_network`].
+//! - *One host*: the store refuses network file systems, unless the URL has `network=yes`.
 //! - *Fences* keep rising after `kill -9`, a crash of the machine, or the removal of a lock's file. They can repeat if
 //!   the directory itself is set back: if it is removed, restored from a backup or snapshot, or lost with a `tmpfs`, or
-//!   if a lock's file is overwritten with an older copy. [`DirectoryConfig::fences_follow_clock`] prevents that. If the
+//!   if a lock's file is overwritten with an older copy. The URL option `fence=clock` prevents that. If the
 //!   store notices such a change, it fails with [`Corrupt`](fencepost_core::error::ErrorKind::Corrupt).
 //! - *Order*: waiters are served in order, across processes. A dead waiter is passed over at once, but a stopped one
 //!   (SIGSTOP) keeps its turn, just as a stopped holder keeps its lock.
@@ -39,6 +39,12 @@
 //! # Other operating systems
 //!
 //! On macOS, waiters poll every 50 ms, and holders once a second. The store is not available on Windows.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::file` shows in its documentation is public API. Hidden items serve Fencepost's own crates, and
+//! can change in any release.
 
 mod cells;
 mod claiming;
@@ -77,10 +83,10 @@ use fencepost_core::{
     store::{BoxFuture, Store},
 };
 
-pub use crate::{
-    config::DirectoryConfig,
-    store::{DirectoryStore, capabilities},
-};
+#[doc(hidden)] // for the Python package
+pub use crate::config::directory_of;
+pub use crate::store::capabilities;
+use crate::{config::DirectoryConfig, store::DirectoryStore};
 
 /// Lets `Locks::open` open `file:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["file"], capabilities, open };

@@ -19,7 +19,6 @@ use fencepost_core::{
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
     pruning::Pruning,
-    purpose::{Correctness, TypedStore},
     store::{BoxFuture, LossReporter, Store},
 };
 
@@ -36,25 +35,10 @@ use crate::{
     shared, waiting,
 };
 
-/// A store that keeps locks in a directory on this host, and issues a fence with every grant.
-///
-/// `Locks::open` creates one from a `file:` URL. To configure it in code instead, open it yourself and pass it to
-/// `Locks::with_store`. Each store is a separate client, so two of them exclude each other even within one process.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// # mod fencepost { pub use fencepost_core::{clock, name::Namespace};
-/// #     pub mod stores { pub use fencepost_local as file; } }
-/// use fencepost::{Namespace, clock::BootClock, stores::file::{DirectoryConfig, DirectoryStore}};
-///
-/// let config = DirectoryConfig::new("/var/lib/shop/locks").fences_follow_clock(true);
-/// let store = DirectoryStore::open(config, &Namespace::default(), BootClock::shared())?;
-/// # Ok(()) }
-/// ```
+/// Keeps locks in a directory on this host. Each store is a separate client, so two of them exclude each other even within
+/// one process.
 #[derive(Debug)]
-pub struct DirectoryStore {
+pub(crate) struct DirectoryStore {
     site: Site,
     clock: Arc<dyn Clock>,
     capabilities: Capabilities,
@@ -91,7 +75,7 @@ impl DirectoryStore {
     /// Fails with [`ErrorKind::ForeignValue`] if something else is in the directory's place, with
     /// [`ErrorKind::Misconfigured`] on a network file system that `config` does not accept, or with
     /// [`ErrorKind::Corrupt`] if the file that records the directory's fences is damaged.
-    pub fn open(config: DirectoryConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+    pub(crate) fn open(config: DirectoryConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let store = Self {
             site: Site::of(config, namespace)?,
             clock,
@@ -121,10 +105,6 @@ impl DirectoryStore {
         }
         Ok(self.client.get_or_init(|| client))
     }
-}
-
-impl TypedStore for DirectoryStore {
-    type Serves = Correctness;
 }
 
 impl Store for DirectoryStore {

@@ -7,14 +7,11 @@ use fencepost_core::{
 };
 use mysql_async::Conn;
 
-use crate::{
-    config::{MysqlConfig, SecuredConfig},
-    login::Login,
-};
+use crate::{config::MysqlConfig, login::Login};
 
 /// The first server of a URL.
 #[derive(Debug)]
-pub struct BareMysql(SecuredConfig);
+pub struct BareMysql(MysqlConfig);
 
 impl BareMysql {
     /// Reads the URL as the store does.
@@ -22,7 +19,7 @@ impl BareMysql {
     /// # Errors
     /// As for [`MysqlConfig::from_url`].
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
-        MysqlConfig::read(url).map(Self)
+        MysqlConfig::from_url(url).map(Self)
     }
 
     /// Connects with the store's login and TLS.

@@ -23,7 +23,7 @@ use fencepost_core::{
 };
 
 use crate::{
-    config::SecuredConfig,
+    config::MysqlConfig,
     connection::Connection,
     failure::{self, FENCE_ADVICE, Failure, STORE, unless_conflict},
     liveness_lock::LivenessLock,
@@ -66,11 +66,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(
-        config: &SecuredConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Arc<Self>, Error> {
+    pub(crate) fn new(config: &MysqlConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
         Ok(Arc::new(Self {
             connection: Connection::new(config, clock.clone())?,
             namespace: namespace.clone(),

@@ -2,17 +2,16 @@
 
 mod dialect;
 
-use std::{fmt, ops::Deref, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use fencepost_core::{
     cleanup,
     error::Error,
     secret::Secret,
-    secured::Secured,
     tls::{Policy, SslMode},
     url::{
         StoreUrl,
-        settings::{self, IDLE_TIMEOUT, host_and_port, invalid, limit},
+        settings::{self, host_and_port, invalid, limit},
     },
 };
 use mysql_async::{Opts, OptsBuilder};
@@ -25,136 +24,77 @@ const KNOWN: &str = "mode, cleanup, user, password_file, socket, timeout, connec
     cert, key, crl and tls_verify";
 
 /// Decides whether a lock also ends with the connection of its holder.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
     /// A lock expires after its TTL unless it is renewed, so it survives a broken connection.
-    #[default]
     Lease,
     /// A lock also ends with the client's connection, so a dead holder's lock is free at once. The price is that a
     /// restart or a failover frees every lock.
     Session,
 }
 
-/// The settings for a database, which you pass to [`MysqlStore::open`](crate::MysqlStore::open) to configure the store
-/// in code rather than by URL. Its `Debug` output leaves out secrets.
-#[derive(Clone, PartialEq, Eq)]
+/// The settings in a URL.
+#[derive(Clone, Debug)]
 pub struct MysqlConfig {
     /// The host and port of each server, among which the client looks for the primary.
-    pub hosts: Vec<(String, u16)>,
+    pub(crate) hosts: Vec<(String, u16)>,
     /// The path of a Unix socket to use instead of `hosts`.
-    pub socket: Option<PathBuf>,
-    /// The database's name.
-    pub database: String,
-    /// The user to log in as.
-    pub user: Option<String>,
-    /// The user's password, if the server asks for one.
-    pub password: Option<String>,
-    /// The TLS settings, or `None` to connect without encryption.
-    pub tls: Option<Tls>,
-    /// Whether locks also end with the connection.
-    pub mode: Mode,
+    pub(crate) socket: Option<PathBuf>,
+    pub(crate) database: String,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<Secret>,
+    /// `None` with `sslmode=disable`, and on a socket.
+    pub tls: Option<Policy>,
+    pub(crate) mode: Mode,
+    /// Whether this client removes old rows.
+    pub(crate) cleans_up: bool,
     /// How long to wait for the reply to one statement.
     pub timeout: Duration,
     /// How long connecting may take in total, including all hosts and the login.
     pub connect_timeout: Duration,
-}
-
-/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
-    /// The CA certificates to trust, or `None` to trust the system's.
-    pub ca: Option<PathBuf>,
-    /// The client's certificate and private key, for servers that require one.
-    pub client: Option<(PathBuf, PathBuf)>,
-}
-
-/// A configuration with the settings that only a URL has: a password that can rotate, all those of TLS, and these.
-#[derive(Clone, Debug)]
-pub(crate) struct SecuredConfig {
-    secured: Secured<MysqlConfig>,
     /// How long a client keeps a connection that it does not need.
     pub(crate) idle_timeout: Duration,
 }
 
-impl Deref for SecuredConfig {
-    type Target = Secured<MysqlConfig>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.secured
-    }
-}
-
 impl MysqlConfig {
-    /// Creates settings for one server, without TLS, and with timeouts of 3 s for a reply and 5 s for connecting.
-    pub fn new(host: impl Into<String>, port: u16, database: impl Into<String>) -> Self {
-        Self {
-            hosts: vec![(host.into(), port)],
-            socket: None,
-            database: database.into(),
-            user: None,
-            password: None,
-            tls: None,
-            mode: Mode::Lease,
-            timeout: Duration::from_secs(3),
-            connect_timeout: Duration::from_secs(5),
-        }
-    }
-
-    /// Reads the settings from `mysql://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…]/DATABASE`.
-    ///
-    /// `docs/stores/mysql.md` lists the options. A config has a fixed password, ignores `idle_timeout`, and uses either
-    /// verified TLS or none, so optional TLS is turned off. Open the store by its URL if you need more than that.
-    ///
-    /// # Errors
-    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
-    /// unknown option or one that a config cannot hold, such as `crl` or `cleanup=no`.
+    /// Reads `mysql://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…]/DATABASE`.
     pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
-        cleanup::refuse_disabling(&mut url, "MysqlConfig")?;
-        Self::read(url)?.secured.into_config()
-    }
-
-    pub(crate) fn secured(&self) -> SecuredConfig {
-        let tls = self.tls.clone().map(|tls| Policy::verified(tls.ca, tls.client));
-        let secured = Secured::new(self.clone(), self.password.clone().map(Secret::from), tls);
-        SecuredConfig { secured, idle_timeout: IDLE_TIMEOUT }
-    }
-
-    pub(crate) fn read(mut url: StoreUrl) -> Result<SecuredConfig, Error> {
         let idle_timeout = settings::idle_timeout(&mut url).map_or(Duration::MAX, |span| span.max(MIN_IDLE_TIMEOUT));
         dialect::translate(&mut url)?;
-        // Only removes the option. It is no setting of the connection, but the URLs that `fence-table` gets have it
-        // too.
-        cleanup::take_option(&mut url)?;
-        let hosts = url.hosts().iter().map(|host| host_and_port(host, DEFAULT_PORT));
-        let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
+        let hosts: Vec<_> = match url.hosts() {
+            [] => vec![("127.0.0.1".to_owned(), DEFAULT_PORT)],
+            hosts => hosts.iter().map(|host| host_and_port(host, DEFAULT_PORT)).collect::<Result<_, _>>()?,
+        };
         let database = url.path().trim_start_matches('/').to_owned();
         if database.is_empty() {
             return Err(invalid("the URL names no database").advise("write mysql://USER@HOST/DATABASE"));
         }
 
-        let mut config = Self::new("127.0.0.1", DEFAULT_PORT, database);
-        if !hosts.is_empty() {
-            config.hosts = hosts;
-        }
-
         let (user, password) = settings::credentials(&mut url)?;
-        config.user = user;
-        config.password = password.as_ref().and_then(Secret::initial);
-        config.mode = match url.take("mode").as_deref() {
+        let mode = match url.take("mode").as_deref() {
             None | Some("lease") => Mode::Lease,
             Some("session") => Mode::Session,
             Some(_) => return Err(invalid("the URL option `mode` must be lease or session")),
         };
+        let socket = url.take("socket").map(PathBuf::from);
+        let tls =
+            Policy::for_mode(SslMode::from_url(&mut url)?, &mut url, hosts.iter().map(|(host, _)| host.as_str()))?;
 
-        config.socket = url.take("socket").map(PathBuf::from);
-        config.timeout = limit(&mut url, "timeout", config.timeout)?;
-        config.connect_timeout = limit(&mut url, "connect_timeout", config.connect_timeout)?;
-        let hosts = config.hosts.iter().map(|(host, _)| host.as_str());
-        let tls = Policy::for_mode(SslMode::from_url(&mut url)?, &mut url, hosts)?;
-        config.tls = tls.clone().filter(|tls| !tls.is_optional()).map(|tls| Tls { ca: tls.ca, client: tls.identity });
+        let config = Self {
+            tls: tls.filter(|_| socket.is_none()),
+            hosts,
+            socket,
+            database,
+            user,
+            password,
+            mode,
+            cleans_up: cleanup::take_option(&mut url)?,
+            timeout: limit(&mut url, "timeout", Duration::from_secs(3))?,
+            connect_timeout: limit(&mut url, "connect_timeout", Duration::from_secs(5))?,
+            idle_timeout,
+        };
         url.finish(KNOWN)?;
-        let tls = tls.filter(|_| config.socket.is_none());
-        Ok(SecuredConfig { secured: Secured::new(config, password, tls), idle_timeout })
+        Ok(config)
     }
 
     /// The addresses, for messages; a socket is one.
@@ -187,20 +127,6 @@ impl MysqlConfig {
     }
 }
 
-impl fmt::Debug for MysqlConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MysqlConfig")
-            .field("addresses", &self.addresses())
-            .field("database", &self.database)
-            .field("user", &self.user)
-            .field("tls", &self.tls)
-            .field("mode", &self.mode)
-            .field("timeout", &self.timeout)
-            .field("connect_timeout", &self.connect_timeout)
-            .finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -214,10 +140,10 @@ mod tests {
         let config = parsed("mysql://bob:s%40crt@h1,[::1]:7001/orders?timeout=150ms").unwrap();
         assert_eq!(config.addresses(), ["h1:3306", "[::1]:7001"]);
         assert_eq!(
-            (config.user.as_deref(), config.password.as_deref(), &*config.database),
-            (Some("bob"), Some("s@crt"), "orders")
+            (config.user.as_deref(), config.password.as_ref().and_then(Secret::initial), &*config.database),
+            (Some("bob"), Some("s@crt".into()), "orders")
         );
-        assert_eq!((config.timeout.as_millis(), &config.tls), (150, &None));
+        assert_eq!(config.timeout.as_millis(), 150);
         assert!(!format!("{config:?}").contains("s@crt"));
         assert_eq!(
             parsed("mariadb:///shop?socket=/run/mysqld/mysqld.sock").unwrap().addresses(),
@@ -230,7 +156,7 @@ mod tests {
             "mysql://h/db?sslmode=maybe",
             "mysql://h/db?ca=/a&sslmode=disable",
             "mysql://h/db?x=1",
-            "mysql://h/db?cleanup=no",
+            "mysql://h/db?cleanup=maybe",
             "mysql://h/db?mode=forever",
         ] {
             assert!(parsed(bad).is_err(), "{bad}");
@@ -241,7 +167,7 @@ mod tests {
     fn idle_timeout_takes_the_values_of_rails_too() {
         let seconds = |value| {
             let url = StoreUrl::parse(&format!("mysql://h/db?idle_timeout={value}")).unwrap();
-            MysqlConfig::read(url).unwrap().idle_timeout.as_secs()
+            MysqlConfig::from_url(url).unwrap().idle_timeout.as_secs()
         };
         assert_eq!(["2m", "90", "0", "1ms", "nil"].map(seconds), [120, 90, u64::MAX, 1, 300]);
     }
@@ -249,8 +175,8 @@ mod tests {
     #[test]
     fn an_encrypted_connection_checks_the_server() {
         for url in ["?ssl-mode=REQUIRED", "?ssl-mode=VERIFY_CA&ca=/a", "?ca=/a"] {
-            assert!(parsed(&format!("mysql://h/db{url}")).unwrap().tls.is_some(), "{url}");
+            assert!(!parsed(&format!("mysql://h/db{url}")).unwrap().tls.unwrap().is_optional(), "{url}");
         }
-        assert_eq!(parsed("mysql://h/db?ssl-mode=PREFERRED").unwrap().tls, None);
+        assert!(parsed("mysql://h/db?ssl-mode=PREFERRED").unwrap().tls.unwrap().is_optional());
     }
 }

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use mysql_async::{Conn, Opts};
 
 use crate::{
-    config::{Mode, SecuredConfig},
+    config::{Mode, MysqlConfig},
     epoch::{self, Epoch},
     failure::{self, Cause, Failure},
     idle::Idle,
@@ -64,7 +64,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(config: &SecuredConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+    pub(crate) fn new(config: &MysqlConfig, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let addresses = config.addresses().into_iter().enumerate();
         let (usual, longest) = match config.mode {
             Mode::Lease => (config.timeout, MAX_SILENCE),

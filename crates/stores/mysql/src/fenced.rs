@@ -5,7 +5,7 @@
 //!
 //! # The basic trigger
 //!
-//! [`fence_table`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
+//! [`fence_table_url`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
 //! has to set the column, as in `UPDATE orders SET …, fence = ? WHERE id = ?`. A new holder first writes only its fence
 //! to the row, which shuts out earlier holders, before it reads anything.
 //!
@@ -30,7 +30,7 @@ pub use self::{
     strict::{StrictTable, WRONG_LOCK},
 };
 use crate::{
-    config::{MysqlConfig, SecuredConfig},
+    config::MysqlConfig,
     connection::Connection,
     failure::{Cause, Failure},
     statements::bytes,
@@ -42,7 +42,7 @@ pub const STALE_FENCE: &str = "45FP2";
 /// Describes one of your tables, and the column in which its rows keep their fences.
 ///
 /// Creating one changes nothing in the database. Call [`strict`](Self::strict) and install the result, or pass it to
-/// [`fence_table`] for the basic trigger.
+/// [`fence_table_url`] for the basic trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedTable {
     table: String,
@@ -78,7 +78,7 @@ impl FencedTable {
     }
 
     /// Returns the SQL that adds the column and the basic trigger, as a script for the `mysql` client. Unlike
-    /// [`fence_table`], the script fails if either of them already exists.
+    /// [`fence_table_url`], the script fails if either of them already exists.
     pub fn script(&self) -> String {
         let [column, trigger] = self.statements();
         format!("{column};\nDELIMITER //\n{trigger} //\nDELIMITER ;\n")
@@ -134,27 +134,15 @@ impl FencedTable {
 ///
 /// # Errors
 /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing or its column cannot
-/// hold fences. Connecting can fail as in [`MysqlStore::open`](crate::MysqlStore::open).
+/// hold fences. Connecting can fail as in `Locks::open`.
 ///
 /// # Cancel safety
 /// If you drop the future, the table may have the column but no trigger yet. It is safe to repeat the call.
-pub async fn fence_table(config: &MysqlConfig, table: &FencedTable) -> Result<(), Error> {
-    add_fence(&config.secured(), table).await
-}
-
-/// Like [`fence_table`], but takes a URL, and so supports all its options for TLS and the password.
-///
-/// # Errors
-/// The same as for [`fence_table`]. An invalid URL fails with
-/// [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput).
-///
-/// # Cancel safety
-/// The same as for [`fence_table`].
 pub async fn fence_table_url(url: StoreUrl, table: &FencedTable) -> Result<(), Error> {
-    add_fence(&MysqlConfig::read(url.clone())?, table).await.map_err(|error| url.redact(error))
+    add_fence(&MysqlConfig::from_url(url.clone())?, table).await.map_err(|error| url.redact(error))
 }
 
-async fn add_fence(config: &SecuredConfig, table: &FencedTable) -> Result<(), Error> {
+async fn add_fence(config: &MysqlConfig, table: &FencedTable) -> Result<(), Error> {
     let connection = Connection::new(config, BootClock::shared())?;
     let made = async {
         if !connection.call(table.find_unfit_column()).await?.rows.is_empty() {

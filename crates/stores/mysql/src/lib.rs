@@ -20,6 +20,12 @@
 //!   near the front of a queue, if the server has room.
 //!
 //! `docs/stores/mysql.md` describes the URL options, the permissions, and what a failover can still break.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::mysql` shows in its documentation is public API. Hidden items serve Fencepost's own crates, and
+//! can change in any release.
 
 mod bare;
 mod cells;
@@ -63,18 +69,20 @@ mod watcher;
 use std::sync::Arc;
 
 use fencepost_core::{
-    cleanup::take_option,
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
+    tls,
 };
 
-#[doc(hidden)] // for `fencepost bench`
-pub use crate::bare::BareMysql;
-pub use crate::{
-    config::{Mode, MysqlConfig, Tls},
-    store::{MysqlStore, capabilities, session_capabilities},
-};
+pub use crate::store::{capabilities, session_capabilities};
+use crate::{config::MysqlConfig, store::MysqlStore};
+
+/// For `fencepost bench` and for the tests of other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{bare::BareMysql, config::MysqlConfig};
+}
 
 /// Lets `Locks::open` open `mysql:` and `mariadb:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["mysql", "mariadb"], capabilities, open };
@@ -84,13 +92,8 @@ pub const SESSION_SCHEME: Scheme = Scheme { names: &[], capabilities: session_ca
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let mut url = opening.url;
-        let cleans_up = take_option(&mut url)?;
-        let config = MysqlConfig::read(url)?;
-        let store = MysqlStore::open_secured(&config, &opening.namespace, opening.clock).await?;
-        if !cleans_up {
-            store.disable_cleanup();
-        }
-        Ok(config.diagnosed(Arc::new(store)))
+        let config = MysqlConfig::from_url(opening.url)?;
+        let store = MysqlStore::open(&config, &opening.namespace, opening.clock).await?;
+        Ok(tls::diagnosed(store, config.tls.as_ref()))
     })
 }

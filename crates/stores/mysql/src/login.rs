@@ -29,7 +29,7 @@ use rustls::ClientConfig;
 
 use self::relay::Greeted;
 use crate::{
-    config::SecuredConfig,
+    config::MysqlConfig,
     failure::{self, Failure, STORE},
     os,
 };
@@ -42,12 +42,12 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    pub(crate) fn new(config: &SecuredConfig) -> Result<Self, Error> {
+    pub(crate) fn new(config: &MysqlConfig) -> Result<Self, Error> {
         if !os::HAS_UNIX_SOCKETS {
-            config.policy.iter().try_for_each(driver_tls::check)?;
+            config.tls.iter().try_for_each(driver_tls::check)?;
         }
-        let client = config.policy.as_ref().map(Policy::follow).transpose()?;
-        Ok(Self { password: config.secret.clone(), tls: config.policy.clone().zip(client) })
+        let client = config.tls.as_ref().map(Policy::follow).transpose()?;
+        Ok(Self { password: config.password.clone(), tls: config.tls.clone().zip(client) })
     }
 
     /// Connects and logs in. `options` must have no TLS settings. `limit` is the time that the caller allows.

@@ -7,7 +7,7 @@ use fencepost_core::{
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
     cleanup::Cleanup,
-    clock::{BootClock, Clock},
+    clock::Clock,
     diagnosis::Finding,
     engine,
     error::{Error, Operation},
@@ -15,7 +15,6 @@ use fencepost_core::{
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
     pruning::Pruning,
-    purpose::{Correctness, TypedStore},
     record::records,
     store::{BoxFuture, LossReporter, Store},
     task,
@@ -24,30 +23,16 @@ use fencepost_core::{
 use crate::{
     cells, claiming, cleanup,
     client::Client,
-    config::{Mode, MysqlConfig, SecuredConfig},
+    config::{Mode, MysqlConfig},
     diagnosis,
     excerpt::Excerpts,
     failure::{Failure, STORE},
     listener, listing, pruning, release, renewal, session,
 };
 
-/// A store that keeps locks in a MySQL or MariaDB table, and issues a fence with every grant.
-///
-/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
-/// Dropping it stops its background work, so its locks expire after their TTL, or end at once in session mode.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_mysql as mysql; } }
-/// use fencepost::{Namespace, stores::mysql::{MysqlConfig, MysqlStore}};
-///
-/// let config = MysqlConfig { user: Some("app".into()), ..MysqlConfig::new("10.0.0.5", 3306, "shop") };
-/// let store = MysqlStore::open(&config, &Namespace::default()).await?;
-/// # Ok(()) }
-/// ```
-pub struct MysqlStore {
+/// Keeps locks in a MySQL or MariaDB table. Dropping it stops its background work, so its locks expire after their TTL,
+/// or end at once in session mode.
+pub(crate) struct MysqlStore {
     client: Arc<Client>,
     capabilities: Capabilities,
     cleanup: Cleanup,
@@ -75,41 +60,8 @@ pub fn session_capabilities() -> Capabilities {
 
 impl MysqlStore {
     /// Connects to the primary. If Fencepost's tables are missing, the first lock creates them.
-    ///
-    /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no server can be reached in time,
-    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
-    /// `Misconfigured` if the server does not suit the settings, as with session mode behind a proxy.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open(config: &MysqlConfig, namespace: &Namespace) -> Result<Self, Error> {
-        Self::open_with_clock(config, namespace, BootClock::shared()).await
-    }
-
-    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_with_clock(
+    pub(crate) async fn open(
         config: &MysqlConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured(&config.secured(), namespace, clock).await
-    }
-
-    /// Stops this client from removing expired cells and the rows of unused locks, as `cleanup=no` in a URL does. Use
-    /// it if you would rather run `fencepost prune` yourself.
-    pub fn disable_cleanup(&self) {
-        self.cleanup.disable();
-    }
-
-    pub(crate) async fn open_secured(
-        config: &SecuredConfig,
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
@@ -120,6 +72,9 @@ impl MysqlStore {
         }
         let capabilities = if config.mode == Mode::Session { session_capabilities() } else { capabilities() };
         let cleanup = Cleanup::new(client.clone(), client.clock.clone());
+        if !config.cleans_up {
+            cleanup.disable();
+        }
         Ok(Self { client, capabilities, cleanup })
     }
 }
@@ -235,10 +190,6 @@ impl Cells for MysqlStore {
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(cells::differs(&self.client, key, seen))
     }
-}
-
-impl TypedStore for MysqlStore {
-    type Serves = Correctness;
 }
 
 impl Drop for MysqlStore {

@@ -4,6 +4,7 @@ use std::{future::poll_fn, sync::Arc};
 
 use fencepost_core::{
     error::{Error, Operation},
+    secret::Secret,
     store::BoxFuture,
     task,
     tls::Policy,
@@ -13,15 +14,11 @@ use tokio::sync::Notify;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Socket, config::SslMode, tls::MakeTlsConnect};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::{
-    config::{PostgresConfig, SecuredConfig},
-    failure, session,
-    tls::or_plain,
-};
+use crate::{config::PostgresConfig, failure, session, tls::or_plain};
 
 /// The first server of a URL.
 #[derive(Debug)]
-pub struct BarePostgres(SecuredConfig);
+pub struct BarePostgres(PostgresConfig);
 
 impl BarePostgres {
     /// Reads the URL as the store does.
@@ -29,9 +26,7 @@ impl BarePostgres {
     /// # Errors
     /// As for [`PostgresConfig::from_url`].
     pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
-        let config = PostgresConfig::read(url)?;
-        config.check()?;
-        Ok(Self(config))
+        PostgresConfig::from_url(url).map(Self)
     }
 
     /// The URL's settings.
@@ -46,11 +41,11 @@ impl BarePostgres {
         Box::pin(async move {
             let host = &config.hosts[0];
             let mut settings = session::settings(config, host, None, None);
-            if let Some(password) = &config.password {
+            if let Some(password) = config.password.as_ref().and_then(Secret::initial) {
                 settings.password(password);
             }
             let plain = dial(&settings, NoTls);
-            let connected = match config.policy.as_ref().map(Policy::client).transpose()? {
+            let connected = match config.tls.as_ref().map(Policy::client).transpose()? {
                 None => plain.await,
                 Some(tls) => match dial(&settings, MakeRustlsConnect::new(tls)).await {
                     Err(error) if settings.get_ssl_mode() == SslMode::Prefer => or_plain(error, plain).await,

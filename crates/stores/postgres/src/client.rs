@@ -31,7 +31,7 @@ use crate::{
     background::{Demand, Extensions},
     batch::{BatchSender, Change, Situation, Take, path_of},
     claims::Claims,
-    config::{Mode, SecuredConfig},
+    config::{Mode, PostgresConfig},
     connection::Connection,
     failure::{self, Failure},
     session::{Parameter, Session},
@@ -107,12 +107,11 @@ impl Messages {
 
 impl Client {
     pub(crate) fn new(
-        config: &SecuredConfig,
-        idle_timeout: Option<Duration>,
+        config: &PostgresConfig,
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        let connection = Connection::closing_after(config, idle_timeout, clock.clone())?;
+        let connection = Connection::closing_after(config, config.idle_timeout, clock.clone())?;
         let sender = BatchSender { connection: connection.clone(), namespace: namespace.clone() };
 
         Ok(Arc::new(Self {

@@ -6,124 +6,81 @@ mod hosts;
 mod libpq;
 mod password_file;
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use fencepost_core::{
     claim::Claimant,
     cleanup,
     error::Error,
     secret::Secret,
-    secured::Secured,
+    tls::Policy,
     url::{
         StoreUrl, parse_span,
-        settings::{MAX_TIMEOUT, credentials, exactly_one, fences_follow_clock, invalid, limit},
+        settings::{MAX_TIMEOUT, credentials, exactly_one, fences_follow_clock, idle_timeout, invalid, limit},
     },
 };
 
-pub use self::hosts::Host;
+pub(crate) use self::hosts::Host;
 use self::{
-    hosts::{DEFAULT_PORT, hosts},
+    hosts::hosts,
     libpq::{Environment, Settings},
 };
-use crate::tls::Tls;
 
 const KNOWN: &str = "mode, cleanup, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, \
     timeout, connect_timeout, idle_timeout, sslmode, ca, cert, key, crl, tls_verify, and what libpq calls them";
 
 /// Decides whether a lock ends after a TTL or with the connection of its holder.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// A lock expires after its TTL unless it is renewed, so a holder that is dead or paused eventually loses it.
-    #[default]
     Lease,
     /// A lock lasts as long as the client's connection, so a dead holder's lock is free at once, but a paused holder
     /// keeps it. This needs a direct connection, without a pooler.
     Session,
 }
 
-/// The settings for a database, which you pass to [`PostgresStore::open`](crate::PostgresStore::open) to configure the
-/// store in code rather than by URL. Its `Debug` output leaves out secrets.
-#[derive(Clone, PartialEq, Eq)]
+/// The settings in a URL.
+#[derive(Clone, Debug)]
 pub struct PostgresConfig {
-    /// The servers of one cluster, among which the client looks for the primary.
-    pub hosts: Vec<Host>,
-    /// The database's name.
-    pub database: String,
-    /// The role to log in as.
-    pub user: String,
-    /// The role's password, if the server asks for one.
-    pub password: Option<String>,
-    /// The TLS settings, or `None` to connect without encryption.
-    pub tls: Option<Tls>,
+    /// At least one server of a cluster. The client looks for the primary among them.
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) database: String,
+    pub(crate) user: String,
+    pub(crate) password: Option<Secret>,
+    /// `None` with `sslmode=disable`, and if all hosts are sockets.
+    pub tls: Option<Policy>,
     /// Whether locks end after a TTL or with the connection.
     pub mode: Mode,
-    /// The schema that holds Fencepost's tables, `fencepost` by default. Use only lower-case letters, digits and `_`.
+    /// The schema with Fencepost's tables. Its name needs no quotes.
     pub schema: String,
+    /// Whether every start of the server raises the fences to its clock, which `fence=clock` asks for.
+    pub(crate) fences_follow_clock: bool,
+    /// Whether this client removes old rows.
+    pub(crate) cleans_up: bool,
     /// How long to wait for the reply to one statement.
     pub timeout: Duration,
     /// How long connecting may take in total, including all hosts and the login.
     pub connect_timeout: Duration,
+    /// How long a client keeps a connection that it does not need. `None` keeps it.
+    pub(crate) idle_timeout: Option<Duration>,
 }
 
-/// A configuration with a password that can rotate, and all settings of TLS.
-pub(crate) type SecuredConfig = Secured<PostgresConfig>;
-
 impl PostgresConfig {
-    /// Creates settings for one server, without TLS, and with timeouts of 3 s for a reply and 5 s for connecting.
-    pub fn new(host: Host, user: impl Into<String>, database: impl Into<String>) -> Self {
-        Self {
-            hosts: vec![host],
-            database: database.into(),
-            user: user.into(),
-            password: None,
-            tls: None,
-            mode: Mode::Lease,
-            schema: "fencepost".to_owned(),
-            timeout: Duration::from_secs(3),
-            connect_timeout: Duration::from_secs(5),
-        }
-    }
-
-    /// Reads the settings from `postgres://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…][/DATABASE]`.
-    ///
-    /// `docs/stores/postgres.md` lists the options. Like libpq, this takes missing settings from a service file, the
-    /// environment and a password file.
-    ///
-    /// A config has a fixed password and either verified TLS or none, so `sslmode=prefer` means no TLS here. It also
-    /// ignores `idle_timeout` and `fence=clock`. Open the store by its URL if you need any of these, or for the last
-    /// one, call [`make_fences_follow_clock`](crate::PostgresStore::make_fences_follow_clock).
-    ///
-    /// # Errors
-    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
-    /// unknown option or one that a config cannot hold, such as `crl` or `cleanup=no`.
-    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
-        cleanup::refuse_disabling(&mut url, "PostgresConfig")?;
-        let names_crl = ["crl", "sslcrl", "sslcrldir"].iter().any(|option| url.option(option).is_some());
-        let mut secured = Self::read(url)?;
-        if !names_crl && secured.policy.take().is_some_and(|tls| !tls.crls.is_empty()) {
-            tracing::warn!("a `PostgresConfig` does not use libpq's revocation list; open the store by its URL");
-        }
-        secured.into_config()
-    }
-
-    pub(crate) fn secured(&self) -> SecuredConfig {
-        Secured::new(self.clone(), self.password.clone().map(Secret::from), self.tls.as_ref().map(Tls::policy))
-    }
-
-    pub(crate) fn read(url: StoreUrl) -> Result<SecuredConfig, Error> {
+    /// Reads `postgres://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]…][/DATABASE]`. Like libpq, it takes missing settings
+    /// from a service file, the environment and a password file.
+    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Self::read_with(url, &|variable| std::env::var(variable).ok().filter(|value| !value.is_empty()))
     }
 
-    fn read_with(mut url: StoreUrl, environment: Environment<'_>) -> Result<SecuredConfig, Error> {
+    fn read_with(mut url: StoreUrl, environment: Environment<'_>) -> Result<PostgresConfig, Error> {
+        let idle_timeout = idle_timeout(&mut url);
         dialect::translate(&mut url)?;
         let mut settings = Settings::new(url, environment)?;
         let url = &mut settings.url;
-        // Only removes the options `fence` and `cleanup`. They are no settings of the connection, but the URLs that
-        // `migrate` gets have them too.
-        fences_follow_clock(url)?;
-        cleanup::take_option(url)?;
-
+        let fences_follow_clock = fences_follow_clock(url)?;
+        let cleans_up = cleanup::take_option(url)?;
         let mode = match url.take("mode").as_deref() {
+            None | Some("lease") if url.scheme() == "postgres+session" => Mode::Session,
             None | Some("lease") => Mode::Lease,
             Some("session") => Mode::Session,
             Some(_) => {
@@ -139,9 +96,7 @@ impl PostgresConfig {
         let user =
             user.ok_or_else(|| invalid("the URL gives no user").advise("write postgres://USER@HOST/DATABASE"))?;
         let database = database.or_else(|| settings.outside_url("dbname")).unwrap_or_else(|| user.clone());
-        let mut config = Self::new(Host::Tcp("127.0.0.1".into(), DEFAULT_PORT), user, database);
-        config.mode = mode;
-        config.hosts = hosts(&mut settings)?;
+        let hosts = hosts(&mut settings)?;
         if settings.requires("gssencmode")? {
             return Err(
                 invalid("Fencepost encrypts connections with TLS, not with GSSAPI").advise("write sslmode=verify-full&gssencmode=disable in the URL, which also overrides a service and PGGSSENCMODE")
@@ -151,28 +106,27 @@ impl PostgresConfig {
         let passwords = settings.take("passfile");
         let password = password
             .or_else(|| settings.outside_url("password").map(Secret::from))
-            .or_else(|| password_file::password(passwords, environment, &config.hosts, &config.database, &config.user));
-        config.password = password.as_ref().and_then(Secret::initial);
-        config.timeout = limit(&mut settings.url, "timeout", config.timeout)?;
-        if let Some(text) = settings.take("connect_timeout") {
-            config.connect_timeout = connect_timeout(&text)?.unwrap_or(config.connect_timeout);
-        }
-
-        if let Some(schema) = settings.url.take("schema") {
-            config.schema = checked_schema(schema)?;
-        }
-
-        let tls = encryption::policy(&mut settings, &config.hosts)?;
-        config.tls = tls.as_ref().and_then(Tls::demanded_by);
+            .or_else(|| password_file::password(passwords, environment, &hosts, &database, &user));
+        let timeout = limit(&mut settings.url, "timeout", Duration::from_secs(3))?;
+        let connect_timeout = settings.take("connect_timeout").map(|text| connect_timeout(&text)).transpose()?;
+        let schema = checked_schema(settings.url.take("schema").unwrap_or_else(|| "fencepost".to_owned()))?;
+        let tls = encryption::policy(&mut settings, &hosts)?;
         settings.url.finish(KNOWN)?;
-        let uses_tcp = config.hosts.iter().any(|host| matches!(host, Host::Tcp(..)));
-        Ok(Secured::new(config, password, tls.filter(|_| uses_tcp)))
-    }
 
-    /// Refuses a schema's name that would need quotes, since statements contain it without them.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        checked_schema(self.schema.clone())?;
-        if self.hosts.is_empty() { Err(invalid("the URL names no host")) } else { Ok(()) }
+        Ok(Self {
+            tls: tls.filter(|_| hosts.iter().any(|host| matches!(host, Host::Tcp(..)))),
+            hosts,
+            database,
+            user,
+            password,
+            mode,
+            schema,
+            fences_follow_clock,
+            cleans_up,
+            timeout,
+            connect_timeout: connect_timeout.flatten().unwrap_or(Duration::from_secs(5)),
+            idle_timeout,
+        })
     }
 }
 
@@ -191,6 +145,7 @@ fn connect_timeout(text: &str) -> Result<Option<Duration>, Error> {
     Ok(Some(span.min(MAX_TIMEOUT)).filter(|span| !span.is_zero()))
 }
 
+/// Refuses a name that would need quotes, since statements contain it without them.
 fn checked_schema(schema: String) -> Result<String, Error> {
     let mut bytes = schema.bytes();
     let begins = bytes.next().is_some_and(|b| b.is_ascii_lowercase() || b == b'_');
@@ -201,21 +156,6 @@ fn checked_schema(schema: String) -> Result<String, Error> {
             "the URL option `schema` must have at most 63 lower-case letters, digits and `_`, and must not start with \
              a digit",
         ))
-    }
-}
-
-impl fmt::Debug for PostgresConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PostgresConfig")
-            .field("hosts", &self.hosts)
-            .field("database", &self.database)
-            .field("user", &self.user)
-            .field("tls", &self.tls)
-            .field("mode", &self.mode)
-            .field("schema", &self.schema)
-            .field("timeout", &self.timeout)
-            .field("connect_timeout", &self.connect_timeout)
-            .finish_non_exhaustive()
     }
 }
 
@@ -232,7 +172,16 @@ mod tests {
     fn read_with(url: &str, variables: &[(&str, &str)]) -> Result<PostgresConfig, Error> {
         let found =
             |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-        PostgresConfig::read_with(StoreUrl::parse(url).unwrap(), &found)?.into_config()
+        PostgresConfig::read_with(StoreUrl::parse(url).unwrap(), &found)
+    }
+
+    fn password(config: &PostgresConfig) -> Option<String> {
+        config.password.as_ref()?.initial()
+    }
+
+    /// The policy, if it demands TLS.
+    fn demanded(config: PostgresConfig) -> Option<Policy> {
+        config.tls.filter(|tls| !tls.is_optional())
     }
 
     fn shown(config: &PostgresConfig) -> String {
@@ -244,13 +193,14 @@ mod tests {
         let config = read("postgres://bob:s%40crt@h1:7000,[::1]:7001,h3/orders?timeout=150ms&schema=locks_2").unwrap();
         let shown: Vec<_> = config.hosts.iter().map(Host::to_string).collect();
         assert_eq!(shown, ["h1:7000", "[::1]:7001", "h3:5432"]);
-        assert_eq!((&*config.user, config.password.as_deref(), &*config.database), ("bob", Some("s@crt"), "orders"));
-        assert_eq!((config.timeout.as_millis(), &*config.schema, config.tls), (150, "locks_2", None));
+        assert_eq!((&*config.user, password(&config).as_deref(), &*config.database), ("bob", Some("s@crt"), "orders"));
+        assert_eq!((config.timeout.as_millis(), &*config.schema), (150, "locks_2"));
         let pasted = read("postgres://bob@h1,h2/orders?target_session_attrs=read-write").unwrap();
         assert_eq!(pasted.hosts.len(), 2);
         assert_eq!(read("postgres://bob@h").unwrap().database, "bob");
         assert_eq!(read("postgres://bob@h?mode=session").unwrap().mode, Mode::Session);
-        assert!(read("postgres://bob@h?sslmode=verify-full").unwrap().tls.is_some());
+        assert_eq!(read("postgres+session://bob@h").unwrap().mode, Mode::Session);
+        assert!(demanded(read("postgres://bob@h?sslmode=verify-full").unwrap()).is_some());
         assert_eq!(read("postgres://bob@h?ca=/a").unwrap().tls.unwrap().ca, Some("/a".into()));
         let socket = read("postgres://bob@/orders?host=/run/postgresql").unwrap();
         assert_eq!(socket.hosts, [Host::Socket("/run/postgresql".into(), 5432)]);
@@ -280,17 +230,17 @@ mod tests {
         let hosted = "postgres://u:p@h/db?sslmode=require&channel_binding=require&gssencmode=prefer&keepalives=1&\
             connect_timeout=3&application_name=x&sslrootcert=system";
         let hosted = read(hosted).unwrap();
-        assert_eq!((hosted.tls, hosted.connect_timeout), (Some(Tls::default()), Duration::from_secs(3)));
+        assert_eq!((hosted.tls, hosted.connect_timeout), (Some(Policy::default()), Duration::from_secs(3)));
         assert_eq!(read("postgres://h?connect_timeout=0").unwrap().connect_timeout, Duration::from_secs(5));
 
         let patient = read("postgres://h?timeout=365d&connect_timeout=9999999999").unwrap();
         assert_eq!((patient.timeout, patient.connect_timeout), (MAX_TIMEOUT, MAX_TIMEOUT));
-        assert!(read("postgres://h?sslmode=verify-ca").unwrap().tls.is_some());
-        assert_eq!(read("postgres://h?sslmode=prefer").unwrap().tls, None);
+        assert!(demanded(read("postgres://h?sslmode=verify-ca").unwrap()).is_some());
+        assert_eq!(demanded(read("postgres://h?sslmode=prefer").unwrap()), None);
         let named = read("postgres://h?sslrootcert=/a&sslcert=/b&sslkey=/c").unwrap().tls.unwrap();
-        assert_eq!(named, Tls { ca: Some("/a".into()), client: Some(("/b".into(), "/c".into())) });
+        assert_eq!(named, Policy::verified(Some("/a".into()), Some(("/b".into(), "/c".into()))));
         let apart = read("postgres:///?dbname=shop&user=bob&password=hunter2").unwrap();
-        assert_eq!((&*apart.database, &*apart.user, apart.password.as_deref()), ("shop", "bob", Some("hunter2")));
+        assert_eq!((&*apart.database, &*apart.user, password(&apart).as_deref()), ("shop", "bob", Some("hunter2")));
     }
 
     #[test]
@@ -309,18 +259,12 @@ mod tests {
         ];
         let config = read_with("postgres:", &variables).unwrap();
         assert_eq!(shown(&config), "/run/postgresql/.s.PGSQL.5433");
-        assert_eq!((&*config.database, &*config.user, config.password.as_deref()), ("shop", "bob", Some("hunter2")));
+        assert_eq!((&*config.database, &*config.user, password(&config).as_deref()), ("shop", "bob", Some("hunter2")));
         assert_eq!(config.connect_timeout, Duration::from_secs(7));
 
         let config = read_with("postgres://eve:x@h:1/db", &variables).unwrap();
         assert_eq!((&*shown(&config), &*config.database, &*config.user), ("h:1", "db", "eve"), "the URL comes first");
-        assert_eq!(config.password.as_deref(), Some("x"));
-    }
-
-    #[test]
-    fn a_config_refuses_to_lose_the_option_that_keeps_old_rows() {
-        let error = PostgresConfig::from_url(StoreUrl::parse("postgres://bob@h?cleanup=no").unwrap()).unwrap_err();
-        assert!(error.to_string().contains("disable_cleanup"), "{error}");
+        assert_eq!(password(&config).as_deref(), Some("x"));
     }
 
     #[test]
@@ -339,15 +283,15 @@ mod tests {
         let home = home.path().to_str().unwrap();
         let read_with = |url: &str| read_with(url, &[("HOME", home), ("USER", "eve")]);
         let open = read_with("postgres:?service=shop").unwrap();
-        assert_eq!(open.password, None, "what others can read is no secret");
+        assert_eq!(password(&open), None, "what others can read is no secret");
         std::fs::set_permissions(at(".pgpass"), std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
 
         let config = read_with("postgres:?service=shop").unwrap();
         assert_eq!((&*shown(&config), &*config.database, &*config.user), ("h1:5433", "orders", "bob"));
-        assert_eq!(config.password.as_deref(), Some("hun:ter:2"));
-        assert!(config.tls.is_some());
-        assert_eq!(read_with("postgres://h/db").unwrap().password.as_deref(), Some("last"));
-        assert_eq!(read_with("postgres://eve:x@h/db").unwrap().password.as_deref(), Some("x"));
+        assert_eq!(password(&config).as_deref(), Some("hun:ter:2"));
+        assert!(demanded(config).is_some());
+        assert_eq!(password(&read_with("postgres://h/db").unwrap()).as_deref(), Some("last"));
+        assert_eq!(password(&read_with("postgres://eve:x@h/db").unwrap()).as_deref(), Some("x"));
 
         let error = read_with("postgres:?service=nowhere").unwrap_err();
         assert!(error.to_string().contains("nowhere"), "{error}");
@@ -362,10 +306,10 @@ mod tests {
             read_with("postgres://bob@h/db?sslmode=disable", &[(variable, "require")]).unwrap_err();
         }
         for demand in [("PGSSLROOTCERT", "system"), ("PGREQUIRESSL", "1"), ("PGCHANNELBINDING", "require")] {
-            assert_eq!(read_with("postgres://bob@h/db", &[demand]).unwrap().tls, Some(Tls::default()));
+            assert_eq!(read_with("postgres://bob@h/db", &[demand]).unwrap().tls, Some(Policy::default()));
         }
         let undecided = read_with("postgres://bob@h/db?sslmode=prefer", &[("PGSSLMODE", "verify-full")]).unwrap();
-        assert_eq!(undecided.tls, Some(Tls::default()));
+        assert_eq!(undecided.tls, Some(Policy::default()));
     }
 
     #[test]

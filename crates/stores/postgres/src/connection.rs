@@ -14,7 +14,7 @@ use std::{
 
 use fencepost_core::{
     clock::{Clock, Moment},
-    error::{Error, ErrorKind},
+    error::Error,
     files::Files,
     future::boxed,
     mutex::Mutex,
@@ -30,7 +30,7 @@ use tokio_postgres::Row;
 use self::last_use::Idle;
 use crate::{
     abandoned::AbandonedSessions,
-    config::{Host, SecuredConfig},
+    config::{Host, PostgresConfig},
     failure::{self, Failure},
     primaries::{Primaries, Probe},
     record::one_value,
@@ -48,7 +48,7 @@ pub(crate) struct Connection {
     me: Weak<Self>,
     /// Runs the sessions, since a caller's runtime can end or stand still.
     pub(crate) home: Arc<Home>,
-    config: SecuredConfig,
+    config: PostgresConfig,
     tls: Option<Arc<Files<ClientConfig>>>,
     primary: Primary<Session>,
     primaries: Arc<Primaries>,
@@ -56,8 +56,6 @@ pub(crate) struct Connection {
     /// The client has checked whether the database has a second set of locks.
     compared_schemas: AtomicBool,
     pub(crate) abandoned: AbandonedSessions,
-    /// Fences follow the server's clock.
-    by_clock: AtomicBool,
     met_a_locked_row: Mutex<Option<Moment>>,
     /// The client can do without this connection, and must keep nobody else out with it.
     is_spare: bool,
@@ -66,18 +64,17 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// The connection opens at its first use.
-    pub(crate) fn new(config: &SecuredConfig, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
+    pub(crate) fn new(config: &PostgresConfig, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
         Self::closing_after(config, None, clock)
     }
 
     /// Like [`new`](Self::new), but it closes after `idle_timeout` without a use, until the next one.
     pub(crate) fn closing_after(
-        config: &SecuredConfig,
+        config: &PostgresConfig,
         idle_timeout: Option<Duration>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        config.check()?;
-        let tls = config.policy.as_ref().map(Policy::follow).transpose()?.map(Arc::new);
+        let tls = config.tls.as_ref().map(Policy::follow).transpose()?.map(Arc::new);
         let home = Arc::new(Home::here());
         Ok(Arc::new_cyclic(|me| Self::with(me, home, config, tls, idle_timeout, clock)))
     }
@@ -96,7 +93,7 @@ impl Connection {
     fn with(
         me: &Weak<Self>,
         home: Arc<Home>,
-        config: &SecuredConfig,
+        config: &PostgresConfig,
         tls: Option<Arc<Files<ClientConfig>>>,
         idle_timeout: Option<Duration>,
         clock: Arc<dyn Clock>,
@@ -111,7 +108,6 @@ impl Connection {
             clock,
             compared_schemas: AtomicBool::new(false),
             abandoned: AbandonedSessions::default(),
-            by_clock: AtomicBool::new(false),
             met_a_locked_row: Mutex::default(),
             is_spare: false,
             idle: Idle::new(idle_timeout),
@@ -160,13 +156,7 @@ impl Connection {
         self.unversioned().await.is_ok_and(|other| !other.read_only)
     }
 
-    /// Makes fences follow the server's clock, now and on each later connection, which can lead to a restored database.
-    pub(crate) async fn make_fences_follow_clock(&self) -> Result<(), Failure> {
-        let session = self.session().await?;
-        self.by_clock.store(true, Relaxed);
-        self.follow_clock(&session).await
-    }
-
+    /// Makes fences follow the server's clock. Each new connection does that, because it can lead to a restored database.
     async fn follow_clock(&self, session: &Session) -> Result<(), Failure> {
         if session.read_only {
             return Ok(()); // a read-only server grants nothing
@@ -253,7 +243,7 @@ impl Connection {
         let rows = self.in_time(self.version(&session)).await.map_err(Failure::not_applied)?;
         let row = rows.first().ok_or_else(failure::without_state)?;
         check_version(row)?;
-        if self.by_clock.load(Relaxed) {
+        if self.config.fences_follow_clock && !self.is_spare {
             self.follow_clock(&session).await?;
         }
         self.close_when_idle();
@@ -300,7 +290,7 @@ impl Connection {
             let dialled = Session::connect(&self.config, host, password, tls.as_deref(), path, limit);
             async move { timeout(limit, dialled).await.unwrap_or_else(|_| Err(failure::no_answer(&host.to_string()))) }
         };
-        secret::log_in(self.config.secret.as_ref(), attempt).await
+        secret::log_in(self.config.password.as_ref(), attempt).await
     }
 
     pub(crate) fn hosts(&self) -> &[Host] {

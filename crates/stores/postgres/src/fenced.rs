@@ -5,7 +5,7 @@
 //!
 //! # The basic trigger
 //!
-//! [`fence_table`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
+//! [`fence_table_url`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
 //! has to set the column, as in `UPDATE orders SET …, fence = $1 WHERE id = $2`. A new holder first
 //! [advances](FencedTable::advance) the row to its fence, which shuts out earlier holders, before it reads anything.
 //!
@@ -27,7 +27,7 @@ use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
 use self::strict::quoted;
 pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
 use crate::{
-    config::{PostgresConfig, SecuredConfig},
+    config::PostgresConfig,
     connection::Connection,
     failure::{self, Cause, Failure},
     session::Parameter,
@@ -39,7 +39,7 @@ pub const STALE_FENCE: &str = "FP002";
 /// Describes one of your tables, and the column in which its rows keep their fences.
 ///
 /// Creating one changes nothing in the database. Call [`strict`](Self::strict) and install the result, or pass it to
-/// [`fence_table`] for the basic trigger.
+/// [`fence_table_url`] for the basic trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedTable {
     schema: Option<String>,
@@ -89,7 +89,7 @@ impl FencedTable {
     }
 
     /// Returns the SQL that adds the column and the basic trigger, for your own migration tool. It is safe to repeat.
-    /// Unlike [`fence_table`], it adds no trigger to tables that inherit from this one.
+    /// Unlike [`fence_table_url`], it adds no trigger to tables that inherit from this one.
     pub fn script(&self) -> String {
         format!(
             include_str!("sql/fence_table.sql"),
@@ -182,27 +182,15 @@ impl FencedTable {
 ///
 /// # Errors
 /// Fails with [`ErrorKind::Misconfigured`] if the table is missing or its column cannot hold fences, or with
-/// [`ErrorKind::Unavailable`] if another transaction keeps the table busy. Connecting can fail as in
-/// [`PostgresStore::open`](crate::PostgresStore::open).
+/// [`ErrorKind::Unavailable`] if another transaction keeps the table busy. Connecting can fail as in `Locks::open`.
 ///
 /// # Cancel safety
 /// This call is cancel safe, because the server applies the whole change or none of it.
-pub async fn fence_table(config: &PostgresConfig, table: &FencedTable) -> Result<(), Error> {
-    add_fence(&config.secured(), table).await
-}
-
-/// Like [`fence_table`], but takes a URL, and so supports all its options for TLS and the password.
-///
-/// # Errors
-/// The same as for [`fence_table`]. An invalid URL fails with [`ErrorKind::InvalidInput`].
-///
-/// # Cancel safety
-/// The same as for [`fence_table`].
 pub async fn fence_table_url(url: StoreUrl, table: &FencedTable) -> Result<(), Error> {
-    add_fence(&PostgresConfig::read(url.clone())?, table).await.map_err(|error| url.redact(error))
+    add_fence(&PostgresConfig::from_url(url.clone())?, table).await.map_err(|error| url.redact(error))
 }
 
-async fn add_fence(config: &SecuredConfig, table: &FencedTable) -> Result<(), Error> {
+async fn add_fence(config: &PostgresConfig, table: &FencedTable) -> Result<(), Error> {
     let connection = Connection::new(config, BootClock::shared())?;
     let made = async {
         let session = connection.unversioned().await?;

@@ -1,7 +1,7 @@
 //! Locks in a PostgreSQL database, which you open with `postgres://USER@HOST/DATABASE`.
 //!
 //! A lock is a row with a lease and a fence, so this store is safe **for correctness**. Create its tables first, with
-//! `fencepost migrate` or [`migrate()`]. The [`fenced`] module makes your own tables check the fences. If all your work
+//! `fencepost migrate` or [`migrate_url`]. The [`fenced`] module makes your own tables check the fences. If all your work
 //! fits into one transaction, a [`transaction`] lock is simpler, and needs neither tables nor fences.
 //!
 //! # What to expect
@@ -26,6 +26,12 @@
 //!
 //! `docs/stores/postgres.md` describes the URL options, the permissions, how to operate the server, and what an
 //! asynchronous failover can still break.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::postgres` shows in its documentation is public API. Hidden items serve Fencepost's own crates,
+//! and can change in any release.
 
 mod abandoned;
 mod background;
@@ -67,48 +73,37 @@ mod wire;
 use std::sync::Arc;
 
 use fencepost_core::{
-    cleanup::take_option,
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
-    url::settings::{fences_follow_clock, idle_timeout},
+    tls::diagnosed,
 };
 
-#[doc(hidden)] // for `fencepost bench`
-pub use crate::bare::BarePostgres;
+use crate::{config::PostgresConfig, store::PostgresStore};
 pub use crate::{
-    config::{Host, Mode, PostgresConfig},
-    migrate::{Migrated, migrate, migrate_url, script, upgrade_script},
-    store::{PostgresStore, capabilities, session_capabilities},
-    tls::Tls,
+    migrate::{Migrated, migrate_url, script, upgrade_script},
+    store::{capabilities, session_capabilities},
 };
+
+/// For `fencepost bench` and for the tests of other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        bare::BarePostgres,
+        config::{Mode, PostgresConfig},
+    };
+}
 
 /// Lets `Locks::open` open `postgres:` and `postgresql:` URLs. The `fencepost` crate registers it for you.
-pub const SCHEME: Scheme =
-    Scheme { names: &["postgres", "postgresql"], capabilities, open: |opening| open(opening, None) };
+pub const SCHEME: Scheme = Scheme { names: &["postgres", "postgresql"], capabilities, open };
 
 /// Like [`SCHEME`], but for `postgres+session:` URLs, which are another way to write `?mode=session`.
-pub const SESSION_SCHEME: Scheme = Scheme {
-    names: &["postgres+session"],
-    capabilities: session_capabilities,
-    open: |opening| open(opening, Some(Mode::Session)),
-};
+pub const SESSION_SCHEME: Scheme = Scheme { names: &["postgres+session"], capabilities: session_capabilities, open };
 
-fn open(opening: Opening, mode: Option<Mode>) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let mut url = opening.url;
-        let by_clock = fences_follow_clock(&mut url)?;
-        let cleans_up = take_option(&mut url)?;
-        let idle_timeout = idle_timeout(&mut url);
-        let mut config = PostgresConfig::read(url)?;
-        config.config.mode = mode.unwrap_or(config.mode);
-        let store = PostgresStore::open_secured(&config, idle_timeout, &opening.namespace, opening.clock).await?;
-        if !cleans_up {
-            store.disable_cleanup();
-        }
-        if by_clock {
-            store.make_fences_follow_clock().await?;
-        }
-        Ok(config.diagnosed(Arc::new(store)))
+        let config = PostgresConfig::from_url(opening.url)?;
+        let store = PostgresStore::open(&config, &opening.namespace, opening.clock).await?;
+        Ok(diagnosed(store, config.tls.as_ref()))
     })
 }

@@ -8,11 +8,11 @@
 use fencepost_core::{
     clock::BootClock,
     error::{Error, ErrorKind, Operation},
-    url::StoreUrl,
+    url::{StoreUrl, settings::invalid},
 };
 
 use crate::{
-    config::{PostgresConfig, SecuredConfig},
+    config::PostgresConfig,
     connection::Connection,
     failure::Failure,
     record::one_value,
@@ -26,7 +26,7 @@ use tokio_postgres::types::Type;
 /// The key of the advisory lock that a migration holds. `prune.sql` takes it too.
 const MIGRATION: i64 = 1_717_923_427;
 
-/// What [`migrate`] had to do, for example for your start-up log.
+/// What [`migrate_url`] had to do, for example for your start-up log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Migrated {
     /// The tables and functions were missing, and have been created.
@@ -37,38 +37,24 @@ pub enum Migrated {
     UpToDate,
 }
 
-/// Creates or upgrades Fencepost's tables and functions in the schema that `config` names, as `fencepost migrate` does.
+/// Creates or upgrades Fencepost's tables and functions in the database at `url`, as `fencepost migrate` does.
 ///
 /// A service can call this at every start, because it only reads a schema that is up to date, and other clients can
-/// keep working during an upgrade. [`PostgresStore`](crate::PostgresStore) has an example.
+/// keep working during an upgrade.
 ///
 /// The role must be able to create tables in the schema, or the schema itself if it is missing. For an upgrade, it must
 /// own the tables. Roles that only use locks need fewer permissions, which [`script`] lists.
 ///
 /// # Errors
 /// Fails with [`ErrorKind::PermissionDenied`] if the role lacks these permissions, or with [`ErrorKind::Misconfigured`]
-/// if the tables have a newer version. Connecting can fail as in [`PostgresStore::open`](crate::PostgresStore::open).
+/// if the tables have a newer version. Connecting can fail as in `Locks::open`.
 ///
 /// # Cancel safety
 /// This call is cancel safe, because the server applies the whole change or none of it.
-pub async fn migrate(config: &PostgresConfig) -> Result<Migrated, Error> {
-    migrate_secured(&config.secured()).await
-}
-
-/// Like [`migrate`], but takes a URL, and so supports all its options for TLS and the password.
-///
-/// # Errors
-/// The same as for [`migrate`]. An invalid URL fails with [`ErrorKind::InvalidInput`].
-///
-/// # Cancel safety
-/// The same as for [`migrate`].
 pub async fn migrate_url(url: StoreUrl) -> Result<Migrated, Error> {
-    migrate_secured(&PostgresConfig::read(url.clone())?).await.map_err(|error| url.redact(error))
-}
-
-async fn migrate_secured(config: &SecuredConfig) -> Result<Migrated, Error> {
-    let connection = Connection::new(config, BootClock::shared())?;
-    make_and_compare(&connection, config).await.map_err(|failure| failure.error(Operation::Open, None))
+    let config = PostgresConfig::from_url(url.clone())?;
+    let connection = Connection::new(&config, BootClock::shared()).map_err(|error| url.redact(error))?;
+    make_and_compare(&connection, &config).await.map_err(|failure| url.redact(failure.error(Operation::Open, None)))
 }
 
 /// Migrates, and then warns if the database has a second set of locks.
@@ -86,9 +72,11 @@ async fn make_and_compare(connection: &Connection, config: &PostgresConfig) -> R
 async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrated, Failure> {
     let is_up_to_date = || async { has_current_functions(&connection.unversioned().await?).await };
     let (done, script) = match installed_version(connection, config).await? {
-        None => (Migrated::Created, script(config)),
+        None => (Migrated::Created, statements::schema(&config.schema)),
         Some(VERSION) if is_up_to_date().await? => return Ok(Migrated::UpToDate),
-        Some(other) => (Migrated::Upgraded, upgrade_script(config, other).ok_or_else(|| other_version(other))?),
+        Some(other) => {
+            (Migrated::Upgraded, statements::upgrade(&config.schema, other).ok_or_else(|| other_version(other))?)
+        }
     };
 
     // If two programs migrate at once, the second one waits here, fails, and then finds the tables up to date.
@@ -153,16 +141,24 @@ async fn has_our_functions(session: &Session, schema: &str) -> Result<bool, Fail
     Ok(usize::try_from(installed_version) == Ok(names.len()))
 }
 
-/// Returns the SQL that creates the tables and functions, so that you can run it with your own migration tool instead
-/// of calling [`migrate`]. Its comments list the permissions that roles need.
-pub fn script(config: &PostgresConfig) -> String {
-    format!("{}\n{}", statements::schema(&config.schema), statements::permissions(&config.schema))
+/// Returns the SQL that creates the tables and functions in the schema that `url` names, without connecting. Run it
+/// with your own migration tool instead of calling [`migrate_url`]. Its comments list the permissions that roles need.
+///
+/// # Errors
+/// Fails with [`ErrorKind::InvalidInput`] if the URL is invalid.
+pub fn script(url: StoreUrl) -> Result<String, Error> {
+    let schema = PostgresConfig::from_url(url)?.schema;
+    Ok(format!("{}\n{}", statements::schema(&schema), statements::permissions(&schema)))
 }
 
-/// Returns the SQL that upgrades the tables and functions from version `from`, or `None` if that version is unknown.
-/// Run it in one transaction, because no client can take a lock while only a part of it is applied.
-pub fn upgrade_script(config: &PostgresConfig, from: i32) -> Option<String> {
-    statements::upgrade(&config.schema, from)
+/// Like [`script`], but the SQL upgrades the tables and functions from version `from`. Run it in one transaction,
+/// because no client can take a lock while only a part of it is applied.
+///
+/// # Errors
+/// Fails with [`ErrorKind::InvalidInput`] if the URL is invalid, or if that version is unknown.
+pub fn upgrade_script(url: StoreUrl, from: i32) -> Result<String, Error> {
+    statements::upgrade(&PostgresConfig::from_url(url)?.schema, from)
+        .ok_or_else(|| invalid(format!("there is no upgrade from version {from} to this version")))
 }
 
 fn other_version(installed_version: i32) -> Failure {

@@ -37,7 +37,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 pub(crate) use crate::wire::{Message, Parameter};
 use crate::{
-    config::{Host, SecuredConfig},
+    config::{Host, PostgresConfig},
     failure::{self, Failure},
     os,
     pooled::{Handling, Pooled},
@@ -100,7 +100,7 @@ impl Session {
     /// it, and behind a pooler, the role's own counts.
     #[inline(never)]
     pub(crate) fn connect<'a>(
-        config: &'a SecuredConfig,
+        config: &'a PostgresConfig,
         host: &'a Host,
         password: Option<String>,
         tls: Option<&'a ClientConfig>,
@@ -158,7 +158,7 @@ impl Session {
     }
 
     /// Checks which server answers, and overrides settings of the role that would break locks.
-    async fn check_server(&mut self, config: &SecuredConfig, mark: &str, address: &str) -> Result<(), Failure> {
+    async fn check_server(&mut self, config: &PostgresConfig, mark: &str, address: &str) -> Result<(), Failure> {
         // All names are qualified, since the role's own `search_path` applies behind a pooler.
         const SERVER_FACTS: &str = "SELECT pg_catalog.version(), pg_catalog.current_setting('server_version_num'), \
             pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only'), \
@@ -359,7 +359,7 @@ where
 }
 
 pub(crate) fn settings(
-    config: &SecuredConfig,
+    config: &PostgresConfig,
     host: &Host,
     address: Option<IpAddr>,
     ours: Option<(&str, Option<&str>)>,
@@ -374,8 +374,8 @@ pub(crate) fn settings(
         .user(&config.user)
         .application_name(application_name())
         .ssl_mode(match host {
-            Host::Tcp(..) if config.policy.as_ref().is_some_and(Policy::is_optional) => SslMode::Prefer,
-            Host::Tcp(..) if config.policy.is_some() => SslMode::Require,
+            Host::Tcp(..) if config.tls.as_ref().is_some_and(Policy::is_optional) => SslMode::Prefer,
+            Host::Tcp(..) if config.tls.is_some() => SslMode::Require,
             _ => SslMode::Disable, // nobody can intercept a local socket, and no server encrypts there
         })
         .connect_timeout(config.connect_timeout)
@@ -404,7 +404,7 @@ pub(crate) fn settings(
 }
 
 /// A statement waits for a row for less time than the client waits for its answer.
-fn row_wait_ms(config: &SecuredConfig) -> u128 {
+fn row_wait_ms(config: &PostgresConfig) -> u128 {
     config.timeout.as_millis() * 3 / 4
 }
 

@@ -1,28 +1,26 @@
 //! Opens the store, and dispatches its operations.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
     cleanup::Cleanup,
-    clock::{BootClock, Clock},
+    clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
     pruning::Pruning,
-    purpose::{Correctness, TypedStore},
     store::{BoxFuture, LossReporter, Store},
-    url::settings::IDLE_TIMEOUT,
 };
 
 use crate::{
     cells, claiming, cleanup,
     client::{Client, Messages},
-    config::{PostgresConfig, SecuredConfig},
+    config::PostgresConfig,
     diagnosis,
     failure::{self, Failure, STORE},
     listing, pruning,
@@ -32,25 +30,9 @@ use crate::{
     waiting,
 };
 
-/// A store that keeps locks in a PostgreSQL table, and issues a fence with every grant.
-///
-/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
-/// Dropping it stops its background work, so its locks expire after their TTL, or end at once in session mode.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// # mod fencepost { pub use fencepost_core::name::Namespace;
-/// #     pub mod stores { pub use fencepost_postgres as postgres; } }
-/// use fencepost::{Namespace, stores::postgres::{Host, PostgresConfig, PostgresStore, migrate}};
-///
-/// let config = PostgresConfig::new(Host::Tcp("10.0.0.5".into(), 5432), "app", "shop");
-/// migrate(&config).await?;
-/// let store = PostgresStore::open(&config, &Namespace::default()).await?;
-/// # Ok(()) }
-/// ```
-pub struct PostgresStore {
+/// Keeps locks in a PostgreSQL table. Dropping it stops its background work, so its locks expire after their TTL, or end
+/// at once in session mode.
+pub(crate) struct PostgresStore {
     client: Arc<Client>,
     capabilities: Capabilities,
     cleanup: Cleanup,
@@ -88,66 +70,21 @@ pub fn session_capabilities() -> Capabilities {
 }
 
 impl PostgresStore {
-    /// Connects to the primary, and checks that [`migrate`](crate::migrate()) has created Fencepost's tables there.
-    ///
-    /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no server can be reached in time,
-    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
-    /// `Misconfigured` if the tables are missing, for example.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open(config: &PostgresConfig, namespace: &Namespace) -> Result<Self, Error> {
-        Self::open_with_clock(config, namespace, BootClock::shared()).await
-    }
-
-    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_with_clock(
+    /// Connects to the primary, and checks that it has Fencepost's tables.
+    pub(crate) async fn open(
         config: &PostgresConfig,
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
-        Self::open_secured(&config.secured(), Some(IDLE_TIMEOUT), namespace, clock).await
-    }
-
-    /// Stops this client from removing expired cells and the rows of unused locks, as `cleanup=no` in a URL does. Use
-    /// it if you would rather run `fencepost prune` yourself.
-    pub fn disable_cleanup(&self) {
-        self.cleanup.disable();
-    }
-
-    pub(crate) async fn open_secured(
-        config: &SecuredConfig,
-        idle_timeout: Option<Duration>,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        let client = Client::new(config, idle_timeout, namespace, clock)?;
+        let client = Client::new(config, namespace, clock)?;
         let capabilities = if client.in_session { session_capabilities() } else { capabilities() };
         let cleanup = Cleanup::new(client.clone(), client.clock.clone());
+        if !config.cleans_up {
+            cleanup.disable();
+        }
         let store = Self { client, capabilities, cleanup }; // after an error, dropping it ends the background work
         store.connect().await.map_err(|failure| failure.error(Operation::Open, None))?;
         Ok(store)
-    }
-
-    /// Keeps fences rising even after the data directory is restored from a copy, as `fence=clock` in a URL does.
-    ///
-    /// From now on, every start of the server raises the fences to the current time in microseconds. The database
-    /// remembers the setting, so it applies to all clients.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because the server applies the whole change or none of it.
-    pub async fn make_fences_follow_clock(&self) -> Result<(), Error> {
-        self.client.connection.make_fences_follow_clock().await.map_err(|failure| failure.error(Operation::Open, None))
     }
 
     async fn connect(&self) -> Result<(), Failure> {
@@ -290,10 +227,6 @@ impl Cells for PostgresStore {
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(cells::changed(&self.client, key, seen))
     }
-}
-
-impl TypedStore for PostgresStore {
-    type Serves = Correctness;
 }
 
 impl Drop for PostgresStore {

@@ -1,41 +1,7 @@
-//! TLS for the driver, and when the client goes without it.
+//! When the client goes without TLS.
 
-use std::path::PathBuf;
-
-use fencepost_core::{
-    error::{Error, chain},
-    tls::{self, Policy},
-};
+use fencepost_core::{error::chain, tls};
 use tokio_postgres::error::SqlState;
-use tokio_postgres_rustls::MakeRustlsConnect;
-
-/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
-    /// The CA certificates to trust, or the server's own if it is self-signed. `None` trusts the system's CAs.
-    pub ca: Option<PathBuf>,
-    /// The client's certificate and private key, for servers that require one.
-    pub client: Option<(PathBuf, PathBuf)>,
-}
-
-impl Tls {
-    /// Returns a connector for `tokio_postgres::connect`, so that your own connections can use the same certificates.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be read or used, or if there is no CA to trust.
-    pub fn make_connect(&self) -> Result<MakeRustlsConnect, Error> {
-        self.policy().client().map(MakeRustlsConnect::new)
-    }
-
-    pub(crate) fn policy(&self) -> Policy {
-        Policy::verified(self.ca.clone(), self.client.clone())
-    }
-
-    pub(crate) fn demanded_by(policy: &Policy) -> Option<Self> {
-        let ca = policy.ca.clone().filter(|_| !policy.ca_is_default);
-        (!policy.is_optional()).then(|| Self { ca, client: policy.identity.clone() })
-    }
-}
 
 /// For `sslmode=prefer`: connects again without TLS if `first` may have failed because of it, as libpq does.
 pub(crate) async fn or_plain<T>(

@@ -42,8 +42,8 @@ pub(crate) struct Client {
     pub(crate) channel: String,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) claims: Claims,
-    /// Each grant has a fence from the server's clock. Set before the first claim.
-    pub(crate) fenced: AtomicBool,
+    /// Each grant has a fence from the server's clock, as `fence=clock` asks.
+    is_fenced: bool,
     pub(crate) home: Home,
     pub(crate) listener: ListenerState,
     details: Particulars,
@@ -51,7 +51,13 @@ pub(crate) struct Client {
 
 impl Client {
     /// `id` names the client's channel.
-    pub(crate) fn new(servers: Servers, namespace: &Namespace, id: &str, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub(crate) fn new(
+        servers: Servers,
+        namespace: &Namespace,
+        id: &str,
+        is_fenced: bool,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
         let keys = Keys::new(namespace);
         Arc::new(Self {
             batcher: Batcher::start(BatchSender::to(&servers, &keys)),
@@ -61,7 +67,7 @@ impl Client {
             keys,
             claims: Claims::new(clock.clone()),
             clock,
-            fenced: AtomicBool::new(false),
+            is_fenced,
             home: Home::here(),
             listener: ListenerState::default(),
             details: Particulars::default(),
@@ -69,7 +75,7 @@ impl Client {
     }
 
     pub(crate) fn is_fenced(&self) -> bool {
-        self.fenced.load(Relaxed)
+        self.is_fenced
     }
 
     /// The text that the server keeps about a claimant.

@@ -2,12 +2,11 @@
 
 mod dialect;
 
-use std::{collections::HashSet, fmt, time::Duration};
+use std::{collections::HashSet, time::Duration};
 
 use fencepost_core::{
     error::Error,
     secret::Secret,
-    secured::Secured,
     tls::{self, Policy},
     url::{
         StoreUrl,
@@ -15,15 +14,12 @@ use fencepost_core::{
     },
 };
 
-use crate::tls::Tls;
-
 pub(crate) const DEFAULT_PORT: u16 = 6379;
 /// The limit for the acknowledgement of the replicas. A replica on the same continent needs a fraction of it.
 const REPLICAS_WITHIN: Duration = Duration::from_secs(1);
 
-/// The settings for one Redis server, which you pass to [`RedisStore::open`](crate::RedisStore::open) to configure the
-/// store in code rather than by URL. Its `Debug` output leaves out secrets.
-#[derive(Clone, PartialEq, Eq)]
+/// The settings for one Redis server.
+#[derive(Clone, Debug)]
 pub struct RedisConfig {
     /// The host's name or address, or the absolute path of a Unix socket.
     pub host: String,
@@ -34,9 +30,8 @@ pub struct RedisConfig {
     /// The ACL user to log in as, or `None` for the default user.
     pub user: Option<String>,
     /// The user's password, if the server asks for one.
-    pub password: Option<String>,
-    /// The TLS settings, or `None` to connect without encryption.
-    pub tls: Option<Tls>,
+    pub password: Option<Secret>,
+    pub(crate) tls: Option<Policy>,
     /// How long to wait for the reply to one command.
     pub timeout: Duration,
     /// How long one attempt to connect may take, including the login.
@@ -56,12 +51,9 @@ pub struct Replicas {
     pub within: Duration,
 }
 
-/// A configuration with a password that can rotate, and all settings of TLS.
-pub(crate) type SecuredConfig = Secured<RedisConfig>;
-
 impl RedisConfig {
-    /// Creates settings for database 0, without TLS, and with timeouts of 2 s for a reply and 5 s for connecting.
-    pub fn new(host: impl Into<String>, port: u16) -> Self {
+    /// The defaults for a server.
+    pub(crate) fn new(host: impl Into<String>, port: u16) -> Self {
         Self {
             host: host.into(),
             port,
@@ -75,25 +67,8 @@ impl RedisConfig {
         }
     }
 
-    /// Reads the settings from `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`, or from a `rediss:` URL for TLS.
-    ///
-    /// `docs/stores/redis.md` lists the options. A config holds a fixed password and always verifies TLS, so open the
-    /// store by its URL if you need a password file that rotates, or `tls_verify`.
-    ///
-    /// # Errors
-    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
-    /// unknown option or one that a config cannot hold, such as `crl`. That includes `fence`, so call
-    /// [`with_clock_fences`](crate::RedisStore::with_clock_fences) on the store instead.
-    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
-        Self::read(url)?.into_config()
-    }
-
-    pub(crate) fn secured(&self) -> SecuredConfig {
-        let tls = self.tls.clone().map(|tls| Policy::verified(tls.ca, tls.client));
-        Secured::new(self.clone(), self.password.clone().map(Secret::from), tls)
-    }
-
-    pub(crate) fn read(mut url: StoreUrl) -> Result<SecuredConfig, Error> {
+    /// Reads `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`, or a `rediss:` URL for TLS.
+    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         let (host, port) = match (url.take("socket"), url.hosts()) {
             (None, []) => ("127.0.0.1".to_owned(), DEFAULT_PORT),
             (None, [host]) => host_and_port(host, DEFAULT_PORT)?,
@@ -111,14 +86,13 @@ impl RedisConfig {
         let mut config = Self::new(host, port);
         config.database = database(url.take("db"), url.path())?;
         let config = config.take_options(&mut url)?;
-        url.finish(&options_of(config.policy.is_some()))?;
+        url.finish(&options_of(config.tls.is_some()))?;
         Ok(config)
     }
 
     /// Reads the login, the limits and TLS, which are the same for a server, sentinels and a cluster.
-    pub(crate) fn take_options(mut self, url: &mut StoreUrl) -> Result<SecuredConfig, Error> {
-        refuse_fence(url)?;
-        let tls = take_tls(url)?;
+    pub(crate) fn take_options(mut self, url: &mut StoreUrl) -> Result<RedisConfig, Error> {
+        self.tls = take_tls(url)?;
         let is_before_host = url.user().is_some();
 
         let (user, password) = match settings::credentials(url)? {
@@ -133,17 +107,17 @@ impl RedisConfig {
         };
 
         self.user = user;
+        self.password = password;
         self.timeout = limit(url, "timeout", self.timeout)?;
         self.connect_timeout = limit(url, "connect_timeout", self.connect_timeout)?;
         self.replicas = replicas(url)?;
-        Ok(self.secure(password, tls))
+        Ok(self)
     }
 
-    /// Adds the password and TLS, also to the fields that users see.
-    pub(crate) fn secure(mut self, password: Option<Secret>, tls: Option<Policy>) -> SecuredConfig {
-        self.password = password.as_ref().and_then(Secret::initial);
-        self.tls = tls.clone().map(|tls| Tls { ca: tls.ca, client: tls.identity });
-        Secured::new(self, password, tls)
+    /// Copies login, TLS and limits to an address that a server has announced. It escapes slashes, so that the address
+    /// cannot lead to a local socket.
+    pub fn at(&self, host: &str, port: u16) -> Self {
+        Self { host: host.replace('/', "%2F"), port, ..self.clone() }
     }
 
     /// `HOST:PORT`, or the socket's path.
@@ -151,32 +125,9 @@ impl RedisConfig {
         if self.is_socket() { self.host.clone() } else { settings::address(&self.host, self.port) }
     }
 
-    pub(crate) fn is_socket(&self) -> bool {
+    /// Whether `host` is the path of a Unix socket.
+    pub fn is_socket(&self) -> bool {
         self.host.starts_with('/')
-    }
-}
-
-/// Copies login, TLS and limits to an address that a server has announced. It escapes slashes, so that the address
-/// cannot lead to a local socket.
-pub(crate) fn at(config: &SecuredConfig, host: &str, port: u16) -> SecuredConfig {
-    config.with(RedisConfig { host: host.replace('/', "%2F"), port, ..config.config.clone() })
-}
-
-pub(crate) fn secured(servers: &[RedisConfig]) -> Vec<SecuredConfig> {
-    servers.iter().map(RedisConfig::secured).collect()
-}
-
-pub(crate) fn typed(servers: Vec<SecuredConfig>) -> Result<Vec<RedisConfig>, Error> {
-    servers.into_iter().map(Secured::into_config).collect()
-}
-
-/// Refuses the option `fence`, which a configuration cannot keep. So no program expects fences from a store that has
-/// none.
-pub(crate) fn refuse_fence(url: &mut StoreUrl) -> Result<(), Error> {
-    match url.take("fence") {
-        None => Ok(()),
-        Some(_) => Err(invalid("the URL option `fence` has no effect on a store that is opened by its type")
-            .advise("remove it from the URL, and call `with_clock_fences()` on the store")),
     }
 }
 
@@ -198,7 +149,7 @@ pub(crate) fn options_of(tls: bool) -> String {
 }
 
 /// Fails if the URL names a server twice.
-pub(crate) fn refuse_twice(servers: &[SecuredConfig]) -> Result<(), Error> {
+pub(crate) fn refuse_twice(servers: &[RedisConfig]) -> Result<(), Error> {
     let mut seen = HashSet::new();
     for address in servers.iter().map(|server| server.address()) {
         if !seen.insert(address.clone()) {
@@ -235,21 +186,6 @@ fn replicas(url: &mut StoreUrl) -> Result<Option<Replicas>, Error> {
     }
 }
 
-impl fmt::Debug for RedisConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedisConfig")
-            .field("host", &self.host)
-            .field("port", &self.port)
-            .field("database", &self.database)
-            .field("user", &self.user)
-            .field("tls", &self.tls)
-            .field("timeout", &self.timeout)
-            .field("connect_timeout", &self.connect_timeout)
-            .field("replicas", &self.replicas)
-            .finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use fencepost_core::error::ErrorKind;
@@ -264,10 +200,10 @@ mod tests {
     fn a_url_names_one_server() {
         let config = read("redis://bob:s%40crt@db.example:7000/3?timeout=150ms&connect_timeout=1s").unwrap();
         assert_eq!((&*config.host, config.port, config.database), ("db.example", 7000, 3));
-        assert_eq!((config.user.as_deref(), config.password.as_deref()), (Some("bob"), Some("s@crt")));
+        assert_eq!((config.user, config.password.unwrap().initial()), (Some("bob".into()), Some("s@crt".into())));
         assert_eq!((config.timeout.as_millis(), config.connect_timeout.as_millis()), (150, 1000));
-        assert_eq!(read("redis://").unwrap(), RedisConfig::new("127.0.0.1", 6379));
-        assert_eq!(read("redis://[::1]:7000").unwrap(), RedisConfig::new("::1", 7000));
+        assert_eq!(read("redis://").unwrap().address(), "127.0.0.1:6379");
+        assert_eq!(read("redis://[::1]:7000").unwrap().host, "::1");
         assert_eq!(read("rediss://h?ca=/a&cert=/b&key=/c").unwrap().tls.unwrap().ca, Some("/a".into()));
     }
 
@@ -304,7 +240,6 @@ mod tests {
             "redis://h?replicas=x",
             "redis://h?replicas_timeout=1s",
             "redis://h?replicas=1&replicas_timeout=0",
-            "redis://h?fence=clock",
             "redis://h?ca=/x",
             "rediss://h?cert=/x",
             "redis://h?user=bob",

@@ -41,8 +41,15 @@
 //! renews leases with one pipeline per master.
 //!
 //! `docs/stores/redis.md` describes the URL options, the permissions, and how to operate the servers.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::redis` shows in its documentation is public API. Hidden items serve Fencepost's own crates, and
+//! can change in any release.
 
 mod batch;
+mod capabilities;
 mod cells;
 mod claiming;
 mod claims;
@@ -53,7 +60,6 @@ mod connection;
 mod demand;
 mod diagnosis;
 mod failure;
-mod fenced;
 mod info;
 mod keys;
 mod listing;
@@ -67,7 +73,6 @@ mod scripts;
 mod sentinel;
 mod servers;
 mod store;
-mod tls;
 mod waiting;
 
 use std::sync::Arc;
@@ -76,59 +81,44 @@ use fencepost_core::{
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
-    url::settings::fences_from_clock,
+    tls,
 };
 
-pub use crate::{
-    cluster::ClusterConfig,
-    config::{RedisConfig, Replicas},
-    fenced::{FencedRedisStore, fenced_capabilities, fenced_cluster_capabilities, fenced_sentinel_capabilities},
-    sentinel::SentinelConfig,
-    store::{RedisStore, capabilities, cluster_capabilities, sentinel_capabilities},
-    tls::Tls,
+pub use crate::capabilities::{
+    capabilities, cluster_capabilities, fenced_capabilities, fenced_cluster_capabilities, fenced_sentinel_capabilities,
+    sentinel_capabilities,
 };
+use crate::store::RedisStore;
+
+/// For `fencepost bench` and for the tests of other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        cluster::ClusterConfig, config::RedisConfig, redlock::config::RedlockConfig, sentinel::SentinelConfig,
+    };
+}
 
 /// Lets `Locks::open` open `redis:` and `rediss:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["redis", "rediss"], capabilities, open };
 
 /// Like [`SCHEME`], but for `redis+sentinel:` and `rediss+sentinel:` URLs.
 pub const SENTINEL: Scheme =
-    Scheme { names: &["redis+sentinel", "rediss+sentinel"], capabilities: sentinel_capabilities, open: open_watched };
+    Scheme { names: &["redis+sentinel", "rediss+sentinel"], capabilities: sentinel_capabilities, open };
 
 /// Like [`SCHEME`], but for `redis+cluster:` and `rediss+cluster:` URLs.
 pub const CLUSTER: Scheme =
-    Scheme { names: &["redis+cluster", "rediss+cluster"], capabilities: cluster_capabilities, open: open_cluster };
+    Scheme { names: &["redis+cluster", "rediss+cluster"], capabilities: cluster_capabilities, open };
 
 /// Describes `?fence=clock` in the list of stores. [`SCHEME`], [`SENTINEL`] and [`CLUSTER`] open those URLs too.
 pub const FENCED: [Scheme; 3] = [
     Scheme { names: &[], capabilities: fenced_capabilities, open },
-    Scheme { names: &[], capabilities: fenced_sentinel_capabilities, open: open_watched },
-    Scheme { names: &[], capabilities: fenced_cluster_capabilities, open: open_cluster },
+    Scheme { names: &[], capabilities: fenced_sentinel_capabilities, open },
+    Scheme { names: &[], capabilities: fenced_cluster_capabilities, open },
 ];
 
-fn open(mut opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let fenced = fences_from_clock(&mut opening.url)?;
-        let config = RedisConfig::read(opening.url)?;
-        let store = RedisStore::open_secured(&config, &opening.namespace, opening.clock).await?;
-        Ok(config.diagnosed(fenced::choose(store, fenced)))
-    })
-}
-
-fn open_watched(mut opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
-    Box::pin(async move {
-        let fenced = fences_from_clock(&mut opening.url)?;
-        let config = SentinelConfig::read(opening.url)?;
-        let store = RedisStore::open_secured_sentinels(&config, &opening.namespace, opening.clock).await?;
-        Ok(config.master.diagnosed(fenced::choose(store, fenced)))
-    })
-}
-
-fn open_cluster(mut opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
-    Box::pin(async move {
-        let fenced = fences_from_clock(&mut opening.url)?;
-        let nodes = ClusterConfig::read(opening.url)?;
-        let store = RedisStore::open_secured_cluster(&nodes, &opening.namespace, opening.clock).await?;
-        Ok(nodes[0].diagnosed(fenced::choose(store, fenced)))
+        let (store, policy) = RedisStore::open(opening).await?;
+        Ok(tls::diagnosed(store, policy.as_ref()))
     })
 }

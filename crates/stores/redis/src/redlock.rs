@@ -27,9 +27,8 @@ mod admission;
 mod claiming;
 mod cleanup;
 mod client;
-mod config;
+pub(crate) mod config;
 mod diagnosis;
-mod fenced;
 mod listing;
 mod losses;
 mod node;
@@ -54,14 +53,11 @@ use fencepost_core::{
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
-    url::settings::fences_from_clock,
+    tls,
 };
 
-pub use self::{
-    config::{RedlockConfig, RestartGuard},
-    fenced::{FencedRedlockStore, fenced_capabilities},
-    store::{RedlockStore, capabilities},
-};
+pub use self::store::{capabilities, fenced_capabilities};
+use self::{config::RedlockConfig, store::RedlockStore};
 
 /// Lets `Locks::open` open `redlock:` and `redlocks:` URLs. The `fencepost` crate registers it for you.
 pub const SCHEME: Scheme = Scheme { names: &["redlock", "redlocks"], capabilities, open };
@@ -69,12 +65,10 @@ pub const SCHEME: Scheme = Scheme { names: &["redlock", "redlocks"], capabilitie
 /// Describes `?fence=clock` in the list of stores. It has no scheme of its own, since [`SCHEME`] opens those URLs too.
 pub const FENCED: Scheme = Scheme { names: &[], capabilities: fenced_capabilities, open };
 
-fn open(mut opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
+fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let fenced = fences_from_clock(&mut opening.url)?;
-        let (config, nodes) = RedlockConfig::read(opening.url)?;
-        let store = RedlockStore::open_secured(&config, &nodes, &opening.namespace, opening.clock).await?;
-        let store: Arc<dyn Store> = if fenced { Arc::new(store.with_clock_fences()) } else { Arc::new(store) };
-        Ok(nodes[0].diagnosed(store))
+        let config = RedlockConfig::from_url(opening.url)?;
+        let store = RedlockStore::open(&config, &opening.namespace, opening.clock).await?;
+        Ok(tls::diagnosed(store, config.nodes[0].tls.as_ref()))
     })
 }

@@ -35,13 +35,13 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use redis::{AsyncConnectionConfig, FromRedisValue, RedisError, Value, pipe};
 
 pub use self::config::SentinelConfig;
-pub(crate) use self::{config::SecuredSentinels, report::SentinelSettings};
+pub(crate) use self::report::SentinelSettings;
 use self::{
     report::{Report, Sentinel, ranked},
     watch::Watch,
 };
 use crate::{
-    config::{SecuredConfig, at},
+    config::RedisConfig,
     connection::{Connection, link::Link, route::Route, server::Server},
     failure::{self, Failure, is_deposed},
     info,
@@ -53,7 +53,7 @@ pub(crate) struct Sentinels {
     pub(crate) service: String,
     sentinels: Vec<Sentinel>,
     /// Login and limits for the master.
-    master: SecuredConfig,
+    master: RedisConfig,
     /// Moves the connection to each new master.
     watch: Mutex<Option<Watch>>,
     /// The master of the last connection, with the certificates that it had.
@@ -63,7 +63,7 @@ pub(crate) struct Sentinels {
 }
 
 impl Sentinels {
-    pub(crate) fn new(config: &SecuredSentinels) -> Result<Self, Error> {
+    pub(crate) fn new(config: &SentinelConfig) -> Result<Self, Error> {
         let sentinels = config.sentinels.iter().map(Sentinel::new).collect::<Result<_, _>>()?;
         Ok(Self {
             service: config.service.clone(),
@@ -132,7 +132,7 @@ impl Sentinels {
         report: &Report,
         settings: &AsyncConnectionConfig,
     ) -> Result<(Link, Arc<Server>), Failure> {
-        let at = at(&self.master, &report.host, report.port);
+        let at = self.master.at(&report.host, report.port);
         // Opening the store read the certificates. Since then, a file may have gone, or have been renewed before the
         // others.
         let server = Server::new(&at).map(Arc::new).or_else(|error| {

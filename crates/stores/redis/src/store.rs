@@ -3,159 +3,93 @@
 use std::{fmt, sync::Arc};
 
 use fencepost_core::{
-    capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
+    capabilities::Capabilities,
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
-    clock::{BootClock, Clock},
+    clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
-    name::{LockName, Namespace},
+    name::LockName,
     pruning::Pruning,
-    purpose::{Efficiency, TypedStore},
+    scheme::Opening,
     store::{BoxFuture, LossReporter, Store},
+    tls::Policy,
+    url::settings::fences_from_clock,
 };
 
 use crate::{
+    capabilities::{
+        capabilities, cluster_capabilities, fenced_capabilities, fenced_cluster_capabilities,
+        fenced_sentinel_capabilities, sentinel_capabilities,
+    },
     cells, claiming,
     client::{Client, new_id},
     cluster::{Cluster, ClusterConfig, Subscriptions},
-    config::{RedisConfig, SecuredConfig, secured},
+    config::RedisConfig,
     connection::{Connection, route::Fixed},
     diagnosis::{self, opening},
-    failure::{Failure, STORE},
+    failure::Failure,
     listing, permits, release, renewal,
-    sentinel::{SecuredSentinels, SentinelConfig, Sentinels},
+    sentinel::{SentinelConfig, Sentinels},
     servers::Servers,
 };
 
-/// A store that keeps locks on one Redis server, on a master behind sentinels, or in a cluster. Its locks are for
-/// [`Efficiency`] only, unless you call [`with_clock_fences`](Self::with_clock_fences).
-///
-/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
-/// Dropping it stops its background work, so its locks expire after their TTL.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod stores { pub use fencepost_redis as redis; } }
-/// use fencepost::{Namespace, stores::redis::{RedisConfig, RedisStore}};
-///
-/// let config = RedisConfig { database: 2, ..RedisConfig::new("10.0.0.5", 6379) };
-/// let store = RedisStore::open(&config, &Namespace::default()).await?;
-/// let fenced = store.with_clock_fences(); // if the locks protect data
-/// # Ok(()) }
-/// ```
-pub struct RedisStore {
+/// Keeps locks on one Redis server, on a master behind sentinels, or in a cluster. Dropping it stops its background
+/// work, so its locks expire after their TTL.
+pub(crate) struct RedisStore {
     pub(crate) client: Arc<Client>,
-    pub(crate) capabilities: Capabilities,
+    capabilities: Capabilities,
 }
 
 impl RedisStore {
-    /// Connects to a single server, and logs a warning if its settings allow it to evict locks.
-    ///
-    /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if the server cannot be reached in time,
-    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
-    /// `Misconfigured` if the server is a sentinel, a cluster node or a writable replica.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open(config: &RedisConfig, namespace: &Namespace) -> Result<Self, Error> {
-        Self::open_with_clock(config, namespace, BootClock::shared()).await
-    }
+    /// Connects to the servers that the URL names, and checks their settings. Also returns how it uses TLS.
+    pub(crate) async fn open(Opening { mut url, namespace, clock }: Opening) -> Result<(Self, Option<Policy>), Error> {
+        let is_fenced = fences_from_clock(&mut url)?;
+        let (servers, tls) = match url.scheme().split_once('+') {
+            Some((_, "sentinel")) => {
+                let config = SentinelConfig::from_url(url)?;
+                (behind_sentinels(&config, &clock).await?, config.master.tls)
+            }
+            Some((_, "cluster")) => {
+                let config = ClusterConfig::from_url(url)?;
+                (cluster(&config, &clock).await?, config.nodes[0].tls.clone())
+            }
+            _ => {
+                let config = RedisConfig::from_url(url)?;
+                (one_server(&config, &clock).await?, config.tls)
+            }
+        };
 
-    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_with_clock(
-        config: &RedisConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured(&config.secured(), namespace, clock).await
+        let [plain, fenced] = match servers {
+            Servers::One { sentinels: None, .. } => [capabilities, fenced_capabilities],
+            Servers::One { sentinels: Some(_), .. } => [sentinel_capabilities, fenced_sentinel_capabilities],
+            Servers::Cluster { .. } => [cluster_capabilities, fenced_cluster_capabilities],
+        };
+        let client = Client::new(servers, &namespace, &new_id()?, is_fenced, clock);
+        Ok((Self { client, capabilities: if is_fenced { fenced() } else { plain() } }, tls))
     }
+}
 
-    pub(crate) async fn open_secured(
-        config: &SecuredConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        let connection = Arc::new(Connection::new(Fixed::new(config)?, config, clock.clone()));
-        opening::check_server(&connection).await.map_err(failed)?;
-        Self::over(Servers::One { connection, sentinels: None }, namespace, clock, capabilities())
-    }
+async fn one_server(config: &RedisConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+    let connection = Arc::new(Connection::new(Fixed::new(config)?, config, clock.clone()));
+    opening::check_server(&connection).await.map_err(failed)?;
+    Ok(Servers::One { connection, sentinels: None })
+}
 
-    /// Connects to the master that the sentinels name, and follows it through failovers. Unless you are testing, pass
-    /// [`BootClock::shared`] as the `clock`.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open). The kind is also `Misconfigured` if the sentinels don't know the service.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_watched(
-        config: &SentinelConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured_sentinels(&config.secured(), namespace, clock).await
-    }
+async fn behind_sentinels(config: &SentinelConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+    let sentinels = Arc::new(Sentinels::new(config)?);
+    let connection = Arc::new(Connection::new(sentinels.clone(), &config.master, clock.clone()));
+    opening::check_server(&connection).await.map_err(failed)?;
+    sentinels.watch(&connection, clock);
+    Ok(Servers::One { connection, sentinels: Some(sentinels) })
+}
 
-    pub(crate) async fn open_secured_sentinels(
-        config: &SecuredSentinels,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        let sentinels = Arc::new(Sentinels::new(config)?);
-        let connection = Arc::new(Connection::new(sentinels.clone(), &config.master, clock.clone()));
-        opening::check_server(&connection).await.map_err(failed)?;
-        sentinels.watch(&connection, &clock);
-        let servers = Servers::One { connection, sentinels: Some(sentinels) };
-        Self::over(servers, namespace, clock, sentinel_capabilities())
-    }
-
-    /// Connects to the masters of a cluster, and follows its slots when they move. Unless you are testing, pass
-    /// [`BootClock::shared`] as the `clock`.
-    ///
-    /// # Errors
-    /// Like those of [`open`](Self::open), except that `Misconfigured` means that the servers are not a cluster.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_cluster(
-        config: &ClusterConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured_cluster(&secured(&config.nodes), namespace, clock).await
-    }
-
-    pub(crate) async fn open_secured_cluster(
-        nodes: &[SecuredConfig],
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        let cluster = Cluster::open(nodes, clock.clone()).await.map_err(failed)?;
-        opening::check_masters(cluster.masters().await.unwrap_or_default()).await;
-        let servers = Servers::Cluster { cluster: Box::new(cluster), subscriptions: Subscriptions::new() };
-        Self::over(servers, namespace, clock, cluster_capabilities())
-    }
-
-    fn over(
-        servers: Servers,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-        capabilities: Capabilities,
-    ) -> Result<Self, Error> {
-        Ok(Self { client: Client::new(servers, namespace, &new_id()?, clock), capabilities })
-    }
+async fn cluster(config: &ClusterConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+    let cluster = Cluster::open(&config.nodes, clock.clone()).await.map_err(failed)?;
+    opening::check_masters(cluster.masters().await.unwrap_or_default()).await;
+    Ok(Servers::Cluster { cluster: Box::new(cluster), subscriptions: Subscriptions::new() })
 }
 
 fn failed(failure: Failure) -> Error {
@@ -264,10 +198,6 @@ impl Cells for RedisStore {
     }
 }
 
-impl TypedStore for RedisStore {
-    type Serves = Efficiency;
-}
-
 impl Drop for RedisStore {
     fn drop(&mut self) {
         // The listener holds the client, not the store.
@@ -279,35 +209,4 @@ impl fmt::Debug for RedisStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RedisStore").field("keys", &self.client.keys).finish_non_exhaustive()
     }
-}
-
-/// Returns what a single Redis server supports and guarantees, without connecting to it.
-pub fn capabilities() -> Capabilities {
-    Capabilities {
-        class: Class::Efficiency,
-        fence: FenceSource::None(
-            "its replication is asynchronous, so a failover or a restart could set a counter back; to take fences from \
-             the server's clock instead, add `?fence=clock` to the URL",
-        ),
-        expires: true,
-        freed_on_death: FreedOnDeath::AfterTtl,
-        wakes_by: "message from the release, TTL as backstop; polls where messages are forbidden",
-        order: Order::FirstCome("except past a waiter who cannot be reached, and after a manual deletion"),
-        shared: true,
-        permits: true,
-        several: true,
-        cells: true,
-        ..Capabilities::new(STORE, "redis://HOST:PORT")
-    }
-}
-
-/// Like [`capabilities`], but for a master behind sentinels.
-pub fn sentinel_capabilities() -> Capabilities {
-    Capabilities { url: "redis+sentinel://SENTINEL,SENTINEL,SENTINEL/SERVICE", ..capabilities() }
-}
-
-/// Like [`capabilities`], but for a cluster.
-pub fn cluster_capabilities() -> Capabilities {
-    // Names have slots of their own, and one script has one slot.
-    Capabilities { url: "redis+cluster://NODE,NODE", several: false, ..capabilities() }
 }

@@ -18,7 +18,6 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     fence::Fence,
     owner::Owner,
-    secured::Secured,
     store::BoxFuture,
     url::StoreUrl,
 };
@@ -84,7 +83,7 @@ impl Bucket {
         Box::pin(async { Self::connect(Config::from_url(url)?, BootClock::shared()).await })
     }
 
-    pub(crate) async fn connect(config: Secured<Config>, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+    pub(crate) async fn connect(config: Config, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let connection = Connection::open(config, clock).await?;
         let is_checked = match probe::check_writes(&connection, connection.get(probe::PATH).await?).await {
             Ok(()) => true,

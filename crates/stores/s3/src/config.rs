@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencepost_core::{
     error::Error,
-    secured::Secured,
+    secret::Secret,
     tls::{self, Policy},
     url::{
         StoreUrl,
@@ -40,6 +40,9 @@ pub(crate) struct Config {
     /// Empty, or with a slash at its end.
     pub(crate) prefix: String,
     pub(crate) login: Login,
+    /// The credentials, for [`Login::Given`].
+    pub(crate) secret: Option<Secret>,
+    pub(crate) tls: Option<Policy>,
     pub(crate) metadata_endpoint: Option<String>,
     /// The server-side encryption that writes ask for, as the header of S3 names it.
     pub(crate) sse: Option<String>,
@@ -50,11 +53,11 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    pub(crate) fn from_url(url: StoreUrl) -> Result<Secured<Self>, Error> {
+    pub(crate) fn from_url(url: StoreUrl) -> Result<Self, Error> {
         Self::read(url, &variable)
     }
 
-    fn read(mut url: StoreUrl, env: Environment) -> Result<Secured<Self>, Error> {
+    fn read(mut url: StoreUrl, env: Environment) -> Result<Self, Error> {
         let (service, option, own_options) = match url.scheme() {
             "s3" => (Service::S3, "region", S3_OPTIONS),
             "az" => (Service::Azure, "account", "account"),
@@ -95,6 +98,8 @@ impl Config {
             region_or_account,
             prefix: prefix(url.path())?,
             login: Login::Given,
+            secret: None,
+            tls: None,
             sse,
             sse_kms_key_id,
             metadata_endpoint: url.take("metadata_endpoint").as_deref().map(endpoint).transpose()?,
@@ -103,10 +108,10 @@ impl Config {
             timeout: limit(&mut url, "timeout", TIMEOUT)?,
         };
 
-        let policy = config.bucket_url.starts_with("https:").then(|| Policy::from_url(&mut url)).transpose()?;
+        let tls = config.bucket_url.starts_with("https:").then(|| Policy::from_url(&mut url)).transpose()?;
         url.finish(&format!("{own_options}, {OPTIONS} (and for `https` endpoints {})", tls::OPTIONS))?;
         let Profile { login, secret, .. } = profile?;
-        Ok(Secured::new(Self { login, ..config }, secret, policy))
+        Ok(Self { login, secret, tls, ..config })
     }
 }
 

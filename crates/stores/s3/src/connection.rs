@@ -10,7 +10,6 @@ use fencepost_core::{
     issued::Issued,
     mutex::Mutex,
     secret::log_in,
-    secured::Secured,
     url::settings::invalid,
 };
 use http::{Request, header::IF_MATCH};
@@ -33,7 +32,7 @@ pub(crate) const AT_ONCE: usize = 16;
 const ESCAPED_IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 pub(crate) struct Connection {
-    pub(crate) config: Secured<Config>,
+    pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<ServerClock>,
     pub(crate) requests: Requests,
@@ -58,10 +57,10 @@ pub(crate) struct Stored {
 }
 
 impl Connection {
-    pub(crate) async fn open(config: Secured<Config>, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn open(config: Config, clock: Arc<dyn Clock>) -> Result<Arc<Self>, Error> {
         let store = config.service.name();
         let time = Arc::new(ServerClock::new(config.clock_skew));
-        let http = Arc::new(Http::new(store, config.policy.clone(), AT_ONCE)?);
+        let http = Arc::new(Http::new(store, config.tls.clone(), AT_ONCE)?);
         let transport = Transport { http, peer: Peer::Storage { time: time.clone(), clock: clock.clone() } };
         let requests = Requests::new(store, AT_ONCE, config.timeout);
         if matches!(config.login, Login::Instance) {
@@ -71,7 +70,7 @@ impl Connection {
         let clients = if matches!(config.login, Login::Given) {
             Clients::Accepted(Mutex::default())
         } else {
-            let issuer = Arc::new(Issuer::new(config.config.clone(), transport.clone()));
+            let issuer = Arc::new(Issuer::new(config.clone(), transport.clone()));
             let issued = Issued::new(clock.clone(), move |occasion| {
                 let issuer = issuer.clone();
                 Box::pin(async move { issuer.fetch(occasion).await })

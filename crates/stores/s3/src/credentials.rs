@@ -9,7 +9,7 @@ use object_store::{aws::AwsCredential, azure::AzureConfigKey};
 /// Where the credentials come from.
 #[derive(Clone, Debug)]
 pub(crate) enum Login {
-    /// Keys from the URL, a file, the environment or a profile. They are in `Secured::secret`.
+    /// Keys from the URL, a file, the environment or a profile. They are in `Config::secret`.
     Given,
     Process(Process),
     Instance,

@@ -7,6 +7,12 @@
 //! If the data that you protect is itself an object, a [`Bucket`] lets it reject stale writes.
 //!
 //! `docs/stores/s3.md` describes the URL options, the permissions and the costs.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::s3` shows in its documentation is public API. Hidden items serve Fencepost's own crates, and can
+//! change in any release.
 
 mod backend;
 mod bucket;
@@ -32,6 +38,7 @@ use fencepost_core::{
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
+    tls,
 };
 
 pub use crate::bucket::Bucket;
@@ -54,9 +61,9 @@ fn capabilities(service: Service) -> Capabilities {
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
         let mut config = Config::from_url(opening.url)?;
-        config.config.prefix += &keys::namespace(&opening.namespace);
+        config.prefix += &keys::namespace(&opening.namespace);
         let bucket = Bucket::connect(config.clone(), opening.clock.clone()).await?;
         let engine = Engine::new(ObjectBackend { bucket }, capabilities(config.service), opening.clock);
-        Ok(config.diagnosed(Arc::new(engine)))
+        Ok(tls::diagnosed(engine, config.tls.as_ref()))
     })
 }

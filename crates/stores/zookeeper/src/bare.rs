@@ -1,9 +1,6 @@
 //! The bare requests that a lock is made of, for benchmarks that compare them with the lock.
 
-use std::{
-    panic::{RefUnwindSafe, UnwindSafe},
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Weak};
 
 use fencepost_core::{
     clock::BootClock,
@@ -30,21 +27,16 @@ pub struct BareZooKeeper {
     access: Access,
 }
 
-// A release has promised these traits. The session runs no code of the caller, so a panic there leaves nothing half
-// done.
-impl UnwindSafe for BareZooKeeper {}
-impl RefUnwindSafe for BareZooKeeper {}
-
 impl BareZooKeeper {
     /// Opens a session with the default TTL, over the same kind of connection as the store uses.
     ///
     /// # Errors
-    /// Connecting can fail as in [`ZooKeeperStore::open`](crate::ZooKeeperStore::open).
+    /// Connecting can fail as in `Locks::open`.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because connecting creates no node.
     pub async fn connect(config: &ZooKeeperConfig) -> Result<Self, Error> {
-        let servers = Servers::new(&config.secured())?;
+        let servers = Servers::new(config)?;
         let events = Weak::<Listener>::new();
         let session = Session::open(servers, Ttl::DEFAULT, config.timeout, BootClock::shared(), events).await;
         let session = Arc::new(session.map_err(|failure| failure.error(Operation::Open, None))?);

@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 
 use crate::{
     claims::Claims,
-    config::{Access, Recipe, SecuredConfig},
+    config::{Access, Recipe, ZooKeeperConfig},
     connection::Servers,
     failure::{self, Failure},
     keys::Keys,
@@ -49,7 +49,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// Starts the listener, but sends nothing yet.
-    pub(crate) fn new(config: &SecuredConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
+    pub(crate) fn new(config: &ZooKeeperConfig, namespace: &Namespace, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let claims = Arc::new(Claims::new(clock.clone()));
         let keys = Keys::new(&config.chroot, namespace, config.recipe);
         let listener = Arc::new(Listener::new(keys.clone(), claims.clone(), clock.clone()));

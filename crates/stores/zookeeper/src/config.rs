@@ -1,11 +1,10 @@
 //! The addresses of the ensemble, and the settings of the connection.
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use fencepost_core::{
     error::Error,
     secret::Secret,
-    secured::Secured,
     tls::{OPTIONS, Policy},
     url::{
         StoreUrl,
@@ -16,110 +15,60 @@ use fencepost_core::{
 const DEFAULT_PORT: u16 = 2181;
 
 /// Decides who may use the nodes that Fencepost creates, as the URL option `acl` does.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Access {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
     /// Every client of the ensemble has all permissions, and so can also delete your locks.
-    #[default]
     Open,
     /// Only clients with the same login or certificate have access, so this needs one of the two.
     Creator,
 }
 
 /// The layout of a lock's nodes, which decides whether you share locks with Curator.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Recipe {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recipe {
     /// Fencepost's own layout, which supports readers and permits, and ignores other programs' nodes.
-    #[default]
     Fencepost,
     /// The layout of Curator's `InterProcessMutex` at `/NAMESPACE/NAME`, so that it and Fencepost exclude each other.
     /// Any program's node with a number in its name counts as a claim, and there are no readers or permits.
     Curator,
 }
 
-/// The settings for an ensemble, which you pass to [`ZooKeeperStore::open`](crate::ZooKeeperStore::open) to configure
-/// the store in code rather than by URL. Its `Debug` output leaves out secrets.
-#[derive(Clone, PartialEq, Eq)]
+/// The settings in a URL.
+#[derive(Clone, Debug)]
 pub struct ZooKeeperConfig {
     /// The host and port of each server.
     pub servers: Vec<(String, u16)>,
-    /// An existing path under which to keep all nodes, such as `/apps/shop`. Leave it empty to use the root.
+    /// An existing path under which to keep all nodes, such as `/apps/shop`. It is empty for the root.
     pub chroot: String,
-    /// The user and password for the `digest` scheme. Unlike a login in a URL, this leaves `access` as it is.
-    pub login: Option<(String, String)>,
-    /// Who may use the nodes that Fencepost creates.
-    pub access: Access,
-    /// Whether to use Fencepost's node layout, or share locks with Curator.
-    pub recipe: Recipe,
-    /// The TLS settings, or `None` to connect without encryption.
-    pub tls: Option<Tls>,
+    /// The user for the `digest` scheme.
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<Secret>,
+    pub(crate) access: Access,
+    pub(crate) recipe: Recipe,
+    pub(crate) tls: Option<Policy>,
     /// How long to wait for the reply to one request.
     pub timeout: Duration,
     /// How long one attempt to connect to a server may take, including the handshake.
     pub connect_timeout: Duration,
 }
 
-/// The certificates for TLS connections, as paths of PEM files. The client always verifies the server.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
-    /// The CA certificates to trust, or `None` to trust the system's.
-    pub ca: Option<PathBuf>,
-    /// The client's certificate and private key, for servers that require one.
-    pub client: Option<(PathBuf, PathBuf)>,
-}
-
-/// A configuration with a password that can rotate, and all settings of TLS.
-pub(crate) type SecuredConfig = Secured<ZooKeeperConfig>;
-
 impl ZooKeeperConfig {
-    /// Creates settings without TLS or a login, and with timeouts of 3 s for a reply and 2 s for connecting.
-    pub fn new(servers: Vec<(String, u16)>) -> Self {
-        Self {
-            servers,
-            chroot: String::new(),
-            login: None,
-            access: Access::Open,
-            recipe: Recipe::Fencepost,
-            tls: None,
-            timeout: Duration::from_secs(3),
-            connect_timeout: Duration::from_secs(2),
-        }
-    }
-
-    /// Reads the settings from `zookeeper://[USER:PASSWORD@]HOST[:PORT],…[/CHROOT]`, or from `zookeepers:` for TLS.
-    ///
-    /// `docs/stores/zookeeper.md` lists the options. A config holds a fixed password and always verifies TLS, so open
-    /// the store by its URL if you need a password file that rotates, or `tls_verify`.
-    ///
-    /// # Errors
-    /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the URL is malformed, or has an
-    /// unknown option or one that a config cannot hold, such as `crl`.
-    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
-        Self::read(url)?.into_config()
-    }
-
-    pub(crate) fn secured(&self) -> SecuredConfig {
-        let tls = self.tls.clone().map(|tls| Policy::verified(tls.ca, tls.client));
-        Secured::new(self.clone(), self.login.clone().map(|(_, password)| Secret::from(password)), tls)
-    }
-
-    pub(crate) fn read(mut url: StoreUrl) -> Result<SecuredConfig, Error> {
+    /// Reads `zookeeper://[USER:PASSWORD@]HOST[:PORT],…[/CHROOT]`, or a `zookeepers:` URL for TLS.
+    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         let servers = match url.hosts() {
             [] => vec![("127.0.0.1".to_owned(), DEFAULT_PORT)],
             hosts => hosts.iter().map(|host| host_and_port(host.trim(), DEFAULT_PORT)).collect::<Result<_, _>>()?,
         };
-        let mut config = Self::new(servers);
-        config.chroot = chroot(url.path())?;
+        let chroot = chroot(url.path())?;
 
         let (user, password) = login(&mut url)?.unzip();
-        config.login = user.zip(password.as_ref().map(|password| password.initial().unwrap_or_default()));
         let tls = (url.scheme() == "zookeepers").then(|| Policy::from_url(&mut url)).transpose()?;
-        config.tls = tls.clone().map(|tls| Tls { ca: tls.ca, client: tls.identity });
-        let certified = config.tls.as_ref().is_some_and(|tls| tls.client.is_some());
+        let has_certificate = tls.as_ref().is_some_and(|tls| tls.identity.is_some());
 
-        config.access = match url.take("acl").as_deref() {
-            None if config.login.is_some() => Access::Creator,
+        let access = match url.take("acl").as_deref() {
+            None if user.is_some() => Access::Creator,
             None | Some("open") => Access::Open,
-            Some("creator") if config.login.is_some() || certified => Access::Creator,
+            Some("creator") if user.is_some() || has_certificate => Access::Creator,
             Some("creator") => {
                 return Err(invalid(
                     "the URL option `acl=creator` needs a user and a password, or a certificate (`cert` and `key`)",
@@ -128,18 +77,18 @@ impl ZooKeeperConfig {
             Some(_) => return Err(invalid("the URL option `acl` must be open or creator")),
         };
 
-        config.recipe = match url.take("recipe").as_deref() {
+        let recipe = match url.take("recipe").as_deref() {
             None | Some("fencepost") => Recipe::Fencepost,
             Some("curator") => Recipe::Curator,
             Some(_) => return Err(invalid("the URL option `recipe` must be fencepost or curator")),
         };
 
-        config.timeout = limit(&mut url, "timeout", config.timeout)?;
-        config.connect_timeout = limit(&mut url, "connect_timeout", config.connect_timeout)?;
+        let timeout = limit(&mut url, "timeout", Duration::from_secs(3))?;
+        let connect_timeout = limit(&mut url, "connect_timeout", Duration::from_secs(2))?;
         url.finish(&format!(
             "user, password_file, acl, recipe, timeout, connect_timeout (and for `zookeepers` URLs {OPTIONS})"
         ))?;
-        Ok(Secured::new(config, password, tls))
+        Ok(Self { servers, chroot, user, password, access, recipe, tls, timeout, connect_timeout })
     }
 }
 
@@ -166,21 +115,6 @@ fn login(url: &mut StoreUrl) -> Result<Option<(String, Secret)>, Error> {
     }
 }
 
-impl fmt::Debug for ZooKeeperConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ZooKeeperConfig")
-            .field("servers", &self.servers)
-            .field("chroot", &self.chroot)
-            .field("user", &self.login.as_ref().map(|(user, _)| user))
-            .field("access", &self.access)
-            .field("recipe", &self.recipe)
-            .field("tls", &self.tls)
-            .field("timeout", &self.timeout)
-            .field("connect_timeout", &self.connect_timeout)
-            .finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use fencepost_core::error::ErrorKind;
@@ -197,9 +131,9 @@ mod tests {
             read("zookeeper://bob:s%40crt@a:7000,b,[::1]:7001/apps/shop?timeout=150ms&recipe=curator").unwrap();
         let servers = [("a".to_owned(), 7000), ("b".to_owned(), 2181), ("::1".to_owned(), 7001)];
         assert_eq!((&*config.servers, &*config.chroot), (&servers[..], "/apps/shop"));
-        assert_eq!(config.login, Some(("bob".to_owned(), "s@crt".to_owned())));
+        assert_eq!((config.user, config.password.unwrap().initial()), (Some("bob".into()), Some("s@crt".into())));
         assert_eq!((config.access, config.recipe, config.timeout.as_millis()), (Access::Creator, Recipe::Curator, 150));
-        assert_eq!(read("zookeeper://").unwrap(), ZooKeeperConfig::new(vec![("127.0.0.1".to_owned(), 2181)]));
+        assert_eq!(read("zookeeper://").unwrap().servers, [("127.0.0.1".to_owned(), 2181)]);
         assert_eq!(read("zookeeper://h/").unwrap().chroot, "");
         let certified = read("zookeepers://h?ca=/a&cert=/b&key=/c&acl=creator").unwrap();
         assert_eq!((certified.access, certified.tls.unwrap().ca), (Access::Creator, Some("/a".into())));

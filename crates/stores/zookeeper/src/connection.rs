@@ -37,7 +37,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    config::SecuredConfig,
+    config::ZooKeeperConfig,
     failure::{self, Failure},
     wire::{ConnectResponse, MAX_FRAME_BYTES, Reader, Response, auth_packet, connect_request},
 };
@@ -73,7 +73,7 @@ pub(crate) struct WantedSession<'a> {
     pub(crate) last_seen: i64,
     /// Zero for a new session.
     pub(crate) session: i64,
-    pub(crate) password: &'a [u8],
+    pub(crate) session_key: &'a [u8],
 }
 
 /// A connection with a session.
@@ -85,13 +85,13 @@ pub(crate) struct Handshake {
 }
 
 impl Servers {
-    pub(crate) fn new(config: &SecuredConfig) -> Result<Self, Error> {
+    pub(crate) fn new(config: &ZooKeeperConfig) -> Result<Self, Error> {
         Ok(Self(Arc::new(Ensemble {
             hosts: config.servers.iter().map(|(name, port)| Host::new(name, *port)).collect(),
-            user: config.login.clone().map(|(user, _)| user).unwrap_or_default(),
-            password: config.secret.clone(),
+            user: config.user.clone().unwrap_or_default(),
+            password: config.password.clone(),
             first_password: OnceLock::new(),
-            tls: config.policy.as_ref().map(Policy::follow).transpose()?,
+            tls: config.tls.as_ref().map(Policy::follow).transpose()?,
             connect_timeout: config.connect_timeout,
             // Clients with the same list of servers spread over them.
             next: AtomicUsize::new((fencepost_core::backoff::jitter() * config.servers.len() as f64) as usize),
@@ -126,7 +126,7 @@ impl Servers {
         clock: &dyn Clock,
     ) -> Result<Handshake, Failure> {
         let opening =
-            [connect_request(wanted.timeout_ms, wanted.last_seen, wanted.session, wanted.password), logins].concat();
+            [connect_request(wanted.timeout_ms, wanted.last_seen, wanted.session, wanted.session_key), logins].concat();
         let count = self.0.hosts.len();
         let first = self.0.next.load(Relaxed);
         let mut reasons = Vec::new();

@@ -23,6 +23,12 @@
 //!   so it is normal for it to have only about half of its TTL left.
 //!
 //! `docs/stores/zookeeper.md` describes the URL options, the permissions, and how to operate the ensemble.
+//!
+//! # What is public API
+//!
+//! Open this store with `Locks::open`, and configure it by its URL and `Locks::builder`. Only what
+//! `fencepost::stores::zookeeper` shows in its documentation is public API. Hidden items serve Fencepost's own crates,
+//! and can change in any release.
 
 // # Design
 //
@@ -71,14 +77,17 @@ use fencepost_core::{
     error::Error,
     scheme::{Opening, Scheme},
     store::{BoxFuture, Store},
+    tls,
 };
 
-pub use crate::{
-    bare::BareZooKeeper,
-    config::{Access, Recipe, Tls, ZooKeeperConfig},
-    guard::ZooKeeperGuard,
-    store::ZooKeeperStore,
-};
+pub use crate::guard::ZooKeeperGuard;
+use crate::{config::ZooKeeperConfig, store::ZooKeeperStore};
+
+/// For `fencepost bench` and for the tests of other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{bare::BareZooKeeper, config::ZooKeeperConfig};
+}
 
 const STORE: &str = "ZooKeeper";
 
@@ -106,8 +115,8 @@ pub fn capabilities() -> Capabilities {
 
 fn open(opening: Opening) -> BoxFuture<'static, Result<Arc<dyn Store>, Error>> {
     Box::pin(async move {
-        let config = ZooKeeperConfig::read(opening.url)?;
-        let store = ZooKeeperStore::open_secured(&config, &opening.namespace, opening.clock).await?;
-        Ok(config.diagnosed(Arc::new(store)))
+        let config = ZooKeeperConfig::from_url(opening.url)?;
+        let store = ZooKeeperStore::open(&config, &opening.namespace, opening.clock).await?;
+        Ok(tls::diagnosed(store, config.tls.as_ref()))
     })
 }

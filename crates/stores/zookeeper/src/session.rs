@@ -81,7 +81,7 @@ impl Session {
         events: Events,
     ) -> Result<Self, Failure> {
         let asked_ms = i32::try_from(ttl.millis()).unwrap_or(i32::MAX);
-        let wanted = WantedSession { timeout_ms: asked_ms, last_seen: 0, session: 0, password: &[0; 16] };
+        let wanted = WantedSession { timeout_ms: asked_ms, last_seen: 0, session: 0, session_key: &[0; 16] };
         let handshake = servers.connect(wanted, answer_within, &*clock).await?;
         let response = handshake.response;
         let now = clock.now();
@@ -115,7 +115,7 @@ impl Session {
             clock: clock.clone(),
             limit: limit.clone(),
             id: response.session,
-            password: response.password,
+            session_key: response.password,
             timeout,
             last_seen: 0,
             last_xid: 0,

@@ -12,7 +12,7 @@ use fencepost_core::{
     capabilities::Capabilities,
     cells::{Cell, Cells, Change, Changed, Version},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
-    clock::{BootClock, Clock},
+    clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
     fence::Fence,
@@ -20,7 +20,6 @@ use fencepost_core::{
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
     pruning::Pruning,
-    purpose::{Correctness, TypedStore},
     store::{BoxFuture, Guard, LossReporter, Store},
     task,
 };
@@ -29,66 +28,25 @@ use futures_util::TryFutureExt;
 use crate::{
     claiming,
     client::{Client, on_another_connection},
-    config::{Recipe, SecuredConfig, ZooKeeperConfig},
+    config::{Recipe, ZooKeeperConfig},
     diagnosis,
     failure::Failure,
     guard::ZooKeeperGuard,
     listing, permits, release, renewal, upkeep,
 };
 
-/// A store that keeps locks in a ZooKeeper ensemble, and uses the transaction that created a lock's node as its fence.
-///
-/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
-/// Dropping it stops its background work, so its locks end with their sessions.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use fencepost::{Locks, Namespace, clock::BootClock, stores::zookeeper::{ZooKeeperConfig, ZooKeeperStore}};
-///
-/// let config = ZooKeeperConfig::new(vec![("10.0.0.5".into(), 2181)]);
-/// let store = ZooKeeperStore::open(&config, &Namespace::default()).await?;
-/// let locks = Locks::with_store(std::sync::Arc::new(store), BootClock::shared())?;
-/// # Ok(()) }
-/// ```
+/// Keeps locks in a ZooKeeper ensemble, and uses the transaction that created a lock's node as its fence. Dropping it
+/// stops its background work, so its locks end with their sessions.
 #[derive(Debug)]
-pub struct ZooKeeperStore {
+pub(crate) struct ZooKeeperStore {
     client: Arc<Client>,
     capabilities: Capabilities,
 }
 
 impl ZooKeeperStore {
     /// Opens a session with the default TTL, and checks that the chroot exists.
-    ///
-    /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no server can be reached in time,
-    /// `PermissionDenied` if the login is rejected, `InvalidInput` if a setting or TLS file is unusable, and
-    /// `Misconfigured` if the chroot is missing, TLS fails or the server is not ZooKeeper.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open(config: &ZooKeeperConfig, namespace: &Namespace) -> Result<Self, Error> {
-        Self::open_with_clock(config, namespace, BootClock::shared()).await
-    }
-
-    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_with_clock(
+    pub(crate) async fn open(
         config: &ZooKeeperConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured(&config.secured(), namespace, clock).await
-    }
-
-    pub(crate) async fn open_secured(
-        config: &SecuredConfig,
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
@@ -181,10 +139,6 @@ impl Store for ZooKeeperStore {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.client.close())
     }
-}
-
-impl TypedStore for ZooKeeperStore {
-    type Serves = Correctness;
 }
 
 /// Boxes the future of an operation, and turns its failure into an error that names the operation and the lock.

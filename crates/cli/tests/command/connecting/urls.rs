@@ -102,7 +102,10 @@ fn urls_of_hosted_databases_demand_tls() {
         "postgres://u:p@psdb.example/db?sslmode=verify-full&sslrootcert=system&sslnegotiation=direct",
         "jdbc:postgresql://azure.example/db?user=u@server&password=p&ssl=true&sslmode=require",
     ] {
-        assert!(fencepost_postgres::PostgresConfig::from_url(parse(url)).unwrap().tls.is_some(), "{url}");
+        assert!(
+            !fencepost_postgres::internal::PostgresConfig::from_url(parse(url)).unwrap().tls.unwrap().is_optional(),
+            "{url}"
+        );
     }
     for url in [
         "mysql://u:p@psdb.example/db?sslaccept=strict",
@@ -110,7 +113,10 @@ fn urls_of_hosted_databases_demand_tls() {
         "mysql+pymysql://u:p@rds.example/db?ssl_ca=/ca.pem&ssl_verify_cert=true&ssl_verify_identity=true",
         "jdbc:mysql://azure.example/db?useSSL=true&requireSSL=false&sslMode=VERIFY_IDENTITY",
     ] {
-        assert!(fencepost_mysql::MysqlConfig::from_url(parse(url)).unwrap().tls.is_some(), "{url}");
+        assert!(
+            !fencepost_mysql::internal::MysqlConfig::from_url(parse(url)).unwrap().tls.unwrap().is_optional(),
+            "{url}"
+        );
     }
 }
 

@@ -188,7 +188,7 @@ impl Policy {
         self.verify == Verify::Full || self.ca.is_none()
     }
 
-    pub(crate) fn finding(&self) -> Option<Finding> {
+    pub(super) fn finding(&self) -> Option<Finding> {
         let unchecked = |found, change| {
             Finding::ok("tls", found)
                 .matters(Severity::Risk, "somebody between client and server can read the login and grant locks")

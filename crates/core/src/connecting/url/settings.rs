@@ -17,8 +17,7 @@ use crate::{
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The default of [`idle_timeout`].
-#[doc(hidden)]
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// An error for an invalid URL: [`ErrorKind::InvalidInput`] while opening, with nothing applied.
 pub fn invalid(message: impl Into<String>) -> Error {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fencepost::{Error, Namespace, url::StoreUrl};
-use fencepost_denokv::{Database, Stamp};
+use fencepost_denokv::internal::{Database, Stamp};
 
 use crate::baseline::{Baseline, conditional};
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use fencepost::{Error, Namespace, url::StoreUrl};
-use fencepost_etcd::{BareEtcd, EtcdConfig};
+use fencepost_etcd::internal::{BareEtcd, EtcdConfig};
 
 use crate::{
     baseline::{Baseline, CONFIRMED, Commands, Measured, PeerCommand, THROUGHPUT, reply_of},

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::HashSet, sync::Arc};
 
 use fencepost::{Error, ErrorKind, Namespace, error::Operation, url::StoreUrl};
-use fencepost_mysql::BareMysql;
+use fencepost_mysql::internal::BareMysql;
 use mysql_async::prelude::Queryable;
 use tokio::sync::Mutex;
 

@@ -4,7 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost::{Error, ErrorKind, LockName, Namespace, error::Operation, lock::Owner, url::StoreUrl};
-use fencepost_postgres::{BarePostgres, Mode, transaction::advisory_key};
+use fencepost_postgres::{
+    internal::{BarePostgres, Mode},
+    transaction::advisory_key,
+};
 use tokio_postgres::{Client, error::SqlState};
 
 use crate::{

@@ -10,11 +10,11 @@ mod socket;
 use std::process::{Command, Stdio};
 
 use fencepost::{Error, Namespace, lock::Owner, url::StoreUrl};
-use fencepost_redis::{ClusterConfig, RedisConfig, SentinelConfig, redlock::RedlockConfig};
+use fencepost_redis::internal::{ClusterConfig, RedisConfig, RedlockConfig, SentinelConfig};
 use redis::cmd;
 
 use self::{
-    connection::{TTL_MS, VALUE, failed, is_socket, key},
+    connection::{TTL_MS, VALUE, failed, key, password},
     masters::Masters,
 };
 use crate::baseline::{Baseline, Commands, Measured, PeerCommand, THROUGHPUT};
@@ -116,10 +116,10 @@ fn redis_cli(config: &RedisConfig, key: &str) -> PeerCommand {
     const LOCKED: &str =
         r#"redis-cli "$@" SET "$key" $$ NX PX 30000 && true && redis-cli "$@" EVAL "$script" 1 "$key" $$"#;
     let mut command = Command::new("sh");
-    command.args(["-c", LOCKED, "sh", if is_socket(config) { "-s" } else { "-h" }, &config.host]);
+    command.args(["-c", LOCKED, "sh", if config.is_socket() { "-s" } else { "-h" }, &config.host]);
     command.args(["-p", &config.port.to_string(), "-n", &config.database.to_string()]);
     command.args(config.user.iter().flat_map(|user| ["--user", user]));
-    command.envs(config.password.iter().map(|password| ("REDISCLI_AUTH", password)));
+    command.envs(password(config).map(|password| ("REDISCLI_AUTH", password)));
     command.env("key", key).env("script", SCRIPT).stdout(Stdio::null()).stderr(Stdio::null());
     PeerCommand { what: "redis-cli with two commands", command, goal: None }
 }

@@ -6,7 +6,7 @@ mod kazoo;
 use std::sync::Arc;
 
 use fencepost::{Error, Namespace, url::StoreUrl};
-use fencepost_zookeeper::{BareZooKeeper, ZooKeeperConfig};
+use fencepost_zookeeper::internal::{BareZooKeeper, ZooKeeperConfig};
 
 use self::kazoo::Kazoo;
 use crate::{

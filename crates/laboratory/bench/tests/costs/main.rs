@@ -167,8 +167,7 @@ fn patient(url: &str) -> String {
 }
 
 fn migrate(url: &str) {
-    let config = fencepost_postgres::PostgresConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap();
-    runtime().block_on(fencepost_postgres::migrate(&config)).unwrap();
+    runtime().block_on(fencepost_postgres::migrate_url(StoreUrl::parse(url).unwrap())).unwrap();
 }
 
 fn check(url: &str, counter: &Counter, limits: Limits) {

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::url::StoreUrl;
-use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{
     PostgresServer,
     set_up::{self, PooledPostgres, SetUp},
@@ -53,9 +52,9 @@ impl Server {
 
 /// Creates Fencepost's tables.
 pub(super) fn migrate(server: &PostgresServer) -> Result<(), Stop> {
-    let config = StoreUrl::parse(&server.url(DATABASE)).and_then(PostgresConfig::from_url).map_err(failed)?;
+    let url = StoreUrl::parse(&server.url(DATABASE)).map_err(failed)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(fencepost_postgres::migrate(&config)).map_err(failed)?;
+    runtime.block_on(fencepost_postgres::migrate_url(url)).map_err(failed)?;
     Ok(())
 }
 

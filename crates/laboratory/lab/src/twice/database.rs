@@ -4,10 +4,10 @@ mod url;
 
 use std::collections::BTreeMap;
 
-use fencepost_core::owner::Owner;
-use fencepost_postgres::Tls;
+use fencepost_core::{owner::Owner, tls::Policy};
 use tokio::process::Command;
 use tokio_postgres::{Client, Config, NoTls, config::SslMode};
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 use self::url::{option_past_the_path, with_database, without_tls};
 use super::job::{Difference, Differs, Failure, Job, Outcome};
@@ -85,7 +85,7 @@ struct Database<'a> {
     config: Config,
     name: String,
     /// The TLS settings, if the URL asks for TLS.
-    tls: Option<Tls>,
+    tls: Option<Policy>,
 }
 
 impl<'a> Database<'a> {
@@ -165,7 +165,7 @@ impl<'a> Database<'a> {
             }
             Some(tls) => {
                 config.ssl_mode(SslMode::Require);
-                let connector = tls.make_connect().map_err(|error| error.to_string())?;
+                let connector = tls.client().map(MakeRustlsConnect::new).map_err(|error| error.to_string())?;
                 let (client, connection) = config.connect(connector).await.map_err(refused)?;
                 tokio::spawn(connection);
                 Ok(client)

@@ -8,13 +8,12 @@ use fencepost_core::{
     clock::ManualClock,
     store::Store,
 };
-use fencepost_denokv::DenoKvStore;
 use fencepost_servers::{Condition, DenoKvServer, Network};
 use futures_util::FutureExt;
 
 use super::*;
 
-async fn far_client(server: &DenoKvServer) -> (Arc<DenoKvStore>, Network) {
+async fn far_client(server: &DenoKvServer) -> (Arc<dyn Store>, Network) {
     let network = Network::before(server.address()).await.unwrap();
     (open(&format!("denokv://{}?token={}", network.address, server.token())).await.unwrap(), network)
 }
@@ -110,8 +109,7 @@ async fn t2_a_client_that_reads_its_answer_late_still_sees_the_holder() {
 async fn r1_a_wait_for_a_cell_that_nobody_polls_holds_up_no_request() {
     let server = DenoKvServer::start();
     let clock = Arc::new(ManualClock::new());
-    let store =
-        DenoKvStore::open_with_clock(&config(&server.url()), &Namespace::default(), clock.clone()).await.unwrap();
+    let store = crate::open_on(&server.url(), clock.clone()).await.unwrap();
     // A client uses a route for ten minutes at most, so after an hour it must ask again where the database is.
     clock.advance(Duration::from_secs(3600));
     let cells = store.cells().unwrap();

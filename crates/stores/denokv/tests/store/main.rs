@@ -10,6 +10,7 @@ mod recipe;
 mod steps;
 mod values;
 
+use fencepost_core::clock::Clock;
 use std::{sync::Arc, time::Duration};
 
 use assert_matches::assert_matches;
@@ -17,11 +18,10 @@ use fencepost_core::{
     claim::{Claim, Claimant, Claimed, Patience, Release},
     diagnosis::Severity,
     error::{Error, ErrorKind},
-    name::Namespace,
     store::Store,
     url::StoreUrl,
 };
-use fencepost_denokv::{Database, DenoKvConfig, DenoKvStore};
+use fencepost_denokv::internal::Database;
 use fencepost_servers::DenoKvServer;
 use steps::*;
 
@@ -29,12 +29,12 @@ use steps::*;
 const SOON: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(60);
 
-fn config(url: &str) -> DenoKvConfig {
-    DenoKvConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap()
+async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
+    open_on(url, clock()).await
 }
 
-async fn open(url: &str) -> Result<Arc<DenoKvStore>, Error> {
-    Ok(Arc::new(DenoKvStore::open(&config(url), &Namespace::default()).await?))
+async fn open_on(url: &str, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
+    open_store(fencepost_denokv::SCHEME, url, clock).await
 }
 
 /// Deno KV takes 64 KiB in one value.
@@ -44,7 +44,7 @@ async fn a_long_queue_goes_on_in_more_keys() {
     let server = DenoKvServer::start();
     let a = open(&server.url()).await.unwrap();
     let b = open(&server.url()).await.unwrap();
-    let database = Database::open(&config(&server.url())).await.unwrap();
+    let database = Database::open_url(StoreUrl::parse(&server.url()).unwrap()).await.unwrap();
     let more = async || database.get(&["fencepost", "locks", "x", "01"]).await.unwrap().is_some();
     let holder = claim("x", TTL);
     granted(&a, &holder).await;

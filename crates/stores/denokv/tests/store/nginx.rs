@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::{Claimed, Patience},
     diagnosis::Severity,
-    store::Store,
 };
 use fencepost_servers::{DenoKvServer, Nginx, WallClock};
 
@@ -65,10 +64,10 @@ async fn w1_waiters_poll_while_a_proxy_buffers_their_watch() {
     let holder = take(&direct, "x", TTL).await;
     let turn = queue(&proxied, &claim("x", TTL)).await;
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
-    let mut changed = proxied.changed(&change.key, None);
+    let mut changed = proxied.cells().unwrap().changed(&change.key, None);
     assert!(tokio::time::timeout(ms(500), &mut changed).await.is_err());
     release(&direct, &holder).await;
-    direct.change(&change).await.unwrap();
+    direct.cells().unwrap().change(&change).await.unwrap();
     within(SOON, "the turn comes", turn).await.unwrap().unwrap();
     within(SOON, "the change shows", changed).await.unwrap();
     says(&open(&url).await.unwrap().diagnose().await.unwrap(), "watch", Severity::Risk, "proxy_http_version 1.1");

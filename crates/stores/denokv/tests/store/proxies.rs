@@ -87,7 +87,9 @@ async fn tls_checks_the_server() {
     let error = open(&url(&other.at("ca.pem"))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
     let unchecked = StoreUrl::parse(&url("system&tls_verify=none")).unwrap();
-    fencepost_denokv::Database::open_url(unchecked).await.expect("the baseline of benchmarks follows the URL");
+    fencepost_denokv::internal::Database::open_url(unchecked)
+        .await
+        .expect("the baseline of benchmarks follows the URL");
     let plain = open(&format!("denokv://{address}?token={}", server.token())).await.unwrap_err();
     assert!(!plain.to_string().contains(server.token()), "{plain}");
 

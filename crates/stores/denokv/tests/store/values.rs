@@ -1,6 +1,6 @@
 //! The format of values, and their pruning.
 
-use fencepost_core::{cells::Cells, listing::PageRequest, pruning::Pruning};
+use fencepost_core::{listing::PageRequest, pruning::Pruning};
 
 use super::*;
 
@@ -10,7 +10,7 @@ const OLD_LOCK: &str = r#"{"fence":7,"holders":[{"owner":"0101010101010101010101
 const OLD_CELL: &str = "{\"by\":\"0101010101010101010101010101010101010101\"}\ncontent";
 
 async fn plant(server: &DenoKvServer, values: &[[&str; 3]]) -> Arc<Database> {
-    let database = Database::open(&config(&server.url())).await.unwrap();
+    let database = Database::open_url(StoreUrl::parse(&server.url()).unwrap()).await.unwrap();
     for [kind, name, value] in values {
         database.set(&["fencepost", kind, name], None, Some(value.as_bytes())).await.unwrap().unwrap();
     }
@@ -23,7 +23,7 @@ async fn only_a_later_format_is_refused() {
     let server = DenoKvServer::start();
     let database = plant(&server, &[["locks", "old", OLD_LOCK], ["cells", "old", OLD_CELL]]).await;
     let store = open(&server.url()).await.unwrap();
-    assert_eq!(&*store.read(&name("old")).await.unwrap().unwrap().value, b"content");
+    assert_eq!(&*store.cells().unwrap().read(&name("old")).await.unwrap().unwrap().value, b"content");
     queued(&store, &claim("old", TTL)).await;
     let (written, _) = database.get(&["fencepost", "locks", "old"]).await.unwrap().unwrap();
     let written: serde_json::Value = serde_json::from_slice(&written).unwrap();
@@ -32,7 +32,7 @@ async fn only_a_later_format_is_refused() {
     plant(&server, &[["locks", "new", r#"{"v":2,"fence":1}"#], ["cells", "new", "{\"v\":2}\n"]]).await;
     for error in [
         store.claim(&claim("new", TTL), Patience::Once).await.unwrap_err(),
-        store.read(&name("new")).await.unwrap_err(),
+        store.cells().unwrap().read(&name("new")).await.unwrap_err(),
         store.inspect(None).await.unwrap_err(),
     ] {
         assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains("format 2"), "{error}");

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::{self, Channel, Uri};
 use tower::{ServiceExt, service_fn};
 
-use crate::config::SecuredConfig;
+use crate::config::EtcdConfig;
 
 /// The time between two pings. Members close a connection that pings more often than every five seconds
 /// (`--grpc-keepalive-min-time`).
@@ -38,8 +38,8 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// One for each member, with the TLS files as they are now.
-pub(super) fn endpoints(config: &SecuredConfig) -> Result<Vec<Endpoint>, Error> {
-    let client = config.policy.as_ref().map(tls::Policy::client).transpose()?.map(|mut client| {
+pub(super) fn endpoints(config: &EtcdConfig) -> Result<Vec<Endpoint>, Error> {
+    let client = config.tls.as_ref().map(tls::Policy::client).transpose()?.map(|mut client| {
         client.alpn_protocols = vec![HTTP_2.to_vec()];
         Arc::new(client)
     });
@@ -47,7 +47,7 @@ pub(super) fn endpoints(config: &SecuredConfig) -> Result<Vec<Endpoint>, Error> 
 }
 
 impl Endpoint {
-    fn new(config: &SecuredConfig, address: &str, client: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
+    fn new(config: &EtcdConfig, address: &str, client: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         let invalid = || settings::invalid("the connection cannot be set up with these settings");
         let uri = |scheme| format!("{scheme}://{address}").parse::<Uri>().map_err(|source| invalid().caused_by(source));
         // With `https` here, tonic would make a second handshake.
@@ -60,7 +60,7 @@ impl Endpoint {
             .tcp_nodelay(true);
         let Some(client) = client else { return Ok(Self { grpc, tls: None }) };
         let host = grpc.uri().host().unwrap_or_default().trim_matches(['[', ']']);
-        let server_name = config.tls.as_ref().and_then(|tls| tls.server_name.as_deref()).unwrap_or(host).to_owned();
+        let server_name = config.server_name.as_deref().unwrap_or(host).to_owned();
         rustls::pki_types::ServerName::try_from(&*server_name).map_err(|source| invalid().caused_by(source))?;
         let tls = Encryption { client, server_name, connect_timeout: config.connect_timeout };
         Ok(Self { grpc: grpc.origin(uri("https")?), tls: Some(tls) })

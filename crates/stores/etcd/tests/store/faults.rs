@@ -132,7 +132,7 @@ async fn t1_a_follower_that_is_cut_off_extends_no_lease() {
     assert!(losses.try_recv().is_err(), "nothing that was held elsewhere was lost");
 }
 
-async fn client_of_others(cluster: &EtcdCluster, but: usize) -> Arc<EtcdStore> {
+async fn client_of_others(cluster: &EtcdCluster, but: usize) -> Arc<dyn Store> {
     let others: Vec<_> =
         (0..cluster.size()).filter(|member| *member != but).map(|member| cluster.address(member).to_string()).collect();
     open(&format!("etcd://{}", others.join(","))).await.unwrap()
@@ -205,7 +205,7 @@ async fn a_claim_that_is_carried_out_late_has_no_effect() {
 }
 
 /// A client whose requests the test can hold back. Its timeout is long, because the gate decides which requests fail.
-async fn client_behind_gate(cluster: &EtcdCluster) -> (Gate, Arc<EtcdStore>) {
+async fn client_behind_gate(cluster: &EtcdCluster) -> (Gate, Arc<dyn Store>) {
     let gate = Gate::before(cluster.address(0)).await;
     let store = open(&format!("etcd://{}?timeout=30s&connect_timeout=30s", gate.address)).await.unwrap();
     (gate, store)
@@ -303,7 +303,7 @@ async fn c1_a_removal_that_is_carried_out_late_takes_no_later_claim() {
 async fn f1_a_restored_snapshot_rewinds_fences_until_the_counter_has_passed_them() {
     let cluster = EtcdCluster::start(1);
     let store = client(&cluster).await;
-    let fence = async |store: &Arc<EtcdStore>| {
+    let fence = async |store: &Arc<dyn Store>| {
         let mine = claim("x", TTL);
         let fence = granted(store, &mine).await.fence.unwrap().get();
         release(store, &mine).await;

@@ -6,7 +6,6 @@ use fencepost_core::{
     claim::{Patience, Release, Renewal},
     clock::BootClock,
     error::{Applied, ErrorKind},
-    store::Store,
 };
 use fencepost_servers::{Condition, EtcdCluster, Network};
 use futures_util::future::join_all;

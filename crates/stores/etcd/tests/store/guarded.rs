@@ -16,7 +16,7 @@ fn written(cluster: &EtcdCluster, guard: &EtcdGuard) -> bool {
     String::from_utf8(txn.wait_with_output().unwrap().stdout).unwrap().starts_with("SUCCESS")
 }
 
-fn guard(store: &EtcdStore, claim: &Claim) -> Option<EtcdGuard> {
+fn guard(store: &Arc<dyn Store>, claim: &Claim) -> Option<EtcdGuard> {
     store.guard(&claim.holding).map(|guard| *guard.downcast().unwrap())
 }
 

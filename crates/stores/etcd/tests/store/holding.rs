@@ -5,7 +5,6 @@ use fencepost_core::{
     claim::{LossReason, Release, Renewal},
     clock::{BootClock, Clock, sleep},
     error::ErrorKind,
-    store::Store,
 };
 use fencepost_servers::{Condition, EtcdCluster, Network};
 

@@ -5,7 +5,7 @@ use fencepost_servers::{Condition, Network};
 
 use super::*;
 
-async fn client_with_slow_replies(cluster: &EtcdCluster, delay: Duration) -> (Network, Arc<EtcdStore>) {
+async fn client_with_slow_replies(cluster: &EtcdCluster, delay: Duration) -> (Network, Arc<dyn Store>) {
     let network = Network::before(cluster.address(0)).await.unwrap();
     let store = open(&format!("etcd://{}?timeout=1m", network.address)).await.unwrap();
     network.set(Condition::SlowReplies(delay));

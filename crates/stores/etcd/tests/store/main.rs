@@ -30,12 +30,9 @@ use fencepost_core::{
     clock::{BootClock, Clock, sleep},
     error::{Error, ErrorKind},
     limits::Ttl,
-    name::Namespace,
     owner::Owner,
     store::Store,
-    url::StoreUrl,
 };
-use fencepost_etcd::{EtcdConfig, EtcdStore};
 use fencepost_servers::EtcdCluster;
 use steps::*;
 use tokio::task::JoinHandle;
@@ -45,13 +42,12 @@ const SOON: Duration = Duration::from_secs(5);
 /// The TTL of a lease that must not end by itself.
 const TTL: Duration = Duration::from_secs(30);
 
-async fn open(url: &str) -> Result<Arc<EtcdStore>, Error> {
-    let config = EtcdConfig::from_url(StoreUrl::parse(url)?)?;
-    Ok(Arc::new(EtcdStore::open(&config, &Namespace::default()).await?))
+async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
+    open_store(fencepost_etcd::SCHEME, url, clock()).await
 }
 
 /// A separate client, as another process would have.
-async fn client(cluster: &EtcdCluster) -> Arc<EtcdStore> {
+async fn client(cluster: &EtcdCluster) -> Arc<dyn Store> {
     open(&cluster.url()).await.unwrap()
 }
 
@@ -87,15 +83,4 @@ async fn await_watches(cluster: &EtcdCluster, count: u32) {
 fn sessions(cluster: &EtcdCluster) -> Vec<String> {
     let listed = cluster.etcdctl(&["lease", "list"]);
     listed.lines().skip(1).filter(|line| !line.is_empty()).map(str::to_owned).collect()
-}
-
-#[tokio::test]
-#[ignore = "needs etcd"]
-async fn settings_that_no_url_can_give_are_refused_or_limited() {
-    let cluster = EtcdCluster::start(1);
-    let mut config = EtcdConfig::from_url(StoreUrl::parse(&cluster.url()).unwrap()).unwrap();
-    config.timeout = Duration::MAX;
-    granted(&Arc::new(EtcdStore::open(&config, &Namespace::default()).await.unwrap()), &claim("x", TTL)).await;
-    config.members.clear();
-    assert_eq!(EtcdStore::open(&config, &Namespace::default()).await.unwrap_err().kind(), ErrorKind::InvalidInput);
 }

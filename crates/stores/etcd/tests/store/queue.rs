@@ -4,7 +4,6 @@ use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Mode, Patience},
     error::ErrorKind,
-    store::Store,
 };
 use fencepost_servers::{Condition, EtcdCluster, Network};
 use futures_util::future::join_all;

@@ -6,10 +6,7 @@ use std::{
 };
 
 use assert_matches::assert_matches;
-use fencepost_core::{
-    claim::{Claimed, Patience},
-    store::Store,
-};
+use fencepost_core::claim::{Claimed, Patience};
 use fencepost_servers::{ClientLog, EtcdCluster, KilledOnDrop};
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -4,7 +4,6 @@ use fencepost_core::{
     claim::Patience,
     clock::{BootClock, Clock, sleep},
     error::{Applied, ErrorKind, Retry},
-    store::Store,
 };
 use fencepost_servers::EtcdCluster;
 use futures_util::future::join_all;

@@ -14,8 +14,8 @@ use super::*;
 struct Broken {
     cluster: EtcdCluster,
     network: Network,
-    ours: Arc<EtcdStore>,
-    observer: Arc<EtcdStore>,
+    ours: Arc<dyn Store>,
+    observer: Arc<dyn Store>,
 }
 
 impl Broken {

@@ -2,7 +2,7 @@
 
 use std::{fs, time::UNIX_EPOCH};
 
-use fencepost_core::cells::{Cells, Change, Expected};
+use fencepost_core::cells::{Change, Expected};
 
 use super::*;
 
@@ -14,16 +14,15 @@ fn backdate(scene: &Scene, name: &str) {
     fs::File::open(scene.file(name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
 }
 
-fn without_cleanup(scene: &Scene) -> DirectoryStore {
-    let config = DirectoryConfig::new(scene.directory.path()).cleanup(false);
-    DirectoryStore::open(config, &Namespace::default(), BootClock::shared()).unwrap()
+fn without_cleanup(scene: &Scene) -> Arc<dyn Store> {
+    crate::open_with(scene.directory.path(), "?cleanup=no").unwrap()
 }
 
 fn cell(name: &str) -> Change {
     Change::write(LockName::new(name).unwrap(), Expected::Absent, *b"1").unwrap()
 }
 
-async fn leftovers(store: &DirectoryStore) -> String {
+async fn leftovers(store: &Arc<dyn Store>) -> String {
     store.diagnose().await.unwrap().into_iter().find(|finding| finding.check == "leftovers").unwrap().found
 }
 
@@ -40,9 +39,14 @@ async fn f4_short_clients_remove_old_files_and_nothing_else() {
     let holder = claim("held");
     granted(&keeper, &holder).await;
     backdate(&scene, "held.lock");
-    keeper.change(&cell("lasting")).await.unwrap();
-    keeper.change(&cell("unexpired").expiring(Ttl::new(Duration::from_secs(3600)).unwrap())).await.unwrap();
-    keeper.change(&cell("old").expiring(Ttl::new(Ttl::MIN).unwrap())).await.unwrap();
+    keeper.cells().unwrap().change(&cell("lasting")).await.unwrap();
+    keeper
+        .cells()
+        .unwrap()
+        .change(&cell("unexpired").expiring(Ttl::new(Duration::from_secs(3600)).unwrap()))
+        .await
+        .unwrap();
+    keeper.cells().unwrap().change(&cell("old").expiring(Ttl::new(Ttl::MIN).unwrap())).await.unwrap();
     clock::sleep(&BootClock, 2 * Ttl::MIN).await;
 
     for _ in 0..200 {
@@ -79,7 +83,7 @@ async fn expired_cells_level_off_under_a_stream_of_new_keys() {
     for round in 0..12 {
         for number in 0..200 {
             let change = cell(&format!("key-{round}-{number}")).expiring(Ttl::new(Ttl::MIN).unwrap());
-            store.change(&change).await.unwrap();
+            store.cells().unwrap().change(&change).await.unwrap();
         }
         clock::sleep(&BootClock, Ttl::MIN).await;
         counts.push(count(&scene, ".cells", "key"));

@@ -5,7 +5,6 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use fencepost_core::{
     claim::Patience,
     diagnosis::{Finding, Severity},
-    store::Store,
 };
 
 use super::{

@@ -5,7 +5,6 @@ use std::{fs, sync::Arc, time::Duration};
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     clock::{self, BootClock, Clock},
-    store::Store,
 };
 
 use super::{Scene, claim, fence, granted, queued};

@@ -14,7 +14,6 @@ use fencepost_core::{
     clock::{self, BootClock, Clock},
     name::LockName,
     owner::Owner,
-    store::Store,
 };
 
 use super::{

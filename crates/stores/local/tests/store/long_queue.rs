@@ -6,13 +6,12 @@ use fencepost_core::{
     claim::{Claim, Claimed, Holding, Mode, Patience, Want},
     store::Store,
 };
-use fencepost_local::DirectoryStore;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Scene, claim};
 
 struct LongQueue {
-    clients: Vec<Arc<DirectoryStore>>,
+    clients: Vec<Arc<dyn Store>>,
     mode: Mode,
     runtime: Runtime,
     scene: Scene,

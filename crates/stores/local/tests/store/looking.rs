@@ -4,12 +4,11 @@ use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, time
 
 use assert_matches::assert_matches;
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::{Claim, Claimed, Holding, Mode, Patience, Want},
     clock::{self, BootClock},
     name::LockName,
     owner::Owner,
-    store::Store,
 };
 
 use super::{Scene, claim, granted, open, queued, within};
@@ -38,20 +37,20 @@ async fn reading_a_missing_directory_does_not_create_it() {
     let store = open(&missing).unwrap();
     assert_eq!(store.inspect(None).await.unwrap(), []);
     assert_eq!(store.inspect(Some(&name("x"))).await.unwrap(), []);
-    assert_eq!(store.read(&name("cell")).await.unwrap(), None);
+    assert_eq!(store.cells().unwrap().read(&name("cell")).await.unwrap(), None);
 
     let key = name("cell");
     tokio::select! {
-        changed = store.changed(&key, None) => panic!("{changed:?}"),
+        changed = store.cells().unwrap().changed(&key, None) => panic!("{changed:?}"),
         () = clock::sleep(&BootClock, Duration::from_millis(300)) => {}
     }
     assert!(!missing.exists());
 
     // The store sees what other clients create there later.
-    let watched = store.changed(&key, None);
+    let watched = store.cells().unwrap().changed(&key, None);
     let other = open(&missing).unwrap();
     let change = Change::write(key.clone(), Expected::Absent, *b"1").unwrap();
-    let (changed, written) = tokio::join!(within(watched), other.change(&change));
+    let (changed, written) = tokio::join!(within(watched), other.cells().unwrap().change(&change));
     changed.unwrap();
     written.unwrap();
     granted(&other, &claim("x")).await;

@@ -37,7 +37,7 @@ use fencepost_core::{
     store::{LossReporter, Store},
     url::StoreUrl,
 };
-use fencepost_local::{DirectoryConfig, DirectoryStore, SCHEME};
+use fencepost_local::SCHEME;
 use tempfile::TempDir;
 
 const SOON: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ impl Scene {
         Self { directory: tempfile::tempdir().unwrap() }
     }
 
-    fn store(&self) -> Arc<DirectoryStore> {
+    fn store(&self) -> Arc<dyn Store> {
         open(self.directory.path()).unwrap()
     }
 
@@ -60,9 +60,14 @@ impl Scene {
     }
 }
 
-fn open(directory: &Path) -> Result<Arc<DirectoryStore>, Error> {
-    let config = DirectoryConfig::new(directory);
-    DirectoryStore::open(config, &Namespace::default(), BootClock::shared()).map(Arc::new)
+fn open(directory: &Path) -> Result<Arc<dyn Store>, Error> {
+    open_with(directory, "")
+}
+
+fn open_with(directory: &Path, options: &str) -> Result<Arc<dyn Store>, Error> {
+    let url = StoreUrl::parse(&format!("file:{}{options}", directory.display()))?;
+    let opening = Opening { url, namespace: Namespace::default(), clock: BootClock::shared() };
+    futures_util::FutureExt::now_or_never((SCHEME.open)(opening)).expect("opening a directory never waits")
 }
 
 fn claim(name: &str) -> Claim {
@@ -70,21 +75,21 @@ fn claim(name: &str) -> Claim {
     Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::new(Claimant::here()) }
 }
 
-async fn granted(store: &DirectoryStore, claim: &Claim) -> Grant {
+async fn granted(store: &Arc<dyn Store>, claim: &Claim) -> Grant {
     match store.claim(claim, Patience::Once).await.unwrap() {
         Claimed::Granted(grant) => grant,
         other => panic!("{other:?}"),
     }
 }
 
-async fn fence(store: &DirectoryStore, name: &str) -> u64 {
+async fn fence(store: &Arc<dyn Store>, name: &str) -> u64 {
     let claim = claim(name);
     let fence = granted(store, &claim).await.fence.unwrap().get();
     assert_eq!(store.release(&claim.holding).await.unwrap(), Release::Released);
     fence
 }
 
-async fn queued(store: &DirectoryStore, name: &str) -> Claim {
+async fn queued(store: &Arc<dyn Store>, name: &str) -> Claim {
     let claim = claim(name);
     match store.claim(&claim, Patience::Queue).await.unwrap() {
         Claimed::Queued(_) => claim,
@@ -99,7 +104,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-async fn refused(store: &DirectoryStore, name: &str) -> Error {
+async fn refused(store: &Arc<dyn Store>, name: &str) -> Error {
     store.claim(&claim(name), Patience::Once).await.unwrap_err()
 }
 

@@ -3,11 +3,10 @@
 use std::{fs, time::Duration};
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::{Holding, Mode, Release, Want},
     limits::Ttl,
     pruning::{Pruned, Pruning},
-    store::Store,
 };
 
 use super::{Scene, claim, fence, granted, queued};
@@ -36,7 +35,7 @@ async fn nothing_of_an_unused_name_stays_but_a_foreign_file_does() {
     fs::write(scene.file("read.queue/00000000000000000001"), "of a dead waiter").unwrap();
     fs::write(scene.file("foreign.lock"), "not ours").unwrap();
     let cell = Change::write(reader.name().clone(), Expected::Absent, *b"1").unwrap();
-    store.change(&cell.expiring(Ttl::new(Duration::from_millis(300)).unwrap())).await.unwrap();
+    store.cells().unwrap().change(&cell.expiring(Ttl::new(Duration::from_millis(300)).unwrap())).await.unwrap();
 
     assert_eq!(prune(&scene).await.locks, 2);
     assert_eq!(visible_files(&scene, ""), ["foreign.lock"]);

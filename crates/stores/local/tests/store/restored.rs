@@ -2,14 +2,12 @@
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
-use fencepost_core::{clock::BootClock, name::Namespace};
-use fencepost_local::{DirectoryConfig, DirectoryStore};
+use fencepost_core::store::Store;
 
 use super::{Scene, claim, fence, granted, open};
 
-fn by_clock(directory: &Path) -> Arc<DirectoryStore> {
-    let config = DirectoryConfig::new(directory).fences_follow_clock(true);
-    Arc::new(DirectoryStore::open(config, &Namespace::default(), BootClock::shared()).unwrap())
+fn by_clock(directory: &Path) -> Arc<dyn Store> {
+    crate::open_with(directory, "?fence=clock").unwrap()
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -20,11 +20,11 @@ fn permits(count: u32, of: u32) -> Claim {
     claim_as("s", Mode::Permits { count, of })
 }
 
-async fn waits(store: &DirectoryStore, claim: &Claim) {
+async fn waits(store: &Arc<dyn Store>, claim: &Claim) {
     assert_matches!(store.claim(claim, Patience::Queue).await.unwrap(), Claimed::Queued(_));
 }
 
-async fn is_busy(store: &DirectoryStore, claim: &Claim) -> bool {
+async fn is_busy(store: &Arc<dyn Store>, claim: &Claim) -> bool {
     matches!(store.claim(claim, Patience::Once).await.unwrap(), Claimed::Busy(_))
 }
 

@@ -6,7 +6,7 @@ use fencepost_core::{
     claim::{Claimed, LossReason, Patience, Release},
     clock::{self, BootClock},
     error::{Applied, ErrorKind},
-    store::{LossReporter, Store},
+    store::LossReporter,
 };
 
 use super::{

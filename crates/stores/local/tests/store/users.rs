@@ -5,12 +5,13 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
+    sync::Arc,
     time::Duration,
 };
 
 use assert_matches::assert_matches;
 use fencepost_core::{
-    cells::{Cells, Change, Changed, Expected},
+    cells::{Change, Changed, Expected},
     claim::{Claim, Claimed, Forced, Holding, Mode, Patience, Want},
     error::Error,
     fence::Fence,
@@ -18,7 +19,6 @@ use fencepost_core::{
     owner::Owner,
     store::Store,
 };
-use fencepost_local::DirectoryStore;
 
 use super::{
     Scene, claim,
@@ -118,12 +118,14 @@ async fn used(directory: &Path) -> Result<(), Error> {
 }
 
 /// Counts a cell up, also if another user wrote it last.
-async fn raised(store: &DirectoryStore, name: &str) -> Result<(), Error> {
+async fn raised(store: &Arc<dyn Store>, name: &str) -> Result<(), Error> {
     let key = LockName::new(name)?;
-    let mut found = store.read_to_change(&key).await?;
+    let mut found = store.cells().unwrap().read_to_change(&key).await?;
     loop {
         let count = found.as_ref().map_or(0, |cell| cell.value.len());
         match store
+            .cells()
+            .unwrap()
             .change(&Change::write(key.clone(), Expected::as_read(found.as_ref()), vec![b'1'; count + 1])?)
             .await?
         {

@@ -7,7 +7,6 @@ use fencepost_core::{
     claim::{Claimed, Patience},
     clock::{self, BootClock, Clock},
     error::{Applied, ErrorKind},
-    store::Store,
 };
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 

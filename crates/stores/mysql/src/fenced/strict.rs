@@ -143,13 +143,13 @@ impl StrictTable {
     ///
     /// # Errors
     /// Fails with [`ErrorKind::Misconfigured`] if the table is missing, or if triggers cannot check all writes to it,
-    /// as with a cascading foreign key. Connecting can fail as in [`MysqlStore::open`](crate::MysqlStore::open).
+    /// as with a cascading foreign key. Connecting can fail as in `Locks::open`.
     ///
     /// # Cancel safety
     /// If you drop the future, the table may have a mix of old and new triggers, which check at least as much as
     /// before. Repeat the call to finish.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
-        let config = &MysqlConfig::read(url.clone())?;
+        let config = &MysqlConfig::from_url(url.clone())?;
         let connection = Connection::new(config, BootClock::shared())?;
 
         let installed = async {
@@ -185,13 +185,12 @@ impl StrictTable {
     /// Turns all checks off, by running the [`removal_statements`](Self::removal_statements) in the database at `url`.
     ///
     /// # Errors
-    /// Fails if the server rejects a statement, or if connecting fails as in
-    /// [`MysqlStore::open`](crate::MysqlStore::open).
+    /// Fails if the server rejects a statement, or if connecting fails as in `Locks::open`.
     ///
     /// # Cancel safety
     /// If you drop the future, the table may keep some of its triggers. It is safe to repeat the call.
     pub async fn remove(&self, url: StoreUrl) -> Result<(), Error> {
-        let config = &MysqlConfig::read(url.clone())?;
+        let config = &MysqlConfig::from_url(url.clone())?;
         let connection = Connection::new(config, BootClock::shared())?;
         let removed = run(&connection, config, self.removal_statements()).await;
         removed.map_err(|failure| url.redact(failure.error(Operation::Update, None)))

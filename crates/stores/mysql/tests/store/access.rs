@@ -2,7 +2,7 @@
 
 use assert_matches::assert_matches;
 use fencepost_core::{
-    cells::{Cells, Change, Changed, Expected},
+    cells::{Change, Changed, Expected},
     error::ErrorKind,
 };
 use fencepost_servers::{Certificates, MysqlServer};
@@ -52,13 +52,17 @@ async fn the_documented_permissions_are_enough() {
     release(&app, &holder).await;
     within(SOON, "the turn comes", turn).await.unwrap().unwrap();
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
-    assert_matches!(app.change(&change).await.unwrap(), Changed::Done(_));
+    assert_matches!(app.cells().unwrap().change(&change).await.unwrap(), Changed::Done(_));
 
     // `once` must learn of each missing right before its work.
     for right in ["INSERT", "UPDATE"] {
-        assert_eq!(app.read_to_change(&name("new")).await.unwrap(), None);
+        assert_eq!(app.cells().unwrap().read_to_change(&name("new")).await.unwrap(), None);
         server.sql(&format!("REVOKE {right} ON test.fencepost_cells FROM app"));
-        assert_eq!(app.read_to_change(&name("new")).await.unwrap_err().kind(), ErrorKind::PermissionDenied, "{right}");
+        assert_eq!(
+            app.cells().unwrap().read_to_change(&name("new")).await.unwrap_err().kind(),
+            ErrorKind::PermissionDenied,
+            "{right}"
+        );
         server.sql(&format!("GRANT {right} ON test.fencepost_cells TO app"));
     }
     for change in ["PASSWORD EXPIRE", "ACCOUNT LOCK"] {

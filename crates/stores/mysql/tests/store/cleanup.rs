@@ -1,7 +1,7 @@
 //! Clients remove old rows by themselves.
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     diagnosis::Severity,
     limits::Ttl,
     store::Store,
@@ -13,12 +13,12 @@ on_both_servers!(f4_old_rows_leave_if_the_user_may_delete_and_wants_it, "needs M
 
 /// Writes 150 new cells, each under a new lock, as `once` does. Then it ages all such rows by decades, and returns the
 /// number in the larger table.
-async fn new_keys(server: &MysqlServer, store: &Arc<MysqlStore>, prefix: &str) -> u32 {
+async fn new_keys(server: &MysqlServer, store: &Arc<dyn Store>, prefix: &str) -> u32 {
     for number in 0..150 {
         let key = format!("key/{prefix}/{number}");
         passed(store, &claim(&key, TTL)).await;
         let change = Change::write(name(&key), Expected::Absent, *b"result").unwrap();
-        store.change(&change.expiring(Ttl::DEFAULT)).await.unwrap();
+        store.cells().unwrap().change(&change.expiring(Ttl::DEFAULT)).await.unwrap();
     }
     // Row by row, since a statement that locks a range can deadlock with a step.
     let age = |table: &str, change: &str| {
@@ -32,14 +32,13 @@ async fn new_keys(server: &MysqlServer, store: &Arc<MysqlStore>, prefix: &str) -
 
 async fn f4_old_rows_leave_if_the_user_may_delete_and_wants_it(start: Start) {
     let server = start(&[]);
-    let disabled = client(&server).await;
-    disabled.disable_cleanup();
+    let disabled = open(&format!("{}?cleanup=no", server.url())).await.unwrap();
     let holder = claim("held", 10 * TTL);
     granted(&disabled, &holder).await;
     passed(&disabled, &claim("young", TTL)).await;
     let cell = |key| Change::write(name(key), Expected::Absent, *b"x").unwrap();
-    disabled.change(&cell("lasting")).await.unwrap();
-    disabled.change(&cell("unexpired").expiring(Ttl::new(10 * TTL).unwrap())).await.unwrap();
+    disabled.cells().unwrap().change(&cell("lasting")).await.unwrap();
+    disabled.cells().unwrap().change(&cell("unexpired").expiring(Ttl::new(10 * TTL).unwrap())).await.unwrap();
     server.sql(
         "UPDATE fencepost_locks SET fence = 1 WHERE name = 'held'; \
          UPDATE fencepost_cells SET version = 1 WHERE namespace <> ''; \

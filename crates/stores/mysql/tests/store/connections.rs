@@ -1,5 +1,6 @@
 //! How many connections a client keeps, and what it sends while it has nothing to do.
 
+use fencepost_core::url::StoreUrl;
 use fencepost_core::{clock::ManualClock, listing::PageRequest, scheme::Opening, store::Store};
 use futures_util::future::join_all;
 

@@ -1,9 +1,6 @@
 //! What `doctor` reports.
 
-use fencepost_core::{
-    diagnosis::{Finding, Severity},
-    store::Store,
-};
+use fencepost_core::diagnosis::{Finding, Severity};
 use fencepost_servers::MysqlServer;
 use futures_util::future::join_all;
 use mysql_async::{Conn, prelude::Queryable};

@@ -8,7 +8,6 @@ use fencepost_core::{
     error::Applied,
     store::Store,
 };
-use fencepost_mysql::MysqlStore;
 use fencepost_servers::{Condition, MysqlServer, Network};
 use futures_util::future::join_all;
 
@@ -16,7 +15,7 @@ use super::*;
 
 const ALONE: Mode = Mode::Exclusive;
 
-async fn far_client(server: &MysqlServer, options: &str) -> (Arc<MysqlStore>, Network) {
+async fn far_client(server: &MysqlServer, options: &str) -> (Arc<dyn Store>, Network) {
     let network = Network::before(server.address()).await.unwrap();
     (open(&format!("mysql://root@{}/test?{options}", network.address)).await.unwrap(), network)
 }

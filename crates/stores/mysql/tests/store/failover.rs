@@ -2,11 +2,10 @@
 
 use fencepost_core::{
     capabilities::Class,
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::{Claimed, Mode, Patience},
     diagnosis::{Severity, class},
     error::Applied,
-    store::Store,
 };
 use fencepost_servers::MysqlServer;
 
@@ -111,7 +110,12 @@ async fn a_read_only_server_serves_no_privileged_user(start: Start) {
             "take" => store.claim(&claim("x", TTL), Patience::Once).await.map(drop),
             "renew" => renewed(&store, &holder).await.map(drop),
             "release" => store.release(&holder.holding).await.map(drop),
-            "cell" => store.change(&Change::write(name("x"), Expected::Absent, *b"x").unwrap()).await.map(drop),
+            "cell" => store
+                .cells()
+                .unwrap()
+                .change(&Change::write(name("x"), Expected::Absent, *b"x").unwrap())
+                .await
+                .map(drop),
             _ => store.claim(&claim_as(what, TTL, Mode::Shared), Patience::Once).await.map(drop),
         };
         assert!(outcome.expect_err(what).to_string().contains("read-only"), "{what}");

@@ -1,9 +1,10 @@
 //! Tables that reject old fences.
 
-use fencepost_mysql::fenced::{FencedTable, fence_table};
+use fencepost_core::url::StoreUrl;
+use fencepost_mysql::fenced::{FencedTable, fence_table_url};
 use fencepost_servers::MysqlServer;
 
-use super::{TTL, claim, client, config, granted, release};
+use super::{TTL, claim, client, granted, release};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
@@ -13,10 +14,10 @@ async fn a_fenced_table_rejects_an_older_fence() {
         .sql("CREATE TABLE `the orders` (id INT PRIMARY KEY, state TEXT); INSERT INTO `the orders` VALUES (1, 'new')");
     let table = FencedTable::new("the orders").unwrap();
     for _ in 0..2 {
-        fence_table(&config(&server.url()), &table).await.unwrap(); // it can be repeated
+        fence_table_url(StoreUrl::parse(&server.url()).unwrap(), &table).await.unwrap(); // it can be repeated
     }
 
-    fence_table(&config(&server.url()), &table.clone().column("second").unwrap()).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url()).unwrap(), &table.clone().column("second").unwrap()).await.unwrap();
     let store = client(&server).await;
     let mut fences = Vec::new();
     for _ in 0..2 {
@@ -32,12 +33,16 @@ async fn a_fenced_table_rejects_an_older_fence() {
     assert!(refused.contains("45FP2") && refused.contains("stale"), "{refused}");
     server.sql("UPDATE `the orders` SET state = 'seen'"); // keeps the fence
     assert!(write(fences[0]).is_err());
-    assert!(fence_table(&config(&server.url()), &FencedTable::new("nowhere").unwrap()).await.is_err());
+    assert!(
+        fence_table_url(StoreUrl::parse(&server.url()).unwrap(), &FencedTable::new("nowhere").unwrap()).await.is_err()
+    );
 
-    let of_text = fence_table(&config(&server.url()), &table.clone().column("state").unwrap()).await.unwrap_err();
+    let of_text = fence_table_url(StoreUrl::parse(&server.url()).unwrap(), &table.clone().column("state").unwrap())
+        .await
+        .unwrap_err();
     assert!(of_text.to_string().contains("cannot compare fences"), "{of_text}");
     server.sql("RENAME TABLE `the orders` TO archive; CREATE TABLE `the orders` (id INT PRIMARY KEY)");
-    let error = fence_table(&config(&server.url()), &table).await.unwrap_err();
+    let error = fence_table_url(StoreUrl::parse(&server.url()).unwrap(), &table).await.unwrap_err();
     assert!(error.to_string().contains("on another table"), "{error}");
 }
 

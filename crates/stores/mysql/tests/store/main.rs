@@ -46,10 +46,11 @@ mod stories;
 mod strict;
 mod wake_ups;
 
+use fencepost_core::clock::Clock;
+use fencepost_core::store::Store;
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{error::Error, name::Namespace, url::StoreUrl};
-use fencepost_mysql::{MysqlConfig, MysqlStore};
+use fencepost_core::{error::Error, name::Namespace};
 use fencepost_servers::MysqlServer;
 use steps::*;
 
@@ -60,15 +61,15 @@ type Start = fn(&[&str]) -> MysqlServer;
 
 const TTL: Duration = Duration::from_secs(60);
 
-fn config(url: &str) -> MysqlConfig {
-    MysqlConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap()
+async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
+    open_on(url, clock()).await
 }
 
-async fn open(url: &str) -> Result<Arc<MysqlStore>, Error> {
-    Ok(Arc::new(MysqlStore::open(&config(url), &Namespace::default()).await?))
+async fn open_on(url: &str, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
+    open_store(fencepost_mysql::SCHEME, url, clock).await
 }
 
-async fn client(server: &MysqlServer) -> Arc<MysqlStore> {
+async fn client(server: &MysqlServer) -> Arc<dyn Store> {
     open(&server.url()).await.unwrap()
 }
 

@@ -36,7 +36,7 @@ async fn prepared_statements_keep_the_rules(start: Start) {
     assert!(error.to_string().contains("read-only"), "{error}");
 }
 
-async fn warmed_up(url: &str) -> Arc<MysqlStore> {
+async fn warmed_up(url: &str) -> Arc<dyn Store> {
     let store = open(url).await.unwrap();
     for _ in 0..20 {
         passed(&store, &claim("warm", TTL)).await;

@@ -2,7 +2,7 @@
 
 use assert_matches::assert_matches;
 use fencepost_core::{
-    cells::{Cells, Change, Changed, Expected},
+    cells::{Change, Changed, Expected},
     claim::Patience,
     error::{Applied, ErrorKind},
     store::Store,
@@ -36,8 +36,10 @@ async fn the_client_finds_the_server_that_takes_writes() {
     primary.sql("UPDATE fencepost_cells SET value = 'the other server' WHERE name = 'epoch'"); // as if replicated
     replica.sql("SET GLOBAL read_only = ON");
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
-    client(&primary).await.change(&change).await.unwrap();
-    within(SOON, "it sees the cell on the new primary", store.changed(&name("cell"), None)).await.unwrap();
+    client(&primary).await.cells().unwrap().change(&change).await.unwrap();
+    within(SOON, "it sees the cell on the new primary", store.cells().unwrap().changed(&name("cell"), None))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

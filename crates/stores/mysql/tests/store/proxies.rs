@@ -4,13 +4,12 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use assert_matches::assert_matches;
 use fencepost_core::{
-    cells::{Cells, Change, Changed, Expected},
+    cells::{Change, Changed, Expected},
     claim::{Claimed, Mode, Patience},
     error::{Applied, ErrorKind},
     mutex::Mutex,
     store::Store,
 };
-use fencepost_mysql::MysqlStore;
 use fencepost_servers::MysqlServer;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -47,8 +46,8 @@ async fn the_reply_to_another_request_proves_nothing_and_ends_the_connection() {
         "renew" => renewed(&store, &writer).await.map(drop),
         "compare and set" => store.claim(&reader, Patience::Once).await.map(drop),
         "renew a reader" => renewed(&store, &reader).await.map(drop),
-        "write a cell" => store.change(&cell).await.map(drop),
-        "read a cell" => store.read(&cell.key).await.map(drop),
+        "write a cell" => store.cells().unwrap().change(&cell).await.map(drop),
+        "read a cell" => store.cells().unwrap().read(&cell.key).await.map(drop),
         _ => store.release(&writer.holding).await.map(drop),
     };
 
@@ -94,8 +93,9 @@ async fn f2_fences_and_versions_are_exact_on_a_server_with_a_wrong_clock() {
         let fence = granted(&store, &holder).await.fence.unwrap();
         assert_eq!(server.sql("SELECT fence FROM fencepost_locks"), [fence.to_string()]);
         release(&store, &holder).await;
-        let changed = store.change(&Change::write(name(time), Expected::Absent, *b"x").unwrap()).await.unwrap();
-        assert_eq!(changed, Changed::Done(store.read(&name(time)).await.unwrap().unwrap().version));
+        let changed =
+            store.cells().unwrap().change(&Change::write(name(time), Expected::Absent, *b"x").unwrap()).await.unwrap();
+        assert_eq!(changed, Changed::Done(store.cells().unwrap().read(&name(time)).await.unwrap().unwrap().version));
     }
 }
 
@@ -142,7 +142,7 @@ struct Proxy {
     intercept: Option<(&'static str, Vec<u8>)>,
 }
 
-async fn behind_proxy(server: &MysqlServer) -> (Arc<MysqlStore>, Arc<Mutex<Proxy>>) {
+async fn behind_proxy(server: &MysqlServer) -> (Arc<dyn Store>, Arc<Mutex<Proxy>>) {
     passed(&client(server).await, &claim("creates the tables", TTL)).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("mysql://root@{}/test?sslmode=disable", listener.local_addr().unwrap());

@@ -98,7 +98,7 @@ fn rush(server: &MysqlServer, clients: u64, tasks: u64, mode: Mode, end: End) ->
             join_all(of_client.iter().map(|(store, waiter)| queued(store, waiter))).await;
         }
 
-        let finish = async |(store, waiter): &(Arc<MysqlStore>, Claim)| {
+        let finish = async |(store, waiter): &(Arc<dyn Store>, Claim)| {
             if let End::Served = end {
                 answered(LONG, "its turn comes", async || store.turn(waiter).await).await;
             }
@@ -180,8 +180,7 @@ async fn w3_a_client_extends_its_own_places_without_moving_the_queue(start: Star
     let mut admin = Conn::from_url(server.url()).await.unwrap();
     let relay = Relay::before(&server).await;
     let clock = Arc::new(ManualClock::new());
-    let opened = MysqlStore::open_with_clock(&config(&relay.url), &Namespace::default(), clock.clone()).await;
-    let store = Arc::new(opened.unwrap());
+    let store = crate::open_on(&relay.url, clock.clone()).await.unwrap();
     take(&store, "x", LONG).await;
 
     let mut ours = Vec::new();
@@ -231,8 +230,8 @@ async fn w3_a_client_with_very_many_places_extends_them_by_one_write() {
     let server = without_time(MysqlServer::start());
     let mut admin = Conn::from_url(server.url()).await.unwrap();
     let clock = Arc::new(ManualClock::new());
-    let config = config(&as_app(&server.url()));
-    let store = Arc::new(MysqlStore::open_with_clock(&config, &Namespace::default(), clock.clone()).await.unwrap());
+    let url = as_app(&server.url());
+    let store = crate::open_on(&url, clock.clone()).await.unwrap();
     take(&store, "x", LONG).await;
     for _ in 0..128 {
         queued(&store, &claim("x", LONG)).await;
@@ -254,8 +253,8 @@ async fn w1_dead_writers_keep_no_reader_from_the_other_readers(start: Start) {
     let mut admin = Conn::from_url(server.url()).await.unwrap();
     for writers in [1, 50] {
         let clock = Arc::new(ManualClock::new());
-        let config = config(&as_app(&server.url()));
-        let store = Arc::new(MysqlStore::open_with_clock(&config, &Namespace::default(), clock.clone()).await.unwrap());
+        let url = as_app(&server.url());
+        let store = crate::open_on(&url, clock.clone()).await.unwrap();
         let gone = open(&as_app(&server.url())).await.unwrap();
         let lock = writers.to_string();
         granted(&store, &claim_as(&lock, Duration::from_secs(86_400), Mode::Shared)).await;
@@ -290,8 +289,7 @@ async fn w2_a_waiter_far_back_leaves_an_ended_lease_to_those_before_it_at_first(
     let server = MysqlServer::start();
     let mut admin = Conn::from_url(server.url()).await.unwrap();
     let clock = Arc::new(ManualClock::new());
-    let opened = MysqlStore::open_with_clock(&config(&server.url()), &Namespace::default(), clock.clone()).await;
-    let store = Arc::new(opened.unwrap());
+    let store = crate::open_on(&server.url(), clock.clone()).await.unwrap();
     let gone = client(&server).await;
     take(&gone, "x", LONG).await;
     queued(&gone, &claim("x", LONG)).await;
@@ -370,7 +368,7 @@ async fn r1_a_crowd_on_a_slow_disk_keeps_no_renewal_from_the_row() {
     let holder = take(&holding, "x", LONG).await;
     let stores = join_all((0..30).map(|_| client(&server))).await;
     let _slow = fencepost_servers::SlowDisk::of_log(server.pid(), ms(100)).unwrap();
-    let join = async |store: &Arc<MysqlStore>| {
+    let join = async |store: &Arc<dyn Store>| {
         let waiter = claim("x", LONG);
         answered(LONG, "it joins", async || store.claim(&waiter, Patience::Queue).await).await
     };
@@ -393,8 +391,7 @@ async fn r1_a_waiter_that_has_waited_for_the_row_gives_way(start: Start) {
     let server = start(&[]);
     let mut admin = Conn::from_url(server.url()).await.unwrap();
     let clock = Arc::new(ManualClock::new());
-    let store =
-        Arc::new(MysqlStore::open_with_clock(&config(&server.url()), &Namespace::default(), clock).await.unwrap());
+    let store = crate::open_on(&server.url(), clock).await.unwrap();
     take(&store, "x", LONG).await;
     queued(&store, &claim("x", LONG)).await;
     let updates = status(&server, "Com_update");

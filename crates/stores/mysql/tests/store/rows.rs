@@ -1,7 +1,7 @@
 //! The format of rows, and their pruning.
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::{Mode, Patience},
     error::ErrorKind,
     listing::PageRequest,
@@ -20,7 +20,7 @@ async fn rows_have_a_format_version_and_are_pruned(start: Start) {
     only_a_later_format_is_refused(&server, &store).await;
 }
 
-async fn only_a_later_format_is_refused(server: &MysqlServer, store: &Arc<MysqlStore>) {
+async fn only_a_later_format_is_refused(server: &MysqlServer, store: &Arc<dyn Store>) {
     let others = "CONVERT(others USING utf8mb4)";
     let set = |value: String| server.sql(&format!("UPDATE fencepost_locks SET others = {value} WHERE name = 'x'"));
     let version = || server.sql(&format!("SELECT JSON_EXTRACT({others}, '$.v') FROM fencepost_locks WHERE name = 'x'"));
@@ -35,11 +35,11 @@ async fn only_a_later_format_is_refused(server: &MysqlServer, store: &Arc<MysqlS
 
     set(format!("JSON_SET({others}, '$.v', 2)"));
     let cell = Change::write(name("later"), Expected::Absent, *b"value").unwrap();
-    store.change(&cell).await.unwrap();
+    store.cells().unwrap().change(&cell).await.unwrap();
     server.sql(r#"UPDATE fencepost_cells SET writer = '{"v":2}' WHERE name = 'later'"#);
     for error in [
-        store.read(&cell.key).await.unwrap_err(),
-        store.change(&cell).await.unwrap_err(),
+        store.cells().unwrap().read(&cell.key).await.unwrap_err(),
+        store.cells().unwrap().change(&cell).await.unwrap_err(),
         renewed(store, &reader).await.unwrap_err(),
         store.claim(&claim("x", TTL), Patience::Once).await.unwrap_err(),
         store.inspect(None).await.unwrap_err(),
@@ -48,15 +48,15 @@ async fn only_a_later_format_is_refused(server: &MysqlServer, store: &Arc<MysqlS
     }
 }
 
-async fn pruning_removes_only_what_is_unused(server: &MysqlServer, store: &Arc<MysqlStore>) {
+async fn pruning_removes_only_what_is_unused(server: &MysqlServer, store: &Arc<dyn Store>) {
     for held in ["held/1", "held/2", "held0"] {
         take(store, held, TTL).await;
     }
     for cell in ["kept", "removed"] {
-        store.change(&Change::write(name(cell), Expected::Absent, *b"x").unwrap()).await.unwrap();
+        store.cells().unwrap().change(&Change::write(name(cell), Expected::Absent, *b"x").unwrap()).await.unwrap();
     }
-    let removed = store.read(&name("removed")).await.unwrap().unwrap();
-    store.change(&Change::remove(name("removed"), removed.version).unwrap()).await.unwrap();
+    let removed = store.cells().unwrap().read(&name("removed")).await.unwrap().unwrap();
+    store.cells().unwrap().change(&Change::remove(name("removed"), removed.version).unwrap()).await.unwrap();
     let old: Vec<_> = (0..300).map(|number| format!("('fencepost', 'old/{number}', 1, 1, 1)")).collect();
     server.sql(&format!(
         "INSERT INTO fencepost_locks (namespace, name, version, served, fence) VALUES {}; \

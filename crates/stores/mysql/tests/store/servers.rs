@@ -2,7 +2,7 @@
 
 use assert_matches::assert_matches;
 use fencepost_core::{
-    cells::{Cells, Change, Changed, Expected},
+    cells::{Change, Changed, Expected},
     claim::{Claimed, Mode, Patience, Release, Renewal},
     error::{Applied, ErrorKind},
     store::Store,
@@ -166,7 +166,7 @@ async fn a_closed_connection_is_made_again() {
     end();
     tokio::time::sleep(ms(1100)).await; // from here on the client looks before it sends what must not be repeated
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
-    assert_matches!(store.change(&change).await.unwrap(), Changed::Done(_));
+    assert_matches!(store.cells().unwrap().change(&change).await.unwrap(), Changed::Done(_));
     assert_eq!(release(&store, &holder).await, Release::Released);
 }
 

@@ -7,7 +7,6 @@ use fencepost_core::{
     claim::{Claimed, Holding, LossReason, Mode, Patience, Renewal},
     store::Store,
 };
-use fencepost_mysql::MysqlStore;
 use fencepost_servers::MysqlServer;
 
 use super::{SOON, TTL, client, open, steps::*};
@@ -129,16 +128,16 @@ async fn c1_a_grant_that_nobody_renews_ends_although_its_session_lives() {
     granted_again(&client(&server).await, &claim("forgotten", TTL), SOON).await;
 }
 
-async fn in_session(server: &MysqlServer) -> Arc<MysqlStore> {
+async fn in_session(server: &MysqlServer) -> Arc<dyn Store> {
     open(&format!("{}?mode=session", server.url())).await.unwrap()
 }
 
-async fn is_busy(store: &MysqlStore, lock: &str) -> bool {
+async fn is_busy(store: &Arc<dyn Store>, lock: &str) -> bool {
     matches!(store.claim(&claim(lock, TTL), Patience::Once).await.unwrap(), Claimed::Busy(_))
 }
 
 /// The session of a lock's holder, which people do not see.
-async fn session_of(store: &MysqlStore, lock: &str) -> String {
+async fn session_of(store: &Arc<dyn Store>, lock: &str) -> String {
     let holder = store.inspect(Some(&name(lock))).await.unwrap().remove(0).holders.remove(0);
     assert_eq!(holder.claimant.own_labels().count(), 0);
     holder.claimant.session().unwrap().to_owned()

@@ -160,7 +160,7 @@ async fn w3_a_hot_lock_lets_a_compare_and_set_through() {
     let server = MysqlServer::start();
     let stores = join_all((0..8).map(|_| client(&server))).await;
     let turns = Cell::new(0);
-    let take_turns = async |store: &Arc<MysqlStore>| loop {
+    let take_turns = async |store: &Arc<dyn Store>| loop {
         let next = claim("x", TTL);
         if let Claimed::Queued(_) = store.claim(&next, Patience::Queue).await.unwrap() {
             store.turn(&next).await.unwrap();
@@ -188,9 +188,9 @@ async fn w3_a_hot_lock_lets_a_compare_and_set_through() {
 }
 
 /// Its clock stands still, so it never polls.
-async fn without_timers(server: &MysqlServer) -> Arc<MysqlStore> {
+async fn without_timers(server: &MysqlServer) -> Arc<dyn Store> {
     let clock = Arc::new(ManualClock::new());
-    Arc::new(MysqlStore::open_with_clock(&config(&server.url()), &Namespace::default(), clock).await.unwrap())
+    crate::open_on(&server.url(), clock).await.unwrap()
 }
 
 /// Clients of all versions must agree on this name.

@@ -12,11 +12,11 @@ use fencepost_core::{
 
 use super::libpq::Settings;
 
-pub(super) const DEFAULT_PORT: u16 = 5432;
+const DEFAULT_PORT: u16 = 5432;
 
-/// The address of one server in a [`PostgresConfig`](crate::PostgresConfig).
+/// The address of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Host {
+pub(crate) enum Host {
     /// A host name or IP address, and a port.
     Tcp(String, u16),
     /// The directory of a Unix socket, such as `/run/postgresql`, and the port number in the socket's name.

@@ -17,13 +17,7 @@
 //! does not tell them that a delete and an insert belong together. Rejected: a list of the moved rows, whose cost is
 //! quadratic.
 
-use fencepost_core::{
-    clock::BootClock,
-    error::Error,
-    fence::{Fence, pattern::LockPattern},
-    url::StoreUrl,
-};
-use tokio_postgres::Transaction;
+use fencepost_core::{clock::BootClock, error::Error, fence::pattern::LockPattern, url::StoreUrl};
 
 use crate::{config::PostgresConfig, connection::Connection, failure::Failure, session::Session};
 
@@ -128,7 +122,7 @@ impl StrictTable {
     /// # Errors
     /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
     /// key, or has a fence column that is not a `bigint`, and `Unavailable` if the table stays busy. Connecting can
-    /// fail as in [`PostgresStore::open`](crate::PostgresStore::open).
+    /// fail as in `Locks::open`.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.
@@ -177,7 +171,7 @@ async fn run<T, F>(url: &StoreUrl, work: impl FnOnce(Session) -> F) -> Result<T,
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let config = &PostgresConfig::read(url.clone())?;
+    let config = &PostgresConfig::from_url(url.clone())?;
     let connection = Connection::new(config, BootClock::shared())?;
     let ran = async { work(connection.unversioned().await?).await };
     ran.await.map_err(|failure| url.redact(super::table_error(failure)))

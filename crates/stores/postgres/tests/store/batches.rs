@@ -11,7 +11,7 @@ const TAKE_X: &str =
     "SELECT count(*) FROM fencepost.batch('n', '{x}', ARRAY[repeat('o', 20)::bytea], '{9000}', '{c}', '{1}')";
 
 /// Takes eight locks at once, and releases them. Returns their fences, and how many transactions granted them.
-async fn take_eight(server: &PostgresServer, store: &Arc<PostgresStore>) -> (Vec<Option<Fence>>, String) {
+async fn take_eight(server: &PostgresServer, store: &Arc<dyn Store>) -> (Vec<Option<Fence>>, String) {
     let claims: Vec<_> = (0..8).map(|number| claim(&format!("x{number}"), TTL)).collect();
     let fences = join_all(claims.iter().map(async |claim| granted(store, claim).await.fence)).await;
     let transactions = server.value("postgres", "SELECT count(DISTINCT xmin::text) FROM fencepost.locks");
@@ -55,7 +55,7 @@ async fn f1_a_batch_grants_nothing_before_the_epoch_of_a_new_server_is_known() {
 async fn c2_a_claim_that_the_server_refuses_fails_alone() {
     let server = PostgresServer::start();
     server.sql("postgres", "CREATE DATABASE latin ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0");
-    fencepost_postgres::migrate(&config(&server.url("latin"))).await.unwrap();
+    crate::migrate(&server.url("latin")).await.unwrap();
     let store = open(&server.url("latin")).await.unwrap();
     let claims = ["a", "b", "자물쇠", "c"].map(|lock| claim(lock, TTL));
     let answered = join_all(claims.iter().map(async |claim| store.claim(claim, Patience::Once).await.is_ok())).await;

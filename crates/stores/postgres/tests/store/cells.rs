@@ -8,7 +8,6 @@ use fencepost_core::{
     limits::Ttl,
     store::Store,
 };
-use fencepost_postgres::PostgresStore;
 use fencepost_servers::{PgBouncer, PostgresServer};
 
 use super::{
@@ -16,11 +15,11 @@ use super::{
     within,
 };
 
-fn cells(store: &Arc<PostgresStore>) -> &dyn Cells {
+fn cells(store: &Arc<dyn Store>) -> &dyn Cells {
     store.cells().unwrap()
 }
 
-async fn written(store: &Arc<PostgresStore>, change: Change) -> Version {
+async fn written(store: &Arc<dyn Store>, change: Change) -> Version {
     match cells(store).change(&change).await.unwrap() {
         Changed::Done(version) => version,
         other => panic!("{other:?}"),
@@ -34,7 +33,7 @@ fn write(expected: Expected, value: &'static [u8]) -> Change {
 /// Starts to wait for a change, and returns once the client has subscribed.
 async fn waiting(
     server: &PostgresServer,
-    store: &Arc<PostgresStore>,
+    store: &Arc<dyn Store>,
     seen: Version,
 ) -> tokio::task::JoinHandle<Result<(), fencepost_core::error::Error>> {
     let task = tokio::spawn({

@@ -1,7 +1,7 @@
 //! Clients remove old rows by themselves.
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     diagnosis::Severity,
     limits::Ttl,
     store::Store,
@@ -25,12 +25,12 @@ fn old_rows(server: &PostgresServer) -> u32 {
 }
 
 /// Writes so many new cells that expire at once, each under a new lock, as `once` does.
-async fn new_keys(store: &Arc<PostgresStore>, prefix: &str, count: u32) {
+async fn new_keys(store: &Arc<dyn Store>, prefix: &str, count: u32) {
     for number in 0..count {
         let key = format!("{prefix}/{number}");
         passed(store, &claim(&key, TTL)).await;
         let change = Change::write(name(&key), Expected::Absent, *b"result").unwrap();
-        store.change(&change.expiring(Ttl::new(Ttl::MIN).unwrap())).await.unwrap();
+        store.cells().unwrap().change(&change.expiring(Ttl::new(Ttl::MIN).unwrap())).await.unwrap();
     }
 }
 
@@ -48,8 +48,7 @@ async fn f4_old_rows_leave_if_the_role_may_delete_and_the_user_wants_it() {
     let denied = open(&url).await.unwrap();
     let findings = denied.diagnose().await.unwrap();
     says(&findings, "leftovers", Severity::Risk, "600 of 601 locks are unused for 30 days, and 600 of 602 cells");
-    let disabled = client(&server).await;
-    disabled.disable_cleanup();
+    let disabled = open(&format!("{}?cleanup=no", server.url("postgres"))).await.unwrap();
     for (store, prefix) in [(denied, "new/denied"), (disabled, "new/disabled")] {
         new_keys(&store, prefix, 150).await;
         store.close().await;

@@ -6,7 +6,6 @@ use fencepost_core::{
     cells::{Change, Expected},
     claim::{Claim, Claimant},
     error::ErrorKind,
-    store::Store,
 };
 use fencepost_servers::PostgresServer;
 use tokio::{

@@ -6,7 +6,6 @@ use fencepost_core::{
     claim::{Claim, Mode},
     store::Store,
 };
-use fencepost_postgres::PostgresStore;
 use fencepost_servers::{PgBouncer, PostgresServer};
 use tokio::task::JoinSet;
 
@@ -42,7 +41,7 @@ async fn goes_on(how: &str, dead: &str, waits: &str) {
     turns.join_all().await;
 }
 
-async fn one_after_the_other(waits: Arc<PostgresStore>, waiters: [Arc<Claim>; 2]) {
+async fn one_after_the_other(waits: Arc<dyn Store>, waiters: [Arc<Claim>; 2]) {
     for waiter in waiters {
         within(SOON, &format!("{} goes on", waiter.name()), waits.turn(&waiter)).await.unwrap();
     }

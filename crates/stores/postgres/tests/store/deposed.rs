@@ -4,7 +4,6 @@ use fencepost_core::{
     claim::{Claimed, Patience},
     diagnosis::Severity,
     error::ErrorKind,
-    store::Store,
 };
 use fencepost_servers::PgBouncer;
 

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::Patience,
     diagnosis::{Finding, Severity},
-    fence::Fence,
-    store::Store,
 };
 use fencepost_servers::{PgBouncer, PostgresServer, WallClock};
 
-use super::{TTL, claim, config, granted, migrated, name, open, says};
+use super::{TTL, claim, granted, migrated, name, open, says};
 
 async fn findings(url: &str) -> Vec<Finding> {
     open(url).await.unwrap().diagnose().await.unwrap()
@@ -101,17 +99,17 @@ async fn what_an_administrator_did_to_the_tables_is_reported() {
     assert!(error.to_string().contains("hides the row"), "{error}");
 
     let change = Change::write(name("x"), Expected::Absent, *b"x").unwrap();
-    open(&server.url("postgres")).await.unwrap().change(&change).await.unwrap();
+    open(&server.url("postgres")).await.unwrap().cells().unwrap().change(&change).await.unwrap();
     sql(
         "ALTER TABLE fencepost.cells ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON fencepost.cells USING (version = 0) WITH CHECK (true)",
     );
-    let error = open(&url).await.unwrap().change(&change).await.unwrap_err();
+    let error = open(&url).await.unwrap().cells().unwrap().change(&change).await.unwrap_err();
     assert!(error.to_string().contains("hides the row"), "{error}");
 
     // As after an upgrade that has added the function. Claims need it only after a restart.
     sql("REVOKE EXECUTE ON FUNCTION fencepost.now_us, fencepost.follow_clock FROM PUBLIC");
     says(&findings(&url).await, "rights", Severity::Unusable, "EXECUTE");
-    let error = open(&url).await.unwrap().make_fences_follow_clock().await.unwrap_err();
+    let error = open(&format!("{url}?fence=clock")).await.unwrap_err();
     assert!(error.to_string().contains("follow_clock"), "{error}");
 }
 
@@ -120,7 +118,7 @@ async fn what_an_administrator_did_to_the_tables_is_reported() {
 async fn clocks_that_are_apart_are_reported() {
     let clock = Arc::new(WallClock::new().unwrap());
     let server = PostgresServer::start_on(&clock);
-    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
+    crate::migrate(&server.url("postgres")).await.unwrap();
     clock.stand_apart(90).unwrap();
     says(&findings(&server.url("postgres")).await, "clock", Severity::Risk, "leases end early or late");
 }
@@ -172,7 +170,7 @@ async fn other_functions_are_reported_and_much_older_ones_are_refused() {
     server.sql("postgres", "DROP FUNCTION fencepost.queue_several");
     let error = open(&url).await.unwrap_err();
     assert!(error.advice().unwrap().contains("fencepost migrate"), "{error}");
-    fencepost_postgres::migrate(&config(&url)).await.unwrap();
+    crate::migrate(&url).await.unwrap();
     open(&url).await.unwrap();
 }
 

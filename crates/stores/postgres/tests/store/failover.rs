@@ -10,8 +10,8 @@ use fencepost_core::{
 use fencepost_servers::{PgBouncer, PostgresServer};
 
 use super::{
-    SOON, TTL, answered, claim, claim_as, client, config, eventually, granted, granted_again, migrated, ms, open,
-    queue, renewed, renewed_again, within,
+    SOON, TTL, answered, claim, claim_as, client, eventually, granted, granted_again, migrated, ms, open, queue,
+    renewed, renewed_again, within,
 };
 
 /// A URL that names both servers.
@@ -229,10 +229,7 @@ async fn f1_fences_rise_over_a_dump_and_restore() {
 
     let number = fence(&granted(&restored, &claim("y", TTL)).await);
     assert!(number > last, "also for new names: {number}");
-    assert_eq!(
-        fencepost_postgres::migrate(&config(&new.url("postgres"))).await.unwrap(),
-        fencepost_postgres::Migrated::UpToDate
-    );
+    assert_eq!(crate::migrate(&new.url("postgres")).await.unwrap(), fencepost_postgres::Migrated::UpToDate);
 }
 
 /// The server comes back as a standby, or its name leads to one, until that is promoted. A client that gives up

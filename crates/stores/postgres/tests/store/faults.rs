@@ -5,7 +5,6 @@ use std::process::Command;
 use fencepost_core::{
     claim::{Mode, Patience, Release},
     error::{Applied, ErrorKind, Retry},
-    store::Store,
 };
 use fencepost_servers::{Condition, Network, PostgresServer};
 use futures_util::future::join_all;

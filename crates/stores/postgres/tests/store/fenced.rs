@@ -1,11 +1,12 @@
 //! Tables that refuse stale fences.
 
 use assert_matches::assert_matches;
-use fencepost_core::{error::ErrorKind, fence::Fence, store::Store};
-use fencepost_postgres::fenced::{FencedTable, Refused, STALE_FENCE, fence_table};
+use fencepost_core::url::StoreUrl;
+use fencepost_core::{error::ErrorKind, fence::Fence};
+use fencepost_postgres::fenced::{FencedTable, Refused, STALE_FENCE, fence_table_url};
 use fencepost_servers::PostgresServer;
 
-use super::{TTL, claim, client, config, connected, granted, migrated};
+use super::{TTL, claim, client, connected, granted, migrated};
 
 /// The case that fences exist for: a paused holder writes after the next holder has read.
 #[tokio::test(flavor = "multi_thread")]
@@ -17,8 +18,8 @@ async fn a_stale_holders_write_is_refused_by_the_row() {
         "CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint); INSERT INTO accounts VALUES (1, 100), (2, 0)",
     );
     let table = FencedTable::new("accounts").unwrap();
-    fence_table(&config(&server.url("postgres")), &table).await.unwrap();
-    fence_table(&config(&server.url("postgres")), &table).await.expect("it can be run again");
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.expect("it can be run again");
 
     let store = client(&server).await;
     let first = claim("accounts/1", TTL);
@@ -58,7 +59,7 @@ async fn upserts_and_odd_names_are_fenced_too() {
     server
         .sql("postgres", "CREATE SCHEMA \"My Shop\"; CREATE TABLE \"My Shop\".\"Order \"\"s\" (id bigint PRIMARY KEY)");
     let table = FencedTable::new("My Shop.Order \"s").unwrap().column("sæen:argument by'").unwrap();
-    fence_table(&config(&server.url("postgres")), &table).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap();
     let data = connected(&server.url("postgres")).await;
     let upsert = "INSERT INTO \"My Shop\".\"Order \"\"s\" VALUES (1, $1) ON CONFLICT (id) DO UPDATE SET \"sæen:argument by'\" = excluded.\"sæen:argument by'\"";
     for (fence, passes) in [(5_i64, true), (7, true), (6, false), (7, true)] {
@@ -71,7 +72,8 @@ async fn upserts_and_odd_names_are_fenced_too() {
     for bad in ["", ".", "a.", "a.b.c", "a\nb", &"x".repeat(64)] {
         assert_eq!(FencedTable::new(bad).unwrap_err().kind(), ErrorKind::InvalidInput, "{bad:?}");
     }
-    let missing = fence_table(&config(&server.url("postgres")), &FencedTable::new("nowhere").unwrap()).await;
+    let missing =
+        fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &FencedTable::new("nowhere").unwrap()).await;
     assert_eq!(missing.unwrap_err().kind(), ErrorKind::Misconfigured);
 }
 
@@ -83,7 +85,7 @@ async fn f1_a_fence_is_not_taken_away() {
     let server = PostgresServer::start();
     server.sql("postgres", "CREATE TABLE t (id bigint, fence bigint); INSERT INTO t VALUES (1, NULL), (2, 9)");
     let table = FencedTable::new("t").unwrap();
-    fence_table(&config(&server.url("postgres")), &table).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap();
     let data = connected(&server.url("postgres")).await;
     table.advance(&data, "id = $2", &[&1_i64], Fence::new(5).unwrap()).await.expect("it has seen none");
     for fence in [None, Some(4_i64)] {
@@ -122,7 +124,7 @@ async fn f1_a_column_that_cannot_hold_a_fence_is_refused() {
     let coarse = server.try_sql("postgres", coarse).map_or(&[][..], |_| &["hundreds", "whole"]);
     for &column in ["rounds", "hidden", "flag", "computed"].iter().chain(coarse) {
         let table = FencedTable::new("orders").unwrap().column(column).unwrap();
-        let error = fence_table(&config(&server.url("postgres")), &table).await.unwrap_err();
+        let error = fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap_err();
         assert!(error.to_string().contains("make it a bigint"), "{error}");
     }
 }
@@ -135,7 +137,7 @@ async fn f1_a_column_of_text_or_decimals_is_compared_as_a_number() {
     let data = connected(&server.url("postgres")).await;
     for column in ["words", "decimals"] {
         let table = FencedTable::new("t").unwrap().column(column).unwrap();
-        fence_table(&config(&server.url("postgres")), &table).await.unwrap();
+        fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap();
         let advance = async |fence| table.advance(&data, "id = 1", &[], Fence::new(fence).unwrap()).await;
         assert!(advance(9).await.is_ok() && advance(10).await.is_ok());
         assert_matches!(advance(9).await, Err(Refused::Stale { seen: 10 }));
@@ -152,7 +154,7 @@ async fn rows_of_child_tables_and_rows_with_any_value_are_fenced() {
     let tables = r#"CREATE TABLE o (body json); CREATE TABLE o26 () INHERITS (o); CREATE TABLE o26_1 () INHERITS (o26);
                     INSERT INTO o26_1 VALUES ('{"a":"\u0000"}')"#;
     server.sql("postgres", tables);
-    fence_table(&config(&server.url("postgres")), &FencedTable::new("o").unwrap()).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &FencedTable::new("o").unwrap()).await.unwrap();
     server.sql("postgres", "UPDATE o SET fence = 9");
     let stale = server.try_sql("postgres", "UPDATE o SET fence = 5").unwrap_err();
     assert!(stale.contains("the fence 5 is stale"), "{stale}");

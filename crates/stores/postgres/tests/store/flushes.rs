@@ -18,7 +18,7 @@ fn holders() -> [Arc<Claim>; 3] {
 }
 
 /// Queues a waiter that gets messages, and does not confirm an offer by itself.
-async fn listening_waiter(server: &PostgresServer, lock: &str) -> (Arc<PostgresStore>, Arc<Claim>) {
+async fn listening_waiter(server: &PostgresServer, lock: &str) -> (Arc<dyn Store>, Arc<Claim>) {
     let store = client(server).await;
     let waiter = claim(lock, TTL);
     queued(&store, &waiter).await;
@@ -121,7 +121,7 @@ async fn a_successor_that_goes_on_to_another_queue_flushes() {
     assert_eq!(rows_of(&server, &both), "2", "the claim holds one lock, and waits for the other");
 }
 
-async fn acquire(store: &Arc<PostgresStore>, claim: &Claim) -> u64 {
+async fn acquire(store: &Arc<dyn Store>, claim: &Claim) -> u64 {
     let grant = match store.claim(claim, Patience::Queue).await.unwrap() {
         Claimed::Granted(grant) => grant,
         Claimed::Queued(_) => store.turn(claim).await.unwrap(),

@@ -5,7 +5,6 @@ use fencepost_core::{
     diagnosis::Severity,
     error::{Applied, ErrorKind},
     listing::PageRequest,
-    store::Store,
 };
 use futures_util::future::join_all;
 

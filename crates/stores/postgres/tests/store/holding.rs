@@ -8,7 +8,6 @@ use fencepost_core::{
     claim::{Claim, Claimed, LossReason, Mode, Patience, Renewal},
     error::ErrorKind,
     limits::Ttl,
-    store::Store,
 };
 
 use super::{

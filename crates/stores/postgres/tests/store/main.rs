@@ -41,10 +41,10 @@ mod uncollected;
 mod usual_turn;
 mod wake_ups;
 
+use fencepost_core::clock::Clock;
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{error::Error, name::Namespace, pruning::Pruning, store::Store, url::StoreUrl};
-use fencepost_postgres::{PostgresConfig, PostgresStore};
 use fencepost_servers::PostgresServer;
 use steps::*;
 
@@ -52,22 +52,26 @@ use steps::*;
 const SOON: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(60);
 
-fn config(url: &str) -> PostgresConfig {
-    PostgresConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap()
+async fn migrate(url: &str) -> Result<fencepost_postgres::Migrated, Error> {
+    fencepost_postgres::migrate_url(StoreUrl::parse(url)?).await
 }
 
 /// A server whose database `postgres` has the tables.
 async fn migrated(settings: &[&str]) -> PostgresServer {
     let server = PostgresServer::start_with(settings);
-    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
+    migrate(&server.url("postgres")).await.unwrap();
     server
 }
 
-async fn open(url: &str) -> Result<Arc<PostgresStore>, Error> {
-    Ok(Arc::new(PostgresStore::open(&config(url), &Namespace::default()).await?))
+async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
+    open_on(url, clock()).await
 }
 
-async fn client(server: &PostgresServer) -> Arc<PostgresStore> {
+async fn open_on(url: &str, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
+    open_store(fencepost_postgres::SCHEME, url, clock).await
+}
+
+async fn client(server: &PostgresServer) -> Arc<dyn Store> {
     open(&server.url("postgres")).await.unwrap()
 }
 

@@ -1,7 +1,7 @@
 //! Stand-ins for managed services: a real server that refuses or reports what they do.
 
-use fencepost_core::{diagnosis::Severity, store::Store};
-use fencepost_postgres::{Migrated, migrate};
+use fencepost_core::diagnosis::Severity;
+use fencepost_postgres::Migrated;
 
 use super::*;
 
@@ -21,8 +21,8 @@ fn refuse(server: &PostgresServer, function: &str, signature: &str, code: &str) 
 async fn set_up(server: &PostgresServer) -> String {
     server.sql("postgres", "CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app");
     let url = format!("postgres://app@{}/postgres", server.address());
-    assert_eq!(migrate(&config(&url)).await.unwrap(), Migrated::Created);
-    assert_eq!(migrate(&config(&url)).await.unwrap(), Migrated::UpToDate);
+    assert_eq!(crate::migrate(&url).await.unwrap(), Migrated::Created);
+    assert_eq!(crate::migrate(&url).await.unwrap(), Migrated::UpToDate);
     fence(&url).await;
     url
 }

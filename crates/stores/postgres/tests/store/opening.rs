@@ -3,17 +3,17 @@
 use std::{net::TcpListener, sync::Arc};
 
 use assert_matches::assert_matches;
+use fencepost_core::url::StoreUrl;
 use fencepost_core::{
     cells::{Change, Expected},
     claim::{Claimant, Claimed, Mode, Patience},
     error::{Applied, Error, ErrorKind, Retry},
     name::{LockName, MAX_NAME_BYTES, Namespace},
-    store::Store,
 };
-use fencepost_postgres::{Migrated, PostgresStore, fenced::FencedTable, migrate};
+use fencepost_postgres::{Migrated, fenced::FencedTable};
 use fencepost_servers::{PostgresServer, free_address};
 
-use super::{SOON, TTL, claim, claim_as, config, connected, granted, migrated, open, within};
+use super::{SOON, TTL, claim, claim_as, connected, granted, migrated, open, within};
 
 async fn refused(url: &str) -> Error {
     let error = within(SOON, "an answer at once", open(url)).await.expect_err("it must be refused");
@@ -29,8 +29,7 @@ async fn without_tables_the_message_names_the_command_that_makes_them() {
     let error = refused(&url).await;
     assert_eq!(error.kind(), ErrorKind::Misconfigured);
     assert!(error.to_string().contains("fencepost migrate"), "{error}");
-    let config = config(&url);
-    let (a, b) = tokio::join!(migrate(&config), migrate(&config));
+    let (a, b) = tokio::join!(crate::migrate(&url), crate::migrate(&url));
     let mut both = [a.unwrap(), b.unwrap()];
     both.sort_by_key(|done| *done == Migrated::UpToDate);
     assert_eq!(both, [Migrated::Created, Migrated::UpToDate], "two at once do it once");
@@ -47,7 +46,7 @@ async fn tables_of_another_version_are_refused() {
     let error = refused(&url).await;
     assert_eq!(error.kind(), ErrorKind::Misconfigured);
     assert!(error.to_string().contains("version 7") && error.advice().unwrap().contains("newer"), "{error}");
-    assert_eq!(migrate(&config(&url)).await.unwrap_err().kind(), ErrorKind::Misconfigured);
+    assert_eq!(crate::migrate(&url).await.unwrap_err().kind(), ErrorKind::Misconfigured);
     server.sql("postgres", "UPDATE fencepost.state SET version = 7, oldest = 1");
     open(&url).await.expect("a newer version that still serves this one");
     server.sql("postgres", "UPDATE fencepost.state SET version = 0, oldest = 0");
@@ -76,9 +75,7 @@ async fn tables_of_version_1_are_brought_to_this_one() {
     for (lock, how, owner) in [("x", "false", "a"), ("r", "true", "b"), ("r", "true", "c")] {
         server.sql("postgres", &held(lock, how, &owner.repeat(20)));
     }
-    let a = config(&url);
-    let b = config(&url);
-    let (a, b) = tokio::join!(migrate(&a), migrate(&b));
+    let (a, b) = tokio::join!(crate::migrate(&url), crate::migrate(&url));
     let mut both = [a.unwrap(), b.unwrap()];
     both.sort_by_key(|done| *done == Migrated::UpToDate);
     assert_eq!(both, [Migrated::Upgraded, Migrated::UpToDate], "two at once do it once");
@@ -116,7 +113,7 @@ async fn tables_of_version_1_are_brought_to_this_one() {
 async fn the_documented_permissions_are_enough_and_missing_ones_are_named() {
     let server = migrated(&[]).await;
     server.sql("postgres", "CREATE ROLE app LOGIN; CREATE ROLE viewer LOGIN; CREATE ROLE nobody LOGIN");
-    let script = fencepost_postgres::script(&config(&server.url("postgres")));
+    let script = fencepost_postgres::script(StoreUrl::parse(&server.url("postgres")).unwrap()).unwrap();
     let grants: Vec<_> =
         script.lines().filter_map(|line| line.trim_start_matches("--").trim().strip_prefix("GRANT ")).collect();
     assert_eq!(grants.len(), 6, "{grants:?}");
@@ -150,10 +147,10 @@ async fn the_documented_permissions_are_enough_and_missing_ones_are_named() {
         "{error}"
     );
     assert_eq!(refused(&of("nobody")).await.kind(), ErrorKind::PermissionDenied);
-    let error = migrate(&config(&format!("{}?schema=other", of("nobody")))).await.unwrap_err();
+    let error = crate::migrate(&format!("{}?schema=other", of("nobody"))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
     server.sql("postgres", "DROP FUNCTION fencepost.batch");
-    let error = migrate(&config(&of("app"))).await.unwrap_err();
+    let error = crate::migrate(&of("app")).await.unwrap_err();
     assert!(error.advice().unwrap().contains("the role that owns"), "{error}");
 }
 
@@ -165,7 +162,7 @@ async fn a_role_may_call_the_functions_that_an_upgrade_adds() {
     server.sql("postgres", include_str!("version_1.sql"));
     server.sql("postgres", "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencepost TO app");
     server.sql("postgres", "REVOKE EXECUTE ON FUNCTION fencepost.force FROM app");
-    migrate(&config(&server.url("postgres"))).await.unwrap();
+    crate::migrate(&server.url("postgres")).await.unwrap();
     let denied = "SELECT string_agg(proname, ' ') FROM pg_proc \
                   WHERE pronamespace = 'fencepost'::regnamespace AND NOT has_function_privilege('app', oid, 'EXECUTE')";
     assert_eq!(server.value("postgres", denied), "force");
@@ -177,7 +174,7 @@ async fn a_role_may_call_the_functions_that_an_upgrade_adds() {
 async fn a_function_of_the_user_in_the_schema_needs_no_upgrade() {
     let server = migrated(&[]).await;
     server.sql("postgres", "CREATE FUNCTION fencepost.one() RETURNS integer RETURN 1");
-    assert_eq!(migrate(&config(&server.url("postgres"))).await.unwrap(), Migrated::UpToDate);
+    assert_eq!(crate::migrate(&server.url("postgres")).await.unwrap(), Migrated::UpToDate);
 }
 
 /// A read-only role, or a database that was switched to read-only. The server is no standby.
@@ -251,17 +248,16 @@ async fn an_upgrade_does_not_wait_for_a_dump() {
     let server = migrated(&[]).await;
     let url = server.url("postgres");
     let dump = connected(&url).await;
-    let config = config(&url);
     server.sql("postgres", "DROP FUNCTION fencepost.batch");
     dump.batch_execute("BEGIN; LOCK fencepost.state IN ACCESS SHARE MODE").await.unwrap();
-    assert_eq!(within(SOON, "it needs no new column", migrate(&config)).await.unwrap(), Migrated::Upgraded);
+    assert_eq!(within(SOON, "it needs no new column", crate::migrate(&url)).await.unwrap(), Migrated::Upgraded);
 
     dump.batch_execute("ALTER TABLE fencepost.state DROP table_oid; COMMIT").await.unwrap();
     dump.batch_execute("BEGIN; LOCK fencepost.state IN ACCESS SHARE MODE").await.unwrap();
-    let error = within(SOON, "it gives up", migrate(&config)).await.unwrap_err();
+    let error = within(SOON, "it gives up", crate::migrate(&url)).await.unwrap_err();
     assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("a dump"), "{error}");
     dump.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(migrate(&config).await.unwrap(), Migrated::Upgraded);
+    assert_eq!(crate::migrate(&url).await.unwrap(), Migrated::Upgraded);
     granted(&super::client(&server).await, &claim("x", TTL)).await;
 }
 
@@ -298,9 +294,9 @@ async fn c4_the_message_of_the_server_is_passed_on() {
     }
 
     // `migrate` restores a function that somebody has changed.
-    let config = config(&server.url("postgres"));
-    assert_eq!(migrate(&config).await.unwrap(), Migrated::Upgraded);
-    assert_eq!(migrate(&config).await.unwrap(), Migrated::UpToDate);
+    let url = server.url("postgres");
+    assert_eq!(crate::migrate(&url).await.unwrap(), Migrated::Upgraded);
+    assert_eq!(crate::migrate(&url).await.unwrap(), Migrated::UpToDate);
     granted(&store, &claim("x", TTL)).await;
 }
 
@@ -311,7 +307,7 @@ async fn labels_fit_into_a_database_of_any_encoding() {
     let server = PostgresServer::start();
     server.sql("postgres", "CREATE DATABASE latin ENCODING LATIN1 TEMPLATE template0");
     let url = server.url("latin");
-    migrate(&config(&url)).await.unwrap();
+    crate::migrate(&url).await.unwrap();
     let store = open(&url).await.unwrap();
     let mut labelled = (*claim("x", TTL)).clone();
     let labels = vec![("job".to_owned(), "정산 𝄞".to_owned())];
@@ -371,7 +367,9 @@ async fn c3_the_longest_names_work_and_longer_ones_are_refused_at_the_edge() {
     let longest = "이".repeat(MAX_NAME_BYTES / 3) + &"x".repeat(MAX_NAME_BYTES % 3);
     let longer = "x".repeat(10 * 1024);
     let namespace = Namespace::new(&longest).unwrap();
-    let store = Arc::new(PostgresStore::open(&config(&server.url("postgres")), &namespace).await.unwrap());
+    let url = StoreUrl::parse(&server.url("postgres")).unwrap();
+    let opening = fencepost_core::scheme::Opening { url, namespace, clock: super::clock() };
+    let store = (fencepost_postgres::SCHEME.open)(opening).await.unwrap();
     let holder = super::claim_all(&[&longest, "y"], TTL, Mode::Exclusive);
     granted(&store, &holder).await;
     super::queued(&store, &claim(&longest, TTL)).await;

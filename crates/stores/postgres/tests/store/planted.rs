@@ -1,5 +1,6 @@
 //! Another user of the database, who may create something in a schema of our role's `search_path`.
 
+use fencepost_core::url::StoreUrl;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Attempt, Claimed, Mode, Patience, Release},
@@ -7,17 +8,15 @@ use fencepost_core::{
     listing::PageRequest,
     name::Namespace,
     pruning::Pruning,
-    store::Store,
 };
 use fencepost_postgres::{
     Migrated,
-    fenced::{FencedTable, fence_table},
-    migrate,
+    fenced::{FencedTable, fence_table_url},
     transaction::xact,
 };
 use fencepost_servers::{PgBouncer, PostgresServer};
 
-use super::{SOON, TTL, claim, claim_all, claim_as, config, granted, name, open, queued, renewed, within};
+use super::{SOON, TTL, claim, claim_all, claim_as, granted, name, open, queued, renewed, within};
 
 /// Creates functions and operators that could replace the server's own in our expressions. Some fit better, since they
 /// have the exact types where the server's need a conversion. Others fit as well, and win where `public` comes first.
@@ -112,7 +111,7 @@ async fn with_mallory(database: &str, path: Option<&str>) -> (PostgresServer, Pg
     if let Some(path) = path {
         server.sql("postgres", &format!("ALTER DATABASE {database} SET search_path = {path}"));
     }
-    migrate(&config(&server.url(database))).await.unwrap();
+    crate::migrate(&server.url(database)).await.unwrap();
     plant(&server, database);
     let pooler = PgBouncer::before(server.address(), 3, &[]);
     (server, pooler)
@@ -184,7 +183,7 @@ async fn nothing_that_another_user_has_planted_is_run() {
 async fn nothing_of_anothers_is_run_where_their_schema_comes_first() {
     let (server, pooler) = with_mallory("app", Some("public, pg_catalog")).await;
     use_everything(&server, &pooler, "app").await;
-    assert_eq!(migrate(&config(&server.url("app"))).await.unwrap(), Migrated::UpToDate);
+    assert_eq!(crate::migrate(&server.url("app")).await.unwrap(), Migrated::UpToDate);
     let mut client = super::connected(&server.url("app")).await;
     let mut transaction = client.transaction().await.unwrap();
     let taken = xact(&mut transaction, &Namespace::default(), &name("x"), Wait::Once).await.unwrap();
@@ -205,7 +204,9 @@ async fn the_trigger_of_a_fenced_table_runs_nothing_of_anothers() {
         "SET ROLE mallory; CREATE FUNCTION public.to_jsonb(public.accounts) RETURNS jsonb LANGUAGE plpgsql AS \
          $$ BEGIN INSERT INTO public.ran VALUES ('to_jsonb'); RETURN NULL; END $$",
     );
-    fence_table(&config(&server.url("postgres")), &FencedTable::new("accounts").unwrap()).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &FencedTable::new("accounts").unwrap())
+        .await
+        .unwrap();
     server.sql("postgres", "UPDATE accounts SET fence = 7");
     assert!(server.try_sql("postgres", "UPDATE accounts SET fence = 6").is_err());
     assert_eq!(ran(&server, "postgres"), "");

@@ -4,7 +4,6 @@ use fencepost_core::{
     claim::{Claimed, Patience, Release},
     error::{Applied, ErrorKind},
     fence::Fence,
-    store::Store,
 };
 use fencepost_servers::PgBouncer;
 use tokio::{

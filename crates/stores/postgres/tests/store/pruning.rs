@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencepost_core::{listing::PageRequest, pruning::Pruning, store::Store};
+use fencepost_core::{listing::PageRequest, pruning::Pruning};
 use fencepost_servers::PostgresServer;
 
 use super::{SOON, TTL, claim, client, connected, eventually, granted, migrated, open};

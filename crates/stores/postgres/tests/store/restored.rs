@@ -5,31 +5,22 @@ use std::{os::unix::fs::PermissionsExt, process::Command, sync::Arc};
 use fencepost_core::{
     cells::{Change, Changed, Expected, Version},
     claim::{Claimed, LossReason, Patience, Renewal},
-    clock::BootClock,
-    error::{Applied, ErrorKind},
+    error::ErrorKind,
     fence::Fence,
-    name::Namespace,
-    scheme::Opening,
     store::Store,
-    url::StoreUrl,
 };
-use fencepost_postgres::{PostgresStore, SCHEME, migrate};
 use fencepost_servers::PostgresServer;
 use futures_util::future::join_all;
 
-use super::{
-    SOON, TTL, claim, client, config, eventually, granted, losses, migrated, name, open, passed, renewed, within,
-};
+use super::{SOON, TTL, claim, client, eventually, granted, losses, migrated, name, open, passed, renewed, within};
 
 /// Takes the lock, releases it, and returns its fence.
 async fn fence(store: &Arc<impl Store + ?Sized>, lock: &str) -> u64 {
     passed(store, &claim(lock, TTL)).await.unwrap().get()
 }
 
-async fn by_clock(server: &PostgresServer) -> Arc<PostgresStore> {
-    let store = client(server).await;
-    store.make_fences_follow_clock().await.unwrap();
-    store
+async fn by_clock(server: &PostgresServer) -> Arc<dyn Store> {
+    open(&format!("{}?fence=clock", server.url("postgres"))).await.unwrap()
 }
 
 /// The server keeps its identifier, start time and timeline. The test restores twice, since the dump has no trace of
@@ -110,7 +101,7 @@ async fn no_new_name_is_granted_before_a_restore_has_made_the_primary_keys() {
 async fn f1_fences_rise_over_a_dump_from_right_after_the_upgrade() {
     let server = migrated(&[]).await;
     server.sql("postgres", "ALTER TABLE fencepost.state DROP table_oid");
-    migrate(&config(&server.url("postgres"))).await.unwrap();
+    crate::migrate(&server.url("postgres")).await.unwrap();
     let dump = server.dump("postgres");
     let before = fence(&client(&server).await, "x").await;
     server.sql("postgres", "DROP SCHEMA fencepost CASCADE");
@@ -260,7 +251,7 @@ async fn f1_a_client_raises_the_fences_of_a_database_that_does_not_follow_the_cl
 
         server.launch();
         if !restored {
-            migrate(&config(&server.url("postgres"))).await.unwrap();
+            crate::migrate(&server.url("postgres")).await.unwrap();
         }
         eventually(SOON, "the server is back", async || renewed(&clocked, &claim("y", TTL)).await.is_ok()).await;
         let next = fence(&clocked, "x").await;
@@ -307,8 +298,8 @@ async fn only_a_role_that_cannot_take_locks_may_leave_the_fences_behind_the_cloc
         "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA fencepost TO app; GRANT SELECT ON ALL TABLES IN SCHEMA fencepost TO app",
     );
     let url = format!("postgres://app@{}/postgres", server.address());
-    open(&url).await.unwrap().make_fences_follow_clock().await.unwrap();
+    open(&format!("{url}?fence=clock")).await.unwrap();
     sql("GRANT UPDATE ON fencepost.locks TO app");
-    let error = open(&url).await.unwrap().make_fences_follow_clock().await.unwrap_err();
+    let error = open(&format!("{url}?fence=clock")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
 }

@@ -6,7 +6,6 @@ use fencepost_core::{
     claim::{Claimed, Mode, Patience, Renewal},
     error::{Applied, ErrorKind},
     limits::Ttl,
-    store::Store,
 };
 use fencepost_servers::PostgresServer;
 use futures_util::future::join_all;

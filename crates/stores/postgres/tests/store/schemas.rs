@@ -1,7 +1,6 @@
 //! Schemas that exist before `migrate`: an administrator's, or the application's own in a URL that was copied from Prisma.
 
-use fencepost_core::{diagnosis::Severity, store::Store};
-use fencepost_postgres::migrate;
+use fencepost_core::diagnosis::Severity;
 
 use super::*;
 
@@ -14,13 +13,13 @@ async fn c3_a_second_set_of_locks_in_an_applications_schema_is_reported() {
     let error = open(&url("public")).await.unwrap_err();
     assert!(error.advice().unwrap().contains("remove `schema=public`"), "{error}");
 
-    migrate(&config(&url("shop"))).await.unwrap();
+    crate::migrate(&url("shop")).await.unwrap();
     says(&findings("shop").await, "schemas", Severity::Ok, "`fencepost`");
     server.sql("postgres", "CREATE TABLE shop._prisma_migrations ()");
     says(&findings("shop").await, "schemas", Severity::Risk, "do not exclude each other");
     server.sql("postgres", "DROP SCHEMA shop CASCADE");
 
-    migrate(&config(&url("public"))).await.unwrap();
+    crate::migrate(&url("public")).await.unwrap();
     for schema in ["fencepost", "public"] {
         says(&findings(schema).await, "schemas", Severity::Risk, "do not exclude each other");
     }
@@ -34,7 +33,7 @@ async fn c4_an_applications_own_table_is_not_taken_for_ours() {
     let server = PostgresServer::start();
     server.sql("postgres", "CREATE TABLE public.state (name text)");
     let url = format!("{}?schema=public", server.url("postgres"));
-    for error in [open(&url).await.unwrap_err(), migrate(&config(&url)).await.unwrap_err()] {
+    for error in [open(&url).await.unwrap_err(), crate::migrate(&url).await.unwrap_err()] {
         assert!(error.advice().is_some_and(|advice| advice.contains("remove `schema=public`")), "{error}");
     }
 }
@@ -46,11 +45,11 @@ async fn c4_the_owner_of_a_schema_migrates_without_the_permission_to_create_one(
     server.sql("postgres", "CREATE ROLE shop LOGIN; CREATE SCHEMA locks AUTHORIZATION shop");
     server.sql("postgres", "CREATE SCHEMA others; GRANT USAGE ON SCHEMA others TO shop");
     let url = |schema: &str| format!("postgres://shop@{}/postgres?schema={schema}", server.address());
-    migrate(&config(&url("locks"))).await.unwrap();
+    crate::migrate(&url("locks")).await.unwrap();
     take(&open(&url("locks")).await.unwrap(), "x", TTL).await;
 
     for schema in ["missing", "others"] {
-        let error = migrate(&config(&url(schema))).await.unwrap_err();
+        let error = crate::migrate(&url(schema)).await.unwrap_err();
         assert!(error.advice().unwrap().contains("owns the schema"), "{error}");
     }
 }

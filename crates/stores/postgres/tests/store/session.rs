@@ -8,15 +8,14 @@ use fencepost_core::{
     error::{Applied, ErrorKind},
     store::{LossReporter, Store},
 };
-use fencepost_postgres::PostgresStore;
 use fencepost_servers::PostgresServer;
 
 use super::{
-    SOON, TTL, claim, claim_as, client, config, connected, eventually, granted, granted_again, losses, migrated, ms,
-    name, open, queue, queued, release, renewed, take, within,
+    SOON, TTL, claim, claim_as, client, connected, eventually, granted, granted_again, losses, migrated, ms, name,
+    open, queue, queued, release, renewed, take, within,
 };
 
-async fn session(server: &PostgresServer) -> Arc<PostgresStore> {
+async fn session(server: &PostgresServer) -> Arc<dyn Store> {
     open(&format!("{}?mode=session", server.url("postgres"))).await.unwrap()
 }
 
@@ -145,7 +144,7 @@ async fn a_session_that_ended_stays_ended() {
 #[ignore = "needs PostgreSQL"]
 async fn no_two_sessions_and_no_client_have_one_number() {
     let server = migrated(&[]).await;
-    fencepost_postgres::migrate(&config(&format!("{}?schema=other", server.url("postgres")))).await.unwrap();
+    crate::migrate(&format!("{}?schema=other", server.url("postgres"))).await.unwrap();
     let mut kept = Vec::new();
     let mut others = Vec::new();
     let mut numbers = Vec::new();

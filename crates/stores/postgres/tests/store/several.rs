@@ -6,7 +6,6 @@ use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimed, LossReason, Mode, Patience, Release, Renewal},
     error::{Applied, ErrorKind},
-    store::Store,
 };
 use fencepost_servers::PostgresServer;
 use tokio::task::JoinSet;

@@ -1,10 +1,8 @@
 //! Claims for several locks that wait.
 
-use assert_matches::assert_matches;
 use fencepost_core::{
-    claim::{Claim, Claimed, Mode, Patience, Release},
+    claim::{Claim, Mode, Release},
     error::ErrorKind,
-    store::Store,
 };
 use fencepost_servers::PgBouncer;
 

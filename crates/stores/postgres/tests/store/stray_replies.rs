@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use fencepost_core::{
-    cells::{Cells, Change, Expected},
+    cells::{Change, Expected},
     claim::{Claimed, Patience},
     error::Applied,
     store::Store,
@@ -33,13 +33,18 @@ async fn o2_the_reply_to_another_request_is_an_unknown_outcome_and_ends_the_conn
     for (address, mode) in routes {
         for operation in ["claim", "renew", "check", "cell"] {
             let relay = StrayReplies::before(address).await.unwrap();
-            let ask = async |store: &Arc<PostgresStore>, lock: &str| {
+            let ask = async |store: &Arc<dyn Store>, lock: &str| {
                 let lock = format!("{lock} {address} {mode} {operation}");
                 match operation {
                     "claim" => store.claim(&claim(&lock, TTL), Patience::Once).await.map(drop),
                     "renew" => renewed(store, &take(&direct, &lock, TTL).await).await.map(drop),
                     "check" => store.inspect(Some(take(&direct, &lock, TTL).await.name())).await.map(drop),
-                    _ => store.change(&Change::write(name(&lock), Expected::Absent, *b"x").unwrap()).await.map(drop),
+                    _ => store
+                        .cells()
+                        .unwrap()
+                        .change(&Change::write(name(&lock), Expected::Absent, *b"x").unwrap())
+                        .await
+                        .map(drop),
                 }
             };
 
@@ -79,7 +84,7 @@ async fn c2_a_stray_reply_without_rows_is_not_believed_behind_a_pooler() {
         let other = connected(&url(relay.address)).await;
         let _ = other.query_typed(foreign, &[(&StrayReplies::RECORDED, Type::TEXT)]).await;
         let store = open(&url(relay.address)).await.unwrap();
-        let error = store.read(&name(StrayReplies::REPLAYED)).await.expect_err(foreign);
+        let error = store.cells().unwrap().read(&name(StrayReplies::REPLAYED)).await.expect_err(foreign);
         assert_eq!(error.applied(), Applied::Unknown, "{error}");
     }
 }

@@ -7,11 +7,11 @@ mod model;
 
 use assert_matches::assert_matches;
 use fencepost_core::{error::ErrorKind, fence::Fence, url::StoreUrl};
-use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK, fence_table};
+use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK, fence_table_url};
 use fencepost_servers::{PgBouncer, PostgresServer};
 use tokio_postgres::Client;
 
-use super::{config, connected, stories};
+use super::{connected, stories};
 
 const ACCEPTED: &str = "accepted";
 const GAMES: usize = 60;
@@ -23,7 +23,7 @@ async fn strict(schema: &str) -> (PostgresServer, Client) {
     server.sql("postgres", schema);
     let url = server.url("postgres");
     let table = FencedTable::new("orders").unwrap();
-    fence_table(&config(&url), &table).await.unwrap();
+    fence_table_url(StoreUrl::parse(&url).unwrap(), &table).await.unwrap();
     table.strict().install(StoreUrl::parse(&url).unwrap()).await.unwrap();
     table.strict().install(StoreUrl::parse(&url).unwrap()).await.expect("it can be run again");
     (server, connected(&url).await)

@@ -1,14 +1,15 @@
 //! The documented SQL in transactions of `sqlx`, which knows nothing of us.
 
-use fencepost_core::{claim::Attempt, error::ErrorKind, limits::Wait, name::Namespace, store::Store};
+use fencepost_core::url::StoreUrl;
+use fencepost_core::{claim::Attempt, error::ErrorKind, limits::Wait, name::Namespace};
 use fencepost_postgres::{
-    fenced::{FencedTable, STALE_FENCE, fence_table},
+    fenced::{FencedTable, STALE_FENCE, fence_table_url},
     transaction::{self, RowWait, TRY_XACT, XactAnswer, advisory_key, row_sql},
 };
 use fencepost_servers::PostgresServer;
 use sqlx::{Connection, PgConnection, Postgres, Transaction, query, query_scalar};
 
-use super::{TTL, claim, client, config, granted, migrated, name};
+use super::{TTL, claim, client, granted, migrated, name};
 
 async fn connected(server: &PostgresServer) -> PgConnection {
     PgConnection::connect(&server.url("postgres")).await.unwrap()
@@ -98,7 +99,7 @@ async fn rows_are_locked_in_a_transaction_of_sqlx() {
 async fn a_fenced_table_refuses_a_stale_fence_in_a_transaction_of_sqlx() {
     let server = data().await;
     let table = FencedTable::new("orders").unwrap();
-    fence_table(&config(&server.url("postgres")), &table).await.unwrap();
+    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap();
     let store = client(&server).await;
     let mut fences = Vec::new();
     for _ in 0..2 {

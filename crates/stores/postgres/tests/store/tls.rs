@@ -3,7 +3,7 @@
 use fencepost_core::error::{Applied, ErrorKind};
 use fencepost_servers::{Certificates, PostgresServer};
 
-use super::{SOON, TTL, answers_again, claim, config, granted, open, queued, within};
+use super::{SOON, TTL, answers_again, claim, granted, open, queued, within};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs openssl, PostgreSQL"]
@@ -12,7 +12,7 @@ async fn tls_with_a_ca_of_our_own_and_a_client_certificate() {
     let at = |file: &str| files.at(file);
     let server = PostgresServer::start();
     server.encrypt(&files.path("server.pem"), &files.path("server.key"), &files.path("ca.pem"));
-    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
+    crate::migrate(&server.url("postgres")).await.unwrap();
     server.demand("hostssl all all 127.0.0.1/32 cert\nhostnossl all all 127.0.0.1/32 reject");
 
     let url = server.url("postgres");
@@ -55,7 +55,7 @@ async fn a_certificate_that_signed_itself_is_trusted_where_it_is_named() {
     let files = Certificates::make(&[], "postgres");
     let server = PostgresServer::start();
     server.encrypt(&files.path("ca.pem"), &files.path("ca.key"), &files.path("ca.pem"));
-    fencepost_postgres::migrate(&config(&server.url("postgres"))).await.unwrap();
+    crate::migrate(&server.url("postgres")).await.unwrap();
     let url = format!("{}?sslmode=verify-full&sslrootcert={}", server.url("postgres"), files.at("ca.pem"));
     granted(&open(&url).await.unwrap(), &claim("x", TTL)).await;
     let other = Certificates::make(&[], "postgres");

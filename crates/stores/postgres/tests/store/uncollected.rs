@@ -1,6 +1,6 @@
 //! `mode=session`: grants that never reach their caller, and have no TTL that would end them.
 
-use fencepost_core::{claim::Patience, clock::ManualClock, store::Store};
+use fencepost_core::{claim::Patience, clock::ManualClock};
 use futures_util::FutureExt;
 
 use super::*;
@@ -10,9 +10,10 @@ use super::*;
 async fn c1_a_session_releases_the_grants_of_parked_and_cancelled_claims() {
     let server = migrated(&[]).await;
     let clock = ManualClock::new();
-    let config = config(&format!("{}?mode=session&timeout=20s", server.url("postgres")));
-    let store = PostgresStore::open_with_clock(&config, &Namespace::default(), Arc::new(clock.clone())).await;
-    let store = Arc::new(store.unwrap());
+    let store =
+        super::open_on(&format!("{}?mode=session&timeout=20s", server.url("postgres")), Arc::new(clock.clone()))
+            .await
+            .unwrap();
     let collected = take(&store, "collected", TTL).await;
     let parked = claim("parked", TTL);
     let cancelled = claim("cancelled", TTL);

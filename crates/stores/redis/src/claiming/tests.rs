@@ -2,16 +2,18 @@
 
 use fencepost_core::{
     claim::{Claimant, Holding, Release},
+    clock::BootClock,
     limits::Ttl,
     name::Namespace,
     owner::Owner,
+    scheme::Opening,
     store::Store,
     url::StoreUrl,
 };
 use fencepost_servers::RedisServer;
 
 use super::*;
-use crate::{RedisConfig, RedisStore};
+use crate::store::RedisStore;
 
 fn new_claim() -> Claim {
     let holding = Holding::exclusive(LockName::new("x").unwrap(), Owner::random().unwrap());
@@ -31,11 +33,12 @@ fn only_an_exclusive_claim_that_expects_no_queue_takes_the_fast_path() {
 #[ignore = "needs Redis"]
 async fn o2_both_paths_grant_refuse_and_queue_alike() {
     let server = RedisServer::start();
-    let config = RedisConfig::from_url(StoreUrl::parse(&server.url()).unwrap()).unwrap();
-    for is_fenced in [false, true] {
-        let store = RedisStore::open(&config, &Namespace::default()).await.unwrap();
+    for fence in ["none", "clock"] {
+        let url = StoreUrl::parse(&format!("{}?fence={fence}", server.url())).unwrap();
+        let opening = Opening { url, namespace: Namespace::default(), clock: BootClock::shared() };
+        let (store, _) = RedisStore::open(opening).await.unwrap();
         let client = store.client.clone();
-        let store: Arc<dyn Store> = crate::fenced::choose(store, is_fenced);
+        let is_fenced = client.is_fenced();
         let mut last_fence = None;
         for (first, second) in [ClaimPath::Fast, ClaimPath::General]
             .into_iter()

@@ -23,7 +23,7 @@ use super::{
     slots::{self, Range, SLOTS},
 };
 use crate::{
-    config::{SecuredConfig, at},
+    config::RedisConfig,
     connection::{Connection, Subscriber, route::Fixed},
     failure::{self, Failure},
 };
@@ -41,7 +41,7 @@ pub(crate) struct Cluster {
     /// The nodes that the user named.
     seeds: Vec<(String, u16)>,
     /// Login and limits for every node.
-    pub(crate) node: SecuredConfig,
+    pub(crate) node: RedisConfig,
     pub(super) clock: Arc<dyn Clock>,
     state: Mutex<State>,
     /// When the client asked for the map last, and the outcome. The task that asks holds the lock.
@@ -80,7 +80,7 @@ impl Map {
 
 impl Cluster {
     /// Connects to one of the nodes and asks for the map.
-    pub(crate) async fn open(nodes: &[SecuredConfig], clock: Arc<dyn Clock>) -> Result<Self, Failure> {
+    pub(crate) async fn open(nodes: &[RedisConfig], clock: Arc<dyn Clock>) -> Result<Self, Failure> {
         let seeds: Vec<_> = nodes.iter().map(|node| (node.host.clone(), node.port)).collect();
         let Some(node) = nodes.first().cloned() else {
             return Err(Failure::new(ErrorKind::InvalidInput, Applied::No, "no node of the cluster is named"));
@@ -210,7 +210,7 @@ impl Cluster {
 
         let nodes = nodes
             .into_iter()
-            .map(|(host, port)| self.connection_to(&at(&self.node, &host, port)))
+            .map(|(host, port)| self.connection_to(&self.node.at(&host, port)))
             .collect::<Result<Vec<_>, _>>()?;
         let mut asked = FuturesUnordered::new();
         let mut nodes = nodes.iter();
@@ -264,7 +264,7 @@ impl Cluster {
                 Some(place) => *place,
                 None => {
                     let (host, port) = &range.nodes[0];
-                    map.masters.push(self.connection_to(&at(&self.node, host, *port))?);
+                    map.masters.push(self.connection_to(&self.node.at(host, *port))?);
                     // A cluster has far fewer masters than slots.
                     let place = (map.masters.len() - 1) as u16;
                     places.insert(&range.nodes[0], place);
@@ -275,7 +275,7 @@ impl Cluster {
         }
 
         let known: BTreeSet<_> = ranges.into_iter().flat_map(|range| range.nodes).chain(self.seeds.clone()).collect();
-        let addresses: HashSet<_> = known.iter().map(|(host, port)| at(&self.node, host, *port).address()).collect();
+        let addresses: HashSet<_> = known.iter().map(|(host, port)| self.node.at(host, *port).address()).collect();
         let mut state = self.state.lock();
         if !state.closed {
             // When slots merely move, all masters stay.
@@ -292,22 +292,22 @@ impl Cluster {
     }
 
     /// Login and limits for the node at `HOST:PORT`.
-    pub(super) fn node_at(&self, address: &str) -> Result<SecuredConfig, Failure> {
+    pub(super) fn node_at(&self, address: &str) -> Result<RedisConfig, Failure> {
         let (host, port) = address.rsplit_once(':').ok_or_else(failure::unexpected_answer)?;
         let port = port.parse().map_err(|_| failure::unexpected_answer())?;
-        Ok(at(&self.node, host.trim_start_matches('[').trim_end_matches(']'), port))
+        Ok(self.node.at(host.trim_start_matches('[').trim_end_matches(']'), port))
     }
 
     /// The connection to the address in a redirection by `from`. Without a host, it is another port of the same host.
     pub(super) fn redirected_to(&self, address: &str, from: &Connection) -> Result<Arc<Connection>, Failure> {
         let mut node = self.node_at(address)?;
         if node.host.is_empty() {
-            node.config.host = self.node_at(&from.destination())?.config.host;
+            node.host = self.node_at(&from.destination())?.host;
         }
         self.connection_to(&node)
     }
 
-    fn connection_to(&self, node: &SecuredConfig) -> Result<Arc<Connection>, Failure> {
+    fn connection_to(&self, node: &RedisConfig) -> Result<Arc<Connection>, Failure> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(Failure::closed());

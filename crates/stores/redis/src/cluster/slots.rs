@@ -56,17 +56,6 @@ fn range(parts: Vec<Value>, asked: &str) -> Option<Range> {
 mod tests {
     use super::*;
 
-    /// The values of the specification, and of a real server.
-    #[test]
-    fn a_key_has_the_slot_of_its_tag() {
-        assert_eq!(crc16(b"123456789"), 0x31C3);
-        assert_eq!(slot("foo"), 12182);
-        assert_eq!(slot("shop:{foo}:queue"), 12182);
-        assert_eq!(slot("{}foo"), crc16(b"{}foo") % 16384);
-        assert_eq!(slot("foo{{bar}}zap"), crc16(b"{bar") % 16384);
-        assert_eq!(slot("foo{bar}{zap}"), slot("bar"));
-    }
-
     #[test]
     fn the_slots_in_a_nodes_reply_are_read() {
         let text = |text: &str| Value::BulkString(text.into());

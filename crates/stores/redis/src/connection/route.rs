@@ -7,7 +7,7 @@ use redis::{AsyncConnectionConfig, RedisError};
 
 use super::{link::Link, server::Server};
 use crate::{
-    config::SecuredConfig,
+    config::RedisConfig,
     failure::{self, Failure, is_deposed},
 };
 
@@ -32,7 +32,7 @@ pub(crate) trait Route: fmt::Debug + Send + Sync {
 pub(crate) struct Fixed(Arc<Server>);
 
 impl Fixed {
-    pub(crate) fn new(config: &SecuredConfig) -> Result<Self, Error> {
+    pub(crate) fn new(config: &RedisConfig) -> Result<Self, Error> {
         Ok(Self(Arc::new(Server::new(config)?)))
     }
 }

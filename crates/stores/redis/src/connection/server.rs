@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use fencepost_core::{
     clock::{self, Clock},
-    error::{Error, Operation},
+    error::{Error, ErrorKind, Operation},
     files::Files,
     secret,
     store::BoxFuture,
@@ -22,7 +22,7 @@ use super::{
     probe,
 };
 use crate::{
-    config::SecuredConfig,
+    config::RedisConfig,
     failure::{self, Failure, is_refused_by_tls},
 };
 
@@ -31,19 +31,19 @@ use crate::{
 pub(crate) struct Server {
     tls: Option<Files<ClientConfig>>,
     protocol: ProtocolVersion,
-    config: SecuredConfig,
+    config: RedisConfig,
     /// `HOST:PORT`, for messages and to distinguish servers.
     pub(crate) address: String,
 }
 
 impl Server {
-    pub(crate) fn new(config: &SecuredConfig) -> Result<Self, Error> {
+    pub(crate) fn new(config: &RedisConfig) -> Result<Self, Error> {
         Self::speaking(ProtocolVersion::RESP2, config)
     }
 
     /// With RESP3, messages arrive between the answers to commands.
-    pub(crate) fn speaking(protocol: ProtocolVersion, config: &SecuredConfig) -> Result<Self, Error> {
-        let tls = config.policy.as_ref().map(follow).transpose()?;
+    pub(crate) fn speaking(protocol: ProtocolVersion, config: &RedisConfig) -> Result<Self, Error> {
+        let tls = config.tls.as_ref().map(follow).transpose()?;
         Ok(Self { tls, protocol, config: config.clone(), address: config.address() })
     }
 
@@ -75,7 +75,7 @@ impl Server {
                 Err(error) => Err(self.why_not_connected(error, password.as_deref()).await),
             }
         };
-        secret::log_in(self.config.secret.as_ref(), attempt).await
+        secret::log_in(self.config.password.as_ref(), attempt).await
     }
 
     async fn stream(&self) -> io::Result<Stream> {
@@ -140,7 +140,7 @@ impl Server {
 /// input.
 fn follow(tls: &Policy) -> Result<Files<ClientConfig>, Error> {
     tls.follow().map_err(|error| match tls.paths()[..] {
-        [] if error.kind() == fencepost_core::error::ErrorKind::InvalidInput => {
+        [] if error.kind() == ErrorKind::InvalidInput => {
             Failure::misconfigured(error.to_string()).error(Operation::Open, None)
         }
         _ => error,

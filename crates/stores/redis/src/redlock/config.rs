@@ -8,11 +8,11 @@ use fencepost_core::{
     secret::Secret,
     url::{
         StoreUrl, parse_span,
-        settings::{exactly_one, host_and_port, invalid, limit, secret},
+        settings::{exactly_one, fences_from_clock, host_and_port, invalid, limit, secret},
     },
 };
 
-use crate::config::{self, DEFAULT_PORT, RedisConfig, SecuredConfig, database, refuse_fence, take_tls};
+use crate::config::{DEFAULT_PORT, RedisConfig, database, take_tls};
 
 /// The name of the store in errors.
 pub(super) const STORE: &str = "Redlock";
@@ -22,27 +22,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most servers in a URL. That is far more than make sense, since the client asks each of them for every lock.
 const MAX_SERVERS: usize = 32;
 
-/// The settings for Redlock, which you pass to [`RedlockStore::open`](super::RedlockStore::open).
-///
-/// Start with [`from_url`](Self::from_url), and change the fields that you need. Its `Debug` output leaves out secrets.
-#[derive(Clone, Debug, PartialEq)]
+/// The settings in a URL.
+#[derive(Clone, Debug)]
 pub struct RedlockConfig {
-    /// The servers, which should be three or five independent masters.
+    /// At least one server. They should be three or five independent masters.
     pub nodes: Vec<RedisConfig>,
-    /// How long to wait for each server's reply, 50 ms by default. A URL calls this `node_timeout`.
+    /// How long to wait for each server's reply. A URL calls this `node_timeout`.
     pub node_limit: Duration,
+    /// Whether grants have fences from the servers' clocks.
+    pub(super) is_fenced: bool,
     /// How much earlier the client gives up a lease, because clocks run at different rates. The default is 1% of the
     /// TTL, and 2 ms are always added.
-    pub drift: Drift,
+    pub(super) drift: Drift,
     /// How long a restarted server has no vote.
-    pub restart_guard: RestartGuard,
+    pub(super) restart_guard: RestartGuard,
 }
 
 /// How long a restarted server has no vote, because it may have forgotten a lock that is still held.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RestartGuard {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestartGuard {
     /// For the TTL of the request, which is enough if all clients use the same TTL for a lock.
-    #[default]
     Ttl,
     /// For this long, or for the request's TTL if that is longer. If your clients' TTLs differ, pass the longest.
     AtLeast(Duration),
@@ -62,20 +61,9 @@ impl RestartGuard {
 }
 
 impl RedlockConfig {
-    /// Reads the settings from `redlock://[USER:PASSWORD@]HOST[:PORT],…[/DATABASE]`, or from `redlocks:` for TLS.
-    ///
-    /// A single login before the first host applies to all servers, or you can give each host its own.
-    /// `docs/stores/redlock.md` lists the options.
-    ///
-    /// # Errors
-    /// The same as for [`RedisConfig::from_url`]. It also fails unless the URL names 1 to 32 different servers.
-    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
-        let (config, nodes) = Self::read(url)?;
-        Ok(Self { nodes: config::typed(nodes)?, ..config })
-    }
-
-    /// Also returns the nodes, at least one, with passwords that can rotate and all settings of TLS.
-    pub(super) fn read(mut url: StoreUrl) -> Result<(Self, Vec<SecuredConfig>), Error> {
+    /// Reads `redlock://[USER:PASSWORD@]HOST[:PORT],…[/DATABASE]`, or a `redlocks:` URL for TLS. A single login before
+    /// the first host applies to all servers, or each host can have its own.
+    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         if url.hosts().is_empty() || url.hosts().len() > MAX_SERVERS {
             return Err(invalid(format!(
                 "a `{}:` URL names 1 to {MAX_SERVERS} servers, separated by commas",
@@ -92,7 +80,7 @@ impl RedlockConfig {
             .advise("name all servers; a variable in the URL may not be set"));
         }
 
-        refuse_fence(&mut url)?;
+        let is_fenced = fences_from_clock(&mut url)?;
         let tls = take_tls(&mut url)?;
         let option = url.take("user");
         let supplied = url.take_supplied_password();
@@ -102,7 +90,7 @@ impl RedlockConfig {
         let drift = drift(&mut url)?;
         let restart_guard = restart_guard(&mut url)?;
         let database = database(url.take("db"), url.path())?;
-        let mut nodes: Vec<SecuredConfig> = Vec::new();
+        let mut nodes: Vec<RedisConfig> = Vec::new();
 
         for (place, text) in url.hosts().iter().enumerate() {
             let (host, port) = host_and_port(text, DEFAULT_PORT)?;
@@ -114,17 +102,18 @@ impl RedlockConfig {
             let (user, password) = url.login_of(place);
             // A server's own login comes before the common one.
             let password = supplied.clone().or_else(|| password.map(Secret::from)).or_else(|| for_all.clone());
-            let node = RedisConfig {
+            nodes.push(RedisConfig {
+                password,
+                tls: tls.clone(),
                 database,
                 user: exactly_one("user", user.map(str::to_owned), option.clone())?,
                 timeout: node_limit,
                 connect_timeout,
                 ..RedisConfig::new(host, port)
-            };
-            nodes.push(node.secure(password, tls.clone()));
+            });
         }
 
-        if nodes.iter().any(|node| node.user.is_some() && node.secret.is_none()) {
+        if nodes.iter().any(|node| node.user.is_some() && node.password.is_none()) {
             return Err(invalid("the URL gives a user without a password")
                 .advise("write USER:PASSWORD@HOST, or name the password's file with `?password_file=/path`"));
         }
@@ -132,8 +121,7 @@ impl RedlockConfig {
             "user, password_file, node_timeout, connect_timeout, drift, restart_guard, fence (and for `redlocks` URLs \
              ca, cert, key, crl, tls_verify)",
         )?;
-        let typed = nodes.iter().map(|node| node.config.clone()).collect();
-        Ok((Self { nodes: typed, node_limit, drift, restart_guard }, nodes))
+        Ok(Self { nodes, node_limit, is_fenced, drift, restart_guard })
     }
 
     /// The rules of its rounds.
@@ -180,9 +168,12 @@ mod tests {
     fn a_url_names_several_servers() {
         let url = "redlock://:a@h1:7001,bob:b@h2,h3:7003/2?node_timeout=80ms&drift=2.5&restart_guard=1m";
         let config = read(url).unwrap();
-        let nodes: Vec<_> =
-            config.nodes.iter().map(|node| (&*node.host, node.port, node.password.as_deref())).collect();
-        assert_eq!(nodes, [("h1", 7001, Some("a")), ("h2", 6379, Some("b")), ("h3", 7003, None)]);
+        let nodes: Vec<_> = config
+            .nodes
+            .iter()
+            .map(|node| (&*node.host, node.port, node.password.as_ref().and_then(Secret::initial)))
+            .collect();
+        assert_eq!(nodes, [("h1", 7001, Some("a".into())), ("h2", 6379, Some("b".into())), ("h3", 7003, None)]);
         assert_eq!(config.nodes[1].user.as_deref(), Some("bob"));
         assert!(config.nodes.iter().all(|node| node.database == 2 && node.timeout == Duration::from_millis(80)));
         assert_eq!(config.restart_guard, RestartGuard::AtLeast(Duration::from_secs(60)));

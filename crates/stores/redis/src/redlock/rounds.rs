@@ -294,7 +294,9 @@ mod tests {
         let servers = [(); 3].map(|()| RedisServer::start());
         let hosts = servers.each_ref().map(|server| server.address().to_string()).join(",");
         let config = RedlockConfig::from_url(StoreUrl::parse(&format!("redlock://{hosts}")).unwrap()).unwrap();
-        let store = RedlockStore::open(&config, &Namespace::default()).await.unwrap();
+        let store = RedlockStore::open(&config, &Namespace::default(), fencepost_core::clock::BootClock::shared())
+            .await
+            .unwrap();
         let holding = Holding::exclusive(LockName::new("a").unwrap(), Owner::random().unwrap());
         let claim = Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::default() };
         let ask =

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
     claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
-    clock::{BootClock, Clock},
+    clock::Clock,
     diagnosis::Finding,
     error::Error,
     fence::Fence,
@@ -14,7 +14,6 @@ use fencepost_core::{
     mutex::Mutex,
     name::{LockName, Namespace},
     pruning::Pruning,
-    purpose::{Efficiency, TypedStore},
     store::{BoxFuture, LossReporter, Store},
 };
 use tokio::task::JoinSet;
@@ -30,69 +29,25 @@ use super::{
     waiting,
 };
 use crate::{
+    capabilities::SCOPE,
     client::{Client, new_id},
-    config::{SecuredConfig, secured},
     connection::{Connection, route::Fixed},
     servers::Servers,
 };
 
-/// A store that grants a lock once a majority of independent Redis servers agree. Its locks are for [`Efficiency`]
-/// only, unless you call [`with_clock_fences`](Self::with_clock_fences).
-///
-/// `Locks::open` creates one from a URL. To configure it in code, open it yourself and pass it to `Locks::with_store`.
-/// Dropping it stops its background work, so its locks expire after their TTL.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// # mod fencepost { pub use fencepost_core::name::Namespace; pub mod store { pub use fencepost_core::url; }
-/// #     pub mod stores { pub use fencepost_redis as redis; } }
-/// use fencepost::{Namespace, store::url::StoreUrl, stores::redis::redlock::{RedlockConfig, RedlockStore}};
-///
-/// let config = RedlockConfig::from_url(StoreUrl::parse("redlock://10.0.0.5,10.0.0.6,10.0.0.7")?)?;
-/// let store = RedlockStore::open(&config, &Namespace::default()).await?;
-/// # Ok(()) }
-/// ```
-pub struct RedlockStore {
+/// Grants a lock once a majority of independent Redis servers agree. Dropping it stops its background work, so its locks
+/// expire after their TTL.
+pub(super) struct RedlockStore {
     pub(super) client: QuorumClient,
-    pub(super) capabilities: Capabilities,
+    capabilities: Capabilities,
     /// The tasks that pass on losses. They end with the store.
     losses: Mutex<JoinSet<()>>,
 }
 
 impl RedlockStore {
     /// Connects to every server, and logs a warning if a minority is unreachable or their number is a poor choice.
-    ///
-    /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Unavailable` if no majority replies in time, and the
-    /// message names the missing servers. It is `PermissionDenied` or `Misconfigured` if even one server rejects the
-    /// login, is a replica or a cluster node, or is listed twice.
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open(config: &RedlockConfig, namespace: &Namespace) -> Result<Self, Error> {
-        Self::open_with_clock(config, namespace, BootClock::shared()).await
-    }
-
-    /// Like [`open`](Self::open), but measures leases on `clock`, such as a test clock. Give `Locks` the same one.
-    ///
-    /// # Errors
-    /// The same as for [`open`](Self::open).
-    ///
-    /// # Cancel safety
-    /// This call is cancel safe, because opening takes no lock.
-    pub async fn open_with_clock(
+    pub(super) async fn open(
         config: &RedlockConfig,
-        namespace: &Namespace,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_secured(config, &secured(&config.nodes), namespace, clock).await
-    }
-
-    pub(crate) async fn open_secured(
-        config: &RedlockConfig,
-        servers: &[SecuredConfig],
         namespace: &Namespace,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
@@ -104,16 +59,17 @@ impl RedlockStore {
         let id = new_id()?;
         let roster = Arc::new(Roster::default());
         let mut nodes = Vec::new();
-        for (index, server) in servers.iter().enumerate() {
+        for (index, server) in config.nodes.iter().enumerate() {
             let connection = Arc::new(Connection::new(Fixed::new(server)?, server, clock.clone()).with_fixed_timeout());
             let servers = Servers::One { connection: connection.clone(), sentinels: None };
-            let client = Client::new(servers, namespace, &id, clock.clone());
+            let client = Client::new(servers, namespace, &id, config.is_fenced, clock.clone());
             nodes.push(Node::new(index, server.address(), connection, client, roster.clone()));
         }
 
         opening::check_servers(&nodes, config, quorum.spare()).await?;
         let client = QuorumClient::new(nodes, quorum, config.restart_guard, clock);
-        Ok(Self { client, capabilities: capabilities(), losses: Mutex::default() })
+        let capabilities = if config.is_fenced { fenced_capabilities() } else { capabilities() };
+        Ok(Self { client, capabilities, losses: Mutex::default() })
     }
 }
 
@@ -177,10 +133,6 @@ impl Store for RedlockStore {
     }
 }
 
-impl TypedStore for RedlockStore {
-    type Serves = Efficiency;
-}
-
 impl Drop for RedlockStore {
     fn drop(&mut self) {
         // The listeners hold the clients, not the store.
@@ -209,5 +161,16 @@ pub fn capabilities() -> Capabilities {
         wakes_by: "messages from a quorum of servers, TTL as backstop; polls where messages are forbidden",
         order: Order::FirstCome("by the waiters' own clocks, except past one whom no quorum reaches"),
         ..Capabilities::new(STORE, "redlock://HOST1,HOST2,HOST3,…")
+    }
+}
+
+/// Like [`capabilities`], but with `?fence=clock`.
+pub fn fenced_capabilities() -> Capabilities {
+    Capabilities {
+        url: "redlock://HOST1,HOST2,HOST3,…?fence=clock",
+        class: Class::Correctness,
+        scope: SCOPE,
+        fence: FenceSource::Issued("the servers' clocks"),
+        ..capabilities()
     }
 }

@@ -10,17 +10,16 @@ use fencepost_core::{
     },
 };
 
-use crate::config::{self, RedisConfig, SecuredConfig, database, options_of};
+use crate::config::{self, RedisConfig, database, options_of};
 
 const DEFAULT_PORT: u16 = 26379;
 /// The limit for a sentinel's reply. It is shorter than for the master, since a sentinel has little other work.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// The settings for a master behind sentinels, for [`RedisStore::open_watched`](crate::RedisStore::open_watched). Its
-/// `Debug` output leaves out secrets.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The settings for a master behind sentinels.
+#[derive(Clone, Debug)]
 pub struct SentinelConfig {
-    /// The sentinels, each with its own login and timeouts. List all of them, since the client asks every one.
+    /// The sentinels, all of which the client asks.
     pub sentinels: Vec<RedisConfig>,
     /// The name under which the sentinels monitor the master.
     pub service: String,
@@ -28,33 +27,10 @@ pub struct SentinelConfig {
     pub master: RedisConfig,
 }
 
-/// A [`SentinelConfig`] with passwords that can rotate, and all settings of TLS.
-pub(crate) struct SecuredSentinels {
-    pub(crate) sentinels: Vec<SecuredConfig>,
-    pub(crate) service: String,
-    pub(crate) master: SecuredConfig,
-}
-
 impl SentinelConfig {
-    /// Reads the settings from `redis+sentinel://[USER:PASSWORD@]SENTINEL[:PORT],…/SERVICE[/DATABASE]`.
-    ///
-    /// `rediss+sentinel:` uses TLS for both the master and the sentinels. The login and the options of
-    /// [`RedisConfig::from_url`] are for the master, while `sentinel_user`, `sentinel_password`,
-    /// `sentinel_password_file` and `sentinel_timeout` are for the sentinels.
-    ///
-    /// # Errors
-    /// The same as for [`RedisConfig::from_url`]. It also fails if the URL names no sentinel or no service.
-    pub fn from_url(url: StoreUrl) -> Result<Self, Error> {
-        let SecuredSentinels { sentinels, service, master } = Self::read(url)?;
-        Ok(Self { sentinels: config::typed(sentinels)?, service, master: master.into_config()? })
-    }
-
-    pub(crate) fn secured(&self) -> SecuredSentinels {
-        let sentinels = config::secured(&self.sentinels);
-        SecuredSentinels { sentinels, service: self.service.clone(), master: self.master.secured() }
-    }
-
-    pub(crate) fn read(mut url: StoreUrl) -> Result<SecuredSentinels, Error> {
+    /// Reads `redis+sentinel://[USER:PASSWORD@]SENTINEL[:PORT],…/SERVICE[/DATABASE]`. The login and the options of a
+    /// single server are for the master, and the sentinels have options of their own. TLS applies to both.
+    pub fn from_url(mut url: StoreUrl) -> Result<Self, Error> {
         let path = url.path().trim_start_matches('/').to_owned();
         let (service, number) = path.split_once('/').unwrap_or((&path, ""));
         if service.is_empty() || url.hosts().is_empty() {
@@ -69,26 +45,24 @@ impl SentinelConfig {
         let asking = RedisConfig {
             database: 0,
             user: url.take("sentinel_user"),
+            password: secret(&mut url, "sentinel_password")?,
             timeout: within,
             connect_timeout: within,
             replicas: None,
-            ..master.config.clone()
+            ..master.clone()
         };
-
-        let asking = asking.secure(secret(&mut url, "sentinel_password")?, master.policy.clone());
-        if asking.user.is_some() && asking.secret.is_none() {
+        if asking.user.is_some() && asking.password.is_none() {
             return Err(invalid(
                 "the URL gives `sentinel_user` without `sentinel_password` or `sentinel_password_file`",
             ));
         }
 
-        let sentinel =
-            |host: &String| host_and_port(host, DEFAULT_PORT).map(|(host, port)| config::at(&asking, &host, port));
+        let sentinel = |host: &String| host_and_port(host, DEFAULT_PORT).map(|(host, port)| asking.at(&host, port));
         let sentinels = url.hosts().iter().map(sentinel).collect::<Result<Vec<_>, _>>()?;
         config::refuse_twice(&sentinels)?;
-        let known = options_of(master.policy.is_some());
+        let known = options_of(master.tls.is_some());
         url.finish(&format!("{known}, sentinel_user, sentinel_password, sentinel_password_file, sentinel_timeout"))?;
-        Ok(SecuredSentinels { sentinels, service: service.to_owned(), master })
+        Ok(Self { sentinels, service: service.to_owned(), master })
     }
 }
 
@@ -107,8 +81,8 @@ mod tests {
         assert_eq!(places, ["a:26379", "b:7000", "[::1]:26379"]);
         assert_eq!((&*config.service, config.master.database), ("locks", 3));
         assert_eq!(
-            (config.master.password.as_deref(), config.sentinels[0].password.as_deref()),
-            (Some("pw"), Some("s"))
+            [&config.master, &config.sentinels[0]].map(|server| server.password.as_ref().unwrap().initial().unwrap()),
+            ["pw", "s"]
         );
         assert_eq!((config.sentinels[0].user.as_deref(), config.sentinels[0].database), (None, 0));
         assert!(read("rediss+sentinel://a/locks").unwrap().sentinels[0].tls.is_some());

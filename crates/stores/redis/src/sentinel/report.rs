@@ -6,7 +6,7 @@ use fencepost_core::error::Error;
 use redis::{AsyncConnectionConfig, FromRedisValue, Value, cmd, pipe};
 
 use crate::{
-    config::SecuredConfig,
+    config::RedisConfig,
     connection::server::Server,
     failure::{self, Failure},
 };
@@ -16,11 +16,11 @@ use crate::{
 pub(super) struct Sentinel {
     pub(super) server: Arc<Server>,
     settings: AsyncConnectionConfig,
-    pub(super) config: SecuredConfig,
+    pub(super) config: RedisConfig,
 }
 
 impl Sentinel {
-    pub(super) fn new(config: &SecuredConfig) -> Result<Self, Error> {
+    pub(super) fn new(config: &RedisConfig) -> Result<Self, Error> {
         let settings = AsyncConnectionConfig::new().set_response_timeout(Some(config.timeout));
         Ok(Self { server: Arc::new(Server::new(config)?), settings, config: config.clone() })
     }

@@ -16,7 +16,6 @@ use tokio::task::JoinSet;
 
 use super::report::Sentinel;
 use crate::{
-    config::at,
     connection::{Connection, server::until_dead},
     failure::{self, Failure},
 };
@@ -121,7 +120,7 @@ impl Listener {
 
     async fn follow(&self, host: &str, port: u16) {
         if let Some(connection) = self.connection.upgrade() {
-            connection.move_to(&at(&self.sentinel.config, host, port).address()).await;
+            connection.move_to(&self.sentinel.config.at(host, port).address()).await;
         }
     }
 }

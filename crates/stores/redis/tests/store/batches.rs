@@ -11,7 +11,6 @@ use fencepost_core::{
     fence::clock::{Tag, tag_of, tick_of},
     store::Store,
 };
-use fencepost_redis::RedisStore;
 use fencepost_servers::{RedisServer, StrayReplies};
 
 use super::{
@@ -22,7 +21,7 @@ use super::{
     release, take,
 };
 
-async fn batching(url: &str) -> Arc<RedisStore> {
+async fn batching(url: &str) -> Arc<dyn Store> {
     ClaimPath::Fast.force();
     open(url).await.unwrap()
 }

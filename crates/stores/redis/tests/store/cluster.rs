@@ -2,18 +2,15 @@
 
 mod messages;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Forced, LossReason, Mode, Patience, Release, Renewal},
     clock::{BootClock, Clock, sleep},
-    error::{Applied, Error, ErrorKind},
-    name::Namespace,
-    store::{LossReporter, Store},
-    url::StoreUrl,
+    error::{Applied, ErrorKind},
+    store::LossReporter,
 };
-use fencepost_redis::{ClusterConfig, RedisStore};
 use fencepost_servers::{ClusterSet, RedisServer, sentinel_naming};
 
 use super::{
@@ -24,10 +21,7 @@ use super::{
 const TTL: Duration = Duration::from_secs(60);
 const FAILOVER: Duration = Duration::from_secs(20);
 
-pub(super) async fn open(url: &str) -> Result<Arc<RedisStore>, Error> {
-    let config = ClusterConfig::from_url(StoreUrl::parse(url)?)?;
-    Ok(Arc::new(RedisStore::open_cluster(&config, &Namespace::default(), BootClock::shared()).await?))
-}
+pub(super) use super::open;
 
 /// A master that does not have the slot.
 fn another(set: &ClusterSet, slot: u16) -> &RedisServer {

@@ -11,13 +11,7 @@ use fencepost_core::{
         Fence,
         clock::{TICK_US, Tag, issued_at, tag_of, tick_of},
     },
-    name::Namespace,
     store::Store,
-    url::StoreUrl,
-};
-use fencepost_redis::{
-    FencedRedisStore, RedisConfig, RedisStore,
-    redlock::{RedlockConfig, RedlockStore},
 };
 use fencepost_servers::{RedisServer, Reply, WallClock};
 
@@ -26,13 +20,13 @@ use super::{SOON, TTL, claim, client, eventually, name, queue, redlock, release,
 const KEY: &str = "fencepost:{x}:fence";
 
 /// A client with fences.
-pub(super) async fn fenced(server: &RedisServer) -> Arc<FencedRedisStore> {
+pub(super) async fn fenced(server: &RedisServer) -> Arc<dyn Store> {
     fenced_at(&server.url()).await
 }
 
-pub(super) async fn fenced_at(url: &str) -> Arc<FencedRedisStore> {
-    let config = RedisConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap();
-    Arc::new(RedisStore::open(&config, &Namespace::default()).await.unwrap().with_clock_fences())
+pub(super) async fn fenced_at(url: &str) -> Arc<dyn Store> {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    super::open(&format!("{url}{separator}fence=clock")).await.unwrap()
 }
 
 pub(super) async fn granted(store: &dyn Store, claim: &Claim) -> Fence {
@@ -179,15 +173,12 @@ async fn f1_fences_of_a_majority_rise_and_all_servers_learn_them() {
     let servers = [RedisServer::start(), RedisServer::start(), RedisServer::start_on(&clock)];
     let hosts: Vec<_> = servers.iter().map(|server| server.address().to_string()).collect();
     let url = format!("redlock://{}?{}", hosts.join(","), redlock::HEALTHY);
-    let open = async || {
-        let config = RedlockConfig::from_url(StoreUrl::parse(&url).unwrap()).unwrap();
-        RedlockStore::open(&config, &Namespace::default()).await.unwrap().with_clock_fences()
-    };
+    let open = async || redlock::open(&format!("{url}&fence=clock")).await.unwrap();
     let a = open().await;
     let b = open().await;
-    let mut last = taken_and_released(&a).await;
+    let mut last = taken_and_released(&*a).await;
     for round in 0..20 {
-        let fence = taken_and_released(if round % 2 == 0 { &b } else { &a }).await;
+        let fence = taken_and_released(if round % 2 == 0 { &*b } else { &*a }).await;
         assert!(fence > last, "{fence} after {last}");
         last = fence;
     }
@@ -196,7 +187,7 @@ async fn f1_fences_of_a_majority_rise_and_all_servers_learn_them() {
 
     let holder = claim("x", TTL);
     let waiter = claim("x", TTL);
-    let fence = granted(&a, &holder).await;
+    let fence = granted(&*a, &holder).await;
     assert_matches!(b.claim(&waiter, Patience::Queue).await.unwrap(), Claimed::Queued(_));
     assert_eq!(b.inspect(None).await.unwrap()[0].holders[0].fence, Some(fence), "listings show it");
     assert!(

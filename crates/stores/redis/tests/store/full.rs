@@ -7,7 +7,6 @@ use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Claimed, Mode, Patience, Release, Renewal},
     error::{Applied, Error, ErrorKind},
-    store::Store,
 };
 use fencepost_servers::{Network, RedisServer};
 

@@ -5,7 +5,6 @@ use fencepost_core::{
     claim::{Claimed, Forced, LossReason, Mode, Patience, Release, Renewal},
     error::ErrorKind,
     fence::Fence,
-    store::Store,
 };
 use fencepost_servers::RedisServer;
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use fencepost_core::{claim::Claim, clock::ManualClock, name::Namespace, store::Store, url::StoreUrl};
-use fencepost_redis::{RedisConfig, RedisStore};
+use fencepost_core::{claim::Claim, clock::ManualClock, store::Store};
 use fencepost_servers::{Condition, Network, RedisServer};
 
 use super::{SOON, TTL, claim, client, queue, queued, release, take, within};
@@ -11,10 +10,8 @@ use super::{SOON, TTL, claim, client, queue, queued, release, take, within};
 const WAITERS: &str = "fencepost:{x}:waiters";
 
 /// A client that holds the lock `x` after a hand-over, and its claim. Its clock stands still, so the lock stays hot.
-async fn hot_holder(url: &str) -> (Arc<RedisStore>, Arc<Claim>) {
-    let config = RedisConfig::from_url(StoreUrl::parse(url).unwrap()).unwrap();
-    let store = RedisStore::open_with_clock(&config, &Namespace::default(), Arc::new(ManualClock::new())).await;
-    let store = Arc::new(store.unwrap());
+async fn hot_holder(url: &str) -> (Arc<dyn Store>, Arc<Claim>) {
+    let store = super::open_on(url, Arc::new(ManualClock::new())).await.unwrap();
     let first = take(&store, "x", TTL).await;
     let holder = claim("x", TTL);
     queued(&store, &holder).await;

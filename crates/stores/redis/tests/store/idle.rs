@@ -4,13 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use fencepost_core::{
     clock::ManualClock,
-    name::Namespace,
     store::{LossReporter, Store},
-    url::StoreUrl,
-};
-use fencepost_redis::{
-    RedisConfig, RedisStore, SentinelConfig,
-    redlock::{RedlockConfig, RedlockStore},
 };
 use fencepost_servers::{RedisServer, SentinelSet};
 use tokio::{
@@ -26,19 +20,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 const PING_EVERY: Duration = Duration::from_secs(5);
 
 async fn open(url: &str, clock: &ManualClock) -> Arc<dyn Store> {
-    let parsed = StoreUrl::parse(url).unwrap();
-    let namespace = &Namespace::default();
-    let clock = Arc::new(clock.clone());
-    if url.starts_with("redlock:") {
-        let config = RedlockConfig::from_url(parsed).unwrap();
-        Arc::new(RedlockStore::open_with_clock(&config, namespace, clock).await.unwrap())
-    } else if url.starts_with("redis+sentinel:") {
-        let config = SentinelConfig::from_url(parsed).unwrap();
-        Arc::new(RedisStore::open_watched(&config, namespace, clock).await.unwrap())
-    } else {
-        let config = RedisConfig::from_url(parsed).unwrap();
-        Arc::new(RedisStore::open_with_clock(&config, namespace, clock).await.unwrap())
-    }
+    let scheme = if url.starts_with("redlock:") { fencepost_redis::redlock::SCHEME } else { fencepost_redis::SCHEME };
+    super::open_store(scheme, url, Arc::new(clock.clone())).await.unwrap()
 }
 
 fn is_listening(server: &RedisServer) -> bool {

@@ -26,10 +26,11 @@ mod stray_replies;
 mod tls;
 mod warnings;
 
+use fencepost_core::clock::Clock;
+use fencepost_core::store::Store;
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{error::Error, name::Namespace, url::StoreUrl};
-use fencepost_redis::{RedisConfig, RedisStore};
+use fencepost_core::error::Error;
 use fencepost_servers::{RedisServer, free_address};
 use steps::{eventually as eventually_async, *};
 
@@ -37,13 +38,16 @@ use steps::{eventually as eventually_async, *};
 const SOON: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(30);
 
-async fn open(url: &str) -> Result<Arc<RedisStore>, Error> {
-    let config = RedisConfig::from_url(StoreUrl::parse(url)?)?;
-    Ok(Arc::new(RedisStore::open(&config, &Namespace::default()).await?))
+async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
+    open_on(url, clock()).await
+}
+
+async fn open_on(url: &str, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
+    open_store(fencepost_redis::SCHEME, url, clock).await
 }
 
 /// A client of its own, as another process would have.
-async fn client(server: &RedisServer) -> Arc<RedisStore> {
+async fn client(server: &RedisServer) -> Arc<dyn Store> {
     open(&server.url()).await.unwrap()
 }
 

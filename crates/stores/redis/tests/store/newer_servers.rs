@@ -3,7 +3,7 @@
 
 use std::{env, process::Command};
 
-use fencepost_core::{error::ErrorKind, store::Store};
+use fencepost_core::error::ErrorKind;
 use fencepost_servers::RedisServer;
 
 use super::open;

@@ -9,7 +9,6 @@ use fencepost_core::{
     error::{Applied, ErrorKind},
     store::Store,
 };
-use fencepost_redis::RedisStore;
 use fencepost_servers::RedisServer;
 
 use super::{
@@ -55,7 +54,7 @@ async fn c3_a_user_limited_to_the_prefix_can_do_everything() {
     assert_eq!(server.cli(&["ACL", "LOG"]), "", "nothing was refused");
 }
 
-async fn readers_permits_and_several(a: &Arc<RedisStore>, b: &Arc<RedisStore>) {
+async fn readers_permits_and_several(a: &Arc<dyn Store>, b: &Arc<dyn Store>) {
     let writer = take(a, "rw", TTL).await;
     let reader = claim_as("rw", TTL, Mode::Shared);
     let turn = queue(b, &reader).await;

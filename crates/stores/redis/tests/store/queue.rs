@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     claim::{Claim, Claimed, Mode, Patience, Release, Renewal},
     clock::{BootClock, Clock, sleep},
-    store::Store,
 };
 use fencepost_servers::RedisServer;
 use tokio::task::JoinHandle;

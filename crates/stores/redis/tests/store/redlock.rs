@@ -10,11 +10,8 @@ use fencepost_core::{
     claim::{Claim, Claimed, Patience, Release, Renewal},
     clock::{BootClock, Clock},
     error::{Applied, Error, ErrorKind},
-    name::Namespace,
     store::Store,
-    url::StoreUrl,
 };
-use fencepost_redis::redlock::{RedlockConfig, RedlockStore};
 use fencepost_servers::{Condition, Network, RedisServer, Reply};
 use tokio::task::JoinSet;
 
@@ -36,19 +33,22 @@ fn url(servers: &[RedisServer], options: &str) -> String {
     format!("redlock://{}?{options}", hosts.join(","))
 }
 
-pub(super) async fn open(url: &str) -> Result<Arc<RedlockStore>, Error> {
-    let config = RedlockConfig::from_url(StoreUrl::parse(url)?)?;
-    Ok(Arc::new(RedlockStore::open(&config, &Namespace::default()).await?))
+pub(super) async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
+    super::open_store(fencepost_redis::redlock::SCHEME, url, super::clock()).await
 }
 
 /// A limit that a healthy server keeps on a machine that is busy with other tests. These servers keep their data.
 pub(super) const HEALTHY: &str = "node_timeout=1s&restart_guard=0";
 
-async fn client(servers: &[RedisServer]) -> Arc<RedlockStore> {
+async fn client(servers: &[RedisServer]) -> Arc<dyn Store> {
     open(&url(servers, HEALTHY)).await.unwrap()
 }
 
-async fn once(store: &RedlockStore, claim: &Claim) -> Result<Claimed, Error> {
+async fn fenced_client(servers: &[RedisServer]) -> Arc<dyn Store> {
+    open(&url(servers, &format!("{HEALTHY}&fence=clock"))).await.unwrap()
+}
+
+async fn once(store: &Arc<dyn Store>, claim: &Claim) -> Result<Claimed, Error> {
     store.claim(claim, Patience::Once).await
 }
 
@@ -66,9 +66,7 @@ fn keys(servers: &[RedisServer]) -> Vec<String> {
 #[ignore = "needs Redis"]
 async fn c1_only_requests_that_could_block_the_lock_count_as_unanswered() {
     let servers = servers(5);
-    let config = RedlockConfig::from_url(StoreUrl::parse(&url(&servers, HEALTHY)).unwrap()).unwrap();
-    let fenced = RedlockStore::open(&config, &Namespace::default()).await.unwrap().with_clock_fences();
-    let stores: [Arc<dyn Store>; 2] = [client(&servers).await, Arc::new(fenced)];
+    let stores = [client(&servers).await, fenced_client(&servers).await];
     for (silent, counts) in [(2, false), (3, true)] {
         servers[..silent].iter().for_each(RedisServer::freeze);
         for (number, store) in stores.iter().enumerate() {
@@ -142,10 +140,10 @@ async fn c1_a_claim_that_waits_for_a_connection_is_not_sent_after_its_round() {
 }
 
 /// A client of three servers. The last one is behind the network.
-async fn client_with_network(servers: &[RedisServer]) -> (RedlockStore, Network) {
+async fn client_with_network(servers: &[RedisServer], fence: &str) -> (Arc<dyn Store>, Network) {
     let network = Network::before(servers[2].address()).await.unwrap();
     let url = url(servers, HEALTHY).replace(&servers[2].address().to_string(), &network.address.to_string());
-    (Arc::into_inner(open(&url).await.unwrap()).unwrap(), network)
+    (open(&format!("{url}&fence={fence}")).await.unwrap(), network)
 }
 
 /// A server that does not know the script yet needs a second request.
@@ -153,7 +151,7 @@ async fn client_with_network(servers: &[RedisServer]) -> (RedlockStore, Network)
 #[ignore = "needs Redis"]
 async fn c1_a_client_that_closes_finishes_its_release_at_a_slow_server() {
     let servers = servers(3);
-    let (store, network) = client_with_network(&servers).await;
+    let (store, network) = client_with_network(&servers, "none").await;
     network.set(Condition::SlowReplies(ms(200)));
     let claim = claim("x", LONG);
     assert!(is_granted(&once(&store, &claim).await));
@@ -168,8 +166,7 @@ async fn c1_a_client_that_closes_finishes_its_release_at_a_slow_server() {
 #[ignore = "needs Redis"]
 async fn c1_a_claim_that_arrives_after_its_release_leaves_nothing() {
     let servers = servers(3);
-    let (store, network) = client_with_network(&servers).await;
-    let store = store.with_clock_fences();
+    let (store, network) = client_with_network(&servers, "clock").await;
     let first = claim("first", LONG);
     let held = claim("x", LONG);
     store.release(&first.holding).await.unwrap();

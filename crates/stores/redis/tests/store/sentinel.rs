@@ -1,17 +1,13 @@
 //! A master behind sentinels: which sentinels the client believes, and what a failover does to holders and waiters.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, LossReason, Patience, Release, Renewal},
-    clock::BootClock,
-    error::{Applied, Error, ErrorKind},
-    name::Namespace,
-    store::{LossReporter, Store},
-    url::StoreUrl,
+    error::{Applied, ErrorKind},
+    store::LossReporter,
 };
-use fencepost_redis::{RedisStore, SentinelConfig};
 use fencepost_servers::{Condition, Network, RedisServer, SERVICE, SentinelSet, sentinel_naming};
 use futures_util::future::join_all;
 
@@ -21,10 +17,7 @@ use super::{SOON, answered, claim, eventually, ms, open as open_single, queue, r
 const TTL: Duration = Duration::from_secs(60);
 const FAILOVER: Duration = Duration::from_secs(20);
 
-pub(super) async fn open(url: &str) -> Result<Arc<RedisStore>, Error> {
-    let config = SentinelConfig::from_url(StoreUrl::parse(url)?)?;
-    Ok(Arc::new(RedisStore::open_watched(&config, &Namespace::default(), BootClock::shared()).await?))
-}
+pub(super) use super::open;
 
 async fn refused(url: &str, kind: ErrorKind, message: &str) {
     let error = within(SOON * 2, "the refusal", open(url)).await.unwrap_err();

@@ -10,7 +10,6 @@ use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     claim_path::ClaimPath,
-    store::Store,
 };
 use fencepost_servers::RedisServer;
 

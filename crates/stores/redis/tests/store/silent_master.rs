@@ -7,11 +7,7 @@ use fencepost_core::{
     clock::{BootClock, ManualClock, sleep},
     error::ErrorKind,
     limits::Ttl,
-    name::Namespace,
-    store::Store,
-    url::StoreUrl,
 };
-use fencepost_redis::{ClusterConfig, RedisStore};
 use fencepost_servers::{ClusterSet, RedisServer};
 use futures_util::future::join_all;
 
@@ -102,9 +98,7 @@ async fn w1_heartbeats_to_a_silent_master_delay_none_to_another() {
 #[ignore = "needs Redis"]
 async fn w3_a_hand_over_arrives_while_the_client_has_no_connection_for_plain_messages() {
     let set = ClusterSet::start();
-    let config = ClusterConfig::from_url(StoreUrl::parse(&set.url()).unwrap()).unwrap();
-    let store = RedisStore::open_cluster(&config, &Namespace::default(), Arc::new(ManualClock::new())).await;
-    let store = Arc::new(store.unwrap());
+    let store = super::open_on(&set.url(), Arc::new(ManualClock::new())).await.unwrap();
     let holder = take(&store, "x", TTL).await;
     let turn = queue(&store, &claim("x", TTL)).await;
 

@@ -3,7 +3,6 @@
 use fencepost_core::{
     claim::{Patience, Release, Renewal},
     error::{Applied, ErrorKind},
-    store::Store,
 };
 use fencepost_servers::{ClientLog, ClusterSet, RedisServer, SentinelSet, sentinel_naming};
 

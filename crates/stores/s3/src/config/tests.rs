@@ -4,7 +4,7 @@ use fencepost_core::url::parse_span;
 
 use super::*;
 
-fn read(url: &str, variables: &[(&str, &str)]) -> Result<Secured<Config>, Error> {
+fn read(url: &str, variables: &[(&str, &str)]) -> Result<Config, Error> {
     let env = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
     Config::read(StoreUrl::parse(url).unwrap(), &env)
 }

@@ -87,7 +87,7 @@ pub(super) struct Task {
     /// The client gives up a connection on which an answer takes longer.
     pub(super) limit: Arc<AnswerLimit>,
     pub(super) id: i64,
-    pub(super) password: Vec<u8>,
+    pub(super) session_key: Vec<u8>,
     pub(super) timeout: Duration,
     /// The latest transaction in an answer. The client accepts no server with older data.
     pub(super) last_seen: i64,
@@ -372,7 +372,7 @@ impl Task {
                 timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
                 last_seen: self.last_seen,
                 session: self.id,
-                password: &self.password,
+                session_key: &self.session_key,
             };
             let handshake = tokio::select! {
                 handshake = self.servers.connect(wanted, self.capped(self.limit.timeout()), &*self.clock) => handshake,

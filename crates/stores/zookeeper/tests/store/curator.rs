@@ -91,7 +91,7 @@ impl Kazoo {
     }
 }
 
-async fn curator(place: &Place) -> Arc<ZooKeeperStore> {
+async fn curator(place: &Place) -> Arc<dyn Store> {
     open(&format!("{}?recipe=curator", place.url())).await.unwrap()
 }
 

@@ -99,7 +99,7 @@ async fn a_leader_without_a_majority_confirms_no_holder() {
 }
 
 /// Until when the holder may trust its grant after a renewal. `None` if the renewal failed.
-async fn renewed_until(store: &ZooKeeperStore, holder: &Arc<Claim>) -> Option<Moment> {
+async fn renewed_until(store: &Arc<dyn Store>, holder: &Arc<Claim>) -> Option<Moment> {
     match store.renew(std::slice::from_ref(holder)).await[0] {
         Ok(Renewal::Renewed { counted_from, ttl }) => Some(counted_from.moment().after(ttl)),
         _ => None,

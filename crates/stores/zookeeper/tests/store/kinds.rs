@@ -302,7 +302,7 @@ async fn the_limit_of_former_users_never_comes_back() {
     granted(&stores[0], &former).await;
     assert_eq!(stores[0].resize(&name("x"), 2).await.unwrap(), Some(5));
     stores[0].release(&former.holding).await.unwrap();
-    let use_it = async |store: &Arc<ZooKeeperStore>| {
+    let use_it = async |store: &Arc<dyn Store>| {
         for _ in 0..150 {
             passed(store, &permits(1, 5)).await;
         }
@@ -362,7 +362,7 @@ async fn c2_the_limit_of_a_busy_semaphore_can_be_changed() {
     let changer = place.store().await;
     passed(&changer, &permits(1, 5)).await;
 
-    let come_and_go = async |store: &Arc<ZooKeeperStore>| {
+    let come_and_go = async |store: &Arc<dyn Store>| {
         loop {
             let claim = permits(1, 5);
             if store.claim(&claim, Patience::Once).await.is_ok() {

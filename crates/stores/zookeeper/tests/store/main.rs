@@ -36,11 +36,11 @@ use fencepost_core::{
     limits::Ttl,
     name::Namespace,
     owner::Owner,
+    scheme::Opening,
     store::Store,
     url::StoreUrl,
 };
 use fencepost_servers::{Admin, Network, ZooKeeperServer};
-use fencepost_zookeeper::{ZooKeeperConfig, ZooKeeperStore};
 use steps::*;
 
 /// Longer than any hand-over on a loaded machine.
@@ -69,7 +69,7 @@ impl Place {
     }
 
     /// A client with a long connect timeout, for a server on a busy machine.
-    async fn store(&self) -> Arc<ZooKeeperStore> {
+    async fn store(&self) -> Arc<dyn Store> {
         open(&format!("{}?connect_timeout=20s", self.url())).await.unwrap()
     }
 
@@ -90,13 +90,13 @@ impl Place {
     }
 }
 
-async fn open(url: &str) -> Result<Arc<ZooKeeperStore>, Error> {
+async fn open(url: &str) -> Result<Arc<dyn Store>, Error> {
     open_on(url, BootClock::shared()).await
 }
 
-async fn open_on(url: &str, clock: Arc<dyn Clock>) -> Result<Arc<ZooKeeperStore>, Error> {
-    let config = ZooKeeperConfig::from_url(StoreUrl::parse(url).unwrap())?;
-    Ok(Arc::new(ZooKeeperStore::open_with_clock(&config, &Namespace::new("tests").unwrap(), clock).await?))
+async fn open_on(url: &str, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
+    let opening = Opening { url: StoreUrl::parse(url)?, namespace: Namespace::new("tests").unwrap(), clock };
+    (fencepost_zookeeper::SCHEME.open)(opening).await
 }
 
 fn claim_of(lock: &str, ttl: Duration, owner: Owner) -> Arc<Claim> {

@@ -1,6 +1,7 @@
 //! Faults and races between two requests of one claim.
 
 use assert_matches::assert_matches;
+use fencepost_core::store::Store;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Mode, Release, Renewal, Want},
@@ -20,7 +21,7 @@ fn wanting(mode: Mode) -> Arc<Claim> {
 }
 
 /// A store behind a tap, after a first lock was taken there.
-async fn tapped(place: &Place) -> (Tap, Arc<ZooKeeperStore>) {
+async fn tapped(place: &Place) -> (Tap, Arc<dyn Store>) {
     let tap = Tap::before(place.server.address()).await;
     let store = open(&format!("zookeeper://{}{}", tap.address, place.chroot)).await.unwrap();
     let warm_up = wanting(Mode::Exclusive);

@@ -101,7 +101,7 @@ async fn l1_one_session_lost_is_every_lock_on_it_lost() {
 
 /// The time from which a renewal counts, and its TTL. `None` if the lease is lost. On a busy machine a renewal can
 /// fail, so this repeats it, as the watchdog would.
-async fn renewed(store: &Arc<ZooKeeperStore>, holder: &Arc<Claim>) -> Option<(Moment, Duration)> {
+async fn renewed(store: &Arc<dyn Store>, holder: &Arc<Claim>) -> Option<(Moment, Duration)> {
     match answered(SOON * 2, "a renewal is answered", async || steps::renewed(store, holder).await).await {
         Renewal::Renewed { counted_from, ttl } => Some((counted_from.moment(), ttl)),
         Renewal::Lost(_) => None,

@@ -3,7 +3,7 @@ use fencepost_core::{
     store::BoxFuture,
     url::StoreUrl,
 };
-use fencepost_denokv::Database;
+use fencepost_denokv::internal::Database;
 use fencepost_servers::{DenoKvServer, Shared, set_up};
 use serde_json::Value;
 

@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use fencepost_core::{name::LockName, url::StoreUrl};
-use fencepost_postgres::PostgresConfig;
 use fencepost_servers::{
     PostgresServer, Rows, Shared,
     set_up::{self, SetUp},
@@ -31,8 +30,8 @@ pub async fn postgres_session() -> PostgresSite {
 async fn site(set_up: &'static SetUp) -> PostgresSite {
     static SHARED: Shared<PostgresServer> = Shared::new();
     let prepare = |server: &PostgresServer| {
-        let config = StoreUrl::parse(&server.url(DATABASE)).and_then(PostgresConfig::from_url).expect("a URL");
-        server.sql(DATABASE, &fencepost_postgres::script(&config));
+        let script = StoreUrl::parse(&server.url(DATABASE)).and_then(fencepost_postgres::script).expect("a URL");
+        server.sql(DATABASE, &script);
         server.sql(DATABASE, "CREATE ROLE mallory LOGIN");
     };
     PostgresSite { server: Tenancy::of(set_up, &SHARED, prepare).await }

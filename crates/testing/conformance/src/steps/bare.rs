@@ -19,9 +19,11 @@ use fencepost_core::{
     error::Error,
     fence::Fence,
     limits::Ttl,
-    name::LockName,
+    name::{LockName, Namespace},
     owner::Owner,
+    scheme::{Opening, Scheme},
     store::{LossReporter, LossWitness, Store},
+    url::StoreUrl,
     wake_ups::MESSAGE_DELAY,
 };
 use tokio::{sync::mpsc, task::JoinHandle};
@@ -33,6 +35,11 @@ thread_local! {
 
 pub(crate) fn clock() -> Arc<dyn Clock> {
     CLOCK.with_borrow(Arc::clone)
+}
+
+/// Opens a store without a client, in the default namespace.
+pub(crate) async fn open_store(scheme: Scheme, url: &str, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
+    (scheme.open)(Opening { url: StoreUrl::parse(url)?, namespace: Namespace::default(), clock }).await
 }
 
 pub(crate) fn ms(millis: u64) -> Duration {

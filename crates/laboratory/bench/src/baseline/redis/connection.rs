@@ -1,7 +1,7 @@
 //! The connections and keys that the baselines of Redis share.
 
 use fencepost::{Error, ErrorKind, error::Operation, store::BoxFuture};
-use fencepost_redis::RedisConfig;
+use fencepost_redis::internal::RedisConfig;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo, RedisError,
     aio::MultiplexedConnection, io::tcp::TcpSettings,
@@ -26,19 +26,20 @@ pub(super) fn client(config: &RedisConfig) -> Result<Client, RedisError> {
     if let Some(user) = &config.user {
         login = login.set_username(user);
     }
-    if let Some(password) = &config.password {
+    if let Some(password) = password(config) {
         login = login.set_password(password);
     }
     let address = match config.host.clone() {
-        socket if is_socket(config) => ConnectionAddr::Unix(socket.into()),
+        socket if config.is_socket() => ConnectionAddr::Unix(socket.into()),
         host => ConnectionAddr::Tcp(host, config.port),
     };
     let tcp = TcpSettings::default().set_nodelay(true);
     Client::open(address.into_connection_info()?.set_redis_settings(login).set_tcp_settings(tcp))
 }
 
-pub(super) fn is_socket(config: &RedisConfig) -> bool {
-    config.host.starts_with('/')
+/// The password as it was at the start. A benchmark is too short to follow a rotation.
+pub(super) fn password(config: &RedisConfig) -> Option<String> {
+    config.password.as_ref()?.initial()
 }
 
 /// A key that differs from those of locks, so that no listing shows it as a lock.

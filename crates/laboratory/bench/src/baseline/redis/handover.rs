@@ -1,7 +1,7 @@
 //! The bare hand-over: a script passes the lock on and publishes that, and the waiter confirms it with another call.
 
 use fencepost::{Error, lock::Owner};
-use fencepost_redis::RedisConfig;
+use fencepost_redis::internal::RedisConfig;
 use futures_util::{StreamExt, TryFutureExt};
 use redis::cmd;
 use tokio::sync::Mutex;

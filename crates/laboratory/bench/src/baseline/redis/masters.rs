@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use fencepost::Error;
-use fencepost_redis::{ClusterConfig, RedisConfig, SentinelConfig};
+use fencepost_redis::internal::{ClusterConfig, RedisConfig, SentinelConfig};
 use futures_util::future::select_all;
 use redis::{Cmd, FromRedisValue, Value, aio::MultiplexedConnection, cmd};
 
@@ -42,7 +42,7 @@ impl Masters {
             let place = match addresses.iter().position(|known| *known == address) {
                 Some(place) => place,
                 None => {
-                    let at = RedisConfig { host: address.0.clone(), port, ..node.clone() };
+                    let at = node.at(&address.0, port);
                     masters.connections.push(connect(&at).await.map_err(failed)?);
                     addresses.push(address);
                     addresses.len() - 1
@@ -112,7 +112,7 @@ pub(super) async fn named(config: &SentinelConfig) -> Result<RedisConfig, Error>
             question.query_async::<(String, u16)>(&mut connection).await
         };
         match asked.await {
-            Ok((host, port)) => return Ok(RedisConfig { host, port, ..config.master.clone() }),
+            Ok((host, port)) => return Ok(config.master.at(&host, port)),
             Err(error) => failure = failed(error),
         }
     }

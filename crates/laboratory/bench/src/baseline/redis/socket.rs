@@ -7,11 +7,11 @@ use std::{
 };
 
 use fencepost::Error;
-use fencepost_redis::RedisConfig;
+use fencepost_redis::internal::RedisConfig;
 use redis::cmd;
 use tokio::sync::Mutex;
 
-use super::connection::{TTL_MS, VALUE, failed, is_socket, key};
+use super::connection::{TTL_MS, VALUE, failed, key, password};
 use crate::baseline::Measured;
 
 pub(super) fn measured(config: &RedisConfig, prefix: String, hash: String) -> Result<Measured, Error> {
@@ -32,7 +32,7 @@ pub(super) fn measured(config: &RedisConfig, prefix: String, hash: String) -> Re
 
 fn connect(config: &RedisConfig) -> io::Result<BufReader<Box<dyn Stream>>> {
     let mut stream = BufReader::new(dial(config)?);
-    if let Some(password) = &config.password {
+    if let Some(password) = password(config) {
         let user = config.user.as_deref().unwrap_or("default");
         ask(&mut stream, &cmd("AUTH").arg(user).arg(password).get_packed_command())?;
     }
@@ -47,7 +47,7 @@ trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
 
 fn dial(config: &RedisConfig) -> io::Result<Box<dyn Stream>> {
-    if is_socket(config) {
+    if config.is_socket() {
         let stream = UnixStream::connect(&config.host)?;
         stream.set_read_timeout(Some(config.timeout))?;
         return Ok(Box::new(stream));

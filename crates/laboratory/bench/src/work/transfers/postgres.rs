@@ -12,7 +12,7 @@ use fencepost::{
     },
     url::StoreUrl,
 };
-use fencepost_postgres::BarePostgres;
+use fencepost_postgres::internal::BarePostgres;
 use tokio::sync::Mutex;
 use tokio_postgres::{Client, Statement};
 

@@ -6,7 +6,7 @@ use fencepost::{
     patterns::atomic::redis::{Amounts, Scripted, Values, Watching},
     url::StoreUrl,
 };
-use fencepost_redis::RedisConfig;
+use fencepost_redis::internal::RedisConfig;
 use redis::{aio::MultiplexedConnection, cmd};
 
 use super::bank::{BALANCE, Bank, Teller, conflicts, locked, teller};

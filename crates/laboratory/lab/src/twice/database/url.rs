@@ -1,6 +1,6 @@
 //! Reads the options of a libpq URL, and replaces its database.
 
-use fencepost_postgres::Tls;
+use fencepost_core::tls::Policy;
 use percent_encoding::percent_decode_str;
 
 /// Finds an option with which libpq or another client can override the database in the path. Like them, it decodes
@@ -26,7 +26,7 @@ pub(super) fn with_database(url: &str, database: &str) -> Result<String, String>
 
 /// Splits a URL into the URL without libpq's TLS options, and the TLS settings.
 /// With TLS, the client always checks the server's certificate and name, also where libpq would not.
-pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
+pub(super) fn without_tls(url: &str) -> Result<(String, Option<Policy>), String> {
     let (before, options) = url.split_once('?').unwrap_or((url, ""));
     let is_of_tls =
         |option: &&str| matches!(option.split('=').next(), Some("sslmode" | "sslrootcert" | "sslcert" | "sslkey"));
@@ -58,7 +58,7 @@ pub(super) fn without_tls(url: &str) -> Result<(String, Option<Tls>), String> {
         _ => None,
     };
     let kept = if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) };
-    Ok((format!("{before}{kept}"), wanted.then_some(Tls { ca, client })))
+    Ok((format!("{before}{kept}"), wanted.then_some(Policy::verified(ca, client))))
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
         let (plain, tls) =
             without_tls("postgres://h/x?sslmode=verify-full&connect_timeout=5&sslrootcert=/ca.pem").unwrap();
         assert_eq!(plain, "postgres://h/x?connect_timeout=5");
-        assert_eq!(tls, Some(Tls { ca: Some("/ca.pem".into()), client: None }));
+        assert_eq!(tls, Some(Policy::verified(Some("/ca.pem".into()), None)));
         assert_eq!(without_tls("postgres://h/x?sslmode=prefer"), Ok(("postgres://h/x".to_owned(), None)));
         for option in ["sslrootcert=system", "sslrootcert=/ca.pem", "sslcert=c&sslkey=k"] {
             assert!(without_tls(&format!("postgres://h/x?{option}")).unwrap().1.is_some(), "{option}");

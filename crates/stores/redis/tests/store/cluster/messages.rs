@@ -1,9 +1,6 @@
 //! The messages that tell a cluster's waiters of their turn, and the subscriptions that carry them.
 
-use fencepost_core::{
-    claim::{Patience, Release},
-    store::Store,
-};
+use fencepost_core::claim::{Patience, Release};
 use fencepost_servers::{ClusterSet, RedisServer};
 use futures_util::FutureExt;
 

@@ -103,8 +103,7 @@ async fn l1_a_record_that_is_gone_from_a_minority_is_no_loss() {
 #[ignore = "needs Redis"]
 async fn l1_a_loss_is_reported_although_the_round_has_failed_before_its_last_answer() {
     let servers = servers(5);
-    let (store, network) = client_with_network(&servers).await;
-    let store = std::sync::Arc::new(store);
+    let (store, network) = client_with_network(&servers, "none").await;
     let held = claim("x", LONG);
     assert!(is_granted(&once(&store, &held).await));
     eventually(SOON, "all have it", || keys(&servers).len() == 5).await;
@@ -200,8 +199,7 @@ async fn o2_a_release_in_the_moment_of_a_renewal_leaves_nothing_that_is_put_back
 #[ignore = "needs Redis"]
 async fn o2_a_renewal_that_overtakes_the_release_puts_nothing_back() {
     let servers = servers(3);
-    let (store, network) = client_with_network(&servers).await;
-    let store = std::sync::Arc::new(store);
+    let (store, network) = client_with_network(&servers, "none").await;
     let held = claim("x", LONG);
     let other = claim("other", LONG);
     assert!(is_granted(&once(&store, &held).await) && is_granted(&once(&store, &other).await));
@@ -235,7 +233,7 @@ async fn l2_a_server_that_was_busy_counts_again() {
 #[ignore = "needs Redis"]
 async fn f1_a_record_that_is_put_back_has_its_fence() {
     let servers = servers(3);
-    let store = Arc::new(Arc::into_inner(client(&servers).await).unwrap().with_clock_fences());
+    let store = super::fenced_client(&servers).await;
     let held = claim("x", LONG);
     let grant = steps::granted(&store, &held).await;
     let record = |server: &RedisServer| server.cli(&["GET", "fencepost:{x}"]);
@@ -256,7 +254,7 @@ async fn f1_a_record_that_is_put_back_has_its_fence() {
 #[ignore = "needs Redis"]
 async fn a_break_by_fence_also_takes_the_records_that_lack_it() {
     let servers = servers(3);
-    let fenced = async || Arc::new(Arc::into_inner(client(&servers).await).unwrap().with_clock_fences());
+    let fenced = async || super::fenced_client(&servers).await;
     let store = fenced().await;
     let other = fenced().await;
     let held = claim("x", LONG);

@@ -193,10 +193,10 @@ fn scripts_run(servers: &[RedisServer]) -> u64 {
 async fn w3_a_client_that_takes_many_locks_does_not_queue_behind_later_waiters() {
     let servers = servers(3);
     let clock = Arc::new(ManualClock::new());
-    let config = RedlockConfig::from_url(StoreUrl::parse(&url(&servers, HEALTHY)).unwrap()).unwrap();
-    let open = async || RedlockStore::open_with_clock(&config, &Namespace::default(), clock.clone()).await.unwrap();
-    let busy = Arc::new(open().await);
-    let idle = Arc::new(open().await);
+    let url = url(&servers, HEALTHY);
+    let open = async || crate::open_store(fencepost_redis::redlock::SCHEME, &url, clock.clone()).await.unwrap();
+    let busy = open().await;
+    let idle = open().await;
     for number in 0..100 {
         take(&busy, &number.to_string(), LONG).await;
     }

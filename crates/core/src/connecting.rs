@@ -9,6 +9,8 @@ pub mod invisible;
 #[cfg(feature = "http")]
 pub mod issued;
 mod masking;
+#[cfg(feature = "http")]
+pub mod plugin;
 pub mod primary;
 pub mod scheme;
 pub mod secret;

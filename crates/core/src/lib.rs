@@ -50,7 +50,7 @@ pub use time::clock;
 // The rest is for Fencepost's own crates.
 #[cfg(feature = "http")]
 #[doc(hidden)]
-pub use connecting::{http, issued};
+pub use connecting::{http, issued, plugin};
 #[cfg(feature = "advisory")]
 #[doc(hidden)]
 pub use contract::advisory;

@@ -18,6 +18,11 @@
 //! that for files, directories, Redis keys, HTTP services and objects, and `fencepost fence-table` does it for SQL
 //! tables. They accept fences from any store.
 //!
+//! # What is public API
+//!
+//! Use this crate as `fencepost::patterns`. Only what its documentation shows is public API. Hidden items serve
+//! Fencepost's own crates, and can change in any release.
+//!
 //! # Errors
 //!
 //! Functions that return a `RedisResult` or a `PgResult` distinguish two kinds of failure. A refusal that you can act

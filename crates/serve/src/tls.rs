@@ -1,6 +1,6 @@
 //! TLS for clients on other hosts.
 
-use std::{io, path::Path, sync::Arc};
+use std::{io, path::Path};
 
 use fencepost_core::files::read_limited;
 use rustls::{

@@ -1,7 +1,6 @@
 //! `fencepost migrate`: creates or upgrades the tables of the PostgreSQL store.
 
 use clap::Args;
-use fencepost::url::dialect::Meaning;
 use fencepost_postgres::Migrated;
 
 use crate::{

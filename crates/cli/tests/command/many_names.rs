@@ -4,7 +4,6 @@ use std::{fs, os::unix::process::CommandExt, path::Path, thread, time::Duration}
 
 use fencepost::{LockName, Locks};
 use fencepost_core::cells::{Change, Expected};
-use fencepost_servers::{DenoKvServer, MysqlServer};
 use rustix::{
     fs::{FlockOperation, flock},
     process::Signal,

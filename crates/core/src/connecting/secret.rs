@@ -158,6 +158,8 @@ pub async fn log_in<T, E: LoginError, F: Future<Output = Result<T, E>>>(
 ) -> Result<T, E> {
     let Some(secret) = secret else { return attempt(None).await };
     let mut password = secret.current().await.map_err(E::outage)?;
+    // A secret outlives its clients and can be shared between them, so its grace period cannot use a client's clock.
+    let now = || BootClock.now();
     let mut fallback = secret.accepted().filter(|accepted| *accepted != password);
 
     loop {
@@ -172,7 +174,7 @@ pub async fn log_in<T, E: LoginError, F: Future<Output = Result<T, E>>>(
         let Some(refusal) = error.refusal() else { return Err(error) };
         match fallback.take() {
             Some(accepted) => password = accepted,
-            None if secret.note_refusal(Clock::now(&*BootClock::shared())) => {
+            None if secret.note_refusal(now()) => {
                 return Err(E::outage(format!("{refusal}; the client waits up to {GRACE:?} for a new password")));
             }
             None => return Err(error),
@@ -230,7 +232,7 @@ impl PartialEq for Secret {
 
 impl Eq for Secret {}
 
-// A panic of the function leaves the history whole. `StoreUrl` can contain a secret, and must keep both traits.
+// A panic of the function leaves the history whole. Without these, a `StoreUrl` could not cross `catch_unwind`.
 impl std::panic::UnwindSafe for Secret {}
 impl std::panic::RefUnwindSafe for Secret {}
 

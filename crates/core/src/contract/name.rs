@@ -52,7 +52,7 @@ impl LockName {
     }
 
     /// Validates a name that was read from a store. Unlike [`new`](LockName::new), it accepts an invisible last
-    /// character, because earlier versions could store such names.
+    /// character, because older records can have such names.
     ///
     /// # Errors
     /// Fails with [`ErrorKind::InvalidInput`] if the name is empty or too long, or contains a control character.

@@ -7,7 +7,7 @@
 //!
 //! # Design
 //!
-//! **A back end sees bytes.** So the formats exist once, as the rules do in [`record`](crate::record). A server that
+//! **A back end sees bytes.** So the formats exist once, as the rules do in `record.rs`. A server that
 //! changes fields of a record by itself, as MySQL does, uses that module directly. Rejected: a hook for each of MySQL's
 //! statements, which would double the trait for one user.
 //!

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use crate::{clock::Moment, machine::drift_allowance};
 
-pub use cleaning::{CleaningUp, Errand};
+pub use cleaning::{ReleaseRetry, ReleaseStep};
 pub use round::{Action, Defeat, Event, Round, Verdict, Vote};
 
 /// How many stores there are, and the limits for their answers.

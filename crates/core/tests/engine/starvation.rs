@@ -121,7 +121,7 @@ fn stored(server: &Server) -> Value {
     serde_json::from_slice(&server.copy(&Key::lock(&name("x"))).unwrap()).unwrap()
 }
 
-/// Clients of 0.1.2 decide by the field `churn`, so its name and meaning must stay.
+/// During a rollout, older clients decide by the field `churn`, so its name and meaning must stay.
 #[tokio::test(start_paused = true)]
 async fn the_queue_pauses_for_two_seconds_after_sixteen_writes() {
     let server = Server::new(|_| {});
@@ -143,7 +143,7 @@ async fn the_queue_pauses_for_two_seconds_after_sixteen_writes() {
     }
 }
 
-/// Clients of 0.1.2 decide by the field `overtakes` and the cell `priority`, so their names and meanings must stay.
+/// During a rollout, older clients decide by the field `overtakes` and the cell `priority`, so their names and meanings must stay.
 #[tokio::test(start_paused = true)]
 async fn a_request_of_a_dead_reader_pauses_the_sixteenth_write_for_two_seconds() {
     let server = Server::new(|_| {});

@@ -6,6 +6,8 @@
 //!
 //! Everything runs on the caller's runtime. A runtime with one thread gives the steadiest figures, and both
 //! measurements share it.
+//!
+//! This crate serves `fencepost bench`, and has no public API, so anything in it can change in any release.
 
 mod baseline;
 mod counted;

@@ -1,6 +1,6 @@
 //! The text by which a transaction shows its leases to the triggers of strict tables.
 //!
-//! `fencepost::sqlx` and the Python package set it themselves, since a database of 0.1.2 lacks the routines
+//! `fencepost::sqlx` and the Python package set it themselves, since a database with older strict tables lacks the routines
 //! `fencepost_advance` and `fencepost_add_fence`. Those routines build the same text.
 
 /// What the transaction does to its rows.
@@ -14,7 +14,8 @@ pub enum Mode {
 
 /// Returns `:FENCE:MODE` and a line `LOCK<tab>FENCE` for each lease. The caller puts the transaction's id in front.
 ///
-/// With several leases, the first `FENCE` is the word `several`, which tables of 0.1.2 reject.
+/// With several leases, the first `FENCE` is the word `several`, so that an older table, which would check only that
+/// fence, rejects the write.
 pub fn text(mode: Mode, leases: &[(String, i64)]) -> String {
     let head = if let [(_, fence)] = leases { fence.to_string() } else { "several".to_owned() };
     let mode = match mode {

@@ -1,4 +1,4 @@
-//! Linux and macOS.
+//! File locks, owners and permissions on Linux and macOS, for the patterns whose files several users may share.
 
 use std::{
     fs::{File, Metadata, OpenOptions},
@@ -63,10 +63,12 @@ fn directory_of(path: &Path) -> io::Result<Metadata> {
 /// Adds permissions for all users who may write to the directory.
 fn share(file: &File, path: &Path) -> io::Result<()> {
     let mode = directory_of(path)?.mode();
-    let writers = if mode & STICKY == 0 { mode & 0o022 } else { 0 };
+    // The write bits of the group and of others. In each triple `rwx`, the read bit is the one to the left.
+    let write_bits = if mode & STICKY == 0 { mode & 0o022 } else { 0 };
+    let read_bits = write_bits << 1;
     let mut permissions = file.metadata()?.permissions();
-    let before = file.metadata()?.permissions().mode();
-    permissions.set_mode(before | writers | writers << 1);
+    let before = permissions.mode();
+    permissions.set_mode(before | read_bits | write_bits);
     if permissions.mode() == before { Ok(()) } else { file.set_permissions(permissions) }
 }
 

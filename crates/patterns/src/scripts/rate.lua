@@ -19,7 +19,7 @@ end
 local YEAR = 366 * 86400 * 1000000
 
 -- A rate limit writes a time in microseconds, and lets the key expire at that time. The application may set another expiry
--- afterwards, so any time within a year of the key's life counts. A mark in the value would be exact, but 0.1.6 would refuse it.
+-- afterwards, so any time within a year of the key's life counts. A mark in the value would be exact, but older clients would refuse it.
 local function is_ours(value)
   if not value:find('^%d+$') or #value ~= #string.format('%d', now) then return false end
   local ahead = tonumber(value) - now

@@ -11,7 +11,7 @@
 
 local order = redis.call('HMGET', KEYS[2], 'amount', 'state', 'stock')
 if order[1] and order[1]:find('^%-?%d+$') then
-    -- Orders of earlier versions name no stock.
+    -- Older orders name no stock.
     if order[1] == ARGV[1] and (order[3] or KEYS[1]) == KEYS[1] and (order[2] == 'reserved' or order[2] == 'confirmed') then
         return {'done', redis.call('GET', KEYS[1]) or '0'}
     end

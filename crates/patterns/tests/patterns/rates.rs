@@ -262,7 +262,7 @@ async fn a_rate_accepts_its_own_value_after_the_application_has_set_an_expiry() 
         assert_matches!(rate::redis::ask(&mut redis, "rate", rate, 1).await.unwrap(), Decision::Denied { .. });
     }
 
-    // 0.1.6 refuses anything but 16 digits.
+    // Older clients refuse anything but 16 digits.
     let stored = server.command(&["GET", "rate"]);
     assert_matches!(stored, Reply::Text(time) if time.len() == 16 && time.parse::<u64>().is_ok());
 }

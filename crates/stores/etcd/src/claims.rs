@@ -92,13 +92,13 @@ impl Claims {
     }
 
     /// Records the first claim of a lock, by the revision that created it. No older claim will ever come.
-    pub(crate) fn set_first(&self, name: &LockName, created: i64) {
-        self.state.lock().pool.set_first(name, created);
+    pub(crate) fn set_queue_start(&self, name: &LockName, created: i64) {
+        self.state.lock().pool.set_queue_start(name, created);
     }
 
     /// Whether this claim was the first in the queue at the client's last read.
     pub(crate) fn was_first(&self, name: &LockName, created: i64) -> bool {
-        self.state.lock().pool.first(name) == created
+        self.state.lock().pool.queue_start(name) == created
     }
 
     /// Records the place in the queue that a claim got.

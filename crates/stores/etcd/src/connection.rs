@@ -29,7 +29,6 @@ use fencepost_core::{
     single_flight::SingleFlight,
     store::BoxFuture,
     tls::Policy,
-    url::settings,
 };
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use prost::Message;

@@ -55,7 +55,7 @@ async fn take_if_free(client: &Arc<Client>, claim: &Claim, patience: Patience) -
 
     let mut answered = answered.await?;
     if answered.response.succeeded {
-        client.claims.set_first(claim.name(), answered.revision);
+        client.claims.set_queue_start(claim.name(), answered.revision);
         return Ok(answered.alone());
     }
     if patience == Patience::Queue {
@@ -136,7 +136,7 @@ async fn take_place_if(
         oldest => oldest,
     };
     if let Some(oldest) = &oldest {
-        client.claims.set_first(claim.name(), oldest.create_revision);
+        client.claims.set_queue_start(claim.name(), oldest.create_revision);
         if let Some(refusal) = mismatch(client, &prefix, oldest)? {
             return refuse_placed(client, claim, refusal).await;
         }
@@ -196,7 +196,7 @@ pub(crate) async fn read_state(client: &Client, claim: &Claim, place: Option<&Pl
     match (own, before) {
         (None, _) => Ok(ClaimState::Gone),
         (Some(own), None) if own.create_revision == created => {
-            client.claims.set_first(name, created);
+            client.claims.set_queue_start(name, created);
             Ok(ClaimState::Holds(HeldKey::new(own, revision)))
         }
         (Some(own), Some(before)) if own.create_revision == created && client.keys.is_claim(&prefix, &before.key) => {
@@ -214,7 +214,7 @@ async fn look_at_queue(client: &Client, name: &LockName, key: &[u8]) -> Result<C
         let is_ours = kv.key == key;
         match before {
             None => {
-                client.claims.set_first(name, created);
+                client.claims.set_queue_start(name, created);
                 if is_ours {
                     return Ok(ClaimState::Holds(HeldKey::new(kv, revision)));
                 }

@@ -7,11 +7,14 @@
 //! A key becomes free only when no request for its last claim can take effect any more. Otherwise a late deletion would
 //! remove the next claim. If the client does not know that, it never uses that key again.
 //!
+//! The pool also remembers where each lock's queue begins, because that is needed for exactly as long as the client has
+//! a key there. It saves a claim from searching for predecessors that are known to be gone.
+//!
 //! # Design
 //!
-//! With a key for each grant, a lock that had been taken some thousand times cost twice as much as a new one. Rejected:
-//! the owner token in the name of the key, which made every late deletion harmless, but needs a new key for each grant;
-//! a deletion on condition of the value, since the comparison costs what the pool saves.
+//! Rejected: the owner token in the name of the key, which would make every late deletion harmless, but needs a new key
+//! for each grant, so that a lock costs twice as much after a few thousand grants; a deletion on condition of the value,
+//! since the comparison costs what the pool saves.
 
 use std::{
     cmp::Reverse,
@@ -52,7 +55,7 @@ struct UnusedKeys {
 #[derive(Debug)]
 struct LockKeys {
     /// The revision that created the first claim in the queue, as last seen. All earlier claims are gone for good.
-    first: i64,
+    queue_start: i64,
     round: u32,
     /// How many numbers were given out. All keys, used or unused, have a number below this.
     numbers: u32,
@@ -64,7 +67,7 @@ impl KeyPool {
             // The first claim's owner token is random, so it can supply the client's ID.
             self.client = owner.as_bytes()[..12].iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte));
         }
-        let keys = self.locks.entry(lock.clone()).or_insert(LockKeys { first: 0, round: self.round, numbers: 0 });
+        let keys = self.locks.entry(lock.clone()).or_insert(LockKeys { queue_start: 0, round: self.round, numbers: 0 });
         let free = self.unused.get_mut(lock).and_then(|unused| unused.free.pop());
         let number = free.map_or(keys.numbers, |Reverse(number)| number);
         keys.numbers = keys.numbers.max(number + 1);
@@ -104,15 +107,15 @@ impl KeyPool {
     }
 
     /// Notes the first claim of a lock, by the revision that created it.
-    pub(crate) fn set_first(&mut self, lock: &LockName, created: i64) {
+    pub(crate) fn set_queue_start(&mut self, lock: &LockName, created: i64) {
         if let Some(keys) = self.locks.get_mut(lock) {
-            keys.first = created;
+            keys.queue_start = created;
         }
     }
 
     /// The revision that created the first claim in the queue, as last seen. 0 if none is known.
-    pub(crate) fn first(&self, lock: &LockName) -> i64 {
-        self.locks.get(lock).map_or(0, |keys| keys.first)
+    pub(crate) fn queue_start(&self, lock: &LockName) -> i64 {
+        self.locks.get(lock).map_or(0, |keys| keys.queue_start)
     }
 }
 

@@ -104,7 +104,7 @@ pub(crate) async fn read_state(
     Ok(match ahead {
         Some(ahead) => waiting_behind(&own, revision, ahead, known),
         None => {
-            client.claims.set_first(name, own.created);
+            client.claims.set_queue_start(name, own.created);
             ClaimState::Holds(HeldKey::new(own_key, revision))
         }
     })

@@ -43,7 +43,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim) -> Result<Outcome,
     let mut answered = answered.await?;
     if answered.response.succeeded {
         for want in wants {
-            client.claims.set_first(&want.name, answered.revision);
+            client.claims.set_queue_start(&want.name, answered.revision);
         }
         return Ok(answered.alone());
     }

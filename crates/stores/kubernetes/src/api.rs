@@ -8,8 +8,9 @@ use fencepost_core::{
     engine::ServerClock,
     error::{Applied, Error, ErrorKind},
     http::{Requests, date, is_server_error, repeat},
-    issued::{Issued, Occasion, on_thread},
+    issued::{Issued, Occasion},
     mutex::Mutex,
+    plugin::on_thread,
 };
 use http::{Response, header::RETRY_AFTER};
 use http_body_util::{BodyExt, LengthLimitError, Limited};

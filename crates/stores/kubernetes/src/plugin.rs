@@ -8,7 +8,8 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use fencepost_core::{
     error::{Error, one_line},
-    issued::{Occasion, plugin_name, run_plugin},
+    issued::Occasion,
+    plugin::{plugin_name, run_plugin},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;

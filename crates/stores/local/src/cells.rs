@@ -180,7 +180,7 @@ impl Stripe {
     fn try_lock(cells: &Path, stripe: u8, directory: &Directory) -> Result<Self, Failure> {
         let path = cells.join(format!(".lock-{stripe:02}"));
         let file = match files::open_or_make(&path, directory.file_mode) {
-            // Release 0.1.0 may have made the file with another user's umask. Read permission is enough to lock it.
+            // An older file may have another user's umask. Read permission is enough to lock it.
             Err(refused @ Failure::System { errno: Errno::ACCESS, .. }) => {
                 files::open_to_read(&path)?.ok_or(refused)? // there is none, and this user may not make one
             }
@@ -281,7 +281,7 @@ fn begin(cells: &Path, cell_file: &CellFile, directory: &Directory) -> Result<(P
     Ok((new, file))
 }
 
-/// Sets a file's permissions to those of the directory's files, since release 0.1.0 left them to the umask. Returns
+/// Sets a file's permissions to those of the directory's files, since older files have their creator's umask. Returns
 /// whether it changed them.
 fn fix_permissions(file: impl AsFd, directory: &Directory) -> bool {
     let mode = rustix::fs::fstat(&file).map(|found| Mode::from_raw_mode(found.st_mode & 0o777));
@@ -309,7 +309,7 @@ fn ensure_directory(directory: &Directory) -> Result<PathBuf, Failure> {
     let cells = cells_of(&directory.path);
     let mode = directory.directory_mode.difference(Mode::SVTX);
     match rustix::fs::stat(&cells) {
-        // Release 0.1.0 gave the directory the sticky bit. Only its owner or root can clear the bit.
+        // An older directory has the sticky bit. Only its owner or root can clear the bit.
         Ok(found) if Mode::from_raw_mode(found.st_mode).contains(Mode::SVTX) => {
             let _ = rustix::fs::chmod(&cells, mode);
         }
@@ -323,8 +323,8 @@ pub(crate) fn cells_of(directory: &Path) -> PathBuf {
     directory.join(".cells")
 }
 
-/// The error for the caller. In a directory that users share, a permission can be missing only if release 0.1.0 made
-/// the files.
+/// The error for the caller. In a directory that users share, a permission can be missing only on older files
+/// that have their creator's umask.
 fn error(directory: &Path, failure: Failure, key: &LockName) -> Error {
     let denied = matches!(failure, Failure::System { errno: Errno::ACCESS | Errno::PERM, .. });
     let error = failure.into_error(Operation::Update, Some(key));

@@ -224,7 +224,7 @@ impl LockFile {
     }
 
     /// Lets the next fence come from a new range. If nobody holds the lock, this removes the file, which also works for
-    /// clients of earlier releases. A client that opened the file before finds that it is stale.
+    /// other clients. A client that opened the file before finds that it is stale.
     pub(crate) fn end_range(&self, range_file: &LockedRangeFile<'_>, paths: &LockPaths) -> Result<(), Failure> {
         let path = &paths.file;
         let mark = || match Self::open_existing(paths)? {

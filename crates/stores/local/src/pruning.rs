@@ -11,7 +11,7 @@
 //!
 //! **A file is removed only if it was free, with the same record, a moment before.** A release unlocks first, and then
 //! checks that the file is in place. A removal in between would look like a lost lock. Rejected: a mark in the removed
-//! file, which earlier releases do not read.
+//! file, which older clients would not read.
 //!
 //! **Nothing is locked at an await point,** so the caller can pause there. Each removal needs the range file's lock,
 //! and so does each new name. Rejected: removing without it. A `break` could then remove the file first, and the pruner

@@ -390,5 +390,7 @@ mod tests {
         page[8] = 2;
         let error = read(Path::new("f"), &page, "n").unwrap_err().into_error(Operation::Claim, None);
         assert_eq!(error.kind(), ErrorKind::Unsupported);
+        assert!(error.to_string().contains("f has format 2, which this version of Fencepost cannot read"), "{error}");
+        assert_eq!(error.advice(), Some("install a newer version of Fencepost"));
     }
 }

@@ -6,7 +6,7 @@
 //! somebody has deleted the row, and cells that have ended can be deleted at any time.
 //!
 //! **The column `writer` tells the format.** An owner token of 20 bytes means format 1. A later format writes `{"v":2}`
-//! there, which clients of 0.1.1 refuse too. Rejected: a new column, which needs a migration and which they ignore.
+//! there, which older clients refuse. Rejected: a new column, which needs a migration and which they ignore.
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //!
 //! **Of a long queue, a client reads the front and the places around its own.** The rules of the record need no more to
 //! pass a lock on. So the traffic of a queue grows with its length, and not with the square of it. Rejected: a row for
-//! each waiter, which released clients cannot see.
+//! each waiter, which older clients would not see.
 //!
 //! **The server cuts and joins bytes.** The row's version proves that they are those which the client has read.
 //! Rejected: the functions for JSON, each of which parses the whole queue, and some once for each element.

@@ -3,7 +3,7 @@
 //! # Design
 //!
 //! The statements of a turn never conflict, so they can change a row faster than anybody can read and replace it. That
-//! would starve a `break`, and every claim from a client of release 0.1.1. A failed replacement leaves no trace, so
+//! would starve a `break`, which has to replace the row. A failed replacement leaves no trace, so
 //! the waiters cannot know when to make room. Instead, **they confirm no offer early in each second of the server's
 //! clock.** Rejected: many short pauses, which a client meets only by chance; joining by compare-and-set too, with
 //! which a hot lock spends most of its time in conflicts.

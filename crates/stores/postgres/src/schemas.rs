@@ -4,7 +4,7 @@
 //! # Design
 //!
 //! **The option keeps its meaning, and the clients of both sets warn.** Rejected: ignoring `schema=public`, since
-//! clients of earlier versions would go on locking there.
+//! older clients would go on locking there.
 
 use std::collections::BTreeMap;
 

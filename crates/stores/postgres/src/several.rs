@@ -8,7 +8,7 @@
 //!
 //! **A waiting claim holds the names before the first busy one, and is in that one's queue.** At its turn, one
 //! statement confirms that lock and takes the later ones, up to the next busy one. One release frees all locks. Nested
-//! locks and released clients wait in the same order, so no waiters can form a circle. Rejected: joining all queues at
+//! locks wait in the same order, so no waiters can form a circle. Rejected: joining all queues at
 //! once. That saves no flush, reserves later locks while they are idle, and deadlocks with a client between two of its
 //! locks until a timer resolves it.
 //!

@@ -27,7 +27,7 @@ pub(crate) enum Age {
 }
 
 impl Age {
-    /// `stamp` is the rest of the line after [`START`]. Releases before 0.1.3 wrote none. `functions` are this
+    /// `stamp` is the rest of the line after [`START`]. Older functions lack it. `functions` are this
     /// program's.
     pub(crate) fn of(stamp: Option<&str>, functions: &[&str]) -> Self {
         let Some((release, sum)) = stamp.and_then(|stamp| stamp.trim().split_once(' ')) else { return Self::Older };

@@ -28,7 +28,7 @@
 //! and is planned anew in each transaction.
 //!
 //! **Functions that read a table are PL/pgSQL.** PostgreSQL keeps their plans as long as the connection lives. It plans
-//! an SQL function with a query inside anew in each transaction: four of them made a reader ten times as expensive as a
+//! an SQL function with a query inside anew in each transaction: four of them would make a reader ten times as expensive as a
 //! plain lock. Only small expressions without a query are SQL functions, which PostgreSQL inlines.
 //!
 //! **There are two tables for locks.** The holder is in the lock's own row, so a free lock costs one update in place.
@@ -46,7 +46,7 @@
 //! look for the lock's row backwards: an index sorts the versions by their place in the table, where the newest is
 //! usually last.
 //!
-//! **The tables of locks have no `CHECK` constraints.** The server parses them again for each statement, which was a
+//! **The tables of locks have no `CHECK` constraints.** The server parses them again for each statement, which would be a
 //! third of the cost of a free lock. `locked_row` reports a damaged row instead.
 //!
 //! **The counter in the row is the fence, and a deleted row leaves it behind.** A trigger raises the minimum fence for

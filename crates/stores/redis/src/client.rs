@@ -1,9 +1,6 @@
 //! The state that all operations share: the servers, the names of the keys, and the waiters of this client.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::sync::Arc;
 
 use fencepost_core::{
     batcher::Batcher,

@@ -11,8 +11,9 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     files::read_text,
     http::Http,
-    issued::{Occasion, on_thread, plugin_name, run_plugin},
+    issued::Occasion,
     mutex::Mutex,
+    plugin::{on_thread, plugin_name, run_plugin},
     tls::Policy,
     url::settings::invalid,
 };

@@ -66,17 +66,10 @@ async fn put(
     repeat(|| connection.put(PATH, expected, body), is_passing).await
 }
 
-/// A delete must spare an object that has changed, and a late write must not bring a deleted one back.
+/// Fails unless the server's deletes are safe enough for pruning.
 pub(crate) async fn check_deletes(connection: &Arc<Connection>) -> Result<(), Error> {
-    let path = format!("{PATH}-{}", Owner::random()?);
-    // Without the permission to delete, this fails before an object is left behind.
-    connection.delete(&path, WRONG_ETAG).await?;
-    if let Some(etag) = connection.put(&path, None, CREATED).await?
-        && !connection.delete(&path, WRONG_ETAG).await?
-        && connection.delete(&path, &etag).await?
-    {
-        let Some(revived) = connection.put(&path, Some(&etag), REPLACED).await? else { return Ok(()) };
-        connection.delete(&path, &revived).await?;
+    if has_conditional_deletes(connection).await? {
+        return Ok(());
     }
     // The objects beside these hold results and the marks of periods.
     let locks = format!("{}locks/*.lock", connection.config.prefix);
@@ -85,6 +78,24 @@ pub(crate) async fn check_deletes(connection: &Arc<Connection>) -> Result<(), Er
             "nothing was removed; upgrade the server, or delete old objects whose keys match `{locks}`, and no others, \
              while no client runs"
         )))
+}
+
+/// Whether a delete spares an object that has changed, and a late write cannot bring a deleted one back.
+async fn has_conditional_deletes(connection: &Arc<Connection>) -> Result<bool, Error> {
+    let path = format!("{PATH}-{}", Owner::random()?);
+    // Without the permission to delete, this fails before an object is left behind.
+    connection.delete(&path, WRONG_ETAG).await?;
+    let Some(etag) = connection.put(&path, None, CREATED).await? else { return Ok(false) };
+    let ignores_condition = connection.delete(&path, WRONG_ETAG).await?;
+    if ignores_condition || !connection.delete(&path, &etag).await? {
+        return Ok(false);
+    }
+
+    let revived = connection.put(&path, Some(&etag), REPLACED).await?;
+    if let Some(etag) = &revived {
+        connection.delete(&path, etag).await?;
+    }
+    Ok(revived.is_none())
 }
 
 fn unfit(kind: ErrorKind, connection: &Connection, flaw: &str) -> Error {

@@ -1,4 +1,8 @@
-//! Connections to the servers of the ensemble.
+//! Connects to a server of the ensemble, and opens or resumes a session there.
+//!
+//! Connecting is a set of nested loops, with one function for each: `connect` tries the current password and then the
+//! last one that worked, `connect_to_any` tries each host of the URL, and `connect_by_name` each address of that host.
+//! For one address, `connect_to` makes the handshake on the connection that `dial` opens.
 //!
 //! # Design
 //!
@@ -73,6 +77,7 @@ pub(crate) struct WantedSession<'a> {
     pub(crate) last_seen: i64,
     /// Zero for a new session.
     pub(crate) session: i64,
+    /// The secret with which the server lets a client resume that session. ZooKeeper calls it the session's password.
     pub(crate) session_key: &'a [u8],
 }
 

@@ -37,7 +37,7 @@ pub struct Policy {
     pub identity: Option<(PathBuf, PathBuf)>,
     need: Need,
     /// Whether the URL has `sslmode=verify-ca` without a `tls_verify` to confirm it. A wrong name then causes a
-    /// warning, because before 0.1.2 the same URL had the name checked.
+    /// warning, because such URLs are often copied without knowing that they check no name.
     pub(super) warns_of_name: bool,
 }
 

@@ -29,7 +29,7 @@
 //! lease would then stall a lock that has room.
 //!
 //! **The lock's value counts the bursts of the two kinds apart,** in [`QueueWrites`] and [`Metadata::overtakes`].
-//! Clients of 0.1.2 read and write both counts, and use the same cell. Rejected: one count, with which the hand-overs
+//! Both counts and the cell are a stored format, which other clients read. Rejected: one count, with which the hand-overs
 //! of a semaphore would close its queue behind a dead holder.
 
 use std::{collections::BTreeSet, time::Duration};

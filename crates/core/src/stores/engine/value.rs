@@ -43,7 +43,7 @@ pub(super) struct Metadata {
     /// The tags of the last [breaks](super::breaking), the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) breaks: Vec<u64>,
-    /// The `clock_skew` of the last writer. Clients before 0.1.3 write none.
+    /// The `clock_skew` of the last writer. Older records lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_skew_ms: Option<u64>,
 }

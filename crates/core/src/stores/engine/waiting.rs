@@ -1,12 +1,22 @@
-//! Takes a lock, and waits for a claim's turn. A waiter sleeps while one task of its client, the [`Attendant`], reads
-//! the awaited locks after each event and when a lease ends. That task wakes the waiters that are no longer in the
-//! queue, which then claim again.
+//! Takes a lock, and waits for a claim's turn.
+//!
+//! A queued claim sleeps in [`turn`] and sends nothing. Instead, one task of its client, the [`QueueWatcher`], reads
+//! all locks that the client waits for. When it sees that a claim has left its queue, because the claim was offered the
+//! lock or has lost its place, it wakes that claim, which then claims again.
+//!
+//! The watcher reads a lock for two kinds of reason:
+//!
+//! - An *event* from a [subscription](super::subscription) says that the lock may have changed. Where the server has no
+//!   watches, the subscription makes up an event at each poll interval.
+//! - The lock is *due*, because its lease ends or the places in its queue have to be extended. No server does that
+//!   work by itself, so the watcher may also write the lock then.
 //!
 //! # Design
 //!
-//! **Where a write can notify clients, each client watches only its notifier.** A hand-over notifies the client of the
-//! next waiter, and the client after it, which then knows when the offer ends. So a release wakes two clients, however
-//! many wait. Elsewhere a client watches or polls each lock that it waits for.
+//! **Where a write can notify clients, each client watches only its *notifier*,** which is a key of its own that such
+//! writes touch. A hand-over notifies the client of the next waiter, and the client after it, which then knows when the
+//! offer ends. So a release wakes two clients, however many wait. Elsewhere a client watches or polls each lock that it
+//! waits for.
 //!
 //! **Clients further back poll slowly,** since both notified clients can be dead (W1). The interval grows with the
 //! position, so a queue of any length adds fewer than five reads a second. Rejected: notifying all, with n² reads for n
@@ -58,7 +68,7 @@ pub(super) async fn claim<B: Backend>(
     if !matches!(claimed, Claimed::Queued(_)) || !seen.record.queues(claim.owner()) {
         client.stop_waiting(&claim.holding);
     } else if client.waiters.add(claim.owner(), claim.name(), &seen) {
-        client.home.spawn(attend(client.clone()));
+        client.home.spawn(watch_queues(client.clone()));
     }
     Ok(claimed)
 }
@@ -67,39 +77,45 @@ pub(super) async fn claim<B: Backend>(
 pub(super) async fn turn<B: Backend>(client: &Arc<Client<B>>, queued: &Claim) -> Result<Grant, Error> {
     loop {
         client.waiters.bell_of(queued.owner(), queued.name()).notified().await;
-        // The waiter was offered the lock, which it confirms (T1), or has no place, and takes one.
+        // If the waiter was offered the lock, this confirms it (T1). If it has lost its place, this takes a new one.
         if let Claimed::Granted(grant) = claim(client, queued, Patience::Queue).await? {
             return Ok(grant);
         }
-        if client.waiters.with(queued.name(), |lock| lock.is_ours(queued.owner())) != Some(true) {
-            clock::sleep(&*client.clock, client.limits.poll_interval).await; // the queue pauses for a renewal
+        // While a holder's renewal is overdue, the queue admits nobody (see `starvation.rs`). A claim without a place
+        // is woken at once, so it has to pause here, or it would ask the server in a tight loop.
+        let has_place = client.waiters.with(queued.name(), |lock| lock.is_ours(queued.owner())) == Some(true);
+        if !has_place {
+            clock::sleep(&*client.clock, client.limits.poll_interval).await;
         }
     }
 }
 
 /// Runs until nobody waits any more, or the store is closed.
-async fn attend<B: Backend>(client: Arc<Client<B>>) {
-    let attendant = Attendant { client: &client, subscriptions: BTreeMap::new(), wake_ups: WakeUps::default() };
+async fn watch_queues<B: Backend>(client: Arc<Client<B>>) {
+    let watcher = QueueWatcher { client: &client, subscriptions: BTreeMap::new(), wake_ups: WakeUps::default() };
     tokio::select! {
         biased;
         () = client.waiters.until_closed() => {}
-        () = attendant.run() => {}
+        () = watcher.run() => {}
     }
 }
 
-struct Attendant<'a, B: Backend> {
+/// The task that follows all locks that one client waits for.
+struct QueueWatcher<'a, B: Backend> {
     client: &'a Client<B>,
     subscriptions: BTreeMap<Topic, Events<'a, B>>,
+    /// Counts the turns that no event announced, for the metric of missed wake-ups.
     wake_ups: WakeUps,
 }
 
-impl<B: Backend> Attendant<'_, B> {
+impl<B: Backend> QueueWatcher<'_, B> {
     async fn run(mut self) {
         let Client { clock, waiters, .. } = self.client;
         let mut outage = None;
         loop {
             self.update_subscriptions();
-            if waiters.next_due() == Moment::END {
+            let has_no_work = waiters.next_due() == Moment::END;
+            if has_no_work {
                 outage = None;
                 if clock::within(&**clock, LINGERS, waiters.came.notified()).await.is_none() && waiters.stop_if_idle() {
                     return;
@@ -130,37 +146,54 @@ impl<B: Backend> Attendant<'_, B> {
         }
     }
 
-    /// Waits for a reason to look at some locks, and does so.
+    /// Waits until there is something to do, and does it.
     async fn step(&mut self) -> Result<(), Error> {
         let client = self.client;
-        let Client { clock, waiters, .. } = client;
-        // A hand-over notifies the first two clients in the queue, so only those behind them poll.
-        waiters.poll_every(|version| {
-            let ahead = version.metadata.clients_ahead(client.notifier).filter(|ahead| *ahead >= 2)?;
+        self.schedule_slow_polls();
+        let changed = self.until_event_or_due().await;
+        // No second event will come for these changes, so if the read fails, the locks become due instead.
+        read(client, &changed).await.inspect_err(|_| changed.iter().for_each(|name| client.waiters.look_soon(name)))?;
+        self.maintain_due_locks().await
+    }
+
+    /// A hand-over notifies the first two clients in a queue, so only those behind them poll.
+    fn schedule_slow_polls(&self) {
+        self.client.waiters.poll_every(|version| {
+            let ahead = version.metadata.clients_ahead(self.client.notifier).filter(|ahead| *ahead >= 2)?;
             Some(MIN_POLL_INTERVAL.max(POLL_PER_CLIENT * ahead as u32))
         });
+    }
 
-        // A read at this moment makes the estimate of the server's time more precise. Any lock will do for that.
-        let probe_at = client.backend.time().probe_at(clock.now()).unwrap_or(Moment::END);
-        let to_read = tokio::select! {
+    /// Returns the locks to read. The list is empty if a lock has become due, or a new waiter has changed the schedule.
+    async fn until_event_or_due(&mut self) -> Vec<LockName> {
+        let client = self.client;
+        let Client { clock, waiters, .. } = client;
+        // Leases end by the server's clock, of which the client has only an estimate. A reply at this moment narrows
+        // that estimate (see `time.rs`), and reading any one lock will do.
+        let time_probe = client.backend.time().probe_at(clock.now()).unwrap_or(Moment::END);
+        tokio::select! {
             biased;
             names = poll_fn(|context| self.poll_events(context)) => names,
             () = clock.sleep_until(waiters.next_due()) => Vec::new(),
-            () = clock.sleep_until(probe_at) => awaited(client).into_iter().take(1).collect(),
+            () = clock.sleep_until(time_probe) => awaited(client).into_iter().take(1).collect(),
             () = waiters.came.notified() => Vec::new(),
-        };
+        }
+    }
 
-        // No second event will come for these changes, so a failed read has to be made up for.
-        read(client, &to_read).await.inspect_err(|_| to_read.iter().for_each(|name| waiters.look_soon(name)))?;
+    /// Passes on the locks whose leases have ended, and extends places. If that reveals a waiter's turn although no
+    /// event has come lately, the event was lost, and the client reports a missed wake-up (W1).
+    async fn maintain_due_locks(&mut self) -> Result<(), Error> {
+        let client = self.client;
+        // A subscription that polls slowly is silent for long stretches, so there, a missing event proves nothing.
+        let expects_prompt_events = client.limits.poll_interval < MESSAGE_DELAY;
         let wake_ups = &self.wake_ups;
-        let note_fallback_check = |name: &_, seen: &_| {
-            // Polls count as messages, so with a longer interval, a missing one would not mean that it was lost.
-            if client.limits.poll_interval < MESSAGE_DELAY && waiters.lacks_message(name, seen) {
+        let note = |name: &_, seen: &_| {
+            if expects_prompt_events && client.waiters.lacks_message(name, seen) {
                 wake_ups.note_fallback(ANY_WAITER, &client.losses);
             }
-            waiters.note(name, seen);
+            client.waiters.note(name, seen);
         };
-        waiters.attend(client, note_fallback_check).await.map(drop)
+        client.waiters.attend(client, note).await.map(drop)
     }
 
     /// Takes an event from each subscription that has one, and returns the locks that must be read.

@@ -8,9 +8,9 @@ use crate::{backoff::Backoff, clock::Moment};
 /// The pause before a second release. A request that the first release has overtaken should have arrived by then.
 const SECOND_RELEASE_AFTER: Duration = Duration::from_millis(100);
 
-/// The work that is left at one store.
+/// Decides when to send the release to one store again, and when to stop.
 #[derive(Clone, Debug)]
-pub struct CleaningUp {
+pub struct ReleaseRetry {
     until: Moment,
     due: Moment,
     /// How many confirmed releases are still needed. It starts at two if a request may still be under way.
@@ -20,16 +20,16 @@ pub struct CleaningUp {
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Errand {
-    /// Ask the store, and pass the answer to [`CleaningUp::answered`].
-    Ask,
+pub enum ReleaseStep {
+    /// Send the release, and pass the answer to [`ReleaseRetry::answered`].
+    Send,
     /// Wait until then.
     Wait(Moment),
     /// The record is deleted, or has expired.
     Done,
 }
 
-impl CleaningUp {
+impl ReleaseRetry {
     /// Begins at `now`. A store that was stopped can apply a request when it wakes, and keeps the record for `ttl` from
     /// then on. So `patience`, the time to keep trying, should be longer. `unclear` says that a request may still be
     /// under way.
@@ -39,13 +39,13 @@ impl CleaningUp {
     }
 
     /// What to do at `now`.
-    pub fn next(&self, now: Moment) -> Errand {
+    pub fn next(&self, now: Moment) -> ReleaseStep {
         if self.releases_needed == 0 || now >= self.until {
-            Errand::Done
+            ReleaseStep::Done
         } else if now >= self.due {
-            Errand::Ask
+            ReleaseStep::Send
         } else {
-            Errand::Wait(self.due)
+            ReleaseStep::Wait(self.due)
         }
     }
 

@@ -136,16 +136,16 @@ fn an_old_store_counts_for_a_client_whose_machine_has_just_started() {
 
 #[test]
 fn a_record_is_released_until_the_store_confirms_it_twice() {
-    let mut work = CleaningUp::begin(at(0), TTL, true);
-    assert_eq!(work.next(at(0)), Errand::Ask);
+    let mut work = ReleaseRetry::begin(at(0), TTL, true);
+    assert_eq!(work.next(at(0)), ReleaseStep::Send);
     work.answered(at(50), false);
-    let Errand::Wait(due) = work.next(at(50)) else { panic!("a pause after a failure") };
+    let ReleaseStep::Wait(due) = work.next(at(50)) else { panic!("a pause after a failure") };
     assert!(due > at(50) && due < at(100));
     work.answered(at(200), true);
-    assert_eq!(work.next(at(200)), Errand::Wait(at(300)), "a request may have overtaken the first look");
+    assert_eq!(work.next(at(200)), ReleaseStep::Wait(at(300)), "a request may have overtaken the first look");
     work.answered(at(300), true);
-    assert_eq!(work.next(at(300)), Errand::Done);
-    assert_eq!(CleaningUp::begin(at(0), TTL, false).next(at(10_000)), Errand::Done, "over by itself");
+    assert_eq!(work.next(at(300)), ReleaseStep::Done);
+    assert_eq!(ReleaseRetry::begin(at(0), TTL, false).next(at(10_000)), ReleaseStep::Done, "over by itself");
 }
 
 #[test]

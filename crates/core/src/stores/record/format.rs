@@ -2,9 +2,8 @@
 //!
 //! # Design
 //!
-//! **JSON without the field `v` has format 1.** Clients of 0.1.1 write none, and drop the fields that they do not
-//! know. So no field that is added within format 1 may be needed for safety, and a later format must be one that those
-//! clients cannot parse.
+//! **JSON without the field `v` has format 1.** Older records lack it. A client drops the fields that it does not
+//! know, so a field that is needed for safety requires a new format, which that client refuses.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 

@@ -129,7 +129,7 @@ impl<V: Clone + PartialOrd, P: Default> Waiters<V, P> {
         Self { refresh_after: Duration::MAX, ..Self::new(clock) }
     }
 
-    /// The waiter's notifier. If the waiter is new, it fires at once, so that the waiter claims and learns its place.
+    /// Returns what wakes the waiter. For an unknown waiter, it fires at once, so that the waiter claims and learns its place.
     pub fn bell_of(&self, owner: &Owner, name: &LockName) -> Arc<Notify> {
         let known = self.state.lock().locks.get(name).and_then(|lock| lock.waiters.get(owner).cloned());
         known.unwrap_or_else(|| {

@@ -35,7 +35,7 @@ impl fmt::Display for Outcome {
         let title = format!("{} {}", self.work.word(), self.size);
         writeln!(f, "{}", Row { title: &title, latency: self.latency, per_second: self.per_second, end: "" })?;
         for against in &self.against {
-            // All ratios of the table have one direction. JSON keeps the released one.
+            // All ratios of the table have one direction. Some ratios in the JSON have the other.
             let ratio = if self.work == Work::Tasks { against.ratio.recip() } else { against.ratio };
             write!(f, "{}", Against { ratio, ..against.clone() })?;
         }
@@ -64,7 +64,7 @@ impl fmt::Display for Figure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = if self.value.fract() == 0.0 { 0 } else { 2 };
         let value = format!("{:.digits$} {}", self.value, self.unit);
-        let name = self.name.replace("floor", "baseline"); // JSON keeps the released name
+        let name = self.name.replace("floor", "baseline"); // the JSON calls it `floor`
         writeln!(f, "  {name:<46}{:>20}", value.trim_end())
     }
 }

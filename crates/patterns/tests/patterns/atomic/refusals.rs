@@ -180,7 +180,7 @@ async fn an_order_is_of_one_stock() {
     let server = RedisServer::start();
     let mut redis = connection(&server.url()).await;
     server.command(&["MSET", "apples", "5", "pears", "0"]);
-    // As 0.1.0 wrote it.
+    // An older order names no stock.
     server.command(&["HSET", "older", "amount", "2", "state", "reserved"]);
     let mut amounts = Amounts::on(&mut redis);
     assert_eq!(amounts.reserve("apples", "order", 1).await.unwrap(), Ok(4));

@@ -4,7 +4,7 @@ use fencepost_core::{listing::PageRequest, pruning::Pruning};
 
 use super::*;
 
-/// A held lock and a cell, as 0.1.1 writes them.
+/// A held lock and a cell, in the oldest format.
 const OLD_LOCK: &str = r#"{"fence":7,"holders":[{"owner":"0101010101010101010101010101010101010101","mode":"exclusive",
 "fence":7,"ttl":60000,"since":1,"expires":4000000000000,"claimant":{"host":"h","pid":1,"user":"u"}}]}"#;
 const OLD_CELL: &str = "{\"by\":\"0101010101010101010101010101010101010101\"}\ncontent";

@@ -2,7 +2,7 @@
 //!
 //! # Design
 //!
-//! **A long queue has a note with its last number.** The note can be behind, since released clients do not write it and
+//! **A long queue has a note with its last number.** The note can be behind, since older clients do not write it and
 //! writers race. So a client also tries the numbers after it, and lists the queue if the note is implausible. Only a
 //! gap of [`MAX_GAP`] departed waiters behind an outdated note lets a newcomer pass others. Rejected: a counter under a
 //! lock, which a paused client would keep; a binary search, which any gap misleads.

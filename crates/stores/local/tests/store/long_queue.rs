@@ -41,7 +41,7 @@ impl LongQueue {
         })
     }
 
-    /// Adds tickets and nothing else, as released clients do. A link to a live ticket is alive too.
+    /// Adds tickets and nothing else, as older clients do. A link to a live ticket is alive too.
     fn add_tickets(&self, numbers: RangeInclusive<u64>) {
         numbers.for_each(|number| fs::hard_link(self.ticket(1), self.ticket(number)).unwrap());
     }

@@ -62,7 +62,7 @@ async fn f1_fences_by_the_clock_rise_over_a_backup_that_is_written_into_the_same
     assert!(last < 1 << 53, "a double keeps it");
 }
 
-/// Clients of earlier releases do not know the option.
+/// Not every client of a directory has the option.
 #[tokio::test]
 async fn f1_clients_with_and_without_the_clock_share_a_lock() {
     let scene = Scene::new();

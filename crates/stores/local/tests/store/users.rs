@@ -135,7 +135,7 @@ async fn raised(store: &Arc<dyn Store>, name: &str) -> Result<(), Error> {
     }
 }
 
-/// Release 0.1.0 made cells with their creator's umask, in a directory with the sticky bit.
+/// Older cells have their creator's umask, and are in a directory with the sticky bit.
 #[tokio::test]
 #[ignore = "needs root"]
 async fn cells_of_release_0_1_0_are_fixed_by_their_owner_or_by_the_command_that_the_error_names() {

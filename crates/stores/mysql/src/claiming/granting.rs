@@ -85,7 +85,7 @@ pub(super) async fn grant_in_one_statement(client: &Client, claim: &Claim, step:
             let Some(row) = read.map_err(Failure::outcome_unknown).map_err(of(claim))?.rows.pop() else {
                 return Ok(None);
             };
-            Fence::new(column(&row, 0).map_err(of(claim))?) // earlier versions give none to a reader before the first writer
+            Fence::new(column(&row, 0).map_err(of(claim))?) // in older rows, a reader before the first writer has none
         }
     };
 

@@ -7,13 +7,13 @@ use fencepost_core::fence::pattern::LockPattern;
 use super::schema::{quoted, text};
 
 /// The endings of the triggers' names, in the order of `strict_triggers.sql`. The trigger that gives new rows a lock
-/// comes last, since those of 0.1.2 would change a row's fence without its lock.
+/// comes last, since the older triggers that it replaces would change a row's fence without its lock.
 const TRIGGERS: [&str; 5] = ["update", "delete", "updated", "inserted", "insert"];
 
 /// The further ending of the copy that stands in for a trigger while the installation replaces it.
 const COPY: &str = "_2";
 
-/// An interrupted installation of 0.1.3 leaves these triggers, which reject all writes.
+/// An older installation that was interrupted can have left these triggers, which reject all writes.
 const LEFT_BY_0_1_3: [&str; 3] = ["no_insert", "no_update", "no_delete"];
 
 const PROCEDURES: &str = include_str!("../sql/strict_procedures.sql");

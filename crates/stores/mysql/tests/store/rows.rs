@@ -28,7 +28,7 @@ async fn only_a_later_format_is_refused(server: &MysqlServer, store: &Arc<dyn St
     granted(store, &reader).await;
     assert_eq!(version(), ["1"]);
 
-    set(format!("JSON_REMOVE({others}, '$.v')")); // as 0.1.1 writes it
+    set(format!("JSON_REMOVE({others}, '$.v')")); // older rows lack it
     assert!(is_renewed(&renewed(store, &reader).await));
     assert_eq!(version(), ["NULL"], "one statement has renewed it");
     assert_eq!(store.inspect(Some(reader.name())).await.unwrap()[0].holders.len(), 1);

@@ -152,7 +152,7 @@ async fn c1_a_waiter_leaves_by_one_write(start: Start) {
     assert_eq!(server.sql("SELECT owner IS NOT NULL AND others IS NULL FROM fencepost_locks"), ["1"]);
 }
 
-/// Clients of 0.1.1 join a queue in this way, and all clients break a lock. Beside other tests, the rival's two
+/// Clients break a lock in this way. Beside other tests, the rival's two
 /// statements can take longer than the pause.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB; alone"]

@@ -36,7 +36,7 @@ async fn r1_a_renewal_gets_its_turn_at_a_row_that_is_always_locked() {
     }
 }
 
-/// Clients of release 0.1.3 extend their earlier locks by repeating the claim.
+/// A client repeats its claim after an outage, for example.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn r1_a_repeated_claim_for_several_locks_waits_for_no_flush() {
@@ -53,7 +53,7 @@ async fn r1_a_repeated_claim_for_several_locks_waits_for_no_flush() {
     assert_eq!(server.value("postgres", &repeat), "off");
 }
 
-/// So it also spares the holder where the database has the functions of release 0.1.3.
+/// So it also spares the holder where the database has older functions.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn r1_a_waiting_claim_extends_its_earlier_locks_without_the_awaited_row() {

@@ -95,7 +95,7 @@ async fn no_new_name_is_granted_before_a_restore_has_made_the_primary_keys() {
     granted(&store, &claims[0]).await;
 }
 
-/// The tables of 0.1.0 lack the column that reveals a restored dump.
+/// Older tables lack the column that reveals a restored dump.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn f1_fences_rise_over_a_dump_from_right_after_the_upgrade() {

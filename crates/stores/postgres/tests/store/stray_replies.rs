@@ -89,7 +89,7 @@ async fn c2_a_stray_reply_without_rows_is_not_believed_behind_a_pooler() {
     }
 }
 
-/// Takes eight locks without waiting for the replies, as earlier versions do, and hangs up after the first reply.
+/// Takes eight locks without waiting for the replies, and hangs up after the first reply.
 async fn die_with_statements_in_flight(url: &str) {
     const TAKE: &str =
         "SELECT fencepost.take('other', $1, 'an owner of 20 bytes', 9000, '{}', 1, 'once', false, false)";

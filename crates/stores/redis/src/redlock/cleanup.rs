@@ -3,11 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::CleaningUp};
+use fencepost_core::{clock, error::ErrorKind, name::LockName, owner::Owner, quorum::ReleaseRetry};
 
 use super::{
     node::Node,
-    pending::{PendingRelease, Target},
+    pending::{Next, PendingRelease, Target},
 };
 use crate::claims::Notice;
 
@@ -27,28 +27,29 @@ pub(super) fn release_later(
     ttl: Duration,
     unclear: bool,
 ) {
-    add(node, name, owner, target, CleaningUp::begin(node.now(), ttl.max(PATIENCE), unclear));
+    add(node, name, owner, target, ReleaseRetry::begin(node.now(), ttl.max(PATIENCE), unclear));
 }
 
 /// Repeats a release a moment after the server has confirmed it, since a claim without an answer may arrive after it.
 /// The grant of a later round with this owner token stays.
 pub(super) fn release_again(node: &Arc<Node>, name: &LockName, owner: &Owner, round: u64) {
-    let mut work = CleaningUp::begin(node.now(), PATIENCE, true);
+    let mut work = ReleaseRetry::begin(node.now(), PATIENCE, true);
     work.answered(node.now(), true);
     add(node, name, owner, Target::Rounds(round), work);
 }
 
-fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, target: Target, work: CleaningUp) {
+fn add(node: &Arc<Node>, name: &LockName, owner: &Owner, target: Target, work: ReleaseRetry) {
     if node.pending.add(PendingRelease { name: name.clone(), owner: *owner, target, work }) {
         node.client.home.spawn(send_pending(node.clone()));
     }
 }
 
 async fn send_pending(node: Arc<Node>) {
-    while let Some(next) = node.pending.next(node.now()) {
-        let mut release = match next {
-            Ok(release) => release,
-            Err(until) => {
+    loop {
+        let mut release = match node.pending.next(node.now()) {
+            Next::Send(release) => release,
+            Next::Stop => return,
+            Next::SleepUntil(until) => {
                 // A release that is added now waits too, for two seconds at most.
                 node.client.clock.sleep_until(until).await;
                 continue;

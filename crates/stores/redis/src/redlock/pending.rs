@@ -1,4 +1,5 @@
-//! Releases that one server has not confirmed yet.
+//! Releases that one server has not confirmed yet. They wait in this queue, from which one task of `cleanup.rs` sends
+//! them until the server confirms them or their records have expired.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use fencepost_core::{
     mutex::Mutex,
     name::LockName,
     owner::Owner,
-    quorum::{CleaningUp, Errand},
+    quorum::{ReleaseRetry, ReleaseStep},
 };
 
 /// The most pending releases for one server. Each is dropped once its record has expired, so only a server that is
@@ -28,7 +29,16 @@ pub(super) struct PendingRelease {
     pub(super) name: LockName,
     pub(super) owner: Owner,
     pub(super) target: Target,
-    pub(super) work: CleaningUp,
+    pub(super) work: ReleaseRetry,
+}
+
+/// What the sending task does next.
+#[derive(Debug)]
+pub(super) enum Next {
+    Send(PendingRelease),
+    SleepUntil(Moment),
+    /// All releases are done, and the next one will start another task.
+    Stop,
 }
 
 #[derive(Debug, Default)]
@@ -52,20 +62,21 @@ impl PendingReleases {
         !std::mem::replace(&mut state.at_work, true)
     }
 
-    /// The next release to send, or when one is due. `None` if all are done, and then the task must end.
-    pub(super) fn next(&self, now: Moment) -> Option<Result<PendingRelease, Moment>> {
+    /// Removes a release that is due, or else says when one will be.
+    pub(super) fn next(&self, now: Moment) -> Next {
         let mut state = self.0.lock();
-        state.releases.retain(|release| release.work.next(now) != Errand::Done);
-        if let Some(place) = state.releases.iter().position(|release| release.work.next(now) == Errand::Ask) {
-            return state.releases.remove(place).map(Ok);
+        state.releases.retain(|release| release.work.next(now) != ReleaseStep::Done);
+        let due = state.releases.iter().position(|release| release.work.next(now) == ReleaseStep::Send);
+        if let Some(release) = due.and_then(|place| state.releases.remove(place)) {
+            return Next::Send(release);
         }
         let waits = state.releases.iter().filter_map(|release| match release.work.next(now) {
-            Errand::Wait(until) => Some(until),
+            ReleaseStep::Wait(until) => Some(until),
             _ => None,
         });
         let earliest = waits.min();
         state.at_work = earliest.is_some();
-        earliest.map(Err)
+        earliest.map_or(Next::Stop, Next::SleepUntil)
     }
 
     /// Drops all releases. The caller must end its task.
@@ -88,19 +99,19 @@ mod tests {
             name: LockName::new("x").unwrap(),
             owner: Owner::random().unwrap(),
             target: Target::Everything,
-            work: CleaningUp::begin(at(0), Duration::from_secs(30), true),
+            work: ReleaseRetry::begin(at(0), Duration::from_secs(30), true),
         };
 
         pending.add(release);
-        let Some(Ok(mut release)) = pending.next(at(0)) else { panic!("it is due at once") };
+        let Next::Send(mut release) = pending.next(at(0)) else { panic!("it is due at once") };
         release.work.answered(at(1), true);
         pending.add(release);
-        let Some(Err(until)) = pending.next(at(1)) else { panic!("a second look") };
+        let Next::SleepUntil(until) = pending.next(at(1)) else { panic!("a second look") };
         assert!(until > at(1));
 
-        let Some(Ok(mut release)) = pending.next(until) else { panic!("it is due then") };
+        let Next::Send(mut release) = pending.next(until) else { panic!("it is due then") };
         release.work.answered(until, true);
         pending.add(release);
-        assert!(pending.next(until).is_none() && !pending.0.lock().at_work);
+        assert!(matches!(pending.next(until), Next::Stop) && !pending.0.lock().at_work);
     }
 }

@@ -10,7 +10,7 @@ local function token(letter)
   return letter:rep(40)
 end
 
--- The records are spelled out as 0.1.2 and 0.1.3 write them.
+-- The records are spelled out here, so that a change of the stored format fails the tests.
 local function hold(letter, left, age)
   local record = string.format('1q%s%014.0f00000030000%014.0f{"pid":1}', token(letter), NOW + left, NOW - age)
   call('SET', LOCK, record, 'PX', math.max(left, 12000))

@@ -108,7 +108,7 @@ async fn f1_a_clock_that_is_set_back_sets_no_fence_back() {
     assert_eq!(tick_of(taken_and_released(&*store).await), ahead + 2);
 }
 
-/// A client without the option, such as one of 0.1.0, hands the lock over without a fence. The waiter gets one when
+/// A client without the option hands the lock over without a fence. The waiter gets one when
 /// it confirms that.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]

@@ -8,7 +8,7 @@ use fencepost_core::{
     claim::{Grant, Renewal},
     clock::{Moment, Sent},
     machine::{self, LeaseMachine, Upkeep},
-    quorum::{self, CleaningUp, Defeat, Errand, Quorum, Round, Uptime, Verdict, Vote},
+    quorum::{self, Defeat, Quorum, ReleaseRetry, ReleaseStep, Round, Uptime, Verdict, Vote},
 };
 
 use super::{
@@ -69,7 +69,7 @@ struct Renewing {
 struct Debt {
     server: usize,
     request: Request,
-    work: CleaningUp,
+    work: ReleaseRetry,
 }
 
 impl Client {
@@ -117,9 +117,9 @@ impl Client {
             }
         };
         let debts = self.debts.iter().filter_map(|debt| match debt.work.next(Moment::default()) {
-            Errand::Wait(until) => Some(until),
-            Errand::Ask => Some(Moment::default()),
-            Errand::Done => None,
+            ReleaseStep::Wait(until) => Some(until),
+            ReleaseStep::Send => Some(Moment::default()),
+            ReleaseStep::Done => None,
         });
         let at = state.into_iter().chain(debts).min().unwrap_or(Moment::END);
         // Rounds up, so that the timer never fires early.
@@ -300,16 +300,16 @@ impl Client {
     }
 
     fn owe(&mut self, now: Moment, request: Request) {
-        let work = CleaningUp::begin(now, self.ttl, true);
+        let work = ReleaseRetry::begin(now, self.ttl, true);
         let debts = (0..self.quorum.nodes()).map(|server| Debt { server, request, work: work.clone() });
         self.debts.extend(debts);
     }
 
     fn settle_debts(&mut self, now: Moment) -> Vec<Action> {
-        self.debts.retain(|debt| debt.work.next(now) != Errand::Done);
+        self.debts.retain(|debt| debt.work.next(now) != ReleaseStep::Done);
         let mut actions = Vec::new();
         for debt in &mut self.debts {
-            if debt.work.next(now) == Errand::Ask {
+            if debt.work.next(now) == ReleaseStep::Send {
                 // Each request counts as unanswered until its reply comes, which may be much later.
                 debt.work.answered(now, false);
                 actions.push(Action::Send { server: debt.server, request: debt.request });

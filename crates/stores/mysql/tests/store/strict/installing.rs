@@ -19,7 +19,7 @@ pub(super) async fn an_upgrade_keeps_the_records_of_0_1_3(server: &MysqlServer) 
                    SELECT key_1, fence, HEX(lock_hash), left_at FROM fencepost_accounts_former";
     let before = server.sql(records);
 
-    // An installation of 0.1.3 was interrupted, and the next user lacks the permission `LOCK TABLES`.
+    // An older installation was interrupted, and the next user lacks the permission `LOCK TABLES`.
     server.sql(&format!("USE recent;\n{}", old.split_once("DROP TRIGGER IF EXISTS").unwrap().0));
     server.sql(
         "SET GLOBAL log_bin_trust_function_creators = 1; CREATE USER owner; \
